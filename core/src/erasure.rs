@@ -12,6 +12,7 @@
 pub mod compaction;
 mod copies;
 pub mod custody;
+pub mod live;
 pub mod orders;
 pub mod retention;
 mod rules;
@@ -181,6 +182,8 @@ pub enum StorageChange {
     Custody(custody::CustodyChange),
     /// See [`compaction`].
     Compaction(compaction::CompactionChange),
+    /// See [`live`].
+    Live(live::LiveChange),
 }
 
 impl StorageChange {
@@ -190,6 +193,7 @@ impl StorageChange {
         match self {
             Self::Retention(_) | Self::Orders(_) | Self::Custody(_) | Self::Compaction(_) => FeatureLevel::SAFEGUARDS,
             Self::Erase(Erase { target: Target::Ordered(_), .. }) => FeatureLevel::SAFEGUARDS,
+            Self::Live(_) => FeatureLevel::PROCESSES,
             _ => FeatureLevel::ERASURE,
         }
     }

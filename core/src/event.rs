@@ -60,6 +60,10 @@ pub enum DataKind {
 }
 
 impl Event {
+    /// The namespace of the ids that are derived from a source and a given id.
+    #[doc(hidden)]
+    pub const NAMESPACE: Uuid = Uuid::from_u128(0xafce_d9ca_758d_5c41_945d_96fe_aeba_9312);
+
     /// The [`key_id`](Self::key_id) of a stub.
     pub const ERASED_KEY: u32 = u32::MAX;
 

@@ -57,6 +57,10 @@ pub struct Facts {
     pub overdue: Vec<(String, Duration)>,
     /// Whether timers are paused.
     pub has_paused_timers: bool,
+    /// The step of the clocks that holds the timers.
+    pub clock_step: Option<Duration>,
+    /// The contexts that cannot drop further stubs, each with the stream of its oldest live process.
+    pub kept_stubs: Vec<(String, String)>,
 }
 
 /// The values at which a measurement becomes a finding.
@@ -162,6 +166,8 @@ codes! {
     DatabaseBehind "database-behind" Critical;
     Contention "lock-contention" Warning;
     AddedEvents "added-events" Warning;
+    TimersHeld "timers-held" Warning;
+    StubsKept "stubs-kept" Warning;
 }
 
 /// Something that needs attention.

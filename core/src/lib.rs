@@ -50,6 +50,7 @@ pub mod balance;
 pub mod declaration;
 pub mod host;
 pub mod member;
+pub mod process;
 pub mod processor;
 pub mod removal;
 pub mod replay;

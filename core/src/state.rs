@@ -17,7 +17,7 @@ use crate::{
     checkpoint::{Expected, Restored},
     command::{Announcement, Bootstrap, Command, Entry, Outcome, RefusalReason},
     declaration::Declared,
-    erasure::{Safeguards, Storage},
+    erasure::{Safeguards, Storage, live::LiveProcesses},
     event::EventContent,
     hash,
     id::{
@@ -137,6 +137,10 @@ pub struct State {
     pub declared: BTreeMap<ProcessorId, Declared>,
     /// The events that versions add.
     pub added: BTreeMap<ProcessorId, Added>,
+    /// The last [trusted](crate::timer::clock) time; none after an upgrade or a restore.
+    pub trusted_time: Option<Timestamp>,
+    /// The processes that retention spares, by the context of their streams.
+    pub processes: BTreeMap<ContextId, LiveProcesses>,
 }
 
 /// An event store of its own.

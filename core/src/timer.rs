@@ -9,32 +9,44 @@
 //!   set, without events    [records + Change]
 //!   set, with events       [records]              then    [events + Change]
 //!   fire                                                  [the timer's event + Fire]
+//!   fire, and stay                                        [an occurrence + Recur]
+//!   end without an event   [the reason + Drop]
 //!   renew                  [a copy + Renew]
 //! ```
 //!
 //! Each bracket is one append with an [`Effect`], which takes place only if the append does. A repeated request is
 //! therefore recognized by the ids of its events or records, and cannot revive a timer.
 
+pub mod clock;
+pub mod dropped;
 pub mod record;
+mod recurrence;
+pub mod revisions;
 mod schedule;
 
-use alloc::{string::String, vec, vec::Vec};
+use alloc::{boxed::Box, string::String, vec, vec::Vec};
 use core::time::Duration;
 
-pub use self::schedule::{Pending, Place, Schedule, Timers};
+pub use self::{
+    recurrence::{CRON_BYTES_MAX, INTERVAL_MIN, Recurrence, occurrence_id},
+    schedule::{Pending, Place, Schedule, Timers},
+};
 pub use crate::append::effect::{Effect, Guard, Record, Seen};
 use crate::{
     append::{self, Condition, Expect, Refusal, Request},
     event::Event,
-    id::ContextId,
+    id::{ContextId, Position},
     limits::{LimitExceeded, LimitName, Limits, Measured},
     time::Timestamp,
 };
 
-/// The most pending timers of a cluster. Every node has them in memory, and every checkpoint has them.
+/// The pending timers that any one context may use up. Every node has them in memory, and every checkpoint has them.
 pub const TIMERS_MAX: u32 = 2_000_000;
 
-/// The most bytes of a key. With [`TIMERS_MAX`] of them, a checkpoint stays well below its limit.
+/// The timers beyond [`TIMERS_MAX`] for the other contexts: see [`Timers::has_room`].
+pub const TIMERS_RESERVE: u32 = 500_000;
+
+/// The most bytes of a key. With the most timers, a checkpoint stays below its limit.
 pub const TIMER_KEY_BYTES_MAX: usize = 256;
 
 /// The latest due time: the end of the year 9998, so that RFC 3339 can express it. Later ones become this.
@@ -53,6 +65,17 @@ pub struct TimerChange {
     pub key: String,
     /// What replaces any timer with that key; `None` cancels it.
     pub set: Option<NewTimer>,
+    /// The process that makes the change, if any.
+    pub setter: Option<Setter>,
+}
+
+/// A [process](crate::process) that sets or cancels a timer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Setter {
+    /// The hash of its stream.
+    pub process: u128,
+    /// The position of the event that it handles.
+    pub cause: Position,
 }
 
 /// A timer to set.
@@ -69,21 +92,28 @@ pub struct NewTimer {
 }
 
 /// When a timer fires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Due {
     /// At this time.
     At(Timestamp),
     /// This long after the request to set it.
     After(Duration),
+    /// This long after the handled event, whose time the node fills in.
+    AfterEvent(Duration, Timestamp),
+    /// Repeatedly, with an optional start, which is one of the first two cases.
+    Recurring(Recurrence, Option<Box<Self>>),
 }
 
 impl Due {
-    /// Returns the due time of a timer that is set now.
+    /// Returns the due time of a timer that is set now; with a cron expression, the time from which that applies.
     #[must_use]
-    pub fn at(self, now: Timestamp) -> Timestamp {
+    pub fn at(&self, now: Timestamp) -> Timestamp {
         let due = match self {
-            Self::At(time) => time,
-            Self::After(wait) => now.after(wait),
+            Self::At(time) => *time,
+            Self::After(wait) | Self::Recurring(Recurrence::Every(wait), None) => now.after(*wait),
+            // The log's time may be ahead.
+            Self::AfterEvent(wait, recorded) => now.min(*recorded).after(*wait),
+            Self::Recurring(_, start) => start.as_ref().map_or(now, |start| start.at(now)),
         };
         due.min(DUE_MAX)
     }
@@ -99,6 +129,24 @@ impl NewTimer {
 }
 
 impl TimerChange {
+    /// Creates a change that no process makes.
+    #[must_use]
+    pub const fn new(key: String, set: Option<NewTimer>) -> Self {
+        Self { key, set, setter: None }
+    }
+
+    /// Returns whether it needs a record even if it is part of an append.
+    #[must_use]
+    pub const fn has_record(&self) -> bool {
+        self.set.is_some() || self.setter.is_some()
+    }
+
+    /// Returns the rule of the timer, if it recurs.
+    #[must_use]
+    pub fn recurrence(&self) -> Option<&Recurrence> {
+        if let Due::Recurring(recurrence, _) = &self.set.as_ref()?.due { Some(recurrence) } else { None }
+    }
+
     /// Returns an upper bound of the bytes of its record and its step.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -109,7 +157,8 @@ impl TimerChange {
             let texts = texts.chain(expect.iter().map(|it| &it.stream)).chain(&event.stream).chain(&event.tags);
             event.size() + TEXT_BYTES * event.extensions.len() + texts.map(|it| TEXT_BYTES + it.len()).sum::<usize>()
         });
-        CHANGE_BYTES + 2 * self.key.len() + of_timer.sum::<usize>()
+        let optional = self.setter.map_or(0, |_| CHANGE_BYTES) + self.recurrence().map_or(0, |_| 2 * CRON_BYTES_MAX);
+        CHANGE_BYTES + optional + 2 * self.key.len() + of_timer.sum::<usize>()
     }
 }
 

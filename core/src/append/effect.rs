@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Condition, Expect};
 use crate::{
-    id::{ContextId, LogIndex, Position, Revision},
+    id::{ContextId, FeatureLevel, LogIndex, Position, Revision},
     time::Timestamp,
 };
 
@@ -28,6 +28,24 @@ pub enum Effect {
     Renew(ContextId, Seen),
     /// Whether no timer fires from now on.
     Pause(bool),
+    /// A timer of this context ends without its event. The append has [the reason](crate::timer::dropped).
+    Drop(ContextId, Seen),
+    /// A timer of the append's context that is due at the first time becomes due at the second. The append has its
+    /// occurrence, unless that is left out.
+    Recur(Seen, Timestamp, Timestamp),
+    /// This time is [trusted](crate::timer::clock).
+    Trust(Timestamp),
+}
+
+impl Effect {
+    /// Returns the level that all members must understand before it may be proposed.
+    #[must_use]
+    pub const fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Change { .. } | Self::Fire(_) | Self::Renew(..) | Self::Pause(_) => FeatureLevel::TIMERS,
+            Self::Drop(..) | Self::Recur(..) | Self::Trust(_) => FeatureLevel::PROCESSES,
+        }
+    }
 }
 
 /// The conditions of a change without events, as in an [`Append`](super::Append).

@@ -16,8 +16,10 @@ impl Command {
     /// Returns the level that all members must understand before the command may be proposed.
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
+        if let Some(effect) = self.append().and_then(|append| append.timers.as_deref()) {
+            return effect.level();
+        }
         match self {
-            _ if self.append().is_some_and(|append| append.timers.is_some()) => FeatureLevel::TIMERS,
             Self::Emit(_) => FeatureLevel::PROCESSING,
             Self::Advance(advance) => level_of(advance.items.iter().flat_map(|item| &item.letters)),
             Self::HandOver(hand_over) => level_of(&hand_over.letters),

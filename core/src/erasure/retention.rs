@@ -108,13 +108,15 @@ pub enum Hold {
     ClocksDisagree,
     /// Only the wall clock says that their period has ended.
     Unconfirmed,
+    /// No further live process can be spared.
+    Processes,
 }
 
 impl Hold {
     /// Returns its name, which is part of the contract.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        ["restored", "clocks-disagree", "unconfirmed"][self as usize]
+        ["restored", "clocks-disagree", "unconfirmed", "live-processes"][self as usize]
     }
 }
 

@@ -45,6 +45,17 @@ pub fn snapshot_of(context: ContextId, event: &impl EventContent) -> Option<Cont
 pub struct Key(u128);
 
 impl Key {
+    /// Selects nothing: its entry is the lowest of all [`Self::spared`], and it exists only while there are any.
+    const FIRST_SPARED: Self = Self(0);
+
+    /// Selects everything, even spared events.
+    const ALL: Self = Self(1);
+
+    /// Selects nothing, but keeps a stream and its snapshots from expiring, from its entry on.
+    fn spared(stream: &str) -> Self {
+        Self(xxh3_128_with_seed(stream.as_bytes(), 6))
+    }
+
     fn stream(stream: &str) -> Self {
         Self(xxh3_128_with_seed(stream.as_bytes(), 1))
     }
@@ -89,9 +100,11 @@ struct ContextRules {
 }
 
 impl ContextRules {
-    fn selects(&self, entry: LogIndex, keys: impl IntoIterator<Item = Key>) -> bool {
+    fn selects(&self, entry: LogIndex, stream: Option<&str>, keys: impl IntoIterator<Item = Key>) -> bool {
         let applies = |key| self.keys.get(&key).is_some_and(|before| entry < *before);
-        entry < self.all || (entry < self.end && keys.into_iter().any(applies))
+        let spares = |key| self.keys.get(&key).is_some_and(|from| *from <= entry);
+        let is_spared = |stream| spares(Key::FIRST_SPARED) && spares(Key::spared(stream)) && !applies(Key::ALL);
+        (entry < self.all && !stream.is_some_and(is_spared)) || (entry < self.end && keys.into_iter().any(applies))
     }
 }
 
@@ -119,6 +132,13 @@ impl Rules {
             Target::Context => index.next(),
         };
         (rules.all, rules.end) = (rules.all.max(all), rules.end.max(all));
+        let spared = rules.keys.get(&Key::FIRST_SPARED).copied().filter(|_| target != Target::Context);
+        if spared.is_some() && matches!(target, Target::Before(..)) {
+            let known = rules.keys.get_or_insert_with(&Key::ALL, || all);
+            *known = all.max(*known);
+        }
+        // Later rules may select spared events.
+        let all = spared.map_or(all, |first| all.min(LogIndex(first.0.saturating_sub(1))));
         if rules.keys.values().any(|before| *before <= all) {
             rules.keys.retain(|_, before| *before > all);
         }
@@ -129,6 +149,30 @@ impl Rules {
         let rules = self.0.entry(context).or_default();
         let known = rules.keys.get_or_insert_with(&key, || before);
         (*known, rules.end) = (before.max(*known), rules.end.max(before));
+    }
+
+    /// Keeps the events of a stream from expiring, from an entry on.
+    pub fn spare(&mut self, context: ContextId, stream: &str, from: LogIndex) {
+        let rules = self.0.entry(context).or_default();
+        assert!(from >= rules.all, "P11: nothing that has expired is spared");
+        rules.keys.insert(Key::spared(stream), from);
+        let first = rules.keys.get_or_insert_with(&Key::FIRST_SPARED, || from);
+        *first = from.min(*first);
+    }
+
+    /// Spares streams only from later entries on, or not at all. `first` is the lowest entry that remains spared.
+    pub fn release<'s>(
+        &mut self,
+        context: ContextId,
+        streams: impl Iterator<Item = (&'s str, Option<LogIndex>)>,
+        first: Option<LogIndex>,
+    ) {
+        let keys = &mut self.0.entry(context).or_default().keys;
+        for (key, from) in streams.map(|(it, from)| (Key::spared(it), from)).chain([(Key::FIRST_SPARED, first)]) {
+            let old = keys.remove(&key);
+            debug_assert!(old.is_some_and(|old| from.is_none_or(|from| old <= from)), "P11: exceptions only shrink");
+            from.into_iter().for_each(|from| keys.insert(key, from));
+        }
     }
 
     /// Returns the number that [`RULES_MAX`] limits.
@@ -150,7 +194,14 @@ impl Rules {
         self.0.get(&context).map_or(LogIndex(0), |rules| rules.end)
     }
 
-    /// Returns the entry before which all events of a context are erased.
+    /// Returns the entry before which a context has no event left, not even a [spared](Self::spare) one.
+    #[must_use]
+    pub fn none_before(&self, context: ContextId) -> LogIndex {
+        let spared = self.0.get(&context).and_then(|rules| rules.keys.get(&Key::FIRST_SPARED));
+        self.all_before(context).min(spared.copied().unwrap_or(LogIndex(u64::MAX)))
+    }
+
+    /// Returns the entry before which all events of a context are erased, except for [spared](Self::spare) ones.
     #[must_use]
     pub fn all_before(&self, context: ContextId) -> LogIndex {
         self.0.get(&context).map_or(LogIndex(0), |rules| rules.all)
@@ -160,15 +211,15 @@ impl Rules {
     #[must_use]
     pub fn erases(&self, context: ContextId, entry: LogIndex, event: &impl EventContent) -> bool {
         // The record of a timer is erased wherever its event would be.
-        let (context, id) = match record::owner(context, event) {
-            Some(owner) => (owner, record::event_id(event)),
-            None => (context, Some(event.id())),
+        let (context, id, stream) = match record::owner(context, event) {
+            Some(owner) => (owner, record::event_id(event), None),
+            None => (context, Some(event.id()), event.stream()),
         };
         let id = id.into_iter().map(Key::event);
         let keys = id.chain(event.stream().into_iter().map(Key::stream)).chain(event.tags().map(Key::tag));
         let of_snapshot = event.stream().into_iter().flat_map(|stream| [Key::stream(stream), Key::snapshots(stream)]);
-        self.0.get(&context).is_some_and(|rules| rules.selects(entry, keys))
-            || self.of_snapshot(context, event).is_some_and(|rules| rules.selects(entry, of_snapshot))
+        self.0.get(&context).is_some_and(|rules| rules.selects(entry, stream, keys))
+            || self.of_snapshot(context, event).is_some_and(|rules| rules.selects(entry, stream, of_snapshot))
     }
 
     /// Returns whether the refused appends in an entry of a context are erased.

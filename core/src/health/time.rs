@@ -14,14 +14,29 @@ pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
         );
         Finding::new(Code::LogTime, "cluster", message, "evener cluster reset-time --dry-run")
     });
+    let stepped = facts.clock_step.map(|step| {
+        let message = format!(
+            "Timers are held, because the time has stepped forward by {}. If the clocks are wrong, correct them. If the \
+             cluster was down for that long, repeat this command without --dry-run.",
+            span(step)
+        );
+        Finding::new(Code::TimersHeld, "cluster", message, "evener timer resume --dry-run")
+    });
+    let kept = facts.kept_stubs.iter().map(|(context, stream)| {
+        let message = "Events expire, but their stubs are kept from the first record of the oldest live process on. \
+                       Let the process manager end its processes. This command shows the oldest one.";
+        let remedy = format!("evener read --context {} --stream {}", quoted(context), quoted(stream));
+        Finding::new(Code::StubsKept, &format!("context/{context}"), message, remedy)
+    });
     // Without a majority there are too few clocks to compare.
     let held = facts.held.iter().filter(|_| facts.trouble.is_none());
-    held.map(|(context, hold)| of_hold(context, *hold)).chain(ahead)
+    held.map(|(context, hold)| of_hold(context, *hold)).chain(ahead).chain(stepped).chain(kept)
 }
 
 /// Returns the findings about timers that have not fired in time.
 pub(super) fn timers<'f>(facts: &'f Facts, thresholds: &'f Thresholds) -> impl Iterator<Item = Finding> + 'f {
-    let late = facts.overdue.iter().filter(|(_, overdue)| facts.trouble.is_none() && *overdue > thresholds.lag_max);
+    let is_explained = facts.trouble.is_some() || facts.clock_step.is_some();
+    let late = facts.overdue.iter().filter(move |(_, overdue)| !is_explained && *overdue > thresholds.lag_max);
     late.map(|(context, _)| {
         let (why, remedy) = match facts.has_paused_timers {
             true => (
@@ -50,6 +65,11 @@ fn of_hold(context: &str, hold: Hold) -> Finding {
         Hold::ClocksDisagree => (
             "Nothing expires, because no majority of the voters agrees on the time. Synchronize their clocks.",
             "sudo timedatectl set-ntp true".into(),
+        ),
+        Hold::Processes => (
+            "Nothing expires, because too many live processes are older than the retention period \
+             (spared_processes_max). Let the process managers end their processes.",
+            "evener erasures".into(),
         ),
         Hold::Unconfirmed => (
             "By the clock, events are past their period, but the cluster has not measured that much time: it was down, \

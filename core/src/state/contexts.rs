@@ -182,6 +182,7 @@ impl State {
             self.release_name(index, id);
         }
         self.timers.contexts.remove(&id);
+        self.processes.remove(&id);
         self.storage.retention.remove(&id);
         self.safeguards.retention.held.remove(&id);
         self.safeguards.compaction.contexts.remove(&id);

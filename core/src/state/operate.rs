@@ -257,6 +257,7 @@ impl State {
         self.databases.remove(&id);
         self.declared.remove(&id);
         self.added.remove(&id);
+        self.on_manager_deleted(index, base);
         self.mark_changed(index);
         Outcome::Changed(1)
     }

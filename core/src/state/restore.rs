@@ -43,6 +43,7 @@ impl State {
         self.members.clear();
         self.programs.clear();
         self.removals.clear();
+        self.trusted_time = None;
         self.restore_retention();
         self.restore_access();
         self.restore_storage();

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod custody;
+mod live;
 mod orders;
 mod retention;
 
@@ -28,11 +29,12 @@ impl State {
             StorageChange::Orders(change) => return self.change_orders(index, change),
             StorageChange::Custody(change) => return self.change_custody(index, change),
             StorageChange::Compaction(change) => return self.change_compaction(index, change),
+            StorageChange::Live(change) => return self.change_live(index, change),
             StorageChange::Pad(_) => return Outcome::Done,
             StorageChange::Erase(request) if storage.erasure(request.id).is_some() => return Outcome::Done,
             StorageChange::Erase(request) => match self.erase_refusal(request) {
                 Some(refusal) => return refusal,
-                None if self.conflicts_with_timers(request) => return OUTDATED,
+                None if self.conflicts_with_timers(request) || self.may_expire_live(request) => return OUTDATED,
                 None => self.erase(index, request),
             },
             StorageChange::Retain(context, None) => drop(storage.retention.remove(context)),
@@ -62,6 +64,7 @@ impl State {
                 return OUTDATED;
             }
             StorageChange::BeginRound { through, as_of, chunks, .. } => {
+                self.erase_released(*through);
                 self.begin_round(index, *through, *as_of, chunks);
             }
             StorageChange::Examined(chunk, round, record) => {

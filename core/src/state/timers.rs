@@ -10,11 +10,11 @@ use crate::{
     context,
     erasure::{Erase, Erasure, Target},
     event::{Event, EventContent},
-    id::{ContextId, LogIndex, Position},
+    id::{ContextId, FeatureLevel, LogIndex, Position},
     limits::LimitName,
     reason::LimitReached,
     time::Timestamp,
-    timer::{Effect, Guard, Pending, Record, Seen, TIMERS_MAX, record},
+    timer::{Effect, Guard, Pending, Record, Seen, TIMERS_MAX, TIMERS_RESERVE, record},
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
@@ -29,7 +29,7 @@ impl State {
         context: ContextId,
         append: &Append<impl EventContent>,
     ) -> Outcome {
-        if context == ContextId::TIMERS && self.level >= crate::id::FeatureLevel::TIMERS {
+        if context == ContextId::TIMERS && self.level >= FeatureLevel::TIMERS {
             self.contexts
                 .entry(context)
                 .or_insert_with(|| Context { name: record::CONTEXT.into(), ..Context::default() });
@@ -48,9 +48,20 @@ impl State {
                 }
                 outcome
             }
-            Some(Effect::Fire(_)) if self.timers.is_paused => OUTDATED,
-            Some(Effect::Fire(seen)) => self.settle(index, (context, context), seen, append),
-            Some(Effect::Renew(own, seen)) => self.settle(index, (context, *own), seen, append),
+            Some(Effect::Fire(_) | Effect::Recur(..)) if self.timers.is_paused => OUTDATED,
+            Some(Effect::Recur(seen, due, _))
+                if self.timers.get(context, &seen.key).is_none_or(|it| it.due != *due) =>
+            {
+                OUTDATED
+            }
+            Some(Effect::Fire(seen) | Effect::Recur(seen, ..)) => self.settle(index, (context, context), seen, append),
+            Some(Effect::Renew(own, seen) | Effect::Drop(own, seen)) => {
+                self.settle(index, (context, *own), seen, append)
+            }
+            Some(Effect::Trust(time)) => {
+                self.trusted_time = self.trusted_time.max(Some(*time));
+                Outcome::Done
+            }
             Some(Effect::Pause(is_paused)) => {
                 (self.timers.is_paused, self.changed) = (*is_paused, index);
                 Outcome::Done
@@ -65,7 +76,8 @@ impl State {
         keys: impl Iterator<Item = &'k str> + Clone,
     ) -> Option<Outcome> {
         let full = Outcome::Refused(RefusalReason::Limit(LimitReached::new(LimitName::Timers, TIMERS_MAX)));
-        self.refusal_unless_own(context).or_else(|| (!self.timers.has_room(context, keys, TIMERS_MAX)).then_some(full))
+        let limits = (TIMERS_MAX, if self.level >= FeatureLevel::PROCESSES { TIMERS_RESERVE } else { 0 });
+        self.refusal_unless_own(context).or_else(|| (!self.timers.has_room(context, keys, limits)).then_some(full))
     }
 
     fn change_refusal(&self, context: ContextId, guard: &Guard, steps: &[Step]) -> Option<Outcome> {
@@ -95,6 +107,9 @@ impl State {
     }
 
     fn change_timers(&mut self, context: ContextId, steps: &[Step], (first, index): (Position, LogIndex)) {
+        if self.level >= FeatureLevel::PROCESSES && self.timers.count() == 0 {
+            self.trusted_time = Some(self.recorded);
+        }
         let schedule = self.timers.contexts.entry(context).or_default();
         for (key, timer) in steps {
             let pending = timer.map(|(due, record)| match record {
@@ -105,7 +120,7 @@ impl State {
         }
     }
 
-    /// Fires or renews a timer of the context `own`, with an append to `context`.
+    /// Fires, renews or drops a timer of the context `own`, with an append to `context`.
     fn settle(
         &mut self,
         index: LogIndex,
@@ -123,12 +138,15 @@ impl State {
             Some(_) => self.append_events(index, context, append),
         };
         let schedule = self.timers.contexts.get_mut(&own).expect("it has the timer");
-        match outcome {
-            Outcome::AppendRefused(Refusal::Retry) => {}
-            Outcome::Appended(Appended { first, .. }) if context != own => {
-                schedule.set(&seen.key, Some(Pending { record: first, entry: index, ..timer }));
+        match (&outcome, append.timers.as_deref()) {
+            (Outcome::AppendRefused(Refusal::Retry), _) => {}
+            // The next attempt finds the reason, and records it.
+            (Outcome::AppendRefused(_) | Outcome::Refused(_), _) if self.level >= FeatureLevel::PROCESSES => {}
+            (Outcome::Appended(Appended { first, .. }), Some(Effect::Renew(..))) => {
+                schedule.set(&seen.key, Some(Pending { record: *first, entry: index, ..timer }));
                 schedule.renewed = index;
             }
+            (_, Some(Effect::Recur(.., next))) => schedule.set(&seen.key, Some(Pending { due: *next, ..timer })),
             _ => schedule.set(&seen.key, None),
         }
         outcome

@@ -8,18 +8,23 @@
 //! | stream, tags | those of the timer's event |
 //! | key | the id of that event |
 //! | data | the encoded append of the timer; none if the record only identifies a cancellation |
+//! | extensions | `every` in milliseconds, or `cron` and `zone`, if the timer recurs |
+//! | further tags | if a process made the change: [`process_tag`], and [`event_tag`] unless it cancels |
+//! | schema | the position of the event that the process handled |
 
 use alloc::{
     format,
     string::{String, ToString},
     vec::Vec,
 };
+use core::time::Duration;
 
 use uuid::Uuid;
 
+use super::{Recurrence, Setter, TimerChange};
 use crate::{
     event::{DataKind, Event, EventContent},
-    id::ContextId,
+    id::{ContextId, Position},
 };
 
 /// The name of the context of the records, which no other context can have.
@@ -53,4 +58,46 @@ pub fn owner(context: ContextId, event: &impl EventContent) -> Option<ContextId>
 #[must_use]
 pub fn event_id(record: &impl EventContent) -> Option<Uuid> {
     record.key()?.parse().ok()
+}
+
+/// Adds the recurrence and the setter of a change to its record.
+#[must_use]
+pub fn completed(mut record: Event, change: &TimerChange) -> Event {
+    let (every, cron, zone) = change.recurrence().cloned().map(Recurrence::into_parts).unwrap_or_default();
+    let parts = [("every", every.map(|ms| ms.to_string())), ("cron", cron), ("zone", zone)];
+    record.extensions.extend(parts.into_iter().filter_map(|(name, value)| Some((name.into(), value?))));
+    if let Some(Setter { process, cause }) = change.setter {
+        record.tags.push(process_tag(process));
+        record.tags.extend(change.set.iter().map(|timer| event_tag(timer.event.id)));
+        record.schema = Some(cause.0.to_string());
+    }
+    record
+}
+
+/// Returns the tag of the changes that a process has made.
+#[must_use]
+pub fn process_tag(process: u128) -> String {
+    format!("\0p{process:x}")
+}
+
+/// Returns the tag of a process's timer whose event has this id.
+#[must_use]
+pub fn event_tag(id: Uuid) -> String {
+    format!("\0e{:x}", id.as_u128())
+}
+
+/// Returns [`Setter::cause`].
+#[must_use]
+pub fn cause(record: &Event) -> Option<Position> {
+    record.schema.as_ref()?.parse().ok().map(Position)
+}
+
+/// Returns the rule of a timer that recurs.
+#[must_use]
+pub fn recurrence(record: &Event) -> Option<Recurrence> {
+    let part = |name| record.extensions.iter().find(|(it, _)| it == name).map(|(_, value)| value.clone());
+    match part("every") {
+        Some(ms) => Some(Recurrence::Every(Duration::from_millis(ms.parse().ok()?))),
+        None => Some(Recurrence::cron(part("cron")?, part("zone")?)),
+    }
 }

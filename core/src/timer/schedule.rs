@@ -61,7 +61,7 @@ impl Timers {
     /// Returns a pending timer.
     #[must_use]
     pub fn get(&self, context: ContextId, key: &str) -> Option<Pending> {
-        self.contexts.get(&context)?.by_key.get(&key.into()).copied()
+        self.contexts.get(&context)?.get(key)
     }
 
     /// Returns the earliest due time.
@@ -70,9 +70,16 @@ impl Timers {
         self.contexts.values().filter_map(Schedule::first_due).min()
     }
 
-    /// Returns whether there are at most `max` timers after these are set. Replacing a timer is always possible.
-    pub fn has_room<'k>(&self, context: ContextId, keys: impl Iterator<Item = &'k str> + Clone, max: u32) -> bool {
-        let room = (max as usize).saturating_sub(self.count());
+    /// Returns whether these timers can be set. Beyond `max`, a context may have only as many as remain of the reserve,
+    /// so that none can take the last room from the others. Replacing a timer is always possible.
+    pub fn has_room<'k>(
+        &self,
+        context: ContextId,
+        keys: impl Iterator<Item = &'k str> + Clone,
+        (max, reserve): (u32, u32),
+    ) -> bool {
+        let (all, own) = (self.count(), self.contexts.get(&context).map_or(0, Schedule::count));
+        let room = (max as usize).saturating_sub(all).max(((max + reserve) as usize).saturating_sub(all + own) / 2);
         keys.clone().count() <= room || keys.filter(|key| self.get(context, key).is_none()).count() <= room
     }
 }
@@ -86,6 +93,12 @@ impl Pending {
 }
 
 impl Schedule {
+    /// Returns the timer of a key.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<Pending> {
+        self.by_key.get(&key.into()).copied()
+    }
+
     /// Returns the number of its timers.
     #[must_use]
     pub const fn count(&self) -> usize {

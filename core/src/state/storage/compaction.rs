@@ -93,7 +93,7 @@ impl State {
         compaction.contexts.contains(&context)
             && !self.safeguards.retention.held.contains(&context)
             && (first_position(&compaction.floors, context).next()..=self.head(context)).contains(&floor.position)
-            && floor.last_entry < self.storage.rules.all_before(context)
+            && floor.last_entry < self.storage.rules.none_before(context)
             && self.needed_by_processors(context).all(|(_, needed)| needed >= floor.position)
     }
 

@@ -54,13 +54,16 @@ impl State {
         Outcome::Done
     }
 
-    /// Returns the shortest retention period for which an event or a base has yet to be measured.
+    /// Returns the shortest retention period for which anything has yet to be measured.
     #[must_use]
     pub fn running_period(&self) -> Option<Duration> {
         let running = self.storage.retention.iter().filter_map(|(context, ms)| {
             let (known, period) = (self.contexts.get(context)?, Duration::from_millis(*ms));
             let has_events = known.tail.head().0 > 0 && known.appended >= self.storage.rules.all_before(*context);
-            (has_events && self.safeguards.retention.ages.of(known.appended) <= period).then_some(period)
+            let records = self.contexts.get(&ContextId::TIMERS).filter(|_| self.timers.contexts.contains_key(context));
+            let deleted = self.processes.get(context).and_then(|live| *live.managers.values().max()?);
+            let last = has_events.then_some(known.appended).max(records.map(|it| it.appended)).max(deleted)?;
+            (self.safeguards.retention.ages.of(last) <= period).then_some(period)
         });
         running.chain(self.compaction_period().filter(|period| !period.is_zero())).min()
     }
@@ -115,6 +118,7 @@ impl State {
         let move_deadline = |deadline: &mut Timestamp| *deadline = to.after(deadline.since(from));
         let move_start = |start: &mut Timestamp| *start = to.min(*start);
         self.access.invitations.values_mut().for_each(|invitation| move_deadline(&mut invitation.expires));
+        self.trusted_time.iter_mut().for_each(move_start);
         self.promotions.values_mut().for_each(|promotion| move_start(&mut promotion.since));
         self.resets.values_mut().flat_map(|it| &mut it.resets).for_each(|reset| move_start(&mut reset.recorded));
         for processor in self.processors.values_mut() {

@@ -130,7 +130,7 @@ fn erasing_by_age_waits_until_pending_timers_are_renewed_and_refuses_their_old_r
 #[test]
 fn p10_timers_max_refuses_new_keys_but_no_replacement() {
     let timers = Log::with_timer().state.timers;
-    let has_room = |keys: &[&str], max| timers.has_room(OWN, keys.iter().copied(), max);
+    let has_room = |keys: &[&str], max| timers.has_room(OWN, keys.iter().copied(), (max, 0));
     assert!(has_room(&["key"], 1) && has_room(&["key", "new"], 2));
     assert!(!has_room(&["new"], 1) && !has_room(&["new", "other"], 2));
 }
@@ -146,4 +146,30 @@ fn timers_are_listed_from_any_key_or_place() {
         assert_eq!((count(Bound::Included(&key)), count(Bound::Excluded(&key))), ((1_000 - nth) / 2, (999 - nth) / 2));
         assert_eq!(schedule.by_place(Some(&timer(nth / 2).place())).count() as u64, nth / 2);
     }
+}
+
+#[test]
+fn p10_no_context_takes_the_last_room_for_timers() {
+    let mut timers = crate::timer::Timers::default();
+    let counts = [7, 8, 9].map(ContextId).map(|context| {
+        while timers.has_room(context, ["new"].into_iter(), (200, 48)) {
+            let record = Position(timers.count() as u64);
+            let timer = Pending { due: Timestamp(1), record, entry: LogIndex(1) };
+            timers.contexts.entry(context).or_default().set(&alloc::format!("{record}"), Some(timer));
+        }
+        timers.contexts[&context].count()
+    });
+    assert_eq!(counts, [200, 24, 12]);
+}
+
+#[test]
+fn an_occurrence_moves_its_timer_once_and_a_refused_one_leaves_it_for_the_reason() {
+    let mut log = Log::with_timer();
+    log.state.level = FeatureLevel::PROCESSES;
+    let recur = Effect::Recur(log.seen(), Timestamp(5), Timestamp(9));
+    let occurrence = |id| Append { events: vec![event(id)], ..Append::default() };
+    assert!(matches!(log.timed(OWN, occurrence(2), recur.clone()), Outcome::Appended(_)));
+    assert_eq!(log.timed(OWN, occurrence(3), recur), OUTDATED);
+    assert!(matches!(log.fire(&log.seen(), anything()), Outcome::AppendRefused(_)));
+    assert_eq!(log.pending().unwrap().due, Timestamp(9));
 }

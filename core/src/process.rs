@@ -1,0 +1,136 @@
+//! The rules of processes. A *process* is what a process manager has recorded for one sequence since the last
+//! [end](END_TYPE) in its stream.
+//!
+//! All that a node decides about a process follows from the log. The id of each record names the event for which it was
+//! recorded, so the state as of any event can be found again, also in a copy.
+
+use alloc::{format, string::String, vec::Vec};
+use core::time::Duration;
+
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::{
+    command::Output,
+    event::Event,
+    id::Position,
+    timer::{Setter, TimerChange, record},
+};
+
+/// The type of the event that ends a process.
+pub const END_TYPE: &str = "evener.process-ended.v1";
+
+/// The extension of the first record after an end. It shows that the state is whole once the end is dropped.
+pub const START_EXTENSION: &str = "processstart";
+
+/// The record of a change is stored before the change takes effect, by much less than this. An older record cannot
+/// have superseded a timer that has fired: it is from an attempt that failed.
+pub const CHANGE_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// What the id of an emitted event says about it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin<'e> {
+    /// The name of the processor.
+    pub processor: &'e str,
+    /// The name of its component; `0` if it has none.
+    pub component: &'e str,
+    /// The id of the handled event.
+    pub cause: Uuid,
+    /// The position of that event, if it is one of a merged context.
+    pub position: Option<Position>,
+    /// The id with which it was set, if it is the event of a timer.
+    pub timer: Option<&'e str>,
+}
+
+impl<'e> Origin<'e> {
+    /// Returns the origin of an event; `None` if no handler has emitted it.
+    #[must_use]
+    pub fn of(event: &'e Event) -> Option<Self> {
+        let given = event.given_id.as_deref()?;
+        let parts: Vec<_> = given.splitn(8, '/').collect();
+        let [processor, _version, component, ref middle @ .., number] = parts[..] else { return None };
+        let (cause, position) = match *middle {
+            [cause] => (cause, None),
+            [cause, position] | [_, position, cause] => (cause, Some(Position(position.parse().ok()?))),
+            _ => return None,
+        };
+        let occurrence = number.find('@').map_or(0, |at| number.len() - at);
+        let timer = number.starts_with("timer-").then(|| &given[..given.len() - occurrence]);
+        Some(Self { processor, component, cause: cause.parse().ok()?, position, timer })
+    }
+
+    /// Returns the origin of an event that a processor has emitted to a stream below its own name.
+    #[must_use]
+    pub fn of_record(event: &'e Event) -> Option<Self> {
+        let manager = manager_of(event.stream.as_deref()?)?;
+        Self::of(event).filter(|origin| origin.processor == manager && origin.timer.is_none())
+    }
+}
+
+/// Returns what precedes the name of a sequence in the streams of a processor, whose component may be empty.
+#[must_use]
+pub fn prefix(processor: &str, component: &str) -> String {
+    if component.is_empty() { format!("{processor}/") } else { format!("{processor}/{component}/") }
+}
+
+/// Returns the name of the only processor that can have a process in this stream.
+#[must_use]
+pub fn manager_of(stream: &str) -> Option<&str> {
+    stream.split_once('/').map(|(manager, _)| manager)
+}
+
+/// Returns [`Setter::process`] for a stream.
+#[must_use]
+pub fn hash(stream: &str) -> u128 {
+    xxh3_128(stream.as_bytes())
+}
+
+/// Returns whether an event ends the process in a stream.
+#[must_use]
+pub fn ends(event: &Event, stream: &str) -> bool {
+    event.kind == END_TYPE && event.stream.as_deref() == Some(stream)
+}
+
+/// Returns whether a process has replaced or cancelled a timer, with the record `change`, before it has come to that
+/// timer's event at the position `fired`.
+#[must_use]
+pub fn supersedes(change: &Event, timer: &Event, fired: Position) -> bool {
+    let cause = record::cause(change);
+    change.source == timer.source && record::cause(timer) < cause && cause < Some(fired)
+}
+
+/// The state of a process as of an event.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AsOf {
+    /// Its records are at this position or later.
+    pub from: Position,
+    /// The position of the first record for this event or a later one, if there is any.
+    pub to: Option<Position>,
+    /// Whether that is a record for this very event, which was therefore handled before.
+    pub is_repeated: bool,
+    /// Whether an earlier process has ended in its stream, and nothing was recorded since.
+    pub is_restart: bool,
+}
+
+impl AsOf {
+    /// Turns what a handler has emitted into what is stored. `pending` has the keys of the process's timers, if it ends.
+    pub fn complete(self, output: &mut Output, stream: &str, cause: Position, pending: Option<Vec<String>>) {
+        let Output { events, timers } = output;
+        if self.is_repeated {
+            // A copy has other recorded times, so the handler may decide otherwise. It lacks the timers, though.
+            events.clear();
+        }
+        events.sort_by_key(|event| ends(event, stream));
+        if let Some(first) = events.iter_mut().find(|it| self.is_restart && it.stream.as_deref() == Some(stream)) {
+            first.extensions.retain(|(name, _)| name != START_EXTENSION);
+            first.extensions.push((START_EXTENSION.into(), "true".into()));
+        }
+        match pending {
+            Some(pending) => {
+                timers.iter_mut().for_each(|change| change.set = None);
+                timers.extend(pending.into_iter().map(|key| TimerChange::new(key, None)));
+            }
+            None => timers.iter_mut().for_each(|it| it.setter = Some(Setter { process: hash(stream), cause })),
+        }
+    }
+}
