@@ -34,14 +34,15 @@ pub const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 /// which processors are scaled, version 11 had the type of each letter as a text, version 13 listed all letters, in
 /// version 14 commands and webhooks handled one event of a segment at a time, in version 15 the latest events
 /// always had digests, version 16 had no pending resets, version 17 no access tokens, and version 18 no erasures.
-pub const VERSION: u16 = 23;
+pub const VERSION: u16 = 24;
 
 /// The older versions that are converted, because replaying their log may mean downloading the whole archive.
-const CONVERTED: [SmallFile; 4] = [
+const CONVERTED: [SmallFile; 5] = [
     SmallFile { version: 19, ..FILE },
     SmallFile { version: 20, ..FILE },
     SmallFile { version: 21, ..FILE },
     SmallFile { version: 22, ..FILE },
+    SmallFile { version: 23, ..FILE },
 ];
 
 /// Appends the fields that the state has gained at its end since an image of this version.
@@ -58,6 +59,10 @@ pub(crate) fn extend_image(image: &mut Vec<u8>, version: u16) {
     if version < 23 {
         let State { databases, declared, added, .. } = State::default();
         crate::codec::put(image, &(databases, declared, added));
+    }
+    if version < 24 {
+        let State { trusted_time, processes, .. } = State::default();
+        crate::codec::put(image, &(trusted_time, processes));
     }
 }
 

@@ -123,7 +123,9 @@ impl Eraser {
         let chunk = self.reader.journal.sealed_chunk_of(location.index);
         if !erases && location.index < self.rules.end() && chunk.is_none_or(|it| !self.untouched.contains(&it.first)) {
             let read = self.reader.fetch_stored(&[location], 0, |location, own, event| {
-                erases = self.rules.erases(own, location.index, &borrow_event(event)?);
+                // What quotes a spared event expires all the same.
+                erases = location.index < self.rules.all_before(own)
+                    || self.rules.erases(own, location.index, &borrow_event(event)?);
                 Ok(true)
             });
             read.map_err(survey::io_error)?;

@@ -17,6 +17,7 @@ mod long_entry;
 mod packed;
 mod prefetch;
 mod records;
+mod walk;
 
 use std::{io, sync::Arc};
 
@@ -88,6 +89,15 @@ pub struct Query<'q> {
     pub stream: Option<&'q str>,
     /// Whether the last event comes first. The range is the same.
     pub backwards: bool,
+}
+
+impl Query<'_> {
+    /// Returns the query for all events of a context, one at a time.
+    #[must_use]
+    pub const fn all(context: ContextId) -> Self {
+        static ANY: Criteria = Criteria::ANY;
+        Self { context, from: Position(0), to: None, limit: 1, criteria: &ANY, stream: None, backwards: false }
+    }
 }
 
 /// An event in the log.

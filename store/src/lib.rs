@@ -54,6 +54,7 @@ pub mod codec;
 pub mod fields;
 pub mod index;
 pub mod payload;
+pub mod process;
 #[cfg(test)]
 mod samples;
 pub mod timer;

@@ -164,7 +164,10 @@ impl Survey {
         };
         self.add_records(reader, (target, &events), storage.rules.all_before(context)..end)?;
         if let Target::Before(..) | Target::Expired(_) | Target::Context = target {
-            let entries = storage.rules.all_before(context)..end;
+            let entries = match target {
+                Target::Expired(_) => storage.rules.all_before(context)..end,
+                _ => storage.rules.none_before(context)..end,
+            };
             self.add_chunks(index, events.clone().in_entries(index, entries.clone())?)?;
             self.add_chunks(index, snapshots.clone().in_entries(index, entries)?)?;
             self.expire_refused(context, end);
@@ -200,6 +203,20 @@ impl Survey {
             }
         }
         Ok(())
+    }
+
+    /// Adds the events and snapshots of a stream in some entries, which retention no longer spares.
+    pub fn add_released(
+        &mut self,
+        reader: &EventReader,
+        context: ContextId,
+        stream: &str,
+        entries: &Range<LogIndex>,
+    ) -> io::Result<()> {
+        let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(context)]));
+        [Selection::all(context, Criteria::default()), snapshots].iter().try_for_each(|all| {
+            self.add_chunks(&reader.index, all.of_stream(stream).in_entries(&reader.index, entries.clone())?)
+        })
     }
 
     /// Returns the number of the chunk of an entry.

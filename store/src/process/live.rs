@@ -1,0 +1,77 @@
+//! The search for the [processes that retention spares](evener_core::erasure::live).
+
+use std::{collections::BTreeSet, ops::Range};
+
+use evener_core::{
+    criteria::Criteria,
+    erasure::live::{Found, LiveProcesses, Searched},
+    id::{ContextId, LogIndex, Position},
+    process::{END_TYPE, Origin},
+};
+
+use super::ProcessStream;
+use crate::{
+    EventReader, Stored,
+    events::{Query, ReadError},
+};
+
+/// A step ends after this many streams, or events, in either of its two searches.
+const STEP_STREAMS_MAX: usize = 128;
+const STEP_EVENTS_MAX: usize = 65_536;
+
+/// Takes the next step for the entries that are about to expire. Also returns whether it is the last one.
+pub fn search(
+    events: &EventReader,
+    context: ContextId,
+    live: &LiveProcesses,
+    expiring: Range<LogIndex>,
+) -> Result<(Found, bool), ReadError> {
+    let (head, mut streams, all) = (events.head(context), BTreeSet::new(), Query::all(context));
+    let from = events.position_at(context, expiring.start)?.max(live.searched.records);
+    let to = events.position_at(context, expiring.end)?.max(from);
+    let is_record =
+        |it: &Stored| Origin::of_record(&it.event).is_some_and(|it| live.managers.contains_key(it.processor));
+    let records = collect(events, Query { from, ..all }, to, is_record, &mut streams)?;
+    let entries = match records < to {
+        true => events.index.location(context, records)?.map_or(expiring.start, |next| next.index),
+        false => expiring.end,
+    };
+
+    let is_spared = |it: &Stored| it.event.stream.as_deref().is_some_and(|it| live.spared.contains_key(&it.into()));
+    let from = if live.spared.is_empty() { head } else { live.searched.ends };
+    let ends =
+        collect(events, Query { from, criteria: &Criteria::types([END_TYPE]), ..all }, head, is_spared, &mut streams)?;
+
+    let searched = Searched { records, entries: entries.max(live.searched.entries), ends };
+    let mut found = Found { after: live.changed, searched, ..Found::default() };
+    for name in streams {
+        let stream = ProcessStream { events, context, name: &name };
+        let first = stream.first_after(stream.last_end(None)?)?.filter(|it| it.position < records).map(|it| it.index);
+        let known = live.spared.get(&name.as_str().into()).copied();
+        if first.is_some() != known.is_some() || first > known {
+            found.streams.push((name, first));
+        }
+    }
+    Ok((found, (records, ends) == (to, head)))
+}
+
+/// Adds the streams of the wanted events before a position, and returns the position at which the step ends.
+fn collect(
+    events: &EventReader,
+    query: Query<'_>,
+    to: Position,
+    is_wanted: impl Fn(&Stored) -> bool,
+    streams: &mut BTreeSet<String>,
+) -> Result<Position, ReadError> {
+    let streams_max = streams.len() + STEP_STREAMS_MAX;
+    for (nth, stored) in events.walk(Query { to: Some(to), limit: STEP_STREAMS_MAX, ..query }).enumerate() {
+        let stored = stored?;
+        if streams.len() == streams_max || nth == STEP_EVENTS_MAX {
+            return Ok(stored.position);
+        }
+        if is_wanted(&stored) {
+            streams.extend(stored.event.stream);
+        }
+    }
+    Ok(to)
+}
