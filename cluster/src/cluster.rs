@@ -51,7 +51,7 @@ pub use self::{
     fence::Adoption,
     member_status::StatusProvider,
     storage::{OtherReaders, StorageStatus},
-    timers::records::ListedTimer,
+    timers::{records::ListedTimer, recurrence::first_due},
 };
 use crate::{
     applied::watchers::Watcher,

@@ -41,7 +41,10 @@ pub use self::net::sim_wire;
 pub use self::{
     applied::{view::Applied, watchers::Watcher},
     catch_up::join::incarnation,
-    cluster::{Adoption, Cluster, Expiry, ListedTimer, LogCut, OtherReaders, Selector, StatusProvider, StorageStatus},
+    cluster::{
+        Adoption, Cluster, Expiry, ListedTimer, LogCut, OtherReaders, Selector, StatusProvider, StorageStatus,
+        first_due,
+    },
     config::Config,
     error::{Class, Error, ErrorReason, StartError},
     liveness::{disk_reserve::DiskStatus, leadership::Leadership},

@@ -139,6 +139,13 @@ impl LogClock {
         actual
     }
 
+    /// Sets the log's time forward, for tests.
+    pub(crate) fn advance(&self, by: Duration) {
+        let time = self.wall().after(by);
+        let mut seen = self.seen.lock();
+        *seen = (time, Instant::now(), seen.2);
+    }
+
     /// Returns how far the log's time is ahead of a correct wall clock.
     pub(crate) fn log_ahead(&self) -> Duration {
         self.wall().since(self.steady())

@@ -361,7 +361,8 @@ impl AppliedState {
 const fn erases<E>(command: &Command<E>) -> bool {
     matches!(
         command,
-        Command::Storage(StorageChange::Erase(_) | StorageChange::EraseCopies(..)) | Command::RaiseLevel(_)
+        Command::Storage(StorageChange::Erase(_) | StorageChange::EraseCopies(..) | StorageChange::BeginRound { .. })
+            | Command::RaiseLevel(_)
     )
 }
 

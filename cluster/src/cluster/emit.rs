@@ -31,7 +31,7 @@ impl Cluster {
         let sizes: Vec<usize> = emits.iter().zip(&timers).map(bytes).collect();
         // The records of timers are stored before the log can refuse their command. One that is sent again must not
         // store them again, because they may have been erased since.
-        if timers.iter().flatten().any(|change| change.set.is_some()) {
+        if timers.iter().flatten().any(TimerChange::has_record) {
             self.barrier().await?;
             let state = self.state();
             for (emit, timers) in emits.iter_mut().zip(&mut timers) {

@@ -10,8 +10,12 @@ use evener_core::{
     },
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
+    timer::record,
 };
-use evener_store::index::{EventLocation, Wanted};
+use evener_store::{
+    events::Query,
+    index::{EventLocation, Wanted},
+};
 
 use super::Cluster;
 use crate::blocking;
@@ -27,6 +31,8 @@ pub struct Expiry {
     pub last_recorded: Option<Timestamp>,
     /// Those before this position, which are in the entries before this one, can be erased now.
     pub erasable: (Position, LogIndex),
+    /// Whether those entries have a timer's record whose period has ended.
+    pub has_records: bool,
     /// The processors that still need expired events.
     pub waits_for: Vec<String>,
     /// What else keeps expired events, unless it will end soon.
@@ -50,7 +56,8 @@ impl Cluster {
         // The index follows the state.
         self.applied_state.view.wait_applied(last).await;
         let (index, own) = (self.applied_state.index.clone(), self.clock.ages.lock().clone());
-        let agreed = self.agreed_time();
+        let is_full = self.with_state(|state, _| state.processes.contains_key(&context) && !state.can_spare_more());
+        let (agreed, events) = (self.agreed_time(), self.events.clone());
         let now = agreed.unwrap_or_else(|| self.wall_time());
         blocking::run(move || {
             let recorded = |it: EventLocation| resets.ordered(context, it.position, it.recorded);
@@ -58,6 +65,9 @@ impl Cluster {
                 measured.of(it.index).max(own.of(it.index)).max(confirmed.age(it.index, recorded(it), now))
             };
             let before = |entry| index.partition(context, |event| event.index < entry);
+            let (from, criteria) =
+                (events.position_at(ContextId::TIMERS, erased)?, &Criteria::types([record::kind(context)]));
+            let record = events.locate(&Query { from, criteria, ..Query::all(ContextId::TIMERS) })?;
             let erased = before(erased)?;
             let proven = index.partition(context, |it| it.index <= last && age(it) > period)?;
             let dated = index.partition(context, |it| it.index <= last && now.since(recorded(it)) > period)?;
@@ -67,6 +77,7 @@ impl Cluster {
             let (mut end, hold) = match agreed {
                 _ if is_held => (erased, Some(Hold::Restored)),
                 None => (erased, youngest.map(|_| Hold::ClocksDisagree)),
+                Some(_) if is_full => (erased, youngest.map(|_| Hold::Processes)),
                 Some(_) => (proven, youngest.is_some_and(is_late).then_some(Hold::Unconfirmed)),
             };
             let mut waits_for = Vec::new();
@@ -80,7 +91,8 @@ impl Cluster {
             // Up to the next event, so that the snapshots and repetitions that follow the last one expire with it.
             let entry = index.location(context, end)?.map_or(last.next(), |next| next.index.min(last.next()));
             let last_recorded = youngest.map(recorded);
-            Ok(Expiry { erased, expired, last_recorded, erasable: (end, entry), waits_for, hold })
+            let has_records = !is_held && record.is_some_and(|it| it.index < entry && age(it) > period);
+            Ok(Expiry { erased, expired, last_recorded, erasable: (end, entry), has_records, waits_for, hold })
         })
         .await
     }

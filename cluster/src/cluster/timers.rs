@@ -1,29 +1,29 @@
 //! Setting and cancelling timers, in the steps that [`evener_core::timer`] describes.
 
+mod clock;
 pub(crate) mod records;
+pub(crate) mod recurrence;
+mod renewal;
 
-use std::{
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::Duration,
-};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use evener_core::{
     append::{Append, Appended, Checked, Refusal, Request, Stamp},
-    clocks::{self, Bounds},
     command::{Command, Outcome, commands_of},
+    erasure::compaction::DROPPED_TYPE,
     id::{ContextId, FeatureLevel, LogIndex, Position},
     time::Timestamp,
-    timer::{self, Due, Effect, Guard, Record, TimerChange},
+    timer::{self, Effect, Guard, NewTimer, Record, TimerChange},
     tracking::Tracking,
 };
 use evener_store::{payload::EncodedCommand, timer::to_record};
 use futures::future::try_join_all;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use super::{Cluster, append::answer_of, propose::RETRY_DELAY};
+use super::{Cluster, append::answer_of};
 use crate::{
-    error::{Class, Error, ErrorReason},
+    error::{Error, ErrorReason},
     propose::proposal::Group,
     unique_id::{IdPurpose, unique_id},
 };
@@ -65,8 +65,13 @@ impl Cluster {
         self.check_level(FeatureLevel::TIMERS)?;
         timer::within(&self.state().limits, &request.events, changes)?;
         let head = self.events.head(request.context);
-        if let Some((condition, it)) = (0..).zip(conditions).find(|(_, condition)| condition.marker > head) {
+        if let Some((condition, it)) = (0..).zip(conditions.clone()).find(|(_, condition)| condition.marker > head) {
             return Err(Refusal::Ahead { condition, marker: it.marker, head }.into());
+        }
+        let dropped = Position(1)..self.events.first(request.context);
+        if let Some((condition, it)) = (0..).zip(conditions).find(|(_, condition)| dropped.contains(&condition.marker))
+        {
+            return Err(Refusal::Conflict { condition, position: it.marker, kind: DROPPED_TYPE.into() }.into());
         }
         let mut is_repeated = false;
         loop {
@@ -140,7 +145,7 @@ impl Cluster {
         };
         self.check_disk()?;
         let step = |(nth, change): (u32, &TimerChange)| {
-            (change.key.clone(), change.set.as_ref().map(|timer| (timer.due.at(now), Record::Own(nth))))
+            (change.key.clone(), change.set.as_ref().map(|timer| (due(timer, now), Record::Own(nth))))
         };
         let timers = Some(Box::new(Effect::Change { context, guard, steps: (0..).zip(changes).map(step).collect() }));
         Ok(match self.propose_attempt(ContextId::TIMERS, Append { timers, ..Append::new(records, stamp) }).await? {
@@ -162,8 +167,9 @@ impl Cluster {
         all: &[&[TimerChange]],
         deadline: Instant,
     ) -> Result<Vec<Option<Box<Effect>>>, Error> {
-        let set = || all.iter().copied().flatten().filter(|change| change.set.is_some());
-        if let Some(Outcome::Refused(why)) = self.state().timers_refusal(context, set().map(|it| it.key.as_str())) {
+        let set = || all.iter().copied().flatten().filter(|change| change.has_record());
+        let keys = set().filter(|change| change.set.is_some()).map(|change| change.key.as_str());
+        if let Some(Outcome::Refused(why)) = self.state().timers_refusal(context, keys) {
             return Err(why.into());
         }
         let (mut places, mut now) = (Vec::new(), Timestamp(0));
@@ -191,8 +197,9 @@ impl Cluster {
             }
         }
         let mut places = places.into_iter();
-        let mut step = |TimerChange { key, set }: &TimerChange| {
-            (key.clone(), set.as_ref().map(|timer| (timer.due.at(now), places.next().expect("each has a record"))))
+        let mut step = |change: &TimerChange| {
+            let place = change.has_record().then(|| places.next().expect("each has a record"));
+            (change.key.clone(), change.set.as_ref().map(|timer| due(timer, now)).zip(place))
         };
         let effect = |changes: &&[TimerChange]| {
             let steps = changes.iter().map(&mut step).collect();
@@ -209,7 +216,8 @@ impl Cluster {
         as_leader: bool,
     ) -> Result<Vec<(LogIndex, Outcome)>, Error> {
         // A renewal may use the disk's reserve, because the erasure that waits for it frees space.
-        let is_renewal = |append: &Append| matches!(append.timers.as_deref(), Some(Effect::Renew(..)));
+        let is_renewal =
+            |append: &Append| matches!(append.timers.as_deref(), Some(Effect::Renew(..) | Effect::Drop(..)));
         let events = appends.iter().map(|append| if is_renewal(append) { 0 } else { append.events.len() as u32 });
         let events: Vec<_> = events.collect();
         let commands: Vec<_> = appends.into_iter().map(|it| EncodedCommand::new(&Command::Append(it))).collect();
@@ -234,73 +242,26 @@ impl Cluster {
         unique_id(self.config.random_id, IdPurpose::Timer, self.timers.records.fetch_add(1, Relaxed))
     }
 
-    /// Keeps all timers from firing, or lets them fire again.
+    /// Keeps all timers from firing, or lets them fire again, also after a step of the clocks.
     ///
     /// # Errors
     ///
     /// Those of [`Cluster::append`].
     pub async fn pause_timers(&self, is_paused: bool) -> Result<(), Error> {
         self.propose(Command::pause_timers(is_paused)).await?;
+        if !is_paused {
+            self.trust_time(true).await?;
+        }
         self.barrier().await.map(drop)
-    }
-
-    /// Returns what the clocks of a majority of the voters show, if they are known.
-    fn clock_bounds(&self) -> Option<Bounds> {
-        let voters: Vec<_> = self.consensus.status().voters.into_iter().collect();
-        let age_max = self.config.raft.heartbeat * super::time::OFFSET_HEARTBEATS;
-        // An answer from before this machine was suspended is older than its age shows.
-        let woke = self.suspend_detector.lock().last_resumed(Instant::now(), self.wall.boot());
-        let mut clocks = self.heartbeats.clocks(&voters, woke.map_or(age_max, |woke| woke.elapsed().min(age_max)));
-        let own = self.wall.wall();
-        clocks.extend(voters.contains(&self.me()).then_some((own, own)));
-        let (least, most) = clocks.into_iter().unzip();
-        let (least, most) = (clocks::bounds(least, voters.len())?, clocks::bounds(most, voters.len())?);
-        Some(Bounds { reached: least.reached, unpassed: most.unpassed })
-    }
-
-    /// Returns the time from which the delays of these timers are counted. One clock that is behind cannot lower it.
-    /// If one may be far ahead, this fails, because the timers would be late by as much.
-    async fn time_for_setting<'c>(
-        &self,
-        changes: impl IntoIterator<Item = &'c TimerChange>,
-        deadline: Instant,
-    ) -> Result<Timestamp, Error> {
-        if changes.into_iter().flat_map(|change| &change.set).all(|timer| matches!(timer.due, Due::At(_))) {
-            return Ok(Timestamp(0));
-        }
-        loop {
-            match self.clock_bounds() {
-                Some(bounds) if bounds.agree() => return Ok(bounds.unpassed.after(self.advanced())),
-                Some(_) => {
-                    let why = "no majority of the voters agrees on the time, so a delay cannot be counted: \
-                               synchronize their clocks";
-                    let error = Error::new(Class::Overloaded, why).retry_after(Duration::from_secs(1));
-                    return Err(Error { reason: Some(ErrorReason::Clocks), ..error });
-                }
-                None if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
-                None => return Err(Error::no_leader(self.config.proposer.deadline)),
-            }
-        }
-    }
-
-    /// Returns the time up to which timers fire. One clock that is ahead cannot raise it.
-    #[must_use]
-    pub fn time_for_firing(&self) -> Option<Timestamp> {
-        Some(self.clock_bounds()?.reached.min(self.log_time()).after(self.advanced()))
-    }
-
-    fn advanced(&self) -> Duration {
-        Duration::from_millis(self.timers.advanced_ms.load(Relaxed))
-    }
-
-    /// Advances the time of timers on this node alone, for tests with one node.
-    pub fn advance_timers(&self, by: Duration) {
-        self.timers.advanced_ms.fetch_add(Timestamp(0).after(by).0, Relaxed);
-        self.applied_state.timers_changed.notify_one();
     }
 
     /// Returns the position of the next record.
     fn records_head(&self) -> Position {
         self.events.head(ContextId::TIMERS)
     }
+}
+
+/// Returns the due time of a timer whose recurrence was checked.
+fn due(timer: &NewTimer, now: Timestamp) -> Timestamp {
+    recurrence::first_due(&timer.due, now).unwrap_or(timer::DUE_MAX)
 }

@@ -72,17 +72,21 @@ async fn lead(node: &Cluster) -> io::Result<()> {
 /// Returns the floors that can rise.
 async fn next_floors(node: &Cluster) -> io::Result<Floors> {
     let (erased, last) = node.with_state(|State { safeguards, storage, .. }, last| {
-        (Vec::from_iter(safeguards.compaction.contexts.iter().map(|id| (*id, storage.rules.all_before(*id)))), last)
+        (Vec::from_iter(safeguards.compaction.contexts.iter().map(|id| (*id, storage.rules.none_before(*id)))), last)
     });
-    let mut floors = Floors::new();
+    let (mut floors, mut failure) = (Floors::new(), None);
     for (context, before) in erased {
         // The index follows the state.
         node.applied_state.view.wait_applied(last).await;
         let index = node.applied_state.index.clone();
         let floor = blocking::run(move || floor_before(&index, context, before)).await?;
-        floors.extend(floor.filter(|floor| node.state().may_drop(context, floor)).map(|floor| (context, floor)));
+        let Some(floor) = floor.filter(|floor| node.state().may_drop(context, floor)) else { continue };
+        match Box::pin(node.renew_for_floor(context, floor.position)).await {
+            Ok(is_renewed) => floors.extend(is_renewed.then_some((context, floor))),
+            Err(error) => failure = Some(io::Error::other(error)),
+        }
     }
-    Ok(floors)
+    failure.filter(|_| floors.is_empty()).map_or(Ok(floors), Err)
 }
 
 /// Returns the floor that drops the events before an entry, if there are any.

@@ -75,13 +75,25 @@ async fn survey(node: &Cluster, through: LogIndex) -> io::Result<Option<Vec<Stor
     let leads = node.leads_storage();
     let due = node.with_state(|state, as_of| {
         let is_due = leads && state.storage.hiding().any(|erasure| erasure.index <= through);
-        is_due.then(|| (state.storage.clone(), state.chunk_copies(), state.events_with_copies(), as_of))
+        let released =
+            || Vec::from_iter(state.releasing(through).map(|(context, live)| (context, live.released.clone())));
+        is_due.then(|| (state.storage.clone(), state.chunk_copies(), state.events_with_copies(), released(), as_of))
     });
-    let Some((storage, copies, copied, as_of)) = due else { return Ok(None) };
+    let Some((storage, copies, copied, released, as_of)) = due else { return Ok(None) };
     // The index follows the state.
     node.applied_state.view.wait_applied(as_of).await;
     let (events, previous) = (node.events.clone(), storage.round);
-    let survey = crate::blocking::run(move || Survey::of(&events, &storage, copies, copied, (through, as_of))).await?;
+    let survey = crate::blocking::run(move || {
+        let mut survey = Survey::of(&events, &storage, copies, copied, (through, as_of))?;
+        for (context, streams) in released {
+            let to = storage.rules.all_before(context);
+            streams
+                .iter()
+                .try_for_each(|(stream, from)| survey.add_released(&events, context, stream, &(*from..to)))?;
+        }
+        Ok(survey)
+    });
+    let survey = survey.await?;
     // Letters first: a new key takes effect at once, and a sweep may then blank the causes of what it selects.
     let letters = survey.letters.chunks(ITEMS_MAX).map(|letters| StorageChange::Forget(letters.to_vec()));
     let keys = survey.keys.chunks(ITEMS_MAX).map(|keys| StorageChange::EraseCopies(keys.to_vec(), as_of.next()));

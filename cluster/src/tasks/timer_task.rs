@@ -11,9 +11,9 @@ use evener_core::{
     event::Event,
     id::{ContextId, LogIndex},
     time::Timestamp,
-    timer::{Effect, Place, Seen},
+    timer::{Effect, Place, dropped::Dropped},
 };
-use evener_store::{EventReader, events::ReadError, timer::from_record};
+use evener_store::{EventReader, codec::DecodeError, events::ReadError, timer::from_record};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::{
@@ -24,7 +24,10 @@ use tokio::{
 use crate::{
     cluster::{
         Cluster,
-        timers::records::{self, BATCH_TIMERS_MAX, Keyed},
+        timers::{
+            records::{self, BATCH_TIMERS_MAX, Keyed},
+            recurrence,
+        },
     },
     error::{Error, ErrorReason},
     queues::searches::SearchPhase,
@@ -48,6 +51,14 @@ struct Firing {
     has_left: Notify,
 }
 
+/// A timer that is due.
+struct Step<A> {
+    /// Its append, or why it makes none.
+    append: Result<A, Dropped>,
+    /// When it is due again.
+    next: Option<Timestamp>,
+}
+
 /// Runs until the node stops.
 pub(crate) async fn run(node: Cluster) {
     let firing = Firing { node, left: Mutex::default(), has_left: Notify::new() };
@@ -67,6 +78,11 @@ impl Firing {
             if self.node.state().timers.count() == 0 {
                 changed.notified().await;
                 continue;
+            }
+            if self.node.leads_storage()
+                && let Err(error) = self.node.trust_time(false).await
+            {
+                tracing::debug!(%error, "failed to record the time of timers");
             }
             let Some(now) = self.now() else {
                 sleep(TICK).await;
@@ -121,9 +137,15 @@ impl Firing {
             let (local, mut slow): (Vec<_>, Vec<_>) =
                 timers.into_iter().partition(|(_, timer)| !node.journal.is_archived(timer.entry));
             let (limits, mut appends) = (node.state().limits, Vec::new());
-            for (timer, request) in local.iter().zip(requests(events, context, &local)) {
-                let checked = |request: Request| firing(node.check_briefly(&request, &limits)?, request);
-                match request.ok().and_then(|request| request.map_or_else(|| Some(Append::default()), checked)) {
+            let checked = |Step { append, next }| {
+                let append = match append {
+                    Ok(request) => firing(node.check_briefly(&request, &limits)?, request).ok()?,
+                    Err(dropped) => Err(dropped),
+                };
+                Some(Step { append, next })
+            };
+            for (timer, step) in local.iter().zip(requests(events, context, &local, now)) {
+                match step.ok().and_then(checked) {
                     Some(append) => appends.push((timer.clone(), append)),
                     None => slow.push(timer.clone()),
                 }
@@ -171,7 +193,7 @@ impl Firing {
             let Some(now) = self.now() else { return failure };
             let (timers, as_of) = self.take(context, after, to.min(last_place(now)), SLOW_TIMERS_MAX).await;
             let wanted = timers.clone();
-            let read = self.node.search(SearchPhase::Continue, move |events| requests(events, context, &wanted));
+            let read = self.node.search(SearchPhase::Continue, move |events| requests(events, context, &wanted, now));
             let mut appends = Vec::new();
             let read = read.await.unwrap_or_default();
             if read.is_empty() {
@@ -188,25 +210,48 @@ impl Firing {
         }
     }
 
-    async fn check_slowly(&self, request: Result<Option<Request>, ReadError>) -> Result<Append, Error> {
-        let Some(request) = request? else { return Ok(Append::default()) };
-        match self.node.check(&request, Instant::now() + self.node.config.proposer.deadline).await {
-            Ok(Checked::Refused(refusal @ Refusal::Limit(_))) => Err(refusal.into()),
-            Ok(checked) => firing(checked, request).ok_or_else(|| Refusal::Retry.into()),
-            // An event with its id was stored and erased.
-            Err(error) if error.reason == Some(ErrorReason::OnlyStubs) => Ok(Append::default()),
-            Err(error) => Err(error),
-        }
+    async fn check_slowly(&self, step: Result<Step<Request>, ReadError>) -> Result<Step<Append>, Error> {
+        let (Step { append, next }, deadline) = (step?, Instant::now() + self.node.config.proposer.deadline);
+        let append = match append {
+            Ok(request) => match self.node.check(&request, deadline).await {
+                // An event with its id was stored and erased.
+                Err(error) if error.reason == Some(ErrorReason::OnlyStubs) => Err(Dropped::id_exists()),
+                checked => firing(checked?, request)?,
+            },
+            Err(dropped) => Err(dropped),
+        };
+        Ok(Step { append, next })
     }
 
-    async fn propose(&self, context: ContextId, appends: Vec<(Keyed, Append)>, as_of: LogIndex) -> Result<(), Error> {
-        let fire = |((key, timer), append): (Keyed, Append)| {
-            let is_erased = append.events.iter().any(|event| self.node.is_erased(context, event, &timer, as_of));
-            let append = if is_erased { Append::default() } else { append };
-            let seen = Seen { key: key.to_string(), record: timer.record, as_of };
-            Append { timers: Some(Box::new(Effect::Fire(seen))), ..append }
-        };
-        self.node.propose_appends(context, appends.into_iter().map(fire).collect(), true).await.map(drop)
+    async fn propose(
+        &self,
+        context: ContextId,
+        steps: Vec<(Keyed, Step<Append>)>,
+        as_of: LogIndex,
+    ) -> Result<(), Error> {
+        // The checks may have seen other revisions and markers than the appends were made for.
+        if self.node.state().safeguards.compaction.dropped_at > as_of {
+            return Ok(());
+        }
+        let (mut fired, mut dropped) = (Vec::new(), Vec::new());
+        for (timer, Step { append, next }) in steps {
+            let is_erased =
+                |it: &Append| it.events.iter().any(|event| self.node.is_erased(context, event, &timer.1, as_of));
+            let seen = records::seen(&timer, as_of);
+            let timers = Some(Box::new(match next {
+                Some(next) => Effect::Recur(seen, timer.1.due, next),
+                None => Effect::Fire(seen),
+            }));
+            match append.and_then(|append| if is_erased(&append) { Err(Dropped::erased()) } else { Ok(append) }) {
+                Ok(append) => fired.push(Append { timers, ..append }),
+                Err(why) if next.is_some() && why.is_of_one_event() => {
+                    fired.push(Append { timers, ..Append::default() })
+                }
+                Err(why) => dropped.push(self.node.dropping(context, &timer, as_of, why)),
+            }
+        }
+        let dropping = self.node.propose_appends(ContextId::TIMERS, dropped, true);
+        futures::future::try_join(self.node.propose_appends(context, fired, true), dropping).await.map(drop)
     }
 }
 
@@ -214,40 +259,42 @@ const fn last_place(time: Timestamp) -> Place {
     (time, evener_core::id::Position(u64::MAX))
 }
 
-/// Returns the append of each timer in turn, or of as many of the first ones as fit into a page; `None` for one that
-/// is erased.
-fn requests(events: &EventReader, context: ContextId, timers: &[Keyed]) -> Vec<Result<Option<Request>, ReadError>> {
-    let request = |record: &Event| {
-        let mut timer = from_record(context, record)?;
-        timer.iter_mut().for_each(|timer| records::without_dropped(events, timer));
-        Ok(timer)
+/// Returns the append of each timer in turn, or of as many of the first ones as fit into a page.
+fn requests(
+    events: &EventReader,
+    context: ContextId,
+    timers: &[Keyed],
+    now: Timestamp,
+) -> Vec<Result<Step<Request>, ReadError>> {
+    let request = |(record, (_, pending)): (&Event, &Keyed)| {
+        let Some(mut timer) = from_record(context, record)? else {
+            return Ok(Step { append: Err(Dropped::erased()), next: None });
+        };
+        let occur = |(rule, event)| recurrence::occur(event, rule, pending.due, now);
+        let next = timer.recurrence.as_ref().zip(timer.append.events.first_mut()).map_or(Ok(None), occur);
+        let next = next.map_err(|cause| DecodeError::Invalid { what: "the recurrence of a timer", cause })?;
+        let append = timer.update(events)?.map_err(|refusal| Dropped::of(&refusal).expect("revisions only rise"));
+        Ok(Step { append, next })
     };
     match records::read(events, timers) {
-        Ok(records) => records.iter().map(request).collect(),
+        Ok(records) => records.iter().zip(timers).map(request).collect(),
         Err(error) if timers.len() == 1 => vec![Err(error)],
         Err(_) => {
             let (first, second) = timers.split_at(timers.len() / 2);
-            let mut all = requests(events, context, first);
+            let mut all = requests(events, context, first, now);
             if all.len() == first.len() {
-                all.extend(requests(events, context, second));
+                all.extend(requests(events, context, second, now));
             }
             all
         }
     }
 }
 
-/// Returns the append that ends a timer: without an event if that can never be stored, and `None` if it has to wait.
-fn firing(checked: Checked, request: Request) -> Option<Append> {
+/// Returns the append that fires a timer, or why that can never be stored. Fails if the timer has to wait.
+fn firing(checked: Checked, request: Request) -> Result<Result<Append, Dropped>, Refusal> {
     match checked {
-        Checked::Passed(stamp) => Some(Append::new(request, stamp)),
-        // An operator may raise the limit again.
-        Checked::Refused(Refusal::Limit(_) | Refusal::Retry) => None,
-        Checked::Refused(Refusal::Conflict { .. } | Refusal::Revision { .. }) | Checked::Answered(_) => {
-            Some(Append::default())
-        }
-        Checked::Refused(refusal) => {
-            tracing::warn!(?refusal, "the event of a timer cannot be appended; removing the timer");
-            Some(Append::default())
-        }
+        Checked::Passed(stamp) => Ok(Ok(Append::new(request, stamp))),
+        Checked::Answered(_) => Ok(Err(Dropped::id_exists())),
+        Checked::Refused(refusal) => Dropped::of(&refusal).map(Err).ok_or(refusal),
     }
 }

@@ -45,7 +45,7 @@ async fn check_delay(cluster: &TestCluster) {
     let (event, earliest) = (event(1).events.remove(0), node.wall.wall().after(delay));
     let set = Some(NewTimer { due: Due::After(delay), event, conditions: Vec::new(), expect: Vec::new() });
     let request = Request { request: Uuid::from_u128(1), ..Request::default() };
-    node.append_timed(&request, &[TimerChange { key: "k".into(), set }]).await.unwrap();
+    node.append_timed(&request, &[TimerChange::new("k".into(), set)]).await.unwrap();
     cluster.same().await;
     let (due, latest) = (node.state().timers.first_due().unwrap(), earliest.after(Duration::from_secs(1)));
     assert!((earliest..latest).contains(&due), "{due:?}, {earliest:?}");

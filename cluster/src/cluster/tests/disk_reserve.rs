@@ -140,7 +140,7 @@ async fn a_pending_timer_does_not_keep_a_full_disk_from_being_freed() {
     let cluster = TestCluster::bootstrapped(39, 3).await;
     let (node, event) = (&cluster.nodes[&2], event(1_000_000).events.remove(0));
     let timer = NewTimer { due: Due::At(Timestamp(u64::MAX)), event, conditions: Vec::new(), expect: Vec::new() };
-    node.append_timed(&Request::default(), &[TimerChange { key: "k".into(), set: Some(timer) }]).await.unwrap();
+    node.append_timed(&Request::default(), &[TimerChange::new("k".into(), Some(timer))]).await.unwrap();
     cluster.set_capacity(Some(CAPACITY));
     assert_eq!(cluster.fill(1, 1).await.1.reason, Some(ErrorReason::DiskReserve));
     let request = node.prepare_erasure("default", Selector::Before(node.log_time())).await.unwrap();

@@ -6,6 +6,7 @@ use evener_core::{
         retention::{Confirmation, Hold, RetentionChange},
     },
     id::FeatureLevel,
+    timer::{Due, NewTimer, TimerChange},
 };
 
 use super::*;
@@ -45,6 +46,16 @@ impl TestCluster {
         let configs: Vec<_> = (1..=offsets_ms.len() as u64).map(|nth| self.config(nth)).collect();
         self.start_together(configs).await;
         self.until("all are active", |it| it.nodes.values().all(Cluster::is_current)).await;
+    }
+
+    async fn set_timer(&self, days: u32) {
+        let (due, event) = (Due::After(days * 86_400 * SECOND), event(days.into()).events.remove(0));
+        let set = TimerChange::new(
+            days.to_string(),
+            Some(NewTimer { due, event, conditions: Vec::new(), expect: Vec::new() }),
+        );
+        let request = Request { request: Uuid::from_u128(days.into()), ..Request::default() };
+        self.nodes[&1].append_timed(&request, &[set]).await.unwrap();
     }
 
     /// Waits for some seconds, and returns the number of expired events and the hold.
@@ -229,4 +240,39 @@ async fn a_reset_of_the_logs_time_outlasts_an_immediate_crash() {
         pass(2 * SECOND).await;
         assert!(cluster.nodes[&1].log_time() <= cluster.right_time().after(SECOND), "with {count} nodes");
     }
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p9_timers_wait_after_an_implausible_step_until_it_is_corrected_or_confirmed() {
+    for count in [1, 3] {
+        let mut cluster = TestCluster::bootstrapped(1, count as u64).await;
+        for days in [2, 7, 9, 30] {
+            cluster.set_timer(days).await;
+        }
+        // Two long weekends, a wrong year in a restart loop, its correction, and a long shutdown.
+        for (day, pending, is_held) in
+            [(4, 3, false), (8, 2, false), (400, 2, true), (400, 2, true), (10, 1, false), (40, 1, true)]
+        {
+            cluster.reboot_with_clocks(&vec![day * 86_400_000; count]).await;
+            pass(3 * SECOND).await;
+            let found = cluster.nodes[&1].state().timers.count();
+            assert_eq!((found, cluster.nodes[&1].clock_step().is_some()), (pending, is_held), "on day {day}");
+        }
+        cluster.nodes[&1].pause_timers(false).await.unwrap();
+        cluster.until("all have fired", |it| it.nodes[&1].events().head(ContextId::DEFAULT) == Position(4)).await;
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p11_a_cancelled_timer_expires_in_a_context_without_events() {
+    let cluster = TestCluster::bootstrapped(1, 1).await;
+    cluster.retain_for(5 * SECOND).await;
+    cluster.set_timer(1).await;
+    pass(12 * SECOND).await;
+    let (node, request) = (&cluster.nodes[&1], Request { request: Uuid::from_u128(9), ..Request::default() });
+    let record = node.state().timers.get(ContextId::DEFAULT, "1").unwrap().record;
+    assert!(!node.events().records(&[record]).unwrap()[0].is_erased());
+    node.append_timed(&request, &[TimerChange::new("1".into(), None)]).await.unwrap();
+    pass(8 * SECOND).await;
+    assert!(node.events().records(&[record]).unwrap()[0].is_erased());
 }

@@ -19,7 +19,7 @@ async fn set(node: &Cluster, context: ContextId, key: &str, unless: &str) -> boo
     let event = in_stream(id, key).events.remove(0);
     let timer = NewTimer { due: Due::After(YEAR), event, conditions, expect: Vec::new() };
     let request = Request { context, request: Uuid::from_u128(id), ..Request::default() };
-    !node.append_timed(&request, &[TimerChange { key: key.into(), set: Some(timer) }]).await.unwrap().repeated
+    !node.append_timed(&request, &[TimerChange::new(key.into(), Some(timer))]).await.unwrap().repeated
 }
 
 async fn erase(node: &Cluster, request: Erase) {
@@ -69,7 +69,7 @@ async fn p11_a_repetition_at_a_node_that_lags_does_not_store_an_erased_timer_aga
     cluster.net.block(node.name(), lagging.name());
     let (request, event) = (in_stream(2, "erased"), in_stream(3, "erased").events.remove(0));
     let timer = NewTimer { due: Due::After(YEAR), event, conditions: Vec::new(), expect: Vec::new() };
-    let changes = [TimerChange { key: "key".into(), set: Some(timer) }];
+    let changes = [TimerChange::new("key".into(), Some(timer))];
     node.append_timed(&request, &changes).await.unwrap();
     erase(node, node.prepare_erasure("default", Selector::Stream("erased".into())).await.unwrap()).await;
     let heal = async {
@@ -91,7 +91,7 @@ async fn p11_a_former_owner_stores_no_timer() {
     let handled = Handled::InOrder { segment: SegmentId(0), epoch: Epoch(1), position, after, next };
     let (session, processor) = (SessionId(0), ProcessorId(0));
     let emit = Emit { node: node.me(), session, processor, handled, append: Default::default() };
-    let outcomes = node.emit(CLICKS, vec![(emit, vec![TimerChange { key: "key".into(), set: Some(timer) }])]).await;
+    let outcomes = node.emit(CLICKS, vec![(emit, vec![TimerChange::new("key".into(), Some(timer))])]).await;
     assert_eq!(outcomes.unwrap(), [Outcome::Refused(RefusalReason::Fenced)]);
     assert_eq!(node.events().head(ContextId::TIMERS), Position(0));
 }
@@ -140,11 +140,51 @@ async fn an_erasure_as_of_a_mark_spares_a_timer_that_was_set_since() {
         let event = Event { tags: vec!["t=1".into()], ..in_stream(id, key).events.remove(0) };
         let set = Some(NewTimer { due: Due::After(YEAR), event, conditions: Vec::new(), expect: Vec::new() });
         let request = Request { request: Uuid::from_u128(id), ..Request::default() };
-        node.append_timed(&request, &[TimerChange { key: key.into(), set }]).await.unwrap();
+        node.append_timed(&request, &[TimerChange::new(key.into(), set)]).await.unwrap();
     };
     tagged("before", 1).await;
     let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
     tagged("after", 2).await;
     erase(node, node.prepare_erasure_as_of("default", selector, Some(mark)).await.unwrap()).await;
     assert_eq!(fired(&cluster, ["before", "after"]).await, [0, 1]);
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn dropped_stubs_change_no_outcome_of_an_expected_revision_or_of_an_earlier_marker() {
+    let cluster = TestCluster::dropping(37, 1, local).await;
+    let (node, at) = (&cluster.nodes[&1], |revision| Expected::At(Revision(revision)));
+    // A stream, what is expected of it, and its events before and after all of them are dropped.
+    let cases = [
+        ("idle", at(0), 1, 0),
+        ("reached", at(2), 2, 1),
+        ("again", at(0), 1, 1),
+        ("gone", Expected::NoStream, 1, 0),
+        ("tagged", Expected::Any, 1, 0),
+    ];
+    let mut ids = 2_000_000..;
+    for (stream, _, before, _) in cases {
+        for id in ids.by_ref().take(before) {
+            node.append(&in_stream(id, stream)).await.unwrap();
+        }
+    }
+    pass(Duration::from_millis(10)).await;
+    let (time, first, paid) = (node.log_time(), node.events().head(CLICKS), format!("t={}", ids.start - 1));
+    // So the records themselves do not expire with those events.
+    pass(Duration::from_millis(10)).await;
+    for ((stream, at, ..), id) in cases.into_iter().zip(&mut ids) {
+        let unless = (stream == "tagged").then(|| Condition { criteria: Criteria::tags([&paid]), marker: Position(0) });
+        let event = Event { kind: stream.into(), ..in_stream(id, "fired").events.remove(0) };
+        let (conditions, expect) = (Vec::from_iter(unless), vec![Expect { stream: stream.into(), at }]);
+        let set = TimerChange::new(stream.into(), Some(NewTimer { due: Due::After(YEAR), event, conditions, expect }));
+        node.append_timed(&Request { request: Uuid::from_u128(id), ..Request::default() }, &[set]).await.unwrap();
+    }
+    cluster.compact_before(time, first).await;
+    for ((stream, ..), id) in cases.into_iter().filter(|(.., after)| *after > 0).zip(ids) {
+        node.append(&in_stream(id, stream)).await.unwrap();
+    }
+    fired(&cluster, ["", ""]).await;
+    assert_eq!(
+        Vec::from_iter(read(node, CLICKS, Some("fired"), false).into_iter().map(|it| it.event.kind)),
+        ["idle", "reached"]
+    );
 }
