@@ -12,6 +12,7 @@ mod emit_tests;
 mod failover_tests;
 mod handler_tests;
 mod lag_tests;
+mod lifetime_tests;
 #[cfg(feature = "sqlite")]
 mod long_sequence_tests;
 mod operating_tests;

@@ -66,7 +66,7 @@ pub const MEDIA_TYPE: &str = "application/cloudevents+json";
 pub const BATCH_MEDIA_TYPE: &str = "application/cloudevents-batch+json";
 
 /// The namespace of derived ids: the UUIDv5 of `urn:evener:cloudevents` in the URL namespace.
-pub const NAMESPACE: Uuid = Uuid::from_u128(0xafce_d9ca_758d_5c41_945d_96fe_aeba_9312);
+pub const NAMESPACE: Uuid = Event::NAMESPACE;
 
 /// Maximum number of attributes of an event in JSON: the extensions that `event_extensions_max` allows at most, and
 /// those that CloudEvents and Evener define.

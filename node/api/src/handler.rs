@@ -20,6 +20,7 @@ pub mod checkpoint;
 mod emit;
 mod error;
 mod extract;
+mod managed;
 mod own_stream;
 
 mod batch;

@@ -98,7 +98,7 @@ impl Scenario {
     }
 
     /// Lets time pass for timers, once the events before are handled. Those that become due fire in their order, and
-    /// their events are handled, and count as emitted. No other clock is affected, and the test does not wait.
+    /// their events are handled, and count as emitted. Recorded times advance too, and the test does not wait.
     pub fn advance(mut self, time: Duration) -> Self {
         self.when.push((Vec::new(), time));
         self
@@ -197,7 +197,7 @@ async fn step(node: &Node, events: Vec<RawEvent>, mut time: Duration) -> Result<
         let is_idle = is_passed && processor.set_aside.dead == processor.set_aside.sequences;
         let wait = due.map_or(Duration::MAX, |due| due.since(now));
         if is_idle && !wait.is_zero() && !time.is_zero() {
-            cluster.advance_timers(wait.min(time));
+            cluster.advance_time(wait.min(time));
             (time, begun) = (time.saturating_sub(wait), tokio::time::Instant::now());
         } else if is_idle && !wait.is_zero() {
             let emitted = node.read(Criteria::ANY).context(&context.to_string()).from(appended.next);

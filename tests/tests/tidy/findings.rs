@@ -70,6 +70,16 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
         "A timer has been due for longer than {health.lag_max}, even if timers are paused.",
     ),
     (
+        Code::TimersHeld,
+        "build/timers.md#clocks",
+        "Timers are pending, and the time has stepped forward by more than five days.",
+    ),
+    (
+        Code::StubsKept,
+        "operate/compaction.md#live-processes",
+        "A live process is older than the retention period of a context that drops its stubs.",
+    ),
+    (
         Code::DiskLow,
         "operate/runbook.md#a-disk-is-nearly-full",
         "A disk has less than twice its reserve free, or will be full within {health.disk_time_min} at the rate of \

@@ -75,6 +75,7 @@ pub(crate) const LAYERS: &[Layer] = &[
             "evener-core",
             "evener-store",
             "bytes",
+            "croner",
             "futures",
             "jiff",
             "openraft",

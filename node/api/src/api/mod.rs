@@ -74,8 +74,8 @@ pub use service::{GetCluster, GetStatus};
 #[doc(hidden)]
 pub use time_range::TimeRange;
 pub use timers::{
-    CancelTimer, CancelledTimer, ListTimers, PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX,
-    TimerPage, TimerSummary,
+    CancelTimer, CancelledTimer, DroppedTimer, DroppedTimerPage, ListDroppedTimers, ListTimers, PauseTimers,
+    PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX, TimerPage, TimerSummary,
 };
 #[doc(hidden)]
 pub use timers::{TimedAppend, TimersChanged};

@@ -52,6 +52,9 @@ pub struct Retention {
     pub expired: u64,
     /// The processors that still need some of those.
     pub waits_for: Vec<String>,
+    /// The live processes whose records are spared, although they are older than the period.
+    #[serde(default)]
+    pub live_processes: u64,
     /// Whether the stubs of expired events are dropped.
     #[serde(default)]
     pub drop_stubs: bool,

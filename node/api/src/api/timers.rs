@@ -5,7 +5,7 @@ use evener_core::{
     context,
     event::Event,
     id::{ContextId, Position},
-    timer::{TIMER_KEY_BYTES_MAX, TimerChange},
+    timer::{Due, TIMER_KEY_BYTES_MAX, TimerChange},
 };
 use evener_derive::HasLiteral;
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
@@ -49,10 +49,19 @@ impl TimedAppend {
         } else if append.request.is_nil() {
             append.request = Uuid::new_v4();
         }
-        for (nth, TimerChange { key, set }) in timers.iter_mut().enumerate() {
+        for (nth, TimerChange { key, set, .. }) in timers.iter_mut().enumerate() {
             check_key(key).map_err(|why| invalid(format!("timer {nth}: {why}")).hint("choose another key"))?;
-            let Some(event) = set.as_mut().map(|timer| &mut timer.event) else { continue };
-            identify(event, || format!("{}/{nth}", append.request));
+            let Some(timer) = set else { continue };
+            let event = &mut timer.event;
+            match timer.due {
+                Due::AfterEvent(..) => {
+                    let why = format!("timer {key:?}: only a handler can count a delay from its event");
+                    return Err(invalid(why).hint("give a plain delay or a time"));
+                }
+                // So no occurrence is appended again after the timer is set again.
+                Due::Recurring(..) => identify(event, || key.clone()),
+                Due::At(_) | Due::After(_) => identify(event, || format!("{}/{nth}", append.request)),
+            }
             let wrong = |error| ApiError::new(&codes::BAD_EVENT, format!("the event of timer {key:?}: {error}"));
             check_event(event).map_err(wrong)?;
         }
@@ -194,6 +203,9 @@ pub struct TimerPage {
     pub pending: u64,
     /// Whether no timer of the cluster fires.
     pub paused: bool,
+    /// Whether timers wait because the time has made an implausible step. Resuming them confirms it.
+    #[serde(default)]
+    pub held: bool,
 }
 
 /// A timer that has not fired.
@@ -211,6 +223,54 @@ pub struct PendingTimer {
     pub conditions: Vec<serde_json::Value>,
     /// The revisions that are expected then, as in an append.
     pub expect: Vec<serde_json::Value>,
+    /// The interval at which it recurs, in milliseconds.
+    pub every_ms: Option<u64>,
+    /// The cron expression by which it recurs.
+    pub cron: Option<String>,
+    /// The time zone of that expression.
+    pub time_zone: Option<String>,
+}
+
+/// A request to list the timers that have ended without their events, the latest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ListDroppedTimers {
+    /// The name or the number of their context; by default `default`.
+    pub context: Option<String>,
+    /// Only those with this key.
+    pub key: Option<String>,
+    /// The `next` of the previous page.
+    pub before: Option<String>,
+    /// The most to return: by default 100, and at most 1,000.
+    #[serde(default, deserialize_with = "number_in_query")]
+    pub limit: Option<u64>,
+}
+
+/// A page of dropped timers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct DroppedTimerPage {
+    /// The timers.
+    pub timers: Vec<DroppedTimer>,
+    /// The `before` of the next page, if there is one.
+    pub next: Option<String>,
+}
+
+/// A timer that has ended without its event, although nobody has cancelled or replaced it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct DroppedTimer {
+    /// Its key.
+    pub key: String,
+    /// When it was due, in RFC 3339.
+    pub due: String,
+    /// When it was dropped, in RFC 3339.
+    pub dropped: String,
+    /// `condition`, `revision`, `id-exists`, `erased` or `refused`.
+    pub reason: String,
+    /// The reason in words.
+    pub detail: String,
 }
 
 macro_rules! switch {
@@ -249,4 +309,7 @@ pub struct TimerSummary {
     pub overdue_seconds: f64,
     /// Whether none fires.
     pub paused: bool,
+    /// Whether they wait because the time has made an implausible step. Resuming them confirms it.
+    #[serde(default)]
+    pub held: bool,
 }

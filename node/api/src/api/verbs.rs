@@ -173,6 +173,9 @@ macro_rules! verbs {
                 api::ListStreams => api::StreamPage;
             Types: Reads(Read) GET "/types", "types", "list the event types of a context, with their counts",
                 api::ListTypes => api::TypePage;
+            DroppedTimers: Reads(Read) GET "/dropped-timers", "timer dropped",
+                "list the timers that have ended without their events, with the reasons",
+                api::ListDroppedTimers => api::DroppedTimerPage;
         }
     };
 }

@@ -14,6 +14,7 @@ use std::{
 use evener_core::{
     coordinator::Hook,
     id::{Epoch, Generation, Position, SegmentId},
+    process::AsOf,
     replay::ReplayPhase,
     sequence::Sequencing,
 };
@@ -103,6 +104,7 @@ impl Work {
             cancels: true,
             declaration: self.identity.declaration(),
             own_streams: self.runner.has_own_streams(),
+            own_ranges: true,
             types: self.identity.types.clone(),
         }
     }
@@ -140,7 +142,7 @@ pub async fn handle_events(client: &Client, server: &str, work: Work, stop: Canc
             work: work.clone(),
             stop: stop.clone(),
             handlers: handlers.clone(),
-            takes_timers: false,
+            takes_timers: (false, false),
         };
         if let Err(status) = program.serve().await {
             let error = error_of(&status);
@@ -215,8 +217,8 @@ struct Program {
     work: Work,
     stop: CancellationToken,
     handlers: Handlers,
-    /// Whether the node takes timers.
-    takes_timers: bool,
+    /// Whether the node takes timers, and those that recur or count from the event.
+    takes_timers: (bool, bool),
 }
 
 impl Program {
@@ -255,7 +257,7 @@ impl Program {
                 None => return Ok(()),
                 Some(Some(Response::Accepted(accepted))) => {
                     check_accepted(needed, &accepted)?;
-                    self.takes_timers = accepted.timers;
+                    self.takes_timers = (accepted.timers, accepted.recurring_timers);
                     self.work.identity.accepted(&processor, accepted);
                 }
                 Some(Some(Response::Cancel(evener::Cancel { delivery, reason }))) => {
@@ -375,8 +377,9 @@ impl Program {
                 set if set.is_empty() || !matches!(verdict, Verdict::Emitted { .. }) => {
                     answer(number, verdict, &progress)
                 }
-                _ if !takes_timers => {
-                    let cause = "the node runs an earlier version, which has no timers: upgrade it".to_owned();
+                set if !timers::are_taken(&set, takes_timers) => {
+                    let cause =
+                        "the node runs an earlier version, which has no timers of this kind: upgrade it".to_owned();
                     answer(number, Verdict::Unable { cause, after: Some(RECONNECT_DELAY_MAX) }, &progress)
                 }
                 set => {
@@ -429,6 +432,13 @@ impl Program {
         let following = std::mem::take(&mut delivery.following);
         let (context, name) = (std::mem::take(&mut delivery.own_context), std::mem::take(&mut delivery.own_stream));
         let emitted = EmittedEvents::new(timers.clone(), (!name.is_empty()).then(|| OwnStream::new(context, name)));
+        if let Some((own, from)) = emitted.own_stream.as_ref().zip(delivery.own_from) {
+            own.as_of.get_or_init(|| AsOf {
+                from: Position(from),
+                to: delivery.own_to.map(Position),
+                ..AsOf::default()
+            });
+        }
         let mut batch = vec![Delivery { emitted, ..self.delivery(delivery)? }];
         for event in following {
             batch.push(Delivery { stored: Arc::new(stored(event)?.into()), ..batch[0].clone() });

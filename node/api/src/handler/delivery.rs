@@ -216,7 +216,12 @@ pub trait Runner: Send + Sync + 'static {
         None
     }
 
-    /// Returns whether it has a process manager, whose deliveries need their [own streams](super::OwnStream).
+    /// Returns whether it has a process manager; `None` while no worker is connected.
+    fn has_manager(&self) -> Option<bool> {
+        Some(self.has_own_streams())
+    }
+
+    /// Returns whether it may have a process manager, whose deliveries need their [own streams](super::OwnStream).
     fn has_own_streams(&self) -> bool {
         false
     }

@@ -6,10 +6,10 @@
 use std::{
     any::Any,
     fmt,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
 };
 
-use evener_core::{sequence::Sequencing, worker::EventNames};
+use evener_core::{process::AsOf, sequence::Sequencing, worker::EventNames};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -26,6 +26,8 @@ pub struct OwnStream {
     pub context: String,
     /// Its own name.
     pub name: String,
+    /// The part that has the state. A node of version 0.3.0 does not tell.
+    pub as_of: OnceLock<AsOf>,
     /// The state, between its load and the call of a handler.
     loaded: Mutex<Option<Box<dyn Any + Send>>>,
 }
@@ -51,7 +53,7 @@ impl OwnStream {
     /// Creates one whose state is not loaded yet.
     #[must_use]
     pub fn new(context: String, name: String) -> Arc<Self> {
-        Arc::new(Self { context, name, loaded: Mutex::default() })
+        Arc::new(Self { context, name, as_of: OnceLock::new(), loaded: Mutex::default() })
     }
 
     /// Takes the state that was loaded, if it has this type.

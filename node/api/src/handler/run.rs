@@ -12,6 +12,7 @@ use std::{
 
 use evener_core::{
     checkpoint::conflict_wait,
+    id::Position,
     processor::OnError,
     worker::{Fault, FaultKind, Work},
 };
@@ -22,7 +23,8 @@ use tokio::{
 };
 
 use super::{
-    Delivery, HandlerTimer, Row, Runner, SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing, Verdict, stubs,
+    Delivery, HandlerTimer, OwnStream, Row, Runner, SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing, Verdict,
+    stubs,
 };
 use crate::event::LogEvent;
 
@@ -81,6 +83,16 @@ pub trait Host: Send + Sync + 'static {
     /// Returns what names the streams of process managers, if the runner has any.
     fn own_streams(&self) -> Option<Arc<super::OwnStreams>> {
         None
+    }
+
+    /// Prepares a delivery that has an own stream. Returns its verdict if no handler is to get it.
+    fn before_process(&self, _delivery: &mut Delivery) -> impl Future<Output = Option<Verdict>> + Send {
+        std::future::ready(None)
+    }
+
+    /// Completes the verdict on the event at a position, whose delivery had this own stream.
+    fn after_process(&self, _: Arc<OwnStream>, _: Position, verdict: Verdict) -> impl Future<Output = Verdict> + Send {
+        std::future::ready(verdict)
     }
 
     /// Returns a random number, which varies the wait after a fault.

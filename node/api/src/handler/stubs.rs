@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Delivery, Host, Row, Verdict};
+use super::{Delivery, Host, Row, Verdict, managed};
 use crate::event::LogEvent;
 
 /// Calls a handler with one event, unless that is passed over.
@@ -16,7 +16,11 @@ pub(super) async fn one<F: Future<Output = Verdict>>(
         return Verdict::Handled;
     }
     let event = delivery.stored.clone();
-    match call(delivery).await {
+    let verdict = match delivery.emitted.own_stream.clone() {
+        Some(own) => Box::pin(managed::one(host, own, delivery, call)).await,
+        None => call(delivery).await,
+    };
+    match verdict {
         verdict if !may_quote_erased(&verdict, &[event]) => verdict,
         _ if host.wants_stubs() => again(),
         _ => Verdict::Handled,
@@ -43,7 +47,7 @@ pub(super) async fn row<F: Future<Output = Row>>(
     let Some(events) = keep_leading(host, &mut deliveries) else {
         return Row { verdicts: vec![Verdict::Handled; deliveries.len()], took: Duration::ZERO };
     };
-    let mut row = call(deliveries).await;
+    let mut row = managed::row(host, deliveries, call).await;
     for (verdict, event) in row.verdicts.iter_mut().zip(events) {
         if may_quote_erased(verdict, &[event]) {
             *verdict = again();

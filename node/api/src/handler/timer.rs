@@ -8,7 +8,7 @@ use evener_core::{
     event::Event as RawEvent,
     id::{Position, Revision},
     time::Timestamp,
-    timer::{Due, NewTimer, TimerChange},
+    timer::{Due, NewTimer, Recurrence, TimerChange},
 };
 use uuid::Uuid;
 
@@ -53,6 +53,38 @@ impl Timer {
     /// Creates a timer that appends an event to a stream at a time; at once if that has passed.
     pub fn at(key: impl Into<String>, time: SystemTime, stream: impl AsRef<str>, event: impl Event) -> Self {
         Self::new(key.into(), due_at(time), encoded(stream.as_ref(), &event))
+    }
+
+    /// Creates a timer that is due this long after the handled event was recorded, however late the handler runs. Only
+    /// a handler can set it.
+    pub fn after_event(key: impl Into<String>, wait: Duration, stream: impl AsRef<str>, event: impl Event) -> Self {
+        Self::new(key.into(), Due::AfterEvent(wait, Timestamp(0)), encoded(stream.as_ref(), &event))
+    }
+
+    /// Creates a timer that fires at an interval of at least a second, first after one interval. Of the occurrences
+    /// that it misses, only the latest is appended.
+    pub fn every(key: impl Into<String>, interval: Duration, stream: impl AsRef<str>, event: impl Event) -> Self {
+        Self::new(key.into(), Due::Recurring(Recurrence::Every(interval), None), encoded(stream.as_ref(), &event))
+    }
+
+    /// Creates a timer that fires by a cron expression, such as `0 9 * * MON`, in a zone such as `Europe/Berlin`.
+    pub fn cron(
+        key: impl Into<String>,
+        expression: impl Into<String>,
+        time_zone: impl Into<String>,
+        stream: impl AsRef<str>,
+        event: impl Event,
+    ) -> Self {
+        let recurrence = Recurrence::cron(expression.into(), time_zone.into());
+        Self::new(key.into(), Due::Recurring(recurrence, None), encoded(stream.as_ref(), &event))
+    }
+
+    /// Sets when it first fires; with a cron expression, the time from which that applies.
+    pub fn starting_at(self, time: SystemTime) -> Self {
+        self.with(|timer| match &mut timer.due {
+            Due::Recurring(_, start) => *start = Some(due_at(time).into()),
+            once => *once = due_at(time),
+        })
     }
 
     /// Does what [`after`](Self::after) does, for an event with attributes of its own. Its id and source may be empty.
@@ -112,7 +144,7 @@ impl Timer {
     #[doc(hidden)]
     pub fn into_change(self) -> Result<TimerChange, String> {
         let set = self.set.transpose().map_err(|why| format!("the timer {:?} is invalid: {why}", self.key))?;
-        Ok(TimerChange { key: self.key, set })
+        Ok(TimerChange::new(self.key, set))
     }
 }
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use evener_core::{
     append::Condition,
-    timer::{Due, NewTimer, TimerChange},
+    time::Timestamp,
+    timer::{Due, NewTimer, Recurrence, TimerChange},
 };
 use schemars::{Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
@@ -46,7 +47,7 @@ struct Body<'a> {
     timers: Vec<TimerBody>,
 }
 
-/// A timer to set, with `event` and either `in_ms` or `at`; or one to cancel.
+/// A timer to set, with `event` and a delay, a time or a recurrence; or one to cancel.
 #[derive(Default, Deserialize, Serialize, schemars::JsonSchema)]
 #[schemars(rename = "TimerChange")]
 #[serde(deny_unknown_fields)]
@@ -59,6 +60,18 @@ pub struct TimerBody {
     in_ms: Option<u64>,
     /// It is due at this time, in RFC 3339.
     at: Option<String>,
+    /// In the answer of a handler: it is due this many milliseconds after the handled event was recorded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    after_event_ms: Option<u64>,
+    /// It recurs at this interval, in milliseconds. `in_ms` or `at` may set the first occurrence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    every_ms: Option<u64>,
+    /// It recurs by this expression of five fields, but not before any `in_ms` or `at`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cron: Option<String>,
+    /// The IANA time zone of `cron`; by default UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time_zone: Option<String>,
     /// A CloudEvent, which needs neither `id` nor `source`.
     #[schemars(with = "Option<serde_json::Map<String, serde_json::Value>>")]
     event: Option<Box<RawValue>>,
@@ -74,21 +87,38 @@ pub struct TimerBody {
 impl TimerBody {
     /// Returns the change, or what is wrong with it.
     pub fn into_change(self) -> Result<TimerChange, String> {
-        let Self { key, cancel, in_ms, at, event, conditions, expect } = self;
+        let Self { key, cancel, in_ms, at, after_event_ms, every_ms, cron, time_zone, event, conditions, expect } =
+            self;
         let wrong = |why: &dyn std::fmt::Display| format!("timer {key:?}: {why}");
-        let (due, event) = match (cancel, in_ms, at, event) {
-            (true, None, None, None) if conditions.is_empty() && expect.is_empty() => {
-                return Ok(TimerChange { key, set: None });
+        let start = match (in_ms, at) {
+            (None, None) => None,
+            (Some(ms), None) => Some(Due::After(Duration::from_millis(ms))),
+            (None, Some(at)) => Some(Due::At(time(&at).map_err(|error| wrong(&error.message))?)),
+            _ => return Err(wrong(&"it needs either `in_ms` or `at`")),
+        };
+        let recurrence = match (every_ms, cron, time_zone) {
+            (ms, None, None) => ms.map(|ms| Recurrence::Every(Duration::from_millis(ms))),
+            (None, Some(expression), zone) => Some(Recurrence::cron(expression, zone.unwrap_or_default())),
+            _ => return Err(wrong(&"it recurs either by `every_ms`, or by `cron` with an optional `time_zone`")),
+        };
+        let due = match (after_event_ms, recurrence, start) {
+            (None, None, due) => due,
+            (None, Some(recurrence), start) => Some(Due::Recurring(recurrence, start.map(Box::new))),
+            (Some(ms), None, None) => Some(Due::AfterEvent(Duration::from_millis(ms), Timestamp(0))),
+            _ => return Err(wrong(&"`after_event_ms` allows no other time")),
+        };
+        let (due, event) = match (cancel, due, event) {
+            (true, None, None) if conditions.is_empty() && expect.is_empty() => {
+                return Ok(TimerChange::new(key, None));
             }
             (true, ..) => return Err(wrong(&"with `cancel`, only `key` is allowed")),
-            (_, _, _, None) => return Err(wrong(&"it needs an `event`, or `\"cancel\": true`")),
-            (_, Some(ms), None, Some(event)) => (Due::After(Duration::from_millis(ms)), event),
-            (_, None, Some(at), Some(event)) => (Due::At(time(&at).map_err(|error| wrong(&error.message))?), event),
-            _ => return Err(wrong(&"it needs either `in_ms` or `at`")),
+            (_, _, None) => return Err(wrong(&"it needs an `event`, or `\"cancel\": true`")),
+            (_, None, _) => return Err(wrong(&"it needs either `in_ms` or `at`, or `every_ms` or `cron`")),
+            (_, Some(due), Some(event)) => (due, event),
         };
         let event = cloudevent::emitted_from_json(event.get()).map_err(|error| wrong(&error))?;
         let expect = expect.into_iter().map(Into::into).collect();
-        Ok(TimerChange { key, set: Some(NewTimer { due, event, conditions, expect }) })
+        Ok(TimerChange::new(key, Some(NewTimer { due, event, conditions, expect })))
     }
 
     fn of(change: &TimerChange) -> Self {
@@ -96,12 +126,21 @@ impl TimerBody {
         let Some(NewTimer { due, event, conditions, expect }) = &change.set else {
             return Self { key, cancel: true, ..Self::default() };
         };
-        let (in_ms, at) = match *due {
-            Due::After(wait) => (Some(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)), None),
-            Due::At(time) => (None, Some(time_text(time))),
-        };
         let (event, expect) = (Some(event_json(event)), expect.iter().map(Into::into).collect());
-        Self { key, cancel: false, in_ms, at, event, conditions: conditions.clone(), expect }
+        Self { key, event, conditions: conditions.clone(), expect, ..Self::due(due) }
+    }
+
+    fn due(due: &Due) -> Self {
+        let ms = |wait: &Duration| Some(Timestamp(0).after(*wait).0);
+        match due {
+            Due::After(wait) => Self { in_ms: ms(wait), ..Self::default() },
+            Due::At(time) => Self { at: Some(time_text(*time)), ..Self::default() },
+            Due::AfterEvent(wait, _) => Self { after_event_ms: ms(wait), ..Self::default() },
+            Due::Recurring(recurrence, start) => {
+                let (every_ms, cron, time_zone) = recurrence.clone().into_parts();
+                Self { every_ms, cron, time_zone, ..start.as_deref().map(Self::due).unwrap_or_default() }
+            }
+        }
     }
 }
 

@@ -135,7 +135,7 @@ async fn set_timers(
     let change = |nth| {
         let conditions = vec![Condition { criteria: Criteria::tags([format!("paid={nth}")]), marker: Position(0) }];
         let timer = NewTimer { due: due(nth), event: event(kind, nth), conditions, expect: Vec::new() };
-        TimerChange { key: format!("{kind}-{nth}"), set: Some(timer) }
+        TimerChange::new(format!("{kind}-{nth}"), Some(timer))
     };
     let requests = stream::iter(numbers)
         .map(change)

@@ -27,6 +27,7 @@ pub(super) fn list(server: &Server) -> Result<(), ApiError> {
             count(it.erased_before),
             count(it.expired),
             waits_for.join(", "),
+            count(it.live_processes),
         ]
     };
     server.format().show(&all, || {
@@ -35,7 +36,7 @@ pub(super) fn list(server: &Server) -> Result<(), ApiError> {
         if all.retention.is_empty() {
             return erasures;
         }
-        let columns = ["context", "retention", "erased before", "expired", "waits for"];
+        let columns = ["context", "retention", "erased before", "expired", "waits for", "live processes"];
         format!("{erasures}\n{}", table(columns, all.retention.iter().map(retention)))
     })
 }

@@ -7,13 +7,13 @@ use evener_core::{context, id::ContextId};
 use super::{args::ReadArgs, output::some};
 use evener::{
     client::Client,
-    engine::{Context, ListTimers, ask},
+    engine::{Context, ListTimers, ask, timers::context_of},
 };
 
 /// The longest time by which the note delays a command.
 const NOTE_WAIT: Duration = Duration::from_secs(2);
 
-/// Prints on stderr what a copy lacks: pending timers, and other contexts.
+/// Prints on stderr what a copy lacks: pending timers, the order of merged contexts, and other contexts.
 pub(super) async fn note_not_copied(client: &Client, read_args: &ReadArgs) {
     let mut timers = ListTimers::default();
     (timers.context, timers.limit) = (read_args.context.clone(), Some(0));
@@ -21,6 +21,15 @@ pub(super) async fn note_not_copied(client: &Client, read_args: &ReadArgs) {
         && page.pending > 0
     {
         eprintln!("left out: {}; only a backup has timers", some(page.pending, "pending timer"));
+    }
+    let copied = context_of(read_args.context.as_ref());
+    let contexts = client.clone().within(NOTE_WAIT).get(ask::Contexts).await.unwrap_or_default();
+    for merged in contexts.iter().filter(|it| it.merges.iter().any(|source| context::of(source) == copied)) {
+        eprintln!(
+            "left out: the order of the merged context '{}'; at the destination, start its processors at the head, or \
+             they emit again",
+            merged.name
+        );
     }
     note_left_out(client, read_args).await;
 }

@@ -6,8 +6,8 @@ use clap::builder::NonEmptyStringValueParser;
 use evener::{
     cloudevent, codes,
     engine::{
-        CancelTimer, ListTimers, PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE_MAX, TimedAppend, TimerPage,
-        TimerSummary, timers::context_of,
+        CancelTimer, ListDroppedTimers, ListTimers, PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE_MAX,
+        TimedAppend, TimerPage, TimerSummary, timers::context_of,
     },
     error::ApiError,
 };
@@ -17,7 +17,7 @@ use evener_core::{
     event::{DataKind, Event},
     id::Position,
     time::Timestamp,
-    timer::{Due, NewTimer, TimerChange},
+    timer::{Due, NewTimer, Recurrence, TimerChange},
 };
 use uuid::Uuid;
 
@@ -32,10 +32,15 @@ use super::{
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Set a timer, and replace any with the same key
-    #[command(after_help = "Example:\nevener timer set expire-7 --in 30m --stream order-7 --type expired --data '{}'")]
+    #[command(after_help = "Examples:\n\
+        evener timer set expire-7 --in 30m --stream order-7 --type expired --data '{}'\n\
+        evener timer set tick --every 10m\n\
+        evener timer set report --cron '0 9 * * MON' --time-zone Europe/Berlin --type report-due")]
     Set(Box<SetArgs>),
     /// List pending timers, in the order of their keys
     List(ListArgs),
+    /// List the timers that have ended without their events, with the reasons
+    Dropped(DroppedArgs),
     /// Cancel a timer
     Cancel {
         /// The key of the timer
@@ -46,7 +51,7 @@ pub(super) enum Command {
     },
     /// Keep all timers of the cluster from firing
     Pause(SwitchArgs),
-    /// Let timers fire again, also after `evener restore --paused`
+    /// Let timers fire again, also after `evener restore --paused` or a large step of the clocks
     Resume(SwitchArgs),
 }
 
@@ -60,7 +65,7 @@ pub(super) struct Place {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("due").required(true))]
+#[command(group = clap::ArgGroup::new("due").required(true).multiple(true))]
 pub(super) struct SetArgs {
     /// The key, which identifies the timer within its context
     key: String,
@@ -68,14 +73,24 @@ pub(super) struct SetArgs {
     #[arg(long = "in", value_name = "TIME", value_parser = args::duration, group = "due")]
     after: Option<Duration>,
     /// Fire at this time, in RFC 3339
-    #[arg(long, value_name = "TIME", value_parser = args::time, group = "due")]
+    #[arg(long, value_name = "TIME", value_parser = args::time, group = "due", conflicts_with = "after")]
     at: Option<Timestamp>,
+    /// Fire repeatedly at this interval, such as 10m; --in or --at sets the first time
+    #[arg(long, value_name = "TIME", value_parser = args::duration, group = "due", conflicts_with_all = ["cron", "time_zone"])]
+    every: Option<Duration>,
+    /// Fire repeatedly by a cron expression: minute, hour, day, month and weekday
+    #[arg(long, value_name = "EXPRESSION", group = "due")]
+    cron: Option<String>,
+    /// The time zone of --cron, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE", requires = "cron", value_parser = NonEmptyStringValueParser::new())]
+    time_zone: Option<String>,
     /// The stream of the event
     #[arg(long)]
     stream: Option<String>,
-    /// The type of the event
+    /// The type of the event [default for a recurring timer: its key]
+    #[arg(required_unless_present_any = ["every", "cron"])]
     #[arg(long = "type", value_name = "TYPE", value_parser = NonEmptyStringValueParser::new())]
-    kind: String,
+    kind: Option<String>,
     /// A label of the event, any text such as order=7 (repeatable)
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
@@ -120,6 +135,20 @@ pub(super) struct ListArgs {
 }
 
 #[derive(Debug, clap::Args)]
+pub(super) struct DroppedArgs {
+    /// List only the timers with this key
+    key: Option<String>,
+    /// Continue where an earlier list has ended
+    #[arg(long, value_name = "CURSOR")]
+    before: Option<String>,
+    /// List at most this many timers, the latest first
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=TIMERS_PAGE_MAX), default_value_t = 100)]
+    limit: u64,
+    #[command(flatten)]
+    place: Place,
+}
+
+#[derive(Debug, clap::Args)]
 pub(super) struct SwitchArgs {
     /// The reason, for the audit trail
     #[arg(long, value_name = "TEXT")]
@@ -136,6 +165,7 @@ impl Command {
         match self {
             Self::Set(args) => args.run(),
             Self::List(args) => args.run(),
+            Self::Dropped(args) => args.run(),
             Self::Cancel { key, place: Place { context, server } } => {
                 let mut request = CancelTimer::new(key);
                 request.context = context;
@@ -161,7 +191,11 @@ impl Command {
 
 fn show_summary(server: &Server, dry_run: bool, summary: &TimerSummary) -> Result<(), ApiError> {
     server.format().show_done(summary, || {
-        let state = if summary.paused { "paused" } else { "running" };
+        let state = match summary {
+            TimerSummary { held: true, .. } => "held after a large step of the clocks",
+            TimerSummary { paused: true, .. } => "paused",
+            _ => "running",
+        };
         let mut text = format!("timers are {state}; {} pending", summary.pending);
         if summary.overdue_seconds >= 1.0 {
             text += &format!(", and the first has been due for {}", span(summary.overdue_seconds as u64));
@@ -182,18 +216,23 @@ impl SetArgs {
         let condition = (!item.is_any()).then(|| Condition { criteria: Criteria(vec![item]), marker });
         let event = Event {
             source: "/evener/cli".into(),
-            kind: self.kind,
+            kind: self.kind.unwrap_or_else(|| self.key.clone()),
             stream: self.stream,
             tags: self.tags,
             data_kind: if data.is_some() { DataKind::Json } else { DataKind::None },
             data: data.unwrap_or_default(),
             ..Event::default()
         };
-        let due = self.at.map_or(Due::After(self.after.unwrap_or_default()), Due::At);
+        let start = self.at.map(Due::At).or(self.after.map(Due::After));
+        let cron = self.cron.map(|expression| Recurrence::cron(expression, self.time_zone.unwrap_or_default()));
+        let due = match cron.or(self.every.map(Recurrence::Every)) {
+            Some(recurrence) => Due::Recurring(recurrence, start.map(Box::new)),
+            None => start.expect("one flag of the group is required"),
+        };
         let timer = NewTimer { due, event, conditions: Vec::from_iter(condition), expect: Vec::from_iter(expect) };
         let (Place { context, server }, id) = (self.place, self.request_id.unwrap_or_else(Uuid::new_v4));
         let append = Request { context: context_of(context.as_ref()), request: id, ..Request::default() };
-        let request = TimedAppend { append, timers: vec![TimerChange { key: self.key.clone(), set: Some(timer) }] };
+        let request = TimedAppend { append, timers: vec![TimerChange::new(self.key.clone(), Some(timer))] };
         let done = server.get("failed to set the timer", request.prepared()?);
         let done = done.map_err(|error| with_repeat_hint(error, "--request-id", &id))?;
         server.format().show_done(&done, || match done.repeated {
@@ -212,7 +251,7 @@ impl ListArgs {
             (request.after, request.limit) = (all.next.take(), Some(left.min(TIMERS_PAGE_MAX)));
             let mut page = self.place.server.get("failed to list the timers", request.clone())?;
             all.timers.append(&mut page.timers);
-            (all.next, all.pending, all.paused) = (page.next, page.pending, page.paused);
+            (all.next, all.pending, all.paused, all.held) = (page.next, page.pending, page.paused, page.held);
             if all.next.is_none() || all.timers.len() as u64 >= self.limit {
                 return self.place.server.format().show(&all, || described(&all));
             }
@@ -220,14 +259,34 @@ impl ListArgs {
     }
 }
 
+impl DroppedArgs {
+    fn run(self) -> Result<(), ApiError> {
+        let (mut request, Place { context, server }) = (ListDroppedTimers::default(), self.place);
+        (request.context, request.key, request.before, request.limit) =
+            (context, self.key, self.before, Some(self.limit));
+        let page = server.get("failed to list the dropped timers", request)?;
+        server.format().show(&page, || {
+            if page.timers.is_empty() {
+                return "no dropped timer found in this context\n".to_owned();
+            }
+            let rows = page.timers.iter().cloned().map(|it| [it.key, it.due, it.reason, it.detail]);
+            let more = page.next.as_ref().map(|next| format!("continue with --before {next}\n"));
+            table(["key", "due", "reason", ""], rows) + &more.unwrap_or_default()
+        })
+    }
+}
+
 fn described(page: &TimerPage) -> String {
     let mut text = match page.timers.is_empty() {
         true if page.pending > 0 => format!("none of {} matches\n", some(page.pending, "pending timer")),
         true => "no timer is pending in this context\n".to_owned(),
-        false => table(["key", "due", "", "stream", "type", "conditions"], page.timers.iter().map(row)),
+        false => table(["key", "due", "", "stream", "type", "conditions", "recurs"], page.timers.iter().map(row)),
     };
     if let Some(next) = &page.next {
         text += &format!("{} are pending; {}", some(page.pending, "timer"), after_hint(next));
+    }
+    if page.held {
+        text += "timers are held after a large step of the clocks; see `evener doctor`\n";
     }
     if page.paused {
         text += "timers are paused; `evener timer resume` lets them fire\n";
@@ -235,9 +294,14 @@ fn described(page: &TimerPage) -> String {
     text
 }
 
-fn row(timer: &PendingTimer) -> [String; 6] {
+fn row(timer: &PendingTimer) -> [String; 7] {
     let event = timer.event.as_ref().and_then(|event| cloudevent::from_json(event.get()).ok());
     let (stream, kind) = event.map_or((None, "(erased: will not fire)".to_owned()), |it| (it.stream, it.kind));
     let conditions = (timer.conditions.len() + timer.expect.len()).to_string();
-    [timer.key.clone(), timer.due.clone(), from_now(&timer.due), stream.unwrap_or_else(|| "-".into()), kind, conditions]
+    let every = timer
+        .every_ms
+        .map(|ms| format!("every {:#}", jiff::SignedDuration::from_millis(ms.try_into().unwrap_or(i64::MAX))));
+    let cron = timer.cron.as_ref().zip(timer.time_zone.as_ref()).map(|(cron, zone)| format!("{cron} ({zone})"));
+    let [stream, recurs] = [stream, every.or(cron)].map(|text| text.unwrap_or_else(|| "-".into()));
+    [timer.key.clone(), timer.due.clone(), from_now(&timer.due), stream, kind, conditions, recurs]
 }

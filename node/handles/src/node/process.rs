@@ -2,10 +2,10 @@
 
 use std::{any::Any, fmt, ops::Deref, sync::Arc, time::Duration};
 
-use evener_core::id::Position;
+use evener_core::{context, event::Event as RawEvent, id::Position, process::END_TYPE};
 use futures::future::BoxFuture;
 
-use super::Node;
+use super::{Node, decide::OfStream};
 use crate::{
     aggregate::{self, Aggregate},
     api::Service,
@@ -61,7 +61,7 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 /// let lockouts: Processor = Processor::new("lockouts").on(count);
 /// ```
 ///
-/// Such a handler is not called in a replay, because old events would meet the state that followed them.
+/// Such a handler is not called in a replay, nor for a timer that it has since replaced or cancelled.
 pub struct Process<A> {
     state: A,
     stream: Arc<OwnStream>,
@@ -76,6 +76,23 @@ impl<A: Aggregate> Process<A> {
     pub fn record(&mut self, event: A::Event) -> Result {
         self.emit.append_raw([encode(&event, uuid::Uuid::nil(), "", Some(self.stream()))?]);
         self.state.evolve(event);
+        Ok(())
+    }
+
+    /// Ends the process when the handler returns. Its timers are cancelled, retention no longer spares its records, and
+    /// the next event of the sequence begins with a fresh state.
+    ///
+    /// # Errors
+    /// If the node is too old for that.
+    pub fn end(self) -> Result {
+        if self.stream.as_of.get().is_none() {
+            return Err(Error::unavailable(READ_WAIT, "the node is too old to end a process: upgrade it"));
+        }
+        self.emit.append_raw([RawEvent {
+            kind: END_TYPE.into(),
+            stream: Some(self.stream().into()),
+            ..RawEvent::default()
+        }]);
         Ok(())
     }
 
@@ -126,7 +143,10 @@ fn load<A: Aggregate>(
     stream: Arc<OwnStream>,
 ) -> BoxFuture<'static, Result<Box<dyn Any + Send>>> {
     Box::pin(async move {
-        let loaded = Node::over(service, "process", RETRY_TIME).context(&stream.context).load::<A>(&stream.name).await;
+        let (node, as_of) =
+            (Node::over(service, "process", RETRY_TIME), stream.as_of.get().copied().unwrap_or_default());
+        let loaded =
+            OfStream::<A>::new(context::of(&stream.context), stream.name.clone()).within(as_of).load(&node).await;
         loaded.map(|loaded| Box::new(loaded.state) as _).map_err(|error| {
             let failed = format!("failed to load the state in the stream {}", stream.name);
             if error.is(&codes::ERASED) {

@@ -1,9 +1,11 @@
-//! Announces the workers that are connected to this node, so that the segments of remote processors follow them.
+//! Announces the workers that are connected to this node, so that the segments of remote processors follow them,
+//! and which processors have process managers, so that retention spares their processes.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use evener_core::{
     command::{Command, WorkerChange},
+    erasure::{StorageChange, live::LiveChange},
     id::{FeatureLevel, NodeId, SessionId},
     processor::{Handler, Processor},
     state::State,
@@ -17,11 +19,17 @@ use crate::runners::remote::{Placement, RemotePrograms};
 const SETTLE_WAIT: Duration = Duration::from_millis(50);
 
 /// Keeps the log in step with the connected workers, until the node stops.
-pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms) {
+pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms, embedded_managers: BTreeSet<String>) {
     let (mut changes, mut session, mut connections) = (services.changes(), services.session(), remote.changes());
     let pending = || {
         let session = *services.session().borrow();
-        services.look(|state, _| reconcile(state, services.me(), session, &remote))
+        services.look(|state, _| {
+            let mut commands = reconcile(state, services.me(), session, &remote);
+            if session.is_some() && state.level >= FeatureLevel::PROCESSES {
+                commands.extend(new_managers(state, &remote, &embedded_managers));
+            }
+            commands
+        })
     };
     loop {
         while !pending().is_empty() {
@@ -38,6 +46,15 @@ pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms) {
             return;
         }
     }
+}
+
+fn new_managers(state: &State, remote: &RemotePrograms, embedded: &BTreeSet<String>) -> impl Iterator<Item = Command> {
+    let has_manager = |Processor { definition, .. }: &Processor| match definition.handler {
+        Handler::Remote => remote.has_manager(&definition.name),
+        _ => embedded.contains(&definition.name),
+    };
+    let new = state.processors.values().filter(move |it| has_manager(it) && !state.is_manager(it));
+    new.map(|processor| Command::Storage(StorageChange::Live(LiveChange::Manages(processor.id))))
 }
 
 /// Passes the placement of each remote processor to its workers, and returns the announcements that the log lacks.

@@ -3,6 +3,7 @@
 
 mod own_streams;
 mod positional_id;
+mod processes;
 mod timers;
 
 use std::{sync::Arc, time::Duration};
@@ -29,7 +30,9 @@ use super::NodeServices;
 use crate::{
     cloudevent,
     event::LogEvent,
-    handler::{Emitted, Host, LetterHost, NextLetter, OwnStreams, Runner, TimerSink, Verdict, fault_of},
+    handler::{
+        Delivery, Emitted, Host, LetterHost, NextLetter, OwnStream, OwnStreams, Runner, TimerSink, Verdict, fault_of,
+    },
     metrics::HandlerMetrics,
     text::describe,
     trace::{self, TraceContext},
@@ -116,6 +119,14 @@ impl Host for HandlingNode {
         self.own_streams.clone()
     }
 
+    async fn before_process(&self, delivery: &mut Delivery) -> Option<Verdict> {
+        self.prepare_delivery(delivery).await.err()
+    }
+
+    async fn after_process(&self, own: Arc<OwnStream>, position: Position, verdict: Verdict) -> Verdict {
+        self.complete_verdict(own, position, verdict).await.unwrap_or_else(|failure| failure)
+    }
+
     fn random(&self) -> u16 {
         self.services.random()
     }
@@ -139,6 +150,11 @@ impl LetterHost for HandlingNode {
 }
 
 impl HandlingNode {
+    /// Returns the context of what its handlers emit, which is another one only if it reads a merged context.
+    fn emits_to(&self) -> ContextId {
+        self.services.look(|state, _| state.emits_to(self.context))
+    }
+
     /// Moves the events of a verdict into `emitted`, and returns the verdict on the handled event. Events that the log
     /// would refuse are a failure of the handler.
     fn emit(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Verdict {
@@ -155,6 +171,8 @@ impl HandlingNode {
         let (limits, level) = self.services.look(|state, _| (state.limits, state.level));
         let (what, needed) = if timers.is_empty() {
             ("emitted events", FeatureLevel::PROCESSING)
+        } else if timers.iter().any(|change| change.recurrence().is_some()) {
+            ("recurring timers", FeatureLevel::PROCESSES)
         } else {
             ("timers", FeatureLevel::TIMERS)
         };
@@ -191,10 +209,7 @@ impl HandlingNode {
         level: FeatureLevel,
     ) -> Result<Vec<Event>, ReadError> {
         let (reader, context) = (self.services.cluster().events(), self.context);
-        let is_merged = self
-            .services
-            .look(|state, _| state.contexts.get(&context).is_some_and(|context| !context.merges.is_empty()));
-        if is_merged {
+        if self.emits_to() != context {
             // Its sources may use one id for different events, which only their positions tell apart.
             events.iter_mut().for_each(|event| PositionalId::of(event, context, cause).assign(event));
             return Ok(events);
@@ -258,16 +273,20 @@ fn identify(event: &mut Event, cause: &Cause<'_>, number: impl std::fmt::Display
         event.source = format!("/evener/processors/{processor}");
     }
     let component = if component.is_empty() { "0" } else { component };
-    let handled = match &handled.event {
+    let given = format!("{processor}/{version}/{component}/{}/{number}", cause_id(context, &handled.event));
+    event.id = cloudevent::derived_id(&event.source, &given);
+    event.given_id = Some(given);
+}
+
+/// Returns what stands for a handled event in the ids of emitted ones.
+fn cause_id(context: ContextId, handled: &Event) -> uuid::Uuid {
+    match handled {
         Event { id, given_id: Some(_), .. } => *id,
         // Positional ids contain it as it is.
         Event { id, .. } if context != ContextId::DEFAULT => *id,
         // A copy of the event in another store has this id.
         Event { id, source, .. } => cloudevent::derived_id(source, &id.to_string()),
-    };
-    let given = format!("{processor}/{version}/{component}/{handled}/{number}");
-    event.id = cloudevent::derived_id(&event.source, &given);
-    event.given_id = Some(given);
+    }
 }
 
 #[cfg(test)]

@@ -103,6 +103,8 @@ async fn overview(engine: &Engine) -> Overview {
         held,
         overdue: engine.overdue_timers(),
         has_paused_timers: timers.paused,
+        clock_step: engine.cluster().clock_step(),
+        kept_stubs: kept_stubs(engine),
         log_ahead: engine.cluster().log_time_ahead(),
         members,
         processors: processors.iter().map(|it| facts::of_processor(engine, it, &owners)).collect(),
@@ -141,6 +143,17 @@ fn unswept(engine: &Engine, members: &[MemberFacts]) -> Vec<String> {
     let nodes = state.storage.erasures.last().map(|last| state.unswept(last)).unwrap_or_default();
     let is_down = |name: &String| members.iter().any(|member| member.name == *name && !member.is_up());
     nodes.into_iter().map(|node| state.name_of(node)).filter(is_down).collect()
+}
+
+/// Returns the contexts in which a live process keeps stubs from being dropped, each with the oldest one's stream.
+fn kept_stubs(engine: &Engine) -> Vec<(String, String)> {
+    let spared = engine.cluster().with_state(|state, _| {
+        let dropping = state.processes.iter().filter(|(id, _)| state.safeguards.compaction.contexts.contains(id));
+        Vec::from_iter(dropping.map(|(id, live)| (state.context_name(*id), live.spared.clone())))
+    });
+    let oldest =
+        spared.iter().filter_map(|(context, all)| Some((context, all.iter().min_by_key(|(_, from)| **from)?.0)));
+    oldest.map(|(context, stream)| (context.clone(), stream.to_string())).collect()
 }
 
 /// Returns the processors that keep expired events from being erased, and the contexts whose retention is held.

@@ -83,6 +83,7 @@ impl Engine {
             erased_before: expiry.erased.0,
             expired: expiry.expired.0.saturating_sub(expiry.erased.0),
             waits_for: expiry.waits_for,
+            live_processes: state.processes.get(&id).map_or(0, |live| live.spared.len() as u64),
             hold: expiry.hold.map(|hold| hold.name().into()),
             last_expired: expiry.last_recorded.map(time_text),
             expired_snapshots,

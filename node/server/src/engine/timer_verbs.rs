@@ -2,21 +2,30 @@
 
 use std::time::Duration;
 
-use evener_cluster::ListedTimer;
+use evener_cluster::{ListedTimer, SearchPhase, first_due};
 use evener_core::{
     append::Request,
     command::RefusalReason,
-    id::{ContextId, FeatureLevel},
+    criteria::Criteria,
+    id::{ContextId, FeatureLevel, Position},
     reason::NotFound,
-    timer::TimerChange,
+    timer::{
+        Recurrence, TimerChange,
+        dropped::{self, Dropped},
+    },
+};
+use evener_store::{
+    Stored,
+    events::{Query, ReadError},
 };
 use tokio::time::Instant;
 
 use super::{local::Engine, read};
 use crate::{
     api::{
-        Answer, CancelTimer, CancelledTimer, ListTimers, PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE,
-        TIMERS_PAGE_MAX, TimedAppend, TimerPage, TimerSummary, TimersChanged, timers::context_of,
+        Answer, CancelTimer, CancelledTimer, DroppedTimer, DroppedTimerPage, ListDroppedTimers, ListTimers,
+        PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX, TimedAppend, TimerPage, TimerSummary,
+        TimersChanged, timers::context_of,
     },
     codes,
     error::ApiError,
@@ -30,6 +39,14 @@ impl Answer<TimedAppend> for Engine {
         let (TimedAppend { append, timers }, begun) = (request.clone().prepared()?, Instant::now());
         self.check_appendable(append.context)?;
         self.check_has_timers().await?;
+        for (key, timer) in timers.iter().filter_map(|change| Some((&change.key, change.set.as_ref()?))) {
+            let invalid = |why| ApiError::new(&codes::INVALID_APPEND, format!("timer {key:?}: {why}"));
+            first_due(&timer.due, self.cluster().wall_time())
+                .map_err(|why| invalid(why).hint("see `evener timer set --help`"))?;
+        }
+        if timers.iter().any(|change| change.recurrence().is_some()) {
+            self.wait_for_level(FeatureLevel::PROCESSES, "has no recurring timers").await?;
+        }
         let answer = async {
             match self.cluster().append_timed(&append, &timers).await {
                 Err(error) => self.cluster().append_timed(&self.in_stored_trace(&append, error).await?, &timers).await,
@@ -46,38 +63,60 @@ impl Answer<CancelTimer> for Engine {
         self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
         let was_pending = self.cluster().state().timers.get(context, &key).is_some();
         let append = Request { context, request: request.request_id.unwrap_or_default(), ..Request::default() };
-        self.answer(&TimedAppend { append, timers: vec![TimerChange { key: key.clone(), set: None }] }).await?;
+        self.answer(&TimedAppend { append, timers: vec![TimerChange::new(key.clone(), None)] }).await?;
         Ok(Literal::<CancelledTimer> { key, was_pending }.build())
     }
 }
 
 impl Answer<ListTimers> for Engine {
     async fn answer(&self, request: &ListTimers) -> Result<TimerPage, ApiError> {
-        let (context, limit) = (context_of(request.context.as_ref()), request.limit.unwrap_or(TIMERS_PAGE));
-        if limit > TIMERS_PAGE_MAX {
-            let why = format!("`limit` is {limit}, and a page has at most {TIMERS_PAGE_MAX} timers (timers_page_max)");
-            return Err(ApiError::new(&codes::BAD_QUERY, why).hint("pass the `next` of each page as `after`"));
-        }
-        read::fresh(self).await.map_err(|error| error.hint("try again"))?;
-        if self.cluster().state().listed_context(context).is_none() {
-            return Err(RefusalReason::NotFound(NotFound::Context(context)).into());
-        }
+        let (context, limit) = self.check_page(request.context.as_ref(), request.limit, "after").await?;
         let keys = (request.prefix.as_deref().unwrap_or_default(), request.after.as_deref());
-        let found = self.cluster().timers(context, keys, limit as usize).await;
+        let found = self.cluster().timers(context, keys, limit).await;
         let (timers, has_more) = found.map_err(|error| self.api_error(error))?;
         let next = timers.last().filter(|_| has_more).map(|last| last.key.to_string());
         let (pending, paused) = self.cluster().with_state(|state, _| {
             (state.timers.contexts.get(&context).map_or(0, |schedule| schedule.count() as u64), state.timers.is_paused)
         });
-        Ok(Literal::<TimerPage> { timers: timers.into_iter().map(shown).collect(), next, pending, paused }.build())
+        let (timers, held) = (timers.into_iter().map(shown).collect(), self.cluster().clock_step().is_some());
+        Ok(Literal::<TimerPage> { timers, next, pending, paused, held }.build())
     }
 }
 
-fn shown(ListedTimer { key, pending, append }: ListedTimer) -> PendingTimer {
-    let Request { events, conditions, expect, .. } = append.unwrap_or_default();
+fn shown(ListedTimer { key, pending, stored }: ListedTimer) -> PendingTimer {
+    let (Request { events, conditions, expect, .. }, recurrence) =
+        stored.map(|it| (it.append, it.recurrence)).unwrap_or_default();
+    let (every_ms, cron, time_zone) = recurrence.map(Recurrence::into_parts).unwrap_or_default();
     let (event, expect) = (events.first().map(event_json), expect.iter().map(expect_json).collect());
     let conditions = conditions.iter().map(|condition| serde_json::json!(condition)).collect();
-    Literal::<PendingTimer> { key: key.to_string(), due: time_text(pending.due), event, conditions, expect }.build()
+    let (key, due) = (key.to_string(), time_text(pending.due));
+    Literal::<PendingTimer> { key, due, event, conditions, expect, every_ms, cron, time_zone }.build()
+}
+
+impl Answer<ListDroppedTimers> for Engine {
+    async fn answer(&self, request: &ListDroppedTimers) -> Result<DroppedTimerPage, ApiError> {
+        let (context, limit) = self.check_page(request.context.as_ref(), request.limit, "before").await?;
+        let wrong = |_| ApiError::new(&codes::BAD_QUERY, "`before` is not the `next` of a page");
+        let to = request.before.as_deref().map(str::parse).transpose().map_err(wrong)?.map(Position);
+        let deleted = self.cluster().state().safeguards.orders.deletions.get(&context).map(|(entry, _)| *entry);
+        let (key, criteria) = (request.key.clone(), Criteria::types([dropped::kind(context)]));
+        let found = self.cluster().search(SearchPhase::Start, move |events| {
+            let (context, criteria, stream) = (ContextId::TIMERS, &criteria, key.as_deref());
+            let from = events.position_at(context, deleted.unwrap_or_default())?;
+            let query = Query { context, from, to, limit: limit + 1, criteria, stream, backwards: true };
+            events.walk(query).take(limit + 1).collect::<Result<Vec<_>, ReadError>>()
+        });
+        let found = found.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
+        let next = found.get(limit).map(|older| older.position.next().0.to_string());
+        let timers = found.into_iter().take(limit).filter_map(|Stored { event, recorded, .. }| {
+            let (key, due, Dropped { reason, detail }) = Dropped::from_event(event)?;
+            Some(
+                Literal::<DroppedTimer> { key, due: time_text(due), dropped: time_text(recorded), reason, detail }
+                    .build(),
+            )
+        });
+        Ok(Literal::<DroppedTimerPage> { timers: timers.collect(), next }.build())
+    }
 }
 
 impl Answer<PauseTimers> for Engine {
@@ -93,6 +132,27 @@ impl Answer<ResumeTimers> for Engine {
 }
 
 impl Engine {
+    /// Returns the context and the length of a page, once this node is up to date.
+    async fn check_page(
+        &self,
+        context: Option<&String>,
+        limit: Option<u64>,
+        cursor: &str,
+    ) -> Result<(ContextId, usize), ApiError> {
+        let (context, limit) = (context_of(context), limit.unwrap_or(TIMERS_PAGE));
+        if limit > TIMERS_PAGE_MAX {
+            let why = format!("`limit` is {limit}, and a page has at most {TIMERS_PAGE_MAX} timers (timers_page_max)");
+            return Err(
+                ApiError::new(&codes::BAD_QUERY, why).hint(format!("pass the `next` of each page as `{cursor}`"))
+            );
+        }
+        read::fresh(self).await.map_err(|error| error.hint("try again"))?;
+        if self.cluster().state().listed_context(context).is_none() {
+            return Err(RefusalReason::NotFound(NotFound::Context(context)).into());
+        }
+        Ok((context, limit as usize))
+    }
+
     async fn check_has_timers(&self) -> Result<(), ApiError> {
         self.wait_for_level(FeatureLevel::TIMERS, "has no timers").await
     }
@@ -119,6 +179,7 @@ impl Engine {
     pub(super) fn timer_summary(&self) -> TimerSummary {
         let overdue = self.overdue_timers().into_iter().map(|(_, overdue)| overdue).max().unwrap_or_default();
         let (pending, paused) = self.cluster().with_state(|it, _| (it.timers.count() as u64, it.timers.is_paused));
-        Literal::<TimerSummary> { pending, overdue_seconds: overdue.as_secs_f64(), paused }.build()
+        let held = self.cluster().clock_step().is_some();
+        Literal::<TimerSummary> { pending, overdue_seconds: overdue.as_secs_f64(), paused, held }.build()
     }
 }

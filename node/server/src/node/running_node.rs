@@ -112,6 +112,7 @@ async fn assemble(
     });
     let mut config = config(&settings, &operating, standalone, http, environment.seed, programs);
     set_storage(&mut config, bucket, owns_threads.then_some(&settings.data));
+    config.searches.is_inline = !owns_threads;
     let random_id = config.random_id;
 
     let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;

@@ -230,6 +230,7 @@ impl Remote {
             }
             let program = self.connected(tasks[0].needed(), &tasks).await?;
             program.abilities.check(&tasks[0]).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
+            program.abilities.adapt(&mut tasks).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
             let mut credits = None;
             if tasks[0].delivery().is_some() {
                 // Another program may take fewer than the one that was connected before.
@@ -336,8 +337,11 @@ impl Runner for RemoteRunner {
 
     /// The program that a run waits for may have a process manager.
     fn has_own_streams(&self) -> bool {
-        let programs = self.remote.pool.programs.borrow();
-        programs.is_empty() || programs.iter().any(|program| program.abilities.has_own_streams(&self.component))
+        self.has_manager() != Some(false)
+    }
+
+    fn has_manager(&self) -> Option<bool> {
+        self.remote.pool.programs.borrow().iter().map(|it| it.abilities.has_own_streams(&self.component)).max()
     }
 
     fn row_repeats(&self) -> bool {

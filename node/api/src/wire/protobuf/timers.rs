@@ -6,12 +6,16 @@ use evener_core::{
     append::{Expect, Expected},
     id::Revision,
     time::Timestamp,
-    timer::{Due, NewTimer, TimerChange},
+    timer::{Due, NewTimer, Recurrence, TimerChange},
 };
 use uuid::Uuid;
 
 use super::{
-    generated::evener::{self, expectation, timer_change::Due as TheirDue},
+    generated::evener::{
+        self, expectation,
+        recurrence::{Rule, Start},
+        timer_change::Due as TheirDue,
+    },
     values,
 };
 use crate::{api::TimedAppend, codes, error::ApiError};
@@ -35,27 +39,54 @@ pub fn change(message: evener::TimerChange) -> Result<TimerChange, String> {
     let wrong = |why: &dyn std::fmt::Display| format!("timer {key:?}: {why}");
     let (due, event) = match (cancel, due, event) {
         (true, None, None) if conditions.is_empty() && expectations.is_empty() => {
-            return Ok(TimerChange { key, set: None });
+            return Ok(TimerChange::new(key, None));
         }
         (true, ..) => return Err(wrong(&"with `cancel`, only `key` is allowed")),
         (_, Some(TheirDue::InMs(ms)), Some(event)) => (Due::After(Duration::from_millis(ms)), event),
         (_, Some(TheirDue::AtMs(ms)), Some(event)) => (Due::At(Timestamp(ms)), event),
-        _ => return Err(wrong(&"it needs an `event` and either `in_ms` or `at_ms`, or `cancel`")),
+        (_, Some(TheirDue::AfterEventMs(ms)), Some(event)) => {
+            (Due::AfterEvent(Duration::from_millis(ms), Timestamp(0)), event)
+        }
+        (_, Some(TheirDue::Recurring(message)), Some(event)) => (recurring(message).map_err(|why| wrong(&why))?, event),
+        _ => return Err(wrong(&"it needs an `event` and a case of `due`, or `cancel`")),
     };
     let event = values::of_timer(event).map_err(|error| wrong(&error))?;
     let expect = expectations.iter().map(values::expect).collect::<Result<_, _>>().map_err(|it| wrong(&it.message))?;
     let conditions = conditions.iter().map(values::condition).collect();
-    Ok(TimerChange { key, set: Some(NewTimer { due, event, conditions, expect }) })
+    Ok(TimerChange::new(key, Some(NewTimer { due, event, conditions, expect })))
+}
+
+fn recurring(evener::Recurrence { rule, time_zone, start }: evener::Recurrence) -> Result<Due, &'static str> {
+    let recurrence = match rule {
+        Some(Rule::EveryMs(ms)) if time_zone.is_empty() => Recurrence::Every(Duration::from_millis(ms)),
+        Some(Rule::Cron(expression)) => Recurrence::cron(expression, time_zone),
+        _ => return Err("it recurs either by `every_ms`, or by `cron` with an optional `time_zone`"),
+    };
+    let start = start.map(|start| match start {
+        Start::InMs(ms) => Due::After(Duration::from_millis(ms)),
+        Start::AtMs(ms) => Due::At(Timestamp(ms)),
+    });
+    Ok(Due::Recurring(recurrence, start.map(Box::new)))
 }
 
 /// Returns the message of a change that a handler has made. The node assigns the id of its event.
-pub(crate) fn emitted(TimerChange { key, set }: TimerChange) -> evener::TimerChange {
+pub(crate) fn emitted(TimerChange { key, set, .. }: TimerChange) -> evener::TimerChange {
     let Some(NewTimer { due, event, conditions, expect }) = set else {
         return evener::TimerChange { key, cancel: true, ..Default::default() };
     };
     let due = match due {
         Due::After(wait) => TheirDue::InMs(Timestamp(0).after(wait).0),
         Due::At(time) => TheirDue::AtMs(time.0),
+        Due::AfterEvent(wait, _) => TheirDue::AfterEventMs(Timestamp(0).after(wait).0),
+        Due::Recurring(recurrence, start) => {
+            let (every_ms, cron, zone) = recurrence.into_parts();
+            let start = start.map(|start| match *start {
+                Due::At(time) => Start::AtMs(time.0),
+                delay => Start::InMs(delay.at(Timestamp(0)).0),
+            });
+            let rule = every_ms.map(Rule::EveryMs).or(cron.map(Rule::Cron));
+            TheirDue::Recurring(evener::Recurrence { rule, time_zone: zone.unwrap_or_default(), start })
+        }
     };
     let conditions = conditions.into_iter().map(|it| {
         let criteria = it.criteria.0.into_iter().map(|item| evener::Criterion { types: item.types, tags: item.tags });
@@ -72,4 +103,9 @@ pub(crate) fn emitted(TimerChange { key, set }: TimerChange) -> evener::TimerCha
     let (event, due) = (Some(evener::Event { id: String::new(), ..event.into() }), Some(due));
     let (conditions, expectations) = (conditions.collect(), expectations.collect());
     evener::TimerChange { key, cancel: false, due, event, conditions, expectations }
+}
+
+/// Returns whether a node takes these changes, given the `timers` and `recurring_timers` with which it has accepted.
+pub(crate) fn are_taken(changes: &[TimerChange], (plain, all): (bool, bool)) -> bool {
+    all || (plain && changes.iter().flat_map(|it| &it.set).all(|it| matches!(it.due, Due::At(_) | Due::After(_))))
 }

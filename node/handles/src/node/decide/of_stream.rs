@@ -6,6 +6,7 @@ use evener_core::{
     criteria::Criteria,
     event::DataKind,
     id::{ContextId, Position, Revision},
+    process::{AsOf, END_TYPE},
 };
 use tokio::time::Instant;
 
@@ -46,12 +47,27 @@ pub(in super::super) struct OfStream<A> {
     /// The position of the last event that the state includes.
     last: Option<Position>,
     unsaved: Unsaved,
+    /// The part of the stream that is read.
+    as_of: AsOf,
 }
 
 impl<A: Aggregate> OfStream<A> {
     pub(in super::super) fn new(context: ContextId, stream: String) -> Self {
         let loaded = Loaded { state: A::default(), revision: None, events: 0 };
-        Self { context, stream, loaded, marker: Position(0), last: None, unsaved: Unsaved::default() }
+        Self {
+            context,
+            stream,
+            loaded,
+            marker: Position(0),
+            last: None,
+            unsaved: Unsaved::default(),
+            as_of: AsOf::default(),
+        }
+    }
+
+    /// Limits it to the state of a process.
+    pub(in super::super) fn within(self, as_of: AsOf) -> Self {
+        Self { as_of, marker: as_of.from, ..self }
     }
 
     pub(in super::super) fn state(&self) -> &A {
@@ -69,6 +85,9 @@ impl<A: Aggregate> OfStream<A> {
     /// Returns `false` if that snapshot cannot be decoded.
     async fn read(&mut self, node: &Node, format: Option<&Format<A>>) -> Result<bool, ApiError> {
         let mut reading = node.read(Criteria::ANY).stream(&self.stream).in_context(self.context).from(self.marker);
+        if let Some(to) = self.as_of.to {
+            reading = reading.to(to);
+        }
         if let Some(format) = format {
             reading = reading.snapshot(format.name);
         }
@@ -85,6 +104,9 @@ impl<A: Aggregate> OfStream<A> {
                 (self.loaded.revision, self.last) = (Some(snapshot.revision), Some(snapshot.position));
             }
             for stored in &page.events {
+                if stored.event.kind == END_TYPE {
+                    self.loaded.state = A::default();
+                }
                 aggregate::apply(&mut self.loaded.state, stored)?;
                 (self.loaded.revision, self.last) = (stored.revision, Some(stored.position));
                 self.loaded.events += 1;
@@ -100,7 +122,7 @@ impl<A: Aggregate> OfStream<A> {
 impl<A: Aggregate> Basis for OfStream<A> {
     async fn update(&mut self, node: &Node) -> Result<(), ApiError> {
         let begun = Instant::now();
-        let format = A::SNAPSHOTS.format.filter(|_| self.marker == Position(0));
+        let format = A::SNAPSHOTS.format.filter(|_| self.marker == self.as_of.from);
         if !self.read(node, format.as_ref()).await? {
             self.read(node, None).await?;
         }

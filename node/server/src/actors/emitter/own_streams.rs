@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    id::{ContextId, Epoch, SegmentId},
+    id::{Epoch, SegmentId},
+    process,
     sequence::Sequencing,
     unstored,
     version::split,
@@ -25,14 +26,8 @@ impl HandlingNode {
         if !self.runner.has_own_streams() {
             return;
         }
-        let context = self.services.look(|state, _| {
-            let is_merged = state.contexts.get(&self.context).is_some_and(|context| !context.merges.is_empty());
-            state.context_name(if is_merged { ContextId::DEFAULT } else { self.context })
-        });
-        let prefix = match (split(&self.processor).0, &*self.component) {
-            (processor, "") => format!("{processor}/"),
-            (processor, component) => format!("{processor}/{component}/"),
-        };
+        let context = self.services.look(|state, _| state.context_name(state.emits_to(self.context)));
+        let prefix = process::prefix(split(&self.processor).0, &self.component);
         let (policy, sequence) = (policy.clone(), sequence.map(String::from));
         self.own_streams = Some(Arc::new(OwnStreams { context, prefix, policy, sequence }));
     }

@@ -1,10 +1,11 @@
 //! Prepares the timers that a handler sets and cancels for the log.
 
+use evener_cluster::first_due;
 use evener_core::{
     event::Event,
-    id::ContextId,
+    id::{ContextId, Position},
     limits::Limits,
-    timer::{self, TimerChange},
+    timer::{self, Due, TimerChange},
 };
 
 use super::{Cause, HandlingNode, identify};
@@ -25,14 +26,14 @@ impl HandlingNode {
         if timers.is_empty() {
             return Ok(());
         }
-        let is_merged =
-            self.services.look(|state, _| state.contexts.get(&self.context).is_some_and(|it| !it.merges.is_empty()));
-        let context = if is_merged { ContextId::DEFAULT } else { self.context };
+        let context = self.emits_to();
+        let is_merged = context != self.context;
         if context == ContextId::SYSTEM {
             return Err("the context `system` has no timers: handle its events through a merged context".to_owned());
         }
-        let head = self.services.cluster().events().head(context);
-        for (nth, TimerChange { key, set }) in timers.iter_mut().enumerate() {
+        let reader = self.services.cluster().events();
+        let (dropped, head) = (Position(1)..reader.first(context), reader.head(context));
+        for (nth, TimerChange { key, set, .. }) in timers.iter_mut().enumerate() {
             let wrong = |why: &str| format!("the timer {key:?} of the handler is invalid: {why}");
             check_key(key).map_err(wrong)?;
             let Some(timer) = set else { continue };
@@ -40,6 +41,13 @@ impl HandlingNode {
             let position = if is_merged { format!("{}/", cause.event.position) } else { String::new() };
             identify(&mut timer.event, cause, format_args!("{position}timer-{nth}"));
             check_event(&mut timer.event).map_err(|why| wrong(&why))?;
+            if let Due::AfterEvent(_, recorded) = &mut timer.due {
+                *recorded = cause.event.recorded;
+            }
+            first_due(&timer.due, self.services.wall()).map_err(|why| wrong(&why))?;
+            if let Some(old) = timer.conditions.iter().find(|condition| dropped.contains(&condition.marker)) {
+                return Err(wrong(&format!("the stubs after its marker {} are dropped; give a later one", old.marker)));
+            }
             if let Some(ahead) = timer.conditions.iter().find(|condition| condition.marker > head) {
                 return Err(wrong(&format!("its marker {} is beyond the head {head} of its context", ahead.marker)));
             }

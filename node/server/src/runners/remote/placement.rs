@@ -65,6 +65,11 @@ pub(super) struct Pool {
 }
 
 impl RemotePrograms {
+    /// Returns whether a connected worker of a processor has a process manager.
+    pub(crate) fn has_manager(&self, processor: &str) -> bool {
+        self.pool(processor).programs.borrow().iter().any(|program| program.abilities.own_streams)
+    }
+
     /// Watches programs connect, disconnect, hang and recover.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()

@@ -51,6 +51,8 @@ pub(crate) struct Abilities {
     pub cancels: bool,
     /// It has a process manager.
     pub own_streams: bool,
+    /// Its process managers read only the part of a stream that a delivery names.
+    pub own_ranges: bool,
     /// It repeats a failing event itself, and reports only successes.
     pub hides_failures: bool,
     /// The types that it handles; none if it handles all.
@@ -77,6 +79,20 @@ impl Abilities {
     /// Returns whether a component of the program may have a process manager.
     pub(super) fn has_own_streams(&self, component: &str) -> bool {
         self.own_streams && !self.batches.contains_key(component)
+    }
+
+    /// Keeps a process manager that reads whole streams from getting a wrong state.
+    pub(super) fn adapt(&self, tasks: &mut [Task]) -> Result<(), &'static str> {
+        for task in tasks.iter_mut().take_while(|_| self.own_streams && !self.own_ranges) {
+            let Task::Handle(delivery, ..) = task else { continue };
+            let Some(as_of) = delivery.emitted.own_stream.as_ref().and_then(|own| own.as_of.get()) else { continue };
+            // It is not called in a replay.
+            delivery.replaying |= as_of.is_repeated;
+            if !delivery.replaying && as_of.from.0 > 0 {
+                return Err("a process has ended, which the worker's client library does not support; upgrade it");
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the program can do a task, which may have been made for one that was connected before.

@@ -9,7 +9,7 @@ use evener_core::{
 };
 
 use crate::{
-    api::{AnyRequest, ListStreams, ListTimers, ListTypes, What, ask, timers},
+    api::{AnyRequest, ListDroppedTimers, ListStreams, ListTimers, ListTypes, What, ask, timers},
     codes,
     engine::gateway::{context_of, permits},
     error::ApiError,
@@ -63,6 +63,7 @@ impl Rights<'_> {
             }
             AnyRequest::CancelTimer(it) => self.need(&[role], Scope::Context(timers::context_of(it.context.as_ref()))),
             AnyRequest::Timers(ListTimers { context, .. })
+            | AnyRequest::DroppedTimers(ListDroppedTimers { context, .. })
             | AnyRequest::Streams(ListStreams { context, .. })
             | AnyRequest::Types(ListTypes { context, .. }) => {
                 self.need(&[role], Scope::Context(timers::context_of(context.as_ref())))

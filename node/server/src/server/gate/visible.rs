@@ -92,6 +92,7 @@ pub(super) fn filter(
         | AnyReply::ChangeTimers(_)
         | AnyReply::CancelTimer(_)
         | AnyReply::Timers(_)
+        | AnyReply::DroppedTimers(_)
         | AnyReply::Streams(_)
         | AnyReply::Types(_)
         | AnyReply::PauseTimers(_)

@@ -56,8 +56,16 @@ impl Processing for Service {
         let (processor, notes, connection) = connect(&caller, offer).await.map_err(|error| status(&error))?;
         let &Abilities { checkpoint, hooks, .. } = connection.abilities();
         let credits = connection.credits();
-        let accepted =
-            Accepted { credits, checkpoint, hooks, deadlines: true, processor: processor.clone(), notes, timers: true };
+        let accepted = Accepted {
+            credits,
+            checkpoint,
+            hooks,
+            deadlines: true,
+            processor: processor.clone(),
+            notes,
+            timers: true,
+            recurring_timers: true,
+        };
         let begin = WorkResponse { response: Some(work_response::Response::Accepted(accepted)) };
         let watched = caller.clone();
         let ended = async move { watched.ended().await }.boxed();
@@ -110,6 +118,7 @@ async fn connect(
         batches,
         cancels,
         own_streams: offer.own_streams,
+        own_ranges: offer.own_ranges,
         hides_failures: false,
         types,
         name,
@@ -310,6 +319,7 @@ fn response((number, task): (u64, Task)) -> WorkResponse {
 
 fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Delivery {
     let Delivery { segment, mask, epoch, lent, attempt, replaying, replay_context, stored, .. } = delivery;
+    let as_of = delivery.emitted.own_stream.as_ref().and_then(|own| own.as_of.get().copied());
     let own = delivery.emitted.own_stream.map(|it| (it.context.clone(), it.name.clone()));
     let (own_context, own_stream) = own.unwrap_or_default();
     evener::Delivery {
@@ -334,6 +344,8 @@ fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Deli
             .map_or(0, |allowed| u32::try_from(allowed.as_millis()).unwrap_or(u32::MAX)),
         sequence: Vec::new(),
         own_stream,
+        own_from: as_of.map(|it| it.from.0),
+        own_to: as_of.and_then(|it| it.to).map(|to| to.0),
         own_context,
     }
 }

@@ -148,18 +148,56 @@ pub struct TimerChange {
     pub conditions: ::prost::alloc::vec::Vec<Condition>,
     #[prost(message, repeated, tag = "7")]
     pub expectations: ::prost::alloc::vec::Vec<Expectation>,
-    #[prost(oneof = "timer_change::Due", tags = "3, 4")]
+    #[prost(oneof = "timer_change::Due", tags = "3, 4, 8, 9")]
     pub due: ::core::option::Option<timer_change::Due>,
 }
 /// Nested message and enum types in `TimerChange`.
 pub mod timer_change {
-    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Due {
         /// It is due this many milliseconds after it is set.
         #[prost(uint64, tag = "3")]
         InMs(u64),
         /// It is due at this time, in milliseconds since 1970.
         #[prost(uint64, tag = "4")]
+        AtMs(u64),
+        /// It is due this many milliseconds after the handled event was recorded. Only in the answer of a handler.
+        #[prost(uint64, tag = "8")]
+        AfterEventMs(u64),
+        /// It fires repeatedly, until it is cancelled or replaced, or a condition fails.
+        #[prost(message, tag = "9")]
+        Recurring(super::Recurrence),
+    }
+}
+/// When a recurring timer fires.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Recurrence {
+    /// The IANA time zone of `cron`; by default UTC.
+    #[prost(string, tag = "3")]
+    pub time_zone: ::prost::alloc::string::String,
+    #[prost(oneof = "recurrence::Rule", tags = "1, 2")]
+    pub rule: ::core::option::Option<recurrence::Rule>,
+    /// With `every_ms`, the first occurrence; by default it is one interval from now. With `cron`, no occurrence is earlier.
+    #[prost(oneof = "recurrence::Start", tags = "4, 5")]
+    pub start: ::core::option::Option<recurrence::Start>,
+}
+/// Nested message and enum types in `Recurrence`.
+pub mod recurrence {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Rule {
+        /// The milliseconds between two occurrences; at least 1,000.
+        #[prost(uint64, tag = "1")]
+        EveryMs(u64),
+        /// A cron expression with five fields, such as `0 9 * * MON`.
+        #[prost(string, tag = "2")]
+        Cron(::prost::alloc::string::String),
+    }
+    /// With `every_ms`, the first occurrence; by default it is one interval from now. With `cron`, no occurrence is earlier.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Start {
+        #[prost(uint64, tag = "4")]
+        InMs(u64),
+        #[prost(uint64, tag = "5")]
         AtMs(u64),
     }
 }
@@ -758,6 +796,9 @@ pub struct Offer {
     /// offer. An event of another type that the processor selects goes to another program, or waits.
     #[prost(string, repeated, tag = "16")]
     pub types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The program reads only the part of an `own_stream` from `own_from` to `own_to`.
+    #[prost(bool, tag = "17")]
+    pub own_ranges: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -903,6 +944,9 @@ pub struct Accepted {
     /// The node takes `timers` in answers.
     #[prost(bool, tag = "7")]
     pub timers: bool,
+    /// The node takes `after_event_ms` and `recurring` in those timers.
+    #[prost(bool, tag = "8")]
+    pub recurring_timers: bool,
 }
 /// An event to handle. `segment`, `mask` and `epoch` are the fence to pass to a database: store the epoch of each processor,
 /// segment and mask there, and refuse an event if an overlapping row has a higher one. Rows overlap if their segments
@@ -964,6 +1008,12 @@ pub struct Delivery {
     pub own_stream: ::prost::alloc::string::String,
     #[prost(string, tag = "19")]
     pub own_context: ::prost::alloc::string::String,
+    /// The state as of the event is that of the positions from `own_from` (inclusive) to `own_to` (exclusive; by default the
+    /// head). A node that sets no `own_from` cannot end a process.
+    #[prost(uint64, optional, tag = "20")]
+    pub own_from: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "21")]
+    pub own_to: ::core::option::Option<u64>,
 }
 /// A hook of a replay to run. It is answered like an event, with `VERDICT_HANDLED` or `VERDICT_RETRY`.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -74,6 +74,7 @@ POST /bridges/{name}/report                 | append
 DELETE /bridges/{name}                      | operate
 POST /timers                                | append          | "timers":[{"key":"k","cancel":true}]
 DELETE /timers/{key}                        | append
+GET /dropped-timers                         | read
 GET /timers                                 | read
 POST /cluster/pause-timers                  | operate
 POST /cluster/resume-timers                 | operate

@@ -1,0 +1,126 @@
+//! Applies the [rules of processes](evener_core::process) before and after each call of a process manager.
+
+use std::{sync::Arc, time::Duration};
+
+use evener_cluster::SearchPhase;
+use evener_core::{
+    command::Output,
+    id::Position,
+    process::{self, END_TYPE, Origin},
+    state::State,
+    version::{AddedPhase, split},
+};
+use evener_store::{
+    events::ReadError,
+    process::{Input, ProcessStream},
+};
+
+use super::{HandlingNode, cause_id};
+use crate::{
+    cloudevent,
+    handler::{Delivery, OwnStream, Verdict},
+};
+
+/// The wait after the node had no room for a search.
+const BUSY_WAIT: Duration = Duration::from_millis(100);
+
+impl HandlingNode {
+    /// Finds the state as of a delivery's event. Fails with its verdict if no handler is to get it.
+    pub(super) async fn prepare_delivery(&self, delivery: &mut Delivery) -> Result<(), Verdict> {
+        let Some(own) = delivery.emitted.own_stream.clone().filter(|_| !delivery.replaying) else { return Ok(()) };
+        if self.has_manager() && self.services.look(|state, _| self.is_unnamed_record(state, delivery)) {
+            return Err(Verdict::Handled);
+        }
+        let (stored, context) = (delivery.stored.clone(), self.context);
+        let handler = (split(&self.processor).0, if self.component.is_empty() { "0" } else { &self.component });
+        let timer =
+            Origin::of(&stored.event).filter(|it| (it.processor, it.component) == handler).and_then(|it| it.timer);
+        let timer = timer.map(|given| cloudevent::derived_id(&stored.event.source, given));
+        let is_added = self.services.look(|state, _| self.is_added(state, delivery));
+        let found = self.search(&own, move |stream| {
+            let input = Input { context, stored: &stored, id: cause_id(context, &stored.event) };
+            let is_superseded = timer.map_or(Ok(false), |timer| stream.has_superseded(input, timer))?;
+            Ok((is_superseded, stream.as_of((!is_added).then_some(input))?))
+        });
+        match found.await? {
+            // Process managers are not called in a replay, but the processor's other handlers are.
+            (_, None) => delivery.replaying = true,
+            (true, Some(as_of)) if !as_of.is_repeated => return Err(Verdict::Handled),
+            (_, Some(as_of)) => own.as_of.set(as_of).expect("a delivery is prepared once"),
+        }
+        Ok(())
+    }
+
+    /// Adds to a verdict what follows from it for the process. Fails with another verdict.
+    pub(super) async fn complete_verdict(
+        &self,
+        own: Arc<OwnStream>,
+        position: Position,
+        verdict: Verdict,
+    ) -> Result<Verdict, Verdict> {
+        let (as_of, events) = match (own.as_of.get(), verdict) {
+            (Some(as_of), Verdict::Emitted { events }) if self.has_manager() => (*as_of, events),
+            (_, verdict) => return Ok(verdict),
+        };
+        let mut pending = None;
+        if !as_of.is_repeated && events.iter().any(|event| process::ends(event, &own.name)) {
+            let context = self.emits_to();
+            let schedule = self.services.look(|state, _| state.timers.contexts.get(&context).cloned());
+            pending = Some(self.search(&own, move |stream| stream.pending(&schedule.unwrap_or_default())).await?);
+        }
+        let mut output = Output { events, timers: self.timers.take(position) };
+        as_of.complete(&mut output, &own.name, position, pending);
+        Ok(if output == Output::default() { Verdict::Handled } else { self.timers.verdict(position, output) })
+    }
+
+    fn has_manager(&self) -> bool {
+        let is_known =
+            |state: &State, _| state.processors.get(&self.processor_id).is_some_and(|it| state.is_manager(it));
+        self.runner.has_manager().unwrap_or_else(|| self.services.look(is_known))
+    }
+
+    /// Returns whether an event is a record of any process manager, and the processor does not name its type.
+    fn is_unnamed_record(&self, state: &State, delivery: &Delivery) -> bool {
+        let event = &delivery.stored.event;
+        let is_of_manager = |Origin { processor, .. }| {
+            processor == split(&self.processor).0
+                || state.processes.values().any(|it| it.managers.contains_key(processor))
+        };
+        let mut criteria =
+            state.processors.get(&self.processor_id).into_iter().flat_map(|it| &it.definition.criteria.0);
+        (event.kind == END_TYPE || Origin::of_record(event).is_some_and(is_of_manager))
+            && !criteria.any(|item| item.types.contains(&event.kind))
+    }
+
+    /// Returns whether a promotion delivers an event out of order. Such events must see each other's records.
+    fn is_added(&self, state: &State, delivery: &Delivery) -> bool {
+        state.added.get(&self.processor_id).is_some_and(|added| {
+            matches!(added.phase, AddedPhase::Delivered(generation, _) if generation == delivery.generation)
+                && added.contains(delivery.guard.sequence(), delivery.stored.position, &delivery.stored.event)
+        })
+    }
+
+    async fn search<R: Send + 'static>(
+        &self,
+        own: &OwnStream,
+        search: impl FnOnce(ProcessStream<'_>) -> Result<R, ReadError> + Send + 'static,
+    ) -> Result<R, Verdict> {
+        let (context, name, last) = (self.emits_to(), own.name.clone(), self.services.look(|_, last| last));
+        let failed =
+            |error: &dyn std::fmt::Display| format!("failed to find the state in the stream {}: {error}", own.name);
+        // The index follows the state.
+        let is_indexed = self.services.applied().wait_for(|applied| applied.index >= last).await.is_ok();
+        if !is_indexed {
+            return Err(Verdict::unable(failed(&"the node is stopping")));
+        }
+        let cluster = self.services.cluster();
+        match cluster
+            .search(SearchPhase::Continue, move |events| search(ProcessStream { events, context, name: &name }))
+            .await
+        {
+            // It concerns one sequence, so the segment must not wait.
+            Ok(found) => found.map_err(|error| Verdict::retry(failed(&error))),
+            Err(error) => Err(Verdict::Unable { cause: failed(&error), after: Some(BUSY_WAIT) }),
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Processes that end, lag, are copied or outlast the retention period; and timers that recur or are dropped.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::{
+    Aggregate, Criteria, Emit, Erased, Event, Meta, Node, Position, Process, Processor, Result, Snapshots, Timer,
+    engine::{Erase, ListDroppedTimers, ListErasures, ListTimers, Retain},
+    handler::Raw,
+    stores::EventStore,
+    testing::Scenario,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, PartialEq, Event, Serialize, Deserialize)]
+enum Input {
+    #[event(name = "step")]
+    Step,
+    #[event(name = "snooze")]
+    Snooze { seconds: u32 },
+    #[event(name = "cancel")]
+    Cancel,
+    #[event(name = "wake")]
+    Wake,
+    #[event(name = "end")]
+    End,
+}
+
+#[derive(Debug, PartialEq, Event, Serialize, Deserialize)]
+#[event(name = "counted")]
+struct Counted {
+    before: u32,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Count(u32);
+
+impl Aggregate for Count {
+    type Event = Counted;
+    const SNAPSHOTS: Snapshots<Self> = Snapshots::named("count.v1").after_events(2);
+
+    fn evolve(&mut self, _: Counted) {
+        self.0 += 1;
+    }
+}
+
+async fn manage(input: Input, meta: Meta, mut count: Process<Count>, emit: Emit) -> Result {
+    let stream = meta.stream().unwrap();
+    match input {
+        Input::Step | Input::Wake => count.record(Counted { before: count.0 }),
+        // The key shows the state that the handler saw.
+        Input::Snooze { seconds } => {
+            emit.timer(Timer::after_event(format!("{stream}{}", count.0), seconds * SECOND, stream, Input::Wake))
+        }
+        Input::Cancel => emit.timer(Timer::cancel(format!("{stream}{}", count.0))),
+        Input::End => count.end(),
+    }
+}
+
+async fn start() -> Node {
+    Node::ephemeral().processor(Processor::new("p").on(manage)).start().await.unwrap()
+}
+
+async fn send(node: &Node, stream: &str, inputs: impl Into<Vec<Input>>) {
+    node.append(stream, inputs.into()).await.unwrap();
+    node.caught_up("p").await.unwrap();
+}
+
+async fn seen(node: &Node, sequence: &str) -> Vec<u32> {
+    let read = node.read(Criteria::types(["counted"])).stream(format!("p/{sequence}")).erased(Erased::Skip);
+    read.await
+        .unwrap()
+        .events
+        .iter()
+        .map(|it| serde_json::from_slice::<Counted>(&it.event.data).unwrap().before)
+        .collect()
+}
+
+async fn pending(node: &Node) -> Vec<String> {
+    node.get(ListTimers::default()).await.unwrap().timers.into_iter().map(|timer| timer.key).collect()
+}
+
+async fn retain(node: &Node, drop_stubs: bool) {
+    let mut retain = Retain::new("default", Some(5 * SECOND));
+    retain.drop_stubs = drop_stubs;
+    node.get(retain).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_live_process_outlasts_retention_and_an_ended_one_expires() {
+    for drop_stubs in [false, true] {
+        let node = start().await;
+        retain(&node, drop_stubs).await;
+        // The second process begins while the first one's records exist, and the third after they have expired.
+        for pause in [0, 30, 30] {
+            send(&node, "a", [Input::Step, Input::Step, Input::Step, Input::Snooze { seconds: 30 }]).await;
+            sleep(45 * SECOND).await;
+            assert_eq!(seen(&node, "a").await, [0, 1, 2, 3]);
+            assert_eq!(node.read(Criteria::ANY).erased(Erased::Skip).await.unwrap().events.len(), 4);
+            assert_eq!(node.get(ListErasures::default()).await.unwrap().retention[0].live_processes, 1);
+            send(&node, "a", [Input::Snooze { seconds: 999 }, Input::End]).await;
+            assert!(pending(&node).await.is_empty());
+            sleep(pause * SECOND).await;
+        }
+        for context in ["default", "snapshots"] {
+            assert_eq!(node.read(Criteria::ANY).context(context).erased(Erased::Skip).await.unwrap().events, []);
+        }
+        let retention = node.get(ListErasures::default()).await.unwrap().retention.remove(0);
+        assert_eq!((retention.live_processes, retention.first == retention.erased_before), (0, drop_stubs));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_processes_of_a_deleted_manager_expire_after_a_further_period() {
+    let node = start().await;
+    retain(&node, false).await;
+    for sequence in 0..300 {
+        node.append(sequence.to_string(), [Input::Step]).await.unwrap();
+    }
+    sleep(20 * SECOND).await;
+    node.processor("p").delete().await.unwrap();
+    for left in [300, 0] {
+        sleep(4 * SECOND).await;
+        assert_eq!(node.read(Criteria::ANY).erased(Erased::Skip).await.unwrap().events.len(), left);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lagging_process_ignores_superseded_timers_and_so_does_its_copy() {
+    let node = start().await;
+    let later = [
+        ("kept", Input::Step),
+        ("replaced", Input::Snooze { seconds: 999 }),
+        ("cancelled", Input::Cancel),
+        ("ended", Input::End),
+    ];
+    for (stream, _) in &later {
+        send(&node, stream, [Input::Step, Input::Snooze { seconds: 5 }]).await;
+    }
+    node.processor("p").pause().await.unwrap();
+    for (stream, input) in later.clone() {
+        node.append(stream, [input]).await.unwrap();
+    }
+    node.append("late", [Input::Snooze { seconds: 80 }]).await.unwrap();
+    sleep(90 * SECOND).await;
+    node.processor("p").resume().await.unwrap();
+    send(&node, "replaced", [Input::Step, Input::Step]).await;
+    sleep(2 * SECOND).await;
+
+    let (copy, log) = (start().await, node.read(Criteria::ANY).await.unwrap().events);
+    let events = Vec::from_iter(log.into_iter().map(|it| it.event));
+    EventStore::append(&copy, evener_core::append::Request { events, ..Default::default() }).await.unwrap();
+    sleep(90 * SECOND).await;
+    for node in [node, copy] {
+        for (sequence, count) in [("kept", 3), ("replaced", 3), ("cancelled", 1), ("ended", 1), ("late", 1)] {
+            assert_eq!(seen(&node, sequence).await, Vec::from_iter(0..count), "{sequence}");
+        }
+        assert_eq!(pending(&node).await, ["replaced1"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn managers_without_types_get_no_records() {
+    async fn count(_: Raw, mut count: Process<Count>) -> Result {
+        count.record(Counted { before: count.0 })
+    }
+    let node = Node::ephemeral().processor(Processor::new("p").on_any(count));
+    let node = node.processor(Processor::new("q").on_any(count)).start().await.unwrap();
+    node.append("a", [Input::Step]).await.unwrap();
+    sleep(3 * SECOND).await;
+    assert_eq!(node.read(Criteria::ANY).await.unwrap().events.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scenario_advances_the_time_from_which_a_delay_counts() {
+    for (seconds, count) in [(590, 0), (610, 1)] {
+        let scenario = Scenario::of(Processor::new("p").on(manage)).advance(9_999_999 * SECOND);
+        let result = scenario.when("a", [Input::Snooze { seconds: 600 }]).advance(seconds * SECOND).await;
+        result.then_emitted((0..count).map(|before| Counted { before }));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_occurrence_is_appended_once_even_if_the_timer_is_set_again() {
+    let node = Node::ephemeral().start().await.unwrap();
+    for _ in 0..20 {
+        node.timer(Timer::every("tick", 10 * SECOND, "ticks", Input::Wake).starting_at(UNIX_EPOCH)).await.unwrap();
+        sleep(2 * SECOND).await;
+    }
+    sleep(30 * SECOND).await;
+    let ticks = Vec::from_iter(node.read(Criteria::ANY).await.unwrap().events.into_iter().map(|it| it.event));
+    let times = Vec::from_iter(
+        ticks.iter().map(|it| it.time.as_ref().unwrap().parse::<jiff::Timestamp>().unwrap().as_second()),
+    );
+    assert!(times.len() >= 7 && times.windows(2).all(|pair| pair[1] - pair[0] == 10), "{times:?}");
+    assert!(ticks.iter().all(|it| it.id == crate::cloudevent::derived_id(&it.source, it.given_id.as_ref().unwrap())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timer_that_does_not_fire_is_listed_with_its_reason() {
+    let node = Node::ephemeral().start().await.unwrap();
+    node.append("a", [Input::Step]).await.unwrap();
+    let stored = node.read(Criteria::ANY).await.unwrap().events.remove(0).event;
+    node.timer(Timer::every("condition", 5 * SECOND, "a", Input::Wake).unless(Criteria::ANY, Position(0)))
+        .await
+        .unwrap();
+    node.timer(Timer::after("revision", 6 * SECOND, "a", Input::Wake).expecting_stream("a", None)).await.unwrap();
+    node.timer(Timer::raw_after("id-exists", 7 * SECOND, stored)).await.unwrap();
+    node.timer(Timer::every("erased", 8 * SECOND, "b", Input::Wake)).await.unwrap();
+    node.get(Erase::stream("b").because("test")).await.unwrap();
+    sleep(10 * SECOND).await;
+    let mut request = ListDroppedTimers::default();
+    request.limit = Some(1);
+    for reason in ["erased", "id-exists", "revision", "condition"] {
+        let page = node.get(request.clone()).await.unwrap();
+        assert_eq!((&*page.timers[0].key, &*page.timers[0].reason), (reason, reason));
+        request.before = page.next;
+    }
+    assert_eq!((request.before, pending(&node).await.len()), (None, 0));
+}
