@@ -45,6 +45,7 @@ pub mod backups;
 pub mod database;
 mod erasures;
 pub mod exactly_once;
+mod lifetimes;
 mod managers;
 mod quoting;
 mod restores;

@@ -11,7 +11,7 @@ use evener_core::{
     erasure::{Erase, Stage, StorageChange},
     event::{DataKind, Event},
     id::{ContextId, FeatureLevel, Position},
-    timer::{Due, NewTimer, TimerChange},
+    timer::{Due, NewTimer, Schedule, TimerChange},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -21,6 +21,7 @@ use uuid::Uuid;
 use super::{
     client::{RunContext, read_log},
     fault_kind::{FaultKind, Recovery},
+    lifetimes,
     machine::CLOCK_OFFSET_MAX,
     managers, operators,
     plan::Plan,
@@ -51,11 +52,11 @@ type Fates = Vec<(Uuid, Fate)>;
 #[derive(Clone)]
 pub(super) struct Timers {
     pub run: RunContext,
-    cluster: SimCluster,
+    pub cluster: SimCluster,
     seed: u64,
     fates: Arc<Mutex<[Fates; 2]>>,
-    /// The events of timers that were erased before they were due.
-    erased: Arc<Mutex<BTreeSet<Uuid>>>,
+    /// The events of timers that were erased before they were due, and the records of processes that have expired.
+    pub erased: Arc<Mutex<BTreeSet<Uuid>>>,
 }
 
 /// One order, which has a stream, a tag and a timer of its own.
@@ -101,7 +102,8 @@ impl Timers {
         self.ask(rng, |node| async move { node.change_storage(retain.clone()).await }).await;
         let clients = (0..4).map(|client| self.place_orders(client));
         let manager = Box::pin(managers::feed(&self, rng.derive("manager")));
-        tokio::join!(join_all(clients), Box::pin(self.watch_long_timer(rng)), manager);
+        let lasting = Box::pin(lifetimes::feed(&self, rng.derive("lifetimes")));
+        tokio::join!(join_all(clients), Box::pin(self.watch_long_timer(rng)), manager, lasting);
         // If most clocks were wrong, a timer may be due in years.
         let horizon = DELAY_MAX + 2 * CLOCK_OFFSET_MAX;
         loop {
@@ -255,11 +257,11 @@ impl Order<'_> {
     fn timer(&mut self, delay: Duration, unless: Option<Condition>) -> (Uuid, TimerChange) {
         let (event, conditions) = (self.event("expired"), Vec::from_iter(unless));
         let (id, timer) = (event.id, NewTimer { due: Due::After(delay), event, conditions, expect: Vec::new() });
-        (id, TimerChange { key: self.name.clone(), set: Some(timer) })
+        (id, TimerChange::new(self.name.clone(), Some(timer)))
     }
 
     fn cancellation(&self) -> TimerChange {
-        TimerChange { key: self.name.clone(), set: None }
+        TimerChange::new(self.name.clone(), None)
     }
 
     fn request(&mut self, with_event: bool) -> Request {
@@ -299,7 +301,7 @@ impl Order<'_> {
 }
 
 /// Takes an append for stored if its event was erased since.
-fn stored<T>(answer: Result<T, Error>) -> Result<(), Error> {
+pub(super) fn stored<T>(answer: Result<T, Error>) -> Result<(), Error> {
     match answer {
         Err(error) if error.class == Class::Refused && error.refusal.is_some() => Ok(()),
         answer => answer.map(drop),
@@ -319,9 +321,13 @@ pub(super) async fn check_restored(node: &Cluster) -> Result<(), String> {
         return Err("a timer has fired in a cluster that was restored with --paused".into());
     }
     node.pause_timers(false).await.map_err(|error| error.message)?;
-    let ended = timeout(Duration::from_secs(30), until(|| node.state().timers.count() == 0)).await;
+    let is_done = |(id, it): (&ContextId, &Schedule)| it.count() == 0 || *id == context::of(lifetimes::NAME);
+    let ended = timeout(Duration::from_secs(30), until(|| node.state().timers.contexts.iter().all(is_done))).await;
     ended.map_err(|_| "the timers of a restored cluster do not fire")?;
-    let plain = pending.into_iter().filter_map(|timer| timer.append).filter(|append| append.conditions.is_empty());
+    let plain = pending
+        .into_iter()
+        .filter_map(|timer| Some(timer.stored?.append))
+        .filter(|append| append.conditions.is_empty());
     let fates: Vec<_> = plain.map(|append| (append.events[0].id, Fate::Fires)).collect();
     timed::check(&fates, &read_log(node, context)?).pop().map_or(Ok(()), |violation| Err(violation.what))
 }
