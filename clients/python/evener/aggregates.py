@@ -12,6 +12,8 @@ A = TypeVar("A")
 
 #: The default number of events between snapshots: less than a page, so that the later events arrive with the snapshot.
 SNAPSHOT_EVENTS = 100
+#: The type of the event that ends a process. The aggregate of its stream starts afresh there.
+PROCESS_ENDED = "evener.process-ended.v1"
 
 
 def aggregate(
@@ -61,7 +63,7 @@ class AggregateType:
 
     def takes(self, kind: str) -> bool:
         """Returns whether `evolve` gets the events of this type."""
-        return not self.types or kind in self.types
+        return kind != PROCESS_ENDED and (not self.types or kind in self.types)
 
     @staticmethod
     def of(cls: Any) -> AggregateType:

@@ -9,7 +9,7 @@ from typing import Any
 from uuid import UUID
 
 from . import calls
-from .aggregates import AggregateType, Loaded
+from .aggregates import PROCESS_ENDED, AggregateType, Loaded
 from .decoding import decode
 from .event import Event
 from .reading import Erased, Progress, R, Reader, Snapshot
@@ -38,6 +38,9 @@ class Basis:
         erased: Erased,
         context: str,
         timeout: float | None = None,
+        *,
+        start: int = 0,
+        end: int | None = None,
     ):
         self._aggregate = AggregateType([], {}, None, 1) if aggregate is None else AggregateType.of(aggregate)
         self._classes: Classes = dict(self._aggregate.classes)
@@ -60,7 +63,7 @@ class Basis:
         self._last: Event | None = None
         self._history: str | None = None
         self.revision: int | None = None
-        self.marker = 0
+        self.marker, self._end = start, end
 
     def read(self, client: Reader[R]) -> R:
         """Reads the events that are new."""
@@ -71,6 +74,7 @@ class Basis:
             criteria=None if is_stream else self.criteria,
             snapshot=self._snapshot if self._wants_snapshot else None,
             start=self.marker,
+            end=self._end,
             erased="stubs" if is_stream and self._erased == "skip" else self._erased,
             history=self._history,
             context=self.context,
@@ -82,14 +86,13 @@ class Basis:
     def update(self, events: list[Event], reading: Progress) -> bool:
         """Applies the new events. Returns False if they must be read again, because their snapshot is unusable."""
         self._wants_snapshot = False
-        if reading.snapshot is not None and not self._restore(reading.snapshot):
+        # A snapshot from before the first position is that of a process that has ended.
+        snapshot = reading.snapshot
+        if snapshot is not None and snapshot.position >= self.marker and not self._restore(snapshot):
             return False
-        apply = self._state.append if self._is_list else self._state.evolve
         for event in events:
             self.tags.see(event)
-            is_wanted = not self._types or event.type in self._types or event.type == DROPPED
-            if is_wanted and not (event.erased and self._erased == "skip"):
-                apply(event)
+            self._apply(event)
             if self.stream is not None and event.revision is not None:
                 self._last, self.revision = event, event.revision
         self._unsaved += len(events)
@@ -123,6 +126,13 @@ class Basis:
     def not_saved(self, error: Exception) -> None:
         """Logs why a snapshot was not saved. The decision does not depend on it."""
         log.warning("failed to save the snapshot %s of %s: %s", self._snapshot, self.stream, error)
+
+    def _apply(self, event: Event) -> None:
+        is_wanted = not self._types or event.type in self._types or event.type == DROPPED
+        if event.type == PROCESS_ENDED and self.stream is not None:
+            self._state = type(self._state)()
+        elif is_wanted and not (event.erased and self._erased == "skip"):
+            (self._state.append if self._is_list else self._state.evolve)(event)
 
     def _decoded(self, data: object) -> Any:
         return decode(type(self._state), to_json(data).encode())

@@ -24,6 +24,8 @@ EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 MILLISECOND = timedelta(milliseconds=1)
 #: The methods that a node of an earlier release does not know, and the features that they belong to.
 FEATURES = {"AppendWithTimers": "timers", "ListStreams": "a list of streams", "ListTypes": "a list of event types"}
+#: What a node without recurring timers says about one, since it sees a timer that is never due.
+NOT_DUE = "it needs an `event` and either `in_ms` or `at_ms`"
 
 #: `{"types": […], "tags": […]}` matches events of any of the types that have all of the tags.
 Criterion = Mapping[str, Types]
@@ -55,6 +57,9 @@ class Call(Generic[T]):
 
     def error(self, address: str, failed: grpc.RpcError) -> Exception:
         """Returns why an attempt has failed."""
+        recurs = any(timer.HasField("recurring") for timer in getattr(self.request, "timers", ()))
+        if recurs and NOT_DUE in (failed.details() or ""):
+            return too_old(address, "recurring timers")
         is_too_old = self.method in FEATURES and failed.code() == grpc.StatusCode.UNIMPLEMENTED
         return too_old(address, FEATURES[self.method]) if is_too_old else failed
 
@@ -71,6 +76,8 @@ def append(
     events, timers = listed(changes)
     if request_id is not None and (events or not timers):
         raise TypeError("`request_id` is only for timers without events: the ids of events identify their append")
+    if any(timer.from_event for timer in timers):
+        raise TypeError("`Timer.after_event` is only for a handler's `emit`: use `Timer.after` or `Timer.at`")
     request = pb.AppendRequest(events=[event._message() for event in events], context=context)
     _add_conditions(request, unless, marker, expect)
     if tracking is not None:
@@ -109,10 +116,15 @@ def timer_change(timer: Timer) -> pb.TimerChange:
     """Returns the message of a timer. Its time is rounded up, so that it is never early."""
     event = timer._event()
     change = pb.TimerChange(key=timer.key, cancel=event is None, event=event and event._message())
+    if isinstance(timer.recurrence, str):
+        change.recurring.cron, change.recurring.time_zone = timer.recurrence, timer.time_zone or ""
+    elif timer.recurrence is not None:
+        change.recurring.every_ms = math.ceil(timer.recurrence / MILLISECOND)
+    first = change if timer.recurrence is None else change.recurring
     if isinstance(timer.due, datetime):
-        change.at_ms = max(math.ceil((timer.due - EPOCH) / MILLISECOND), 0)
+        first.at_ms = max(math.ceil((timer.due - EPOCH) / MILLISECOND), 0)
     elif timer.due is not None:
-        change.in_ms = math.ceil(timer.due / MILLISECOND)
+        setattr(first, "after_event_ms" if timer.from_event else "in_ms", math.ceil(timer.due / MILLISECOND))
     _add_conditions(change, timer.unless, timer.marker, timer.expect)
     return change
 

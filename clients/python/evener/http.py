@@ -34,7 +34,8 @@ def send(servers: Servers, method: str, route: str, fields: dict[str, Any], time
                 raise
             # No release has a route for an empty key.
             if error.code == "EV0103" and "timers" in route and fields.get("key") != "":
-                raise too_old(server.address, "timers") from None
+                feature = "a list of dropped timers" if route == "/dropped-timers" else "timers"
+                raise too_old(server.address, feature) from None
             time.sleep(attempts.failed(server, error))
 
 

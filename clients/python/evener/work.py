@@ -14,7 +14,7 @@ from copy import deepcopy
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, Generic
 
-from .aggregates import A, AggregateType
+from .aggregates import PROCESS_ENDED, A, AggregateType
 from .event import Event
 from .lease import Lease
 from .round_trip import check_event
@@ -179,6 +179,14 @@ class Process(Delivery, Generic[A]):
                 given = deepcopy(event)
                 self._evolve(given)
             super().emit(given)
+
+    def end(self) -> None:
+        """Ends the process when the handler returns: its timers are cancelled, and the next event has a fresh state."""
+        if not self._is_ending():
+            self.emit(Event(PROCESS_ENDED, subject=self.stream, source=""))
+
+    def _is_ending(self) -> bool:
+        return any(it.type == PROCESS_ENDED and it.subject == self.stream for it in map(Event.of, self.emitted))
 
     def _evolve(self, event: Event) -> None:
         state: Any = self.state

@@ -173,6 +173,23 @@ def test_a_manager_waits_for_the_upgrade_of_an_older_node(node, kind):
     assert "too old to have process managers" in answer.cause and "upgrade" in answer.cause
 
 
+@pytest.mark.parametrize(
+    "handler",
+    [
+        lambda process: process.end(),
+        lambda process: process.emit(Timer.after_event("k", 0, Event("t"))),
+        lambda process: process.emit(Timer.every("k", 1, Event("t"))),
+    ],
+)
+def test_an_older_node_gets_no_end_and_only_plain_timers(node, kind, handler):
+    node.accepted.timers, node.pages = True, [pb.ReadResponse(marker=0)]
+    with Unlisted(kind, node.url, handler, aggregate=Stateless):
+        node.deliver(1, sequence=7, own_stream="p/a", own_context="default")
+        answer = node.answers.get(timeout=TIMEOUT)
+    assert node.offers[0].own_ranges and answer.verdict == VERDICTS.VERDICT_UNABLE
+    assert "upgrade" in answer.cause and not answer.emit and not answer.timers
+
+
 def test_a_state_that_no_node_serves_is_reported_before_the_deadline(node, kind):
     calls = []
     with Unlisted(kind, node.url, calls.append, aggregate=Stateless):

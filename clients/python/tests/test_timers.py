@@ -205,6 +205,53 @@ def test_a_handler_with_a_database_cannot_emit_timers(evener_node, evener_client
     assert not pending(evener_client)
 
 
+def test_each_occurrence_has_its_own_id_and_its_scheduled_time(evener_node, evener_client, kind):
+    start = datetime(2020, 1, 1, microsecond=123_000, tzinfo=timezone.utc)
+    run(kind, evener_node.url, lambda client: client.append(Timer.every("k", 1, Event("tick"), start=start)))
+    until(lambda: evener_client.head() >= 3)
+    evener_client.append(Timer.cancel("k"))
+    ticks = settled(evener_client)
+    assert len({it.id for it in ticks}) == len({it.time for it in ticks}) == len(ticks)
+    assert all(it.time.endswith(".123Z") and not it.time.startswith("2020") for it in ticks)
+
+
+def test_decisions_and_handlers_set_recurring_timers(evener_node, evener_client, kind):
+    start = datetime(2100, 1, 1, tzinfo=timezone.utc)
+    weekly = Timer.cron("a", "0 9 * * MON", Expired(1), time_zone="Europe/Berlin", start=start)
+    run(kind, evener_node.url, lambda client: client.decide(lambda _: [Event("placed"), weekly], stream="s"))
+    hourly = Timer.every("b", HOUR, Expired(2), start=0)
+    with Working(kind, evener_node.url, lambda delivery: delivery.emit(hourly), types=["placed"]):
+        until(lambda: list(evener_client.read(types=[Expired])))
+    a, b = evener_client.admin.timer_list()["timers"]
+    assert (a["cron"], a["time_zone"], a["due"][:16]) == ("0 9 * * MON", "Europe/Berlin", "2100-01-04T08:00")
+    assert (a["event"]["subject"], b["every_ms"]) == ("s", 3_600_000)
+
+
+def test_a_delay_counts_from_the_handled_event(evener_node, evener_client, kind):
+    evener_client.append(Event("placed"))
+    with Working(kind, evener_node.url, lambda delivery: delivery.emit(Timer.after_event("k", HOUR, Expired(1)))):
+        [timer] = until(lambda: evener_client.admin.timer_list()["timers"])
+    due = datetime.fromisoformat(timer["due"].replace("Z", "+00:00"))
+    assert round((due - HOUR).timestamp() * 1000) == next(evener_client.read()).recorded_ms
+
+
+def test_a_recurring_timer_whose_condition_fails_is_listed_as_dropped(evener_node, evener_client, kind):
+    evener_client.append(Timer.every("k", 1, Event("tick", subject="s"), start=0, expect={"s": None}))
+    assert len(settled(evener_client)) == 1
+    [dropped] = until(lambda: run(kind, evener_node.url, lambda client: client.admin.timer_dropped(key="k"))["timers"])
+    assert (dropped["key"], dropped["reason"]) == ("k", "revision")
+
+
+def test_a_node_without_recurring_timers_asks_for_an_upgrade(kind):
+    class Older(EventsServicer):
+        def AppendWithTimers(self, _, context):
+            why = 'timer "k": it needs an `event` and either `in_ms` or `at_ms`, or `cancel`'
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, why)
+
+    with serving(Older()) as url, pytest.raises(EvenerError, match=r"too old to have recurring.*EV0900.*upgrade"):
+        run(kind, url, lambda client: client.append(Timer.every("k", 1, Event("tick"))))
+
+
 def test_an_older_node_asks_for_an_upgrade(kind):
     with serving(EventsServicer()) as url, pytest.raises(EvenerError, match=r"too old.*EV0900.*upgrade"):
         run(kind, url, lambda client: client.append([Event("placed"), Timer.cancel("k")]))
@@ -218,6 +265,15 @@ def test_bad_input_is_refused(evener_client):
         (TypeError, "must be a datetime", lambda: Timer.at("k", 5, event)),
         (TypeError, "expected an `Event`", lambda: Timer.after("k", 1, None)),
         (TypeError, "must be a string", lambda: Timer.cancel(7)),
+        (TypeError, "only for a handler", lambda: client.append(Timer.after_event("k", 1, event))),
+        (TypeError, "expected an `Event`", lambda: Timer.every("k", 1, None)),
+        (ValueError, "`interval`", lambda: Timer.every("k", "10m", event)),
+        (ValueError, "no time zone", lambda: Timer.every("k", 1, event, start=datetime(2100, 1, 1))),
+        (TypeError, "`start`", lambda: Timer.every("k", 1, event, start="noon")),
+        (TypeError, "`expression`", lambda: Timer.cron("k", None, event)),
+        (EvenerError, "interval", lambda: client.append(Timer.every("k", 0, event))),
+        (EvenerError, "cron", lambda: client.append(Timer.cron("k", "", event))),
+        (EvenerError, "Mars", lambda: client.append(Timer.cron("k", "0 9 * * *", event, time_zone="Mars"))),
         (TypeError, "only for timers", lambda: client.append([event, Timer.cancel("k")], request_id=uuid4())),
         (EvenerError, "must be a UUID", lambda: client.append(Timer.cancel("k"), request_id="7")),
         (EvenerError, "key is empty", lambda: client.append([event, Timer.after("", 1, Expired(1))])),

@@ -102,7 +102,7 @@ class Connection:
             if getattr(offer, field) and not getattr(accepted, field):
                 raise RuntimeError(f"the node at {self._server.address} is too old to {what}; upgrade it")
         stream.processor, stream.has_deadlines = accepted.processor or offer.processor, accepted.deadlines
-        stream.has_timers = accepted.timers
+        stream.has_timers, stream.has_recurring_timers = accepted.timers, accepted.recurring_timers
         self._declaration.accepted(accepted, was_sent=bool(offer.declaration))
 
     def _dispatch(self, stream: Stream, kind: str | None, response: Any) -> None:

@@ -15,10 +15,9 @@ from typing import Any
 from ..calls import timer_change
 from ..checkpoint.checkpoints import Checkpoints
 from ..checkpoint.failures import LockConflict, OutcomeUnknown
-from ..error import EvenerError, too_old
+from ..error import EvenerError
 from ..event import Event
 from ..lease import Lease
-from ..once import warn_once
 from ..runtime import Runtime
 from ..v1 import evener_pb2 as pb
 from ..work import (
@@ -37,6 +36,7 @@ from ..work import (
 from . import cause
 from .program import Part, Program
 from .state import Load, load_state
+from .upgrade import needs_upgrade
 
 log = logging.getLogger("evener")
 
@@ -60,6 +60,7 @@ class Stream:
     address: str
     has_deadlines: bool = False
     has_timers: bool = False
+    has_recurring_timers: bool = False
 
 
 @dataclass(eq=False)
@@ -224,6 +225,8 @@ class Handling:
             state = await load_state(self._load, part.aggregate, delivery, task.lease, task.stream.address)
             single = Process(events[0], *rest, state=state, stream=delivery.own_stream)
         await self._invoke(task, part.handler, single, delivery)
+        if isinstance(single, Process) and not delivery.HasField("own_from") and single._is_ending():
+            raise needs_upgrade("ends its process", task.stream.address, "processes that end")
         return single
 
     async def _invoke(
@@ -275,9 +278,9 @@ def _handled(stream: Stream, delivery: Delivery | None) -> Any:
     answer.emit.extend(Event.of(event)._message() for event in delivery.emitted)
     if delivery.timers:
         if not stream.has_timers:
-            why = f"the handler sets or cancels a timer, but {too_old(stream.address, 'timers')}"
-            warn_once(("timers", stream.address), why)
-            raise Unavailable(why)
+            raise needs_upgrade("sets or cancels a timer", stream.address, "timers")
+        if not stream.has_recurring_timers and any(it.from_event or it.recurrence for it in delivery.timers):
+            raise needs_upgrade("sets a timer", stream.address, "`after_event` and recurring timers")
         answer.verdict = pb.Answer.VERDICT_HANDLED_WITH_TIMERS
         answer.timers.extend(map(timer_change, delivery.timers))
     # The number of the delivery is still to be added.

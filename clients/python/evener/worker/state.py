@@ -13,12 +13,14 @@ import grpc
 
 from ..aggregates import Loaded
 from ..basis import Basis
-from ..error import EvenerError, too_old
+from ..error import EvenerError
 from ..lease import Lease
 from ..once import warn_once
 from ..runtime import resolved
+from ..values import optional
 from ..work import Cancelled, Retry, Unavailable
 from .cause import with_trace
+from .upgrade import needs_upgrade
 
 #: How long a load waits for a node, in seconds. An election is faster.
 NODE_WAIT = 10.0
@@ -30,16 +32,15 @@ Load = Callable[[Basis], Loaded[Any] | Awaitable[Loaded[Any]]]
 
 
 async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, address: str) -> Any:
-    """Returns the state of a delivery's sequence, or raises the verdict on the delivery."""
+    """Returns the state of a delivery's sequence as of its event, or raises the verdict on the delivery."""
     if not delivery.own_stream:
-        why = f"the handler has an `aggregate`, but {too_old(address, 'process managers')}"
-        warn_once(("process managers", address), why)
-        raise Unavailable(why)
+        raise needs_upgrade("has an `aggregate`", address, "process managers")
     failed = f"failed to load the state in the stream {delivery.own_stream}"
     # If no node answers, the verdict must arrive before the deadline, or else the event would lose an attempt.
     timeout = max(lease.patience(NODE_WAIT), 0.001)
+    positions = {"start": delivery.own_from, "end": optional(delivery, "own_to")}
     try:
-        basis = Basis(aggregate, delivery.own_stream, (), (), None, "fail", delivery.own_context, timeout)
+        basis = Basis(aggregate, delivery.own_stream, (), (), None, "fail", delivery.own_context, timeout, **positions)
         loaded = await resolved(load(basis))
     except (EvenerError, grpc.RpcError) as error:
         code = error.code if isinstance(error, EvenerError) else None
