@@ -6,9 +6,9 @@ import type { Appended, Client } from "./client.js";
 import type { Codec } from "./codec.js";
 import { type Criteria, items } from "./criteria.js";
 import { type Basis, decide, type Decided } from "./decide.js";
-import type { NewEvent, StoredEvent, Untyped } from "./event.js";
+import { type NewEvent, PROCESS_ENDED, type StoredEvent, type Untyped } from "./event.js";
 import { parseExactly, stringify } from "./json.js";
-import { handlerOf, type Manager } from "./manager.js";
+import { type EndingManager, handlerOf } from "./manager.js";
 import { refuseUnknown, warnOnce } from "./options.js";
 import type { Snapshot } from "./reading.js";
 import type { Timer } from "./timer.js";
@@ -65,15 +65,20 @@ export interface Managers<State, Recorded = NewEvent, Known = StoredEvent> {
    * client's `work`, it has the event types of that call; elsewhere, those of the aggregate's client.
    */
   manager<Stored = Known, New = Recorded | Timer<Recorded>>(
-    manager: Manager<State, Recorded, Stored, New>,
+    manager: EndingManager<State, Recorded, Stored, New>,
   ): EventHandler<Stored, New, never>;
 }
 
 /** A client and its settings. */
 interface Owner {
   client: Client;
+  /** The same client, whose reads leave nothing out. */
+  untyped: Client;
   codec: Codec;
 }
+
+/** A basis that may be limited to the positions from `from` (inclusive) to `to` (exclusive). */
+export type BasisInRange = Basis & { from?: number; to?: number };
 
 export function aggregateOn<State>(
   owner: Owner,
@@ -99,7 +104,7 @@ export function aggregateOn<State>(
       return decide(new Fold(owner, aggregate, basis), decision);
     },
     manager(manager) {
-      const foldOf = (basis: Basis, signal: AbortSignal) => new Fold(owner, aggregate, basis, signal);
+      const foldOf = (basis: BasisInRange, signal: AbortSignal) => new Fold(owner, aggregate, basis, signal);
       // The types of the events are checked at compile time only.
       return handlerOf(manager as never, foldOf) as never;
     },
@@ -123,7 +128,7 @@ export class Fold<State> {
   constructor(
     readonly owner: Owner,
     private readonly aggregate: Aggregate<State>,
-    readonly basis: Basis,
+    readonly basis: BasisInRange,
     private readonly signal?: AbortSignal,
   ) {
     for (const item of basis.criteria ?? []) refuseUnknown("a field of `criteria`", item, ["types", "tags"]);
@@ -139,6 +144,7 @@ export class Fold<State> {
   /** Reads the events that were appended since the last call. */
   async update(): Promise<Loaded<State>> {
     if (!(await this.read(this.loaded.marker === 0 ? this.snapshots?.name : undefined))) await this.read();
+    this.loaded.revision ??= await this.revisionBeforeRange();
     return { ...this.loaded };
   }
 
@@ -148,8 +154,9 @@ export class Fold<State> {
     if (basis.stream !== undefined) loaded.revision = event.revision ?? null;
     this.last = event.erased ? undefined : event.position;
     for (const tag of event.tags ?? []) this.unseenTags.delete(tag);
-    if (event.erased && basis.erased === "skip") return;
-    loaded.state = this.evolved(event);
+    const isEnd = event.type === PROCESS_ENDED && basis.stream !== undefined;
+    if (event.erased && basis.erased === "skip" && !isEnd) return;
+    loaded.state = isEnd ? this.aggregate.initial() : this.evolved(event);
     loaded.events++;
     this.unsaved++;
   }
@@ -179,8 +186,8 @@ export class Fold<State> {
     const { stream, context } = basis;
     // The revision of a stream counts erased events, too.
     const erased = basis.erased === "skip" ? "stubs" : basis.erased;
-    const from = loaded.marker;
-    const reading = this.owner.client.read({ stream, criteria, context, erased, snapshot, history, from, signal });
+    const range = { from: Math.max(loaded.marker, basis.from ?? 0), to: basis.to };
+    const reading = this.owner.untyped.read({ stream, criteria, context, erased, snapshot, history, ...range, signal });
     let isFirst = true;
     for await (const event of reading) {
       if (isFirst && !this.restore(reading.snapshot)) return false;
@@ -193,8 +200,17 @@ export class Fold<State> {
     return true;
   }
 
+  /** The revisions of a stream continue after the end of a process. */
+  private async revisionBeforeRange(): Promise<number | null> {
+    const { basis: { stream, context, from: to }, owner, signal } = this;
+    if (!to) return null;
+    const reading = owner.untyped.read({ stream, context, to, backwards: true, limit: 1, erased: "stubs", signal });
+    return (await reading.all())[0]?.revision ?? null;
+  }
+
   private restore(snapshot?: Snapshot): boolean {
-    if (!snapshot) return true;
+    // A snapshot from before the range is that of a process that has ended.
+    if (!snapshot || snapshot.position < (this.basis.from ?? 0)) return true;
     const { decode = (data) => data } = this.snapshots!;
     try {
       Object.assign(this.loaded, { state: decode(snapshot.data), revision: snapshot.revision });

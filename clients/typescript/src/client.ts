@@ -2,7 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 
-import * as grpc from "@grpc/grpc-js";
+import type * as grpc from "@grpc/grpc-js";
 
 import { aggregateOn, type Aggregate, type Aggregates, type Managers } from "./aggregate.js";
 import { Admin, type Processor } from "./api.js";
@@ -25,7 +25,7 @@ import { pages, type Waits } from "./pages.js";
 import { reachable, unary, type Server } from "./proto.js";
 import { EMPTY_HISTORY, Reading } from "./reading.js";
 import { ANSWER_TIMEOUT, Attempts, Servers } from "./servers.js";
-import { isEvent, isTimer, lacksTimers, type Timer, timerMessage } from "./timer.js";
+import { appendError, isEvent, isTimer, type Timer, timerMessage } from "./timer.js";
 import type { EventType, TypedClient } from "./typed.js";
 import { type Upcaster, Upcasters } from "./upcast.js";
 import { work, type Handlers, type WorkerOptions } from "./work.js";
@@ -138,8 +138,7 @@ export class Client {
 
   /** Returns this client with the types of a union of events. It refuses data that JSON would lose. */
   typed<Events extends EventType>(): TypedClient<Events> {
-    const codec = new Codec(this.codec.parse, this.codec.upcasters, true);
-    return Object.create(this, { codec: { value: codec } });
+    return this.view({ isTyped: true });
   }
 
   /** Appends events, and sets and cancels timers: all or none. */
@@ -149,6 +148,9 @@ export class Client {
     // Repeating it with the same ids stores the events once, and revives no timer.
     const all = [appended].flat().map(this.codec.outgoing);
     const [given, timers] = [all.filter(isEvent).map(identified), all.filter(isTimer)];
+    if (timers.some(({ afterEventMs }) => afterEventMs !== undefined)) {
+      throw new TypeError("`Timer.afterEvent` is only for a handler's `emit`: use `Timer.after` or `Timer.at`");
+    }
     const requestId = given.length === 0 ? (options.requestId ?? randomUUID()) : undefined;
     this.checkKnown("an option of append", options, [...APPEND_OPTIONS, ...(given.length === 0 ? ["requestId"] : [])]);
     const events = given.map((event) => message(event, this.checkKnown));
@@ -164,8 +166,7 @@ export class Client {
       const { first = 0, next = 0, alreadyStored = false } = await this.call(append, timeout, payloads);
       return { first, next, alreadyStored };
     } catch (failed) {
-      const isTooOld = timers.length > 0 && (failed as grpc.ServiceError).code === grpc.status.UNIMPLEMENTED;
-      const error = isTooOld ? lacksTimers() : failed;
+      const error = appendError(failed, timers);
       if (error instanceof EvenerError) Object.assign(error, { events: given }, timers.length && { timers, requestId });
       throw error;
     }
@@ -192,7 +193,7 @@ export class Client {
 
   /** Returns the calls that load an aggregate, decide on it, and make it the state of a process manager. */
   aggregate<State>(aggregate: Aggregate<State>): Aggregates<State, NewEvent | Timer> & Managers<State> {
-    return aggregateOn({ client: this, codec: this.codec }, aggregate);
+    return aggregateOn({ client: this, untyped: this.view({ isTyped: false }), codec: this.codec }, aggregate);
   }
 
   /** Saves what was derived from a stream up to its event at `position`, and returns that event's revision. */
@@ -263,6 +264,11 @@ export class Client {
     this.servers.close();
   }
 
+  /** Returns a client with the same connections. */
+  private view<View>({ isTyped }: { isTyped: boolean }): View {
+    return Object.create(this, { codec: { value: new Codec(this.codec.parse, this.codec.upcasters, isTyped) } });
+  }
+
   private reading<Data>(method: "read" | "tail", options: Options, known: string[]): Reading<Data> {
     this.checkKnown(`an option of ${method}`, options, known);
     for (const item of options.criteria ?? []) this.checkKnown("a field of `criteria`", item, ["types", "tags"]);
@@ -275,7 +281,8 @@ export class Client {
       history,
     };
     const read = () => pages(this.servers, method, request, options);
-    return new Reading(read, method === "tail", history, this.codec.parse, this.codec.decoder(options));
+    const { codec } = this;
+    return new Reading(read, method === "tail", history, codec.parse, codec.decoder(options), codec.hidden(options));
   }
 
   private call<Answer>(call: Call<Answer>, timeout?: number, payloads: pb.Event[] = []): Promise<Answer> {

@@ -1,7 +1,7 @@
 /** How a client converts between a program's events and the stored ones. */
 
-import type { Selection } from "./criteria.js";
-import { type NewEvent, stored, type StoredEvent } from "./event.js";
+import { namedTypes, type Selection } from "./criteria.js";
+import { type NewEvent, PROCESS_ENDED, stored, type StoredEvent } from "./event.js";
 import type { Parse } from "./json.js";
 import type * as pb from "./messages.js";
 import { checkRoundTrip } from "./roundtrip.js";
@@ -21,6 +21,11 @@ export class Codec {
   decoder(selection?: Selection): Decode {
     const upcast = this.upcasters.converter(selection);
     return (message) => upcast(stored(message, this.parse));
+  }
+
+  /** Returns the types that a reading leaves out: the end of a process is not a member of a typed client's union. */
+  hidden(selection: Selection): string[] {
+    return this.isTyped && !namedTypes(selection).includes(PROCESS_ENDED) ? [PROCESS_ENDED] : [];
   }
 
   /** Returns an event or a timer as it is appended or emitted. */

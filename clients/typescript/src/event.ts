@@ -59,6 +59,9 @@ export interface StoredEvent<Data = any> extends Event<Data> {
   erased?: boolean;
 }
 
+/** The type of the event that ends a process. The aggregate of its stream starts afresh there. */
+export const PROCESS_ENDED = "evener.process-ended.v1";
+
 /** Returns an event with its id. */
 export function identified({ time, ...event }: NewEvent): Event {
   return { ...event, id: event.id ?? randomUUID(), ...(time === undefined ? {} : { time: timeText(time) }) };

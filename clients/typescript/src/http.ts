@@ -47,7 +47,8 @@ export function sender(servers: Servers): Send {
       return decode(server, ...(await exchange(server, request, attempts.left(ANSWER_TIMEOUT), true))) as Reply;
     };
     return attempts.run(attempt, route.method === "GET" || id !== undefined).catch((error) => {
-      throw hasCode(error, "EV0103") && route.path.includes("timers") ? lacksTimers() : error;
+      if (!hasCode(error, "EV0103") || !route.path.includes("timers")) throw error;
+      throw lacksTimers(route.path === "/dropped-timers" ? "a list of dropped timers" : "timers");
     });
   };
 }

@@ -5,10 +5,9 @@
  * each delivery loads the state as any aggregate is loaded, and nothing is cached.
  */
 
-import type { Fold } from "./aggregate.js";
-import type { Basis } from "./decide.js";
+import type { BasisInRange, Fold } from "./aggregate.js";
 import { hasCode } from "./error.js";
-import { identified, message, type NewEvent, type StoredEvent } from "./event.js";
+import { identified, message, type NewEvent, PROCESS_ENDED, type StoredEvent } from "./event.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown } from "./options.js";
 import { isEvent, isTimer, type Timer } from "./timer.js";
@@ -35,19 +34,31 @@ export interface Process<State, New = NewEvent> {
   readonly record: (...events: New[]) => void;
 }
 
+/** The process as a manager receives it. */
+export interface LiveProcess<State, New = NewEvent> extends Process<State, New> {
+  /** Ends the process when the handler returns: its timers are cancelled, and the next event has a fresh state. */
+  readonly end: () => void;
+}
+
 /** A handler that also receives the state of its event's sequence. */
 export type Manager<State, Recorded = NewEvent, Stored = StoredEvent, New = NewEvent | Timer> = (
   delivery: Omit<Parameters<EventHandler<Stored, New>>[0], "transaction">,
   process: Process<State, Recorded>,
 ) => void | Promise<void>;
 
+/** A manager that may end its process. */
+export type EndingManager<State, Recorded = NewEvent, Stored = StoredEvent, New = NewEvent | Timer> = (
+  delivery: Parameters<Manager<State, Recorded, Stored, New>>[0],
+  process: LiveProcess<State, Recorded>,
+) => void | Promise<void>;
+
 type Handler = EventHandler<StoredEvent, NewEvent | Timer>;
-type Delivered = Parameters<Handler>[0] & { [OWN_STREAM]?: { stream?: string; context?: string } };
+type Delivered = Parameters<Handler>[0] & { [OWN_STREAM]?: BasisInRange };
 
 /** Returns the handler that loads the state and calls a manager. */
 export function handlerOf<State>(
-  manager: Manager<State>,
-  foldOf: (basis: Basis, signal: AbortSignal) => Fold<State>,
+  manager: EndingManager<State>,
+  foldOf: (basis: BasisInRange, signal: AbortSignal) => Fold<State>,
 ): Handler {
   if (typeof manager !== "function") throw new TypeError(`a process manager must be a function, not ${shown(manager)}`);
   const handler = async (delivery: Delivered) => {
@@ -59,7 +70,13 @@ export function handlerOf<State>(
     const fold = foldOf(own, delivery.signal);
     await load(fold, delivery.signal);
     delivery.emit = applying(fold, delivery);
-    await manager(delivery, processOf(fold, own.stream, delivery.emit));
+    let isEnding = false;
+    const end = () => {
+      if (!isEnding) delivery.emit({ type: PROCESS_ENDED, source: "", subject: own.stream });
+      isEnding = true;
+    };
+    await manager(delivery, Object.assign(processOf(fold, own.stream, delivery.emit), { end }));
+    if (isEnding && own.from === undefined) throw new Unable("the node is too old to end a process; upgrade it");
   };
   managers.add(handler);
   return handler;
@@ -69,9 +86,10 @@ export function isManager(handler: object): boolean {
   return managers.has(handler);
 }
 
-/** Tells a manager's delivery which stream has its state. */
-export function setOwnStream(delivery: object, { ownStream: stream, ownContext: context }: pb.Delivery): void {
-  Object.defineProperty(delivery, OWN_STREAM, { value: { stream, context } });
+/** Tells a manager's delivery which part of which stream has its state. */
+export function setOwnStream(delivery: object, message: pb.Delivery): void {
+  const { ownStream: stream, ownContext: context, ownFrom: from, ownTo: to } = message;
+  Object.defineProperty(delivery, OWN_STREAM, { value: { stream, context, from, to } });
 }
 
 async function load<State>(fold: Fold<State>, signal: AbortSignal): Promise<void> {
@@ -91,8 +109,9 @@ async function load<State>(fold: Fold<State>, signal: AbortSignal): Promise<void
 /** Returns an `emit` that also applies the events of the own stream, in the form in which the next load reads them. */
 function applying<State>(fold: Fold<State>, { emit, event: { recordedMs } }: Delivered): Delivered["emit"] {
   const decode = fold.owner.codec.decoder();
+  const isRecord = ({ subject, type }: NewEvent) => subject === fold.basis.stream && type !== PROCESS_ENDED;
   return (...items) => {
-    for (const own of items.filter(isEvent).filter(({ subject }) => subject === fold.basis.stream)) {
+    for (const own of items.filter(isEvent).filter(isRecord)) {
       const event = { tags: [], ...message(identified(fold.owner.codec.outgoing(own) as NewEvent), refuseUnknown) };
       const revision = (fold.loaded.revision ?? -1) + 1;
       fold.apply(decode({ event, revision, recordedMs } as pb.StoredEvent));

@@ -32,6 +32,8 @@ export class Reading<Data = any, Item = StoredEvent<Data>> implements AsyncItera
     public history: string = EMPTY_HISTORY,
     private readonly parse: Parse = JSON.parse,
     private readonly decode: Decode = (message) => stored(message, parse),
+    /** The types of the events that are left out. */
+    private readonly hidden: readonly string[] = [],
   ) {}
 
   async *[Symbol.asyncIterator](): AsyncGenerator<Item> {
@@ -42,7 +44,9 @@ export class Reading<Data = any, Item = StoredEvent<Data>> implements AsyncItera
         const { name = "", position = 0, revision = 0, json, binary } = page.snapshot;
         this.snapshot = { name, position, revision, data: json ? dataOf(json.toString(), this.parse) : binary };
       }
-      for (const event of page.events) yield this.decode(event) as Item;
+      for (const message of page.events) {
+        if (!this.hidden.includes(message.event?.type ?? "")) yield this.decode(message) as Item;
+      }
       if (page.marker !== undefined || this.isTail) this.marker = page.marker ?? 0;
     }
   }

@@ -1,5 +1,7 @@
 /** Timers, which append an event later, and their messages. */
 
+import { type ServiceError, status } from "@grpc/grpc-js";
+
 import { type AppendConditions, CONDITION_OPTIONS, conditionFields } from "./conditions.js";
 import { EvenerError } from "./error.js";
 import { message, type NewEvent, timeText } from "./event.js";
@@ -11,17 +13,34 @@ import { shown } from "./worker/cause.js";
 const IS_TIMER = Symbol("timer");
 /** `Date` also parses other formats, and reads a time without an offset in the local zone. */
 const RFC_3339 = /^\d{4}-\d\d-\d\d[T ][\d:.]+(Z|[+-]\d\d:\d\d)$/i;
+/** What a node without recurring timers says about one, since it sees a timer that is never due. */
+const NOT_DUE = "it needs an `event` and either `in_ms` or `at_ms`";
 
 /** An event to append later, exactly once; or the cancellation of one. It must be appended or emitted. */
 export interface Timer<New = NewEvent> {
   readonly [IS_TIMER]: true;
   /** Identifies the timer within its context. Setting a key again replaces its timer. */
   readonly key: string;
-  /** A cancellation has none of these three. */
-  readonly due?: { inMs: number } | { atMs: number };
+  /** A timer has one of these three. A cancellation has only its key. */
+  readonly due?: Due;
+  readonly afterEventMs?: number;
+  readonly recurring?: ({ everyMs: number } | { cron: string; timeZone?: string }) & Partial<Due>;
   readonly event?: New;
   /** Checked when the timer is due. If one fails, the timer ends without its event. */
   readonly conditions?: AppendConditions;
+}
+
+type Due = { inMs: number } | { atMs: number };
+
+/** The options of a recurring timer. It ends when one of its conditions fails. */
+export interface RecurringOptions extends AppendConditions {
+  /** A time, or a delay in milliseconds: with `every`, of the first occurrence; with `cron`, none is earlier. */
+  start?: Date | string | number;
+}
+
+export interface CronOptions extends RecurringOptions {
+  /** An IANA name, such as `Europe/Berlin`: by default UTC. */
+  timeZone?: string;
 }
 
 /** An event whose `type` is inferred as a literal, as a typed client needs it. */
@@ -30,19 +49,40 @@ type Literal = Omit<NewEvent, "type"> & { type: "" | (string & {}) };
 export const Timer = {
   /** Returns a timer that appends an event so many milliseconds after the cluster has received the timer. */
   after<New extends Literal>(key: string, milliseconds: number, event: New, conditions?: AppendConditions): Timer<New> {
-    if (!Number.isFinite(milliseconds) || milliseconds < 0) {
-      throw invalid(key, `its delay is ${shown(milliseconds)}: it must be a number of milliseconds`);
-    }
-    return set(key, { inMs: Math.ceil(milliseconds) }, event, conditions);
+    return set(key, { due: { inMs: durationMs(key, "delay", milliseconds) } }, event, conditions);
+  },
+
+  /** Returns a timer for a handler to emit, which is due so many milliseconds after the handled event was recorded. */
+  afterEvent<New extends Literal>(
+    key: string,
+    milliseconds: number,
+    event: New,
+    conditions?: AppendConditions,
+  ): Timer<New> {
+    return set(key, { afterEventMs: durationMs(key, "delay", milliseconds) }, event, conditions);
   },
 
   /** Returns a timer that appends an event at a time; at once if that has passed. */
   at<New extends Literal>(key: string, time: Date | string, event: New, conditions?: AppendConditions): Timer<New> {
-    const atMs = time instanceof Date || RFC_3339.test(time) ? new Date(time).getTime() : NaN;
-    if (Number.isNaN(atMs)) {
-      throw invalid(key, `its time is ${shown(time)}: it must be a Date, or a string such as "2030-01-31T12:00:00Z"`);
+    return set(key, { due: { atMs: timeMs(key, "time", time) } }, event, conditions);
+  },
+
+  /** Returns a timer that fires at an interval until it is cancelled or replaced; by default first after one. */
+  every<New extends Literal>(key: string, intervalMs: number, event: New, options: RecurringOptions = {}): Timer<New> {
+    refuseUnknown("an option of Timer.every", options, ["start", ...CONDITION_OPTIONS]);
+    const { start, ...conditions } = options;
+    const recurring = { everyMs: durationMs(key, "interval", intervalMs), ...startOf(key, start) };
+    return set(key, { recurring }, event, conditions);
+  },
+
+  /** Returns a timer that recurs by an expression such as `0 9 * * MON`. The node checks it, and the time zone. */
+  cron<New extends Literal>(key: string, expression: string, event: New, options: CronOptions = {}): Timer<New> {
+    refuseUnknown("an option of Timer.cron", options, ["timeZone", "start", ...CONDITION_OPTIONS]);
+    const { start, timeZone = "UTC", ...conditions } = options;
+    for (const [name, value] of Object.entries({ expression, timeZone })) {
+      if (typeof value !== "string") throw invalid(key, `its ${name} is ${shown(value)}: it must be a string`);
     }
-    return set(key, { atMs: Math.max(atMs, 0) }, event, conditions);
+    return set(key, { recurring: { cron: expression, timeZone, ...startOf(key, start) } }, event, conditions);
   },
 
   /** Returns the cancellation of a timer. It has no effect if the key has none. */
@@ -51,10 +91,26 @@ export const Timer = {
   },
 };
 
-function set<New extends NewEvent>(key: string, due: Timer["due"], event: New, conditions: AppendConditions = {}) {
+function durationMs(key: string, name: string, milliseconds: number): number {
+  if (Number.isFinite(milliseconds) && milliseconds >= 0) return Math.ceil(milliseconds);
+  throw invalid(key, `its ${name} is ${shown(milliseconds)}: it must be a number of milliseconds`);
+}
+
+function timeMs(key: string, name: string, time: Date | string): number {
+  const atMs = time instanceof Date || RFC_3339.test(time) ? new Date(time).getTime() : NaN;
+  if (!Number.isNaN(atMs)) return Math.max(atMs, 0);
+  throw invalid(key, `its ${name} is ${shown(time)}: it must be a Date, or a string such as "2030-01-31T12:00:00Z"`);
+}
+
+function startOf(key: string, start: RecurringOptions["start"]): Due | undefined {
+  if (start === undefined) return undefined;
+  return typeof start === "number" ? { inMs: durationMs(key, "start", start) } : { atMs: timeMs(key, "start", start) };
+}
+
+function set<New extends NewEvent>(key: string, when: Partial<Timer>, event: New, conditions: AppendConditions = {}) {
   if (typeof event?.type !== "string") throw invalid(key, `its event is ${shown(event)}: it must have a \`type\``);
   refuseUnknown("a condition of a timer", conditions, CONDITION_OPTIONS);
-  return { ...keyed(key), due, event, conditions };
+  return { ...keyed(key), ...when, event, conditions };
 }
 
 function keyed(key: string): Timer<never> {
@@ -75,14 +131,22 @@ export function isEvent(item: NewEvent | Timer): item is NewEvent {
 }
 
 /** Returns the message of a timer. The node derives a missing id, so that it is the same in every repetition. */
-export function timerMessage({ key, due, event, conditions = {} }: Timer) {
+export function timerMessage({ key, due, afterEventMs, recurring, event, conditions = {} }: Timer) {
   const content = event && message({ ...event, time: timeText(event.time) }, refuseUnknown);
-  const change = { key, cancel: !event, ...due, event: content, ...conditionFields(conditions, refuseUnknown) };
+  const when = { ...due, afterEventMs, recurring };
+  const change = { key, cancel: !event, ...when, event: content, ...conditionFields(conditions, refuseUnknown) };
   return change satisfies pb.TimerChange;
 }
 
+/** Returns the error of an append of these timers: one that asks for an upgrade, if the node is too old for them. */
+export function appendError(failed: unknown, timers: Timer[]): unknown {
+  if (timers.length > 0 && (failed as ServiceError).code === status.UNIMPLEMENTED) return lacksTimers();
+  const isUnknown = failed instanceof EvenerError && failed.message.includes(NOT_DUE);
+  return isUnknown && timers.some(({ recurring }) => recurring) ? lacksTimers("recurring timers") : failed;
+}
+
 /** Returns the error for a node that does not know a request about timers. */
-export function lacksTimers(): EvenerError {
-  const message = "the node is too old for timers";
+export function lacksTimers(feature = "timers"): EvenerError {
+  const message = `the node is too old for ${feature}`;
   return new EvenerError({ code: "EV0900", class: "CLASS_REFUSED", message, hint: "upgrade all nodes of the cluster" });
 }

@@ -124,6 +124,15 @@ test("a manager says to upgrade a node that names no stream", async ({ t, name }
   assert.deepEqual([verdict, cause], ["VERDICT_UNABLE", "the node is too old for process managers; upgrade it"]);
 });
 
+test("an older node gets no end, and only plain timers", async ({ t, name }) => {
+  const timers = [Timer.afterEvent("k", 0, { type: "t" }), Timer.every("k", 1000, { type: "t" })];
+  for (const manager of [(_, own) => own.end(), ...timers.map((timer) => ({ emit }) => emit(timer))]) {
+    const { cause, ...rest } = await answerTo(t, name, counter, { ownStream: "p/a" }, manager);
+    assert.deepEqual(rest, { delivery: 1, verdict: "VERDICT_UNABLE" });
+    assert.match(cause, /too old .*; upgrade it/);
+  }
+});
+
 test("the deadline ends a load", async ({ t, name }) => {
   let isCancelled = false;
   const silent = await mockNode(t, v1.Events, { Read: (call) => call.on("cancelled", () => (isCancelled = true)) });
@@ -144,18 +153,18 @@ test("mistakes with a manager are named", async ({ t, name }) => {
   assert.match((await deadLetter(client, name)).cause, /pass it to `work` itself/);
 });
 
-/** Returns the answer to a delivery with these fields, for which the manager must not be called. */
-async function answerTo(t, name, aggregate, fields) {
+/** Returns the answer to a delivery with these fields. Without a `given` manager, none must be called. */
+async function answerTo(t, name, aggregate, fields, given) {
   let answer;
   const node = await mockNode(t, v1.Processing, {
     Work(call) {
-      call.write({ accepted: { credits: 1 } });
+      call.write({ accepted: { credits: 1, timers: true } });
       call.write({ delivery: { delivery: 1, event: { event: { type: name } }, ...fields } });
       call.on("data", (request) => (request.stop ? call.end() : (answer ??= request.answer)));
     },
   });
   const [controller, manager] = [new AbortController(), t.mock.fn()];
-  const working = node.work(name, aggregate.manager(manager), { create: false, signal: controller.signal });
+  const working = node.work(name, aggregate.manager(given ?? manager), { create: false, signal: controller.signal });
   await until(() => answer).finally(() => controller.abort());
   await working;
   assert.equal(manager.mock.callCount(), 0);

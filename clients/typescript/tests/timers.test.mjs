@@ -160,12 +160,56 @@ test("mistakes in a timer are named", async () => {
     [() => client.append(Timer.after("k", 1, event, { unless: { type: "a" } })), /`type` is not a field/],
     [() => client.append(Timer.after("k", 1, { ...event, stream: "a" })), /`stream` is not a field/],
     [() => client.append([event, later("k")], { requestId: randomUUID() }), /`requestId` is not/],
+    [() => client.append(Timer.afterEvent("k", 0, event)), /only for a handler/],
+    [() => Timer.every("k", "10m", event), /its interval is '10m'/],
+    [() => Timer.every("k", HOUR, event, { start: "noon" }), /its start is 'noon'/],
+    [() => Timer.every("k", HOUR, event, { timeZone: "UTC" }), /`timeZone` is not/],
+    [() => Timer.cron("k", undefined, event), /its expression is undefined/],
     [() => client.admin.timerCancel(""), /key .* is empty/],
   ]) {
     await assert.rejects(async () => call(), { name: "TypeError", message });
   }
   await assert.rejects(client.append(later("")), { name: "EvenerError", message: /key is empty/ });
   await assert.rejects(client.append(later("k"), { requestId: "7" }), /must be a UUID/);
+  await assert.rejects(client.append(Timer.every("k", 0, event)), /interval/);
+  await assert.rejects(client.append(Timer.cron("k", "", event)), /cron/);
+  await assert.rejects(client.append(Timer.cron("k", "0 9 * * *", event, { timeZone: "Mars" })), /Mars/);
+});
+
+test("each occurrence has its own id and its scheduled time", async ({ name }) => {
+  await client.append(Timer.every(name, 1000, { type: "tick", subject: name }, { start: "2020-01-01T00:00:00.123Z" }));
+  await until(async () => (await types(name)).length >= 3);
+  await client.append(Timer.cancel(name));
+  const ticks = await client.read({ stream: name }).all();
+  for (const field of ["id", "time"]) assert.equal(new Set(ticks.map((tick) => tick[field])).size, ticks.length);
+  for (const { time } of ticks) assert.match(time, /^(?!2020).*\.123Z$/);
+});
+
+test("decisions and handlers set recurring timers, and a delay counts from the event", async ({ t, name }) => {
+  const [tick, options] = [{ type: "tick", subject: name }, { timeZone: "Europe/Berlin", start: new Date("2100") }];
+  await client.decide({ stream: name }, () => [{ type: name }, Timer.cron(`${name}/a`, "0 9 * * MON", tick, options)]);
+  const timers = [Timer.every(`${name}/b`, HOUR, tick, { start: 0 }), Timer.afterEvent(`${name}/c`, HOUR, tick)];
+  work(t, client, name, ({ emit }) => emit(...timers));
+  await until(async () => (await types(name)).includes("tick"));
+  const [{ recordedMs }] = await client.read({ stream: name }).all();
+  const [a, b, c] = (await client.admin.timerList({ prefix: `${name}/` })).timers;
+  assert.deepEqual([a.cron, a.time_zone, a.due.slice(0, 16)], ["0 9 * * MON", "Europe/Berlin", "2100-01-04T08:00"]);
+  assert.deepEqual([b.every_ms, Date.parse(c.due)], [HOUR, recordedMs + HOUR]);
+});
+
+test("a recurring timer whose condition fails is listed as dropped", async ({ name }) => {
+  const key = `${name}/1`;
+  await client.append(Timer.every(key, 1000, { type: "tick", subject: name }, { start: 0, expect: { [name]: null } }));
+  const dropped = await until(async () => (await client.admin.timerDropped({ key })).timers[0]);
+  assert.deepEqual([dropped.reason, await types(name), await pending(name)], ["revision", ["tick"], []]);
+});
+
+test("an append to a node without recurring timers says to upgrade it", async ({ t }) => {
+  const [message, metadata] = ['timer "k": it needs an `event` and either `in_ms` or `at_ms`', new grpc.Metadata()];
+  metadata.set("evener-error-bin", v1.Error.serialize({ code: "EV0100", class: "CLASS_INVALID", message }));
+  const AppendWithTimers = (_, answer) => answer({ code: grpc.status.INVALID_ARGUMENT, metadata });
+  const appended = (await mockNode(t, v1.Events, { AppendWithTimers })).append(Timer.every("k", HOUR, { type: "t" }));
+  await assert.rejects(appended, { code: "EV0900", message: /too old for recurring timers.*upgrade/ });
 });
 
 test("calls to a node without timers say to upgrade it", async ({ t }) => {
@@ -174,6 +218,7 @@ test("calls to a node without timers say to upgrade it", async ({ t }) => {
   const noRoute = JSON.stringify({ class: "invalid", code: "EV0103" });
   const { admin } = await mockHttp(t, (_, response) => response.writeHead(404).end(noRoute));
   for (const verb of ["timerList", "timerPause"]) await assert.rejects(admin[verb](), tooOld);
+  await assert.rejects(admin.timerDropped(), { code: "EV0900", message: /dropped timers.*upgrade/ });
   await assert.rejects(admin.tokenList(), { code: "EV0103" });
 });
 

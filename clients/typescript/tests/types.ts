@@ -3,7 +3,7 @@
 import Database from "better-sqlite3";
 import { Client, Timer } from "evener";
 import type { Aggregates, Decide, Delivery, EmittingHandler, EventHandler, Handler, Hook, WorkOptions } from "evener";
-import type { NewEvent, Reading, StoredEvent, StoredOf, StubOf, UpcasterOf } from "evener";
+import type { Manager, NewEvent, Reading, StoredEvent, StoredOf, StubOf, UpcasterOf } from "evener";
 import { startNode } from "evener/testing";
 import pg from "pg";
 
@@ -111,6 +111,11 @@ await orders.append(Timer.after("k", 1, { type: "paid", data: { cents: "1" } }))
 await orders.decide({ stream: "order-1" }, () => Timer.after("k", 1, { type: "lost" }));
 // @ts-expect-error The event of the timer is unknown.
 await orders.work("deadlines", ({ emit }) => emit(Timer.after("k", 1, { type: "lost" })));
+const tick = Timer.every("k", 1000, { type: "closed" }, { start: 0, expect: { "order-1": 0 } });
+await orders.append([tick, Timer.cron("k", "0 9 * * MON", { type: "closed" }, { timeZone: "Europe/Berlin" })]);
+await orders.work("deadlines", ({ emit }) => emit(Timer.afterEvent("k", 1, { type: "closed" })));
+// @ts-expect-error The event of the timer is unknown.
+await orders.append(Timer.every("k", 1000, { type: "lost" }));
 
 const stock = client.typed<{ type: "reserved"; data: { items: string[] } }>().aggregate({
   initial: (): string[] => [],
@@ -121,6 +126,7 @@ await orders.work(
   stock.manager(({ event, emit }, own) => {
     own.record({ type: "reserved", data: { items: event.data.items } });
     is<string[]>(own.state);
+    own.end();
     emit({ type: "closed" }, Timer.cancel(own.stream));
     // @ts-expect-error The state has another type.
     is<number>(own.state);
@@ -164,6 +170,9 @@ declare const [handler, decision]: [EventHandler, Decide<number>];
 await client.work("old", handler);
 await client.decide({ stream: "s" }, decision);
 is<Aggregates<number>>(client.aggregate({ initial: () => 0, evolve: (count) => count + 1 }));
+declare const [manager, managed]: [Manager<number>, Parameters<Manager<number>>[0]];
+await manager(managed, { state: 0, stream: "p/a", record() {} });
+await client.work("old", anything.manager(manager));
 is<Reading<number>>(client.read<number>());
 await client.decide<number>({ stream: "s" }, (events) => ({ type: "t", data: events[0].data }));
 

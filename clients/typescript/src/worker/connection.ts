@@ -74,7 +74,7 @@ class Connection {
   /** The key of the processor's rows in the tables of checkpoints. */
   private processor: string;
   private isStopping = false;
-  private takesTimers = false;
+  private accepted?: pb.Accepted;
 
   constructor(
     private readonly server: Server,
@@ -146,7 +146,7 @@ class Connection {
     if (offer.hooks && !accepted.hooks) throw tooOld("to run replay hooks");
     if (offer.checkpoint && !accepted.checkpoint) throw tooOld("for the option `database`");
     this.processor = accepted.processor || this.processor;
-    this.takesTimers = Boolean(accepted.timers);
+    this.accepted = accepted;
     creation.accept(accepted);
   }
 
@@ -160,10 +160,13 @@ class Connection {
     this.worker.program.track(answered);
   }
 
-  /** Replaces an answer with timers if the node lacks them: it would end the call at that verdict. */
+  /** Replaces an answer with timers if the node lacks them: it would end the call, or fail the event. */
   private supported(answer: pb.Answer): pb.Answer {
-    if (this.takesTimers || !answer.timers?.length) return answer;
-    const unable = new Unable(`the node at ${this.server.address} is too old for timers; upgrade it`);
+    if (!answer.timers?.length) return answer;
+    const arePlain = answer.timers.every(({ afterEventMs, recurring }) => afterEventMs === undefined && !recurring);
+    if (arePlain ? this.accepted?.timers : this.accepted?.recurringTimers) return answer;
+    const feature = arePlain ? "timers" : "`afterEvent` and recurring timers";
+    const unable = new Unable(`the node at ${this.server.address} is too old for ${feature}; upgrade it`);
     return verdictOf(unable, `an event of ${this.processor} is retried`);
   }
 

@@ -48,7 +48,8 @@ export class Program {
     const ownStreams = hasManager([...this.handlers.values()], options);
     if (options.database !== undefined) this.checkpoints = new Checkpoints(options.database);
     const [hooks, checkpoint] = [Boolean(options.beforeReplay ?? options.afterReplay), Boolean(this.checkpoints)];
-    this.abilities = { hooks, checkpoint, functions, ownStreams, batches: Object.fromEntries(batches) };
+    const states = { ownStreams, ownRanges: ownStreams };
+    this.abilities = { hooks, checkpoint, functions, ...states, batches: Object.fromEntries(batches) };
   }
 
   /** Handles an event or a batch, and returns the answer. */
