@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import {
-  SCREEN, checkLayout, control, dialog, evener, hasRows, open, page, row, scenario, search, sees,
+  SCREEN, checkLayout, control, dialog, evener, hasRows, open, page, row, scenario, search, sees, until,
 } from './browser.mjs';
 
 const KEY = '<img src=x> &/?#%2C+ü';
@@ -63,6 +63,45 @@ async function cancelTooLate() {
   evener('timer cancel in-shop --context shop');
   await control('Cancel timer', dialog).click();
   await sees('had already fired or been cancelled', dialog);
+  await control('Close', dialog).click();
+}
+
+/** The test cannot step the node's clock, so it changes the answer. */
+async function hold() {
+  const pending = (url) => url.pathname === '/timers';
+  const json = { timers: [], next: null, pending: 0, paused: false, held: true };
+  await page.route(pending, (route) => route.fulfill({ json }));
+  await sees(/Timers are held.*confirms the clock/);
+  await page.unroute(pending);
+  await page.getByText('Timers are held').waitFor({ state: 'detached' });
+}
+
+async function recur() {
+  const minutes = Array.from({ length: 60 }, (_, n) => n).join();
+  evener('timer set tick --every 150m --type tick --context shop');
+  evener('timer set weekly --time-zone Europe/Berlin --type tick --context shop --cron', '0 9 * * MON');
+  evener(`timer set long ${DUE} --type tick --context shop --cron`, `${minutes} 9 * * *`);
+  await row('tick', 'every 150 min').waitFor();
+  await row('weekly', 'cron 0 9 * * MON · Europe/Berlin').waitFor();
+  await row('long', 'UTC').waitFor();
+}
+
+async function drop() {
+  await sees('No timer was dropped');
+  evener('timer set --at 2020-01-01T00:00:00Z --stream <b>order --type expired --expect 3 --context shop', KEY);
+  await row(KEY, '2020-01-01 09:00:00', "stream '<b>order' is not at the expected revision").waitFor();
+  await checkLayout();
+  await checkLayout(SCREEN);
+  const timers = Array.from({ length: 26 }, (_, n) =>
+    ({ key: `late-${n}`, in_ms: 0, event: { type: 'left' }, expect: [{ stream: 'none', revision: 3 }] }));
+  assert((await page.request.post(`${process.env.EVENER_SERVER}/timers`, { data: { context: 'shop', timers } })).ok());
+  await until(() => !evener('timer list --context shop').includes('late-'));
+  await page.reload();
+  await hasRows(25);
+  await control('Older').click();
+  await hasRows(2);
+  await search({ 'Dropped key': 'late-7' });
+  await hasRows(1);
 }
 
 await scenario(async () => {
@@ -84,4 +123,7 @@ await scenario(async () => {
   await pause();
   await cancel();
   await cancelTooLate();
+  await hold();
+  await recur();
+  await drop();
 });

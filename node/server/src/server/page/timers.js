@@ -1,31 +1,41 @@
-// The pending timers of a context, in the order of their keys.
+// The pending timers of a context, in the order of their keys, and those that ended without their events.
 
 /** @import { Content } from './dom.js' */
-/** @import { Condition, Timer, TimerPage } from './types.js' */
+/** @import { Condition, DroppedTimerPage, Timer, TimerPage } from './types.js' */
 import { get } from './api.js';
 import { changeButton } from './change.js';
 import { h, withValues } from './dom.js';
 import { streamCell } from './event.js';
-import { dateTime, number } from './format.js';
+import { dateTime, joined, number } from './format.js';
 import { badge, card, empty, field, heading, muted, notice, prose, select } from './parts.js';
 import { here } from './route.js';
 import { readableContexts } from './session.js';
 import { PAGE_ROWS, pager, table } from './table.js';
 
+const PAUSED = 'Timers are paused in all contexts. None fires until `evener timer resume`.';
+const HELD = 'Timers are held in all contexts, because the clock has jumped. Check the time on the nodes first: '
+  + '`evener timer resume` confirms the clock, and every timer that is due by it fires.';
+/** The milliseconds of the units of an interval, the longest first. */
+const UNITS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1_000 };
+
 /** @type {import('./session.js').View} */
 export async function timersView({ caller, params }) {
   const contexts = readableContexts(caller);
   const { context = contexts.find((it) => it === 'default') ?? contexts[0] ?? 'default', prefix, after } = params;
-  /** @type {TimerPage} */
-  const { timers, next, pending, paused } = await get('/timers', { context, prefix, after, limit: PAGE_ROWS });
+  /** @type {[TimerPage, DroppedTimerPage]} */
+  const [{ timers, next, pending, paused, held }, dropped] = await Promise.all([
+    get('/timers', { context, prefix, after, limit: PAGE_ROWS }),
+    get('/dropped-timers', { context, key: params.key, before: params.before, limit: PAGE_ROWS }),
+  ]);
   const mayCancel = Boolean(caller.contexts[context]?.includes('append'));
-  const onsubmit = withValues((values) => location.assign(here({ ...values, after: null })));
+  const onsubmit = withValues((values) => location.assign(here({ ...values, after: null, before: null })));
   return () => [
     heading('Timers'),
-    paused && notice('warning', prose('Timers are paused in all contexts. None fires until `evener timer resume`.')),
+    (held || paused) && notice('warning', prose(held ? HELD : PAUSED)),
     h('form.card.filters', { onsubmit, role: 'search' },
       field('Context', select({ name: 'context', value: context }, contexts)),
       field('Key prefix', h('input', { name: 'prefix', placeholder: 'any', value: prefix })),
+      field('Dropped key', h('input', { name: 'key', placeholder: 'any', value: params.key })),
       h('button.primary', {}, 'Search')),
     card('Pending timers', muted('by key'),
       timers.length ? timerTable(timers, context, mayCancel)
@@ -34,13 +44,14 @@ export async function timersView({ caller, params }) {
         ['First', Boolean(after) && here({ after: null })],
         ['Next', next !== null && here({ after: next })],
       ])),
+    droppedCard(dropped, params),
   ];
 }
 
 /** @type {(rows: Timer[], context: string, mayCancel: boolean) => Content} */
 const timerTable = (rows, context, mayCancel) => table(rows, (it) => it.key, [
   ['Key', (it) => it.key, 'name long'],
-  ['Due', (it) => dateTime(it.due)],
+  ['Due', (it) => [h('p', {}, dateTime(it.due)), muted(recurrence(it))], 'long'],
   ['Stream', ({ event }) => streamCell(context, event?.subject), 'long'],
   ['Type', ({ event }) => (event ? event.type : badge('idle', 'erased'))],
   ['Conditions', (it) => [
@@ -50,6 +61,26 @@ const timerTable = (rows, context, mayCancel) => table(rows, (it) => it.key, [
   ], 'long'],
   mayCancel && ['Action', (it) => cancelButton(context, it.key), 'number'],
 ]);
+
+/** @param {Timer} timer */
+function recurrence({ every_ms: interval, cron, time_zone: zone }) {
+  if (!interval) return cron && joined(`cron ${cron}`, zone || 'UTC');
+  const [unit, length] = Object.entries(UNITS).find(([, each]) => interval % each === 0) ?? ['ms', 1];
+  return `every ${number(interval / length)} ${unit}`;
+}
+
+/** @type {(page: DroppedTimerPage, params: {key?: string, before?: string}) => Content} */
+const droppedCard = ({ timers, next }, { key, before }) => card('Dropped timers', muted('newest first'),
+  timers.length ? table(timers, (it) => timers.indexOf(it), [
+    ['Key', (it) => it.key, 'name long'],
+    ['Due', (it) => dateTime(it.due)],
+    ['Dropped', (it) => dateTime(it.dropped)],
+    ['Reason', (it) => [h('p', {}, it.reason), muted(it.detail)], 'long'],
+  ]) : empty(key || before ? 'No dropped timer matches.' : 'No timer was dropped.'),
+  (Boolean(before) || next !== null) && pager('', [
+    ['Newest', Boolean(before) && here({ before: null })],
+    ['Older', next !== null && here({ before: next })],
+  ]));
 
 /** @param {Condition} condition */
 function describe({ criteria, marker }) {

@@ -98,13 +98,17 @@ export interface NamePage {
 }
 
 export interface Condition { criteria: { types?: string[]; tags?: string[] }[]; marker: number }
-export interface TimerPage { timers: Timer[]; next: string | null; pending: number; paused: boolean }
+export interface TimerPage { timers: Timer[]; next: string | null; pending: number; paused: boolean; held: boolean }
 
 /** It has no `event` if that was erased. */
 export interface Timer {
   key: string; due: string; event: { type: string; subject?: string } | null;
   conditions: Condition[]; expect: { stream: string; revision: number | string }[];
+  every_ms: number | null; cron: string | null; time_zone: string | null;
 }
+
+export interface DroppedTimer { key: string; due: string; dropped: string; reason: string; detail: string }
+export interface DroppedTimerPage { timers: DroppedTimer[]; next: string | null }
 
 export interface Erasure {
   operation: string; context: string; target: string; value: string | null; events: number; reason: string;
