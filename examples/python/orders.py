@@ -114,6 +114,8 @@ def fulfil(process: Process[Fulfilment]) -> None:
             process.record(Released(item))
         case _:
             raise SetAside("the event does not fit what is reserved")
+    if process.state.reserved is None:
+        process.end()
 
 
 # The projection: its rows and its progress commit in one transaction, so it counts each event once.

@@ -62,13 +62,15 @@ const reserved = client.typed<StockEvent>().aggregate({
 function fulfil() {
   return client.work(
     "fulfilment",
-    reserved.manager(({ event }, { state: item, record }) => {
+    reserved.manager(({ event }, { state: item, record, end }) => {
       if (event.type === "order.placed.v1" && item === null) {
         record({ type: "stock.reserved.v1", data: { item: event.data.item } });
       } else if (event.type === "order.paid.v1" && item !== null) {
         record({ type: "stock.shipped.v1", data: { item } });
+        end();
       } else if (event.type === "order.expired.v1" && item !== null) {
         record({ type: "stock.released.v1", data: { item } });
+        end();
       } else {
         throw new SetAside("the event does not fit what is reserved");
       }

@@ -51,7 +51,8 @@ def row_of(events: list[Event], item: str, expected: Expected) -> list[object] |
 
 
 def stock_of(events: list[Event], expected: Expected) -> list[str]:
-    return [STOCK[status] for status in statuses(events) if status != "returned" or expected.releases_returns]
+    steps = [STOCK[status] for status in statuses(events) if status != "returned" or expected.releases_returns]
+    return [verb for step in steps for verb in ([step] if step == "reserved" else [step, "process-ended"])]
 
 
 def statuses(events: list[Event]) -> list[str]:
