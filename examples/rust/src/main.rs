@@ -94,8 +94,14 @@ impl Aggregate for Fulfilment {
 async fn fulfil(event: OrderEvent, mut process: Process<Fulfilment>) -> Result {
     match (event, process.reserved.clone()) {
         (OrderEvent::Placed { item, .. }, None) => process.record(StockEvent::Reserved { item }),
-        (OrderEvent::Paid { .. }, Some(item)) => process.record(StockEvent::Shipped { item }),
-        (OrderEvent::Expired { .. }, Some(item)) => process.record(StockEvent::Released { item }),
+        (OrderEvent::Paid { .. }, Some(item)) => {
+            process.record(StockEvent::Shipped { item })?;
+            process.end()
+        }
+        (OrderEvent::Expired { .. }, Some(item)) => {
+            process.record(StockEvent::Released { item })?;
+            process.end()
+        }
         _ => Err(Error::set_aside("the event does not fit what is reserved")),
     }
 }

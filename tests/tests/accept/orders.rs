@@ -98,7 +98,8 @@ async fn every_order_ends_once(program: &Path, arguments: &[&str]) {
             if events[1].0 == "order.paid.v1" { ("paid", "shipped") } else { ("expired", "released") };
         let expected = [("order.placed.v1".into(), "lamp".into()), (format!("order.{status}.v1"), Value::Null)];
         assert_eq!(*events, expected, "{order}");
-        let expected = ["reserved", stock].map(|step| (format!("stock.{step}.v1"), Value::from("lamp")));
+        let [first, last] = ["reserved", stock].map(|step| (format!("stock.{step}.v1"), Value::from("lamp")));
+        let expected = [first, last, ("evener.process-ended.v1".to_owned(), Value::Null)];
         assert_eq!(streams[&format!("fulfilment/order-{order}")], expected, "{order}");
         let row = sqlx::query_as("SELECT item, status, events FROM orders WHERE id = $1").bind(order).fetch_one(&pool);
         let row: (String, String, i64) = row.await.unwrap();
