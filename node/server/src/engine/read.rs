@@ -212,13 +212,17 @@ async fn search(engine: &Engine, read: &Read, size: PageSize, may_be_short: bool
 fn look(events: &EventReader, resets: &TimeResets, read: &Read, size: PageSize) -> Found {
     let name = read.snapshot.as_deref().filter(|_| !read.continues);
     let snapshot = name.and_then(|name| snapshot::best(events, resets, read, name));
-    // The state of a process begins after the last end in its stream.
+    // The state of a process begins at the last end in its stream.
     let stream = read.stream.as_deref().filter(|stream| name.is_some() && manager_of(stream).is_some());
     let end =
         stream.map_or(Ok(None), |name| ProcessStream { events, context: read.context, name }.last_end(read.to))?;
     let snapshot = snapshot.filter(|snapshot| end.is_none_or(|end| snapshot.position > end.position));
-    let last = snapshot.as_ref().map(|snapshot| snapshot.position).or(end.map(|end| end.position));
-    let after = last.map_or(read.from, Position::next);
+    let after = match (&snapshot, end.map(|end| end.position).filter(|end| *end >= read.from)) {
+        (Some(snapshot), _) => snapshot.position.next(),
+        // A decision needs its revision.
+        (None, Some(end)) if events.get(read.context, end)?.is_some_and(|it| !it.event.is_erased()) => end,
+        (None, end) => end.map_or(read.from, Position::next),
+    };
     let limit = read.limit.unwrap_or(size.events).min(size.events);
     let query = Query {
         context: read.context,
