@@ -1,6 +1,8 @@
 //! Logs in which a context drops its stubs.
 
+mod lost_objects;
 mod pace;
+mod restored_timers;
 mod with_erasures;
 mod with_timers;
 

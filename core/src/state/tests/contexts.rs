@@ -217,3 +217,42 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_source_that_was_removed_can_be_deleted_and_its_name_used_again() {
+    use crate::{
+        access::{Grant, Role},
+        erasure::{Erase, StorageChange, Target},
+        state::Scope,
+    };
+
+    let erase = |log: &mut Log| {
+        let (id, context, reason) = (Uuid::from_u128(log.index.into()), "acme".into(), "left".into());
+        let request = Erase { id, context, target: Target::Context, events: 3, principal: None, reason };
+        log.apply(Command::Storage(StorageChange::Erase(request)))
+    };
+    let why = Invalid::SourceContext { name: "acme".into(), merged: "all".into() };
+    let (refused, mut log) = (Outcome::Refused(RefusalReason::Invalid(why)), Log::of(1));
+    log.change(create("acme"));
+    append(&mut log, "acme", 3, 1);
+    log.change(merge("all", &["acme", "default"]));
+    assert_eq!(erase(&mut log), refused);
+    log.change(merge("all", &["default"]));
+    log.state.level = FeatureLevel::RECEIPTS;
+    assert_eq!(erase(&mut log), refused);
+    log.state.level = FeatureLevel::PROCESSES;
+    assert_eq!(erase(&mut log), Outcome::Done);
+
+    let contexts = ["all", "default"].into_iter().map(Into::into).collect();
+    let grant = Grant { roles: [Role::Read].into(), contexts, ..Grant::default() };
+    let seen =
+        |log: &Log| (log.state.head(id("all")).0, log.state.permits(&grant, Role::Read, Scope::Context(id("all"))));
+    assert_eq!(seen(&log), (3, true));
+    assert!(log.state.may_have_erased(id("all")));
+    assert_eq!(log.change(merge("acme", &["default"])), refused);
+    log.change(create("acme"));
+    assert_eq!((append(&mut log, "acme", 2, 1), seen(&log)), (appended(3, 5), (3, true)));
+    log.change(merge("all", &["acme", "default"]));
+    append(&mut log, "acme", 1, 1);
+    assert_eq!(seen(&log), (4, false));
+}

@@ -1,0 +1,116 @@
+//! A repeated erasure takes the events of restored timers, if the original erasure has taken them.
+
+use evener_core::timer::{Due, NewTimer, TimerChange};
+use evener_store::disk::DiskImage;
+
+use super::*;
+
+const CANARY: &[u8] = b"a secret payload";
+const WAIT: Duration = Duration::from_secs(30);
+
+impl TestCluster {
+    /// Restores the log on a disk, and starts the first node with it.
+    pub(super) async fn restore_from(&mut self, image: DiskImage, archive: Archive) {
+        let (source, restored) = (ChunkDisk::new(Arc::new(disk_of(image)), archive), MemoryDisk::new());
+        assert_eq!(verify_directory(&source).unwrap().unwrap().log.damage, []);
+        let new = NewCluster { cluster: ClusterId(Uuid::max()), incarnation: Incarnation(Uuid::max()), paused: true };
+        let target: Arc<dyn Disk> = Arc::new(ChunkDisk::new(Arc::new(restored.clone()), Archive::default()));
+        let plan = crate::offline::restore::Plan::new(Arc::new(source), CHUNK_BYTES, RestorePoint::End);
+        plan.unwrap().run(&target, new).unwrap();
+        self.disks.insert(1, disk_of(restored.image()));
+        self.revive(1).await;
+    }
+
+    async fn fire(&self) {
+        self.nodes[&1].pause_timers(false).await.unwrap();
+        self.until("the first timer has ended", |it| it.nodes[&1].state().timers.get(CLICKS, "ada").is_none()).await;
+    }
+
+    fn has_canary(&self) -> bool {
+        let disk = &self.nodes[&1].disk;
+        self.nodes[&1].journal.chunks().iter().map(|chunk| chunk_file(chunk.first)).any(|file| {
+            let bytes = disk.read(&file, 0, disk.len(&file).unwrap().unwrap() as usize).unwrap();
+            bytes.windows(CANARY.len()).any(|it| it == CANARY)
+        })
+    }
+}
+
+/// Sets a timer whose key is its stream, together with the events of a request.
+pub(super) async fn set(node: &Cluster, with: Request, (id, key, data): (u128, &str, &[u8]), wait: Duration) {
+    let event = Event { data: data.into(), ..in_stream(id, key).events.remove(0) };
+    let timer = NewTimer { due: Due::After(wait), event, conditions: Vec::new(), expect: Vec::new() };
+    let request = Request { request: Uuid::from_u128(id), ..with };
+    node.append_timed(&request, &[TimerChange { key: key.into(), set: Some(timer), setter: None }]).await.unwrap();
+}
+
+async fn check(selector: impl AsyncFn(&Cluster) -> Selector, prepare: impl AsyncFn(&Cluster)) {
+    for (has_fired, with) in [(false, Request::default()), (true, Request::default()), (true, event(9))] {
+        let mut cluster = TestCluster::configured(41, 1, local).await;
+        let node = &cluster.nodes[&1];
+        node.append(&in_stream(1, "ada")).await.unwrap();
+        prepare(node).await;
+        set(node, with, (2, "ada", CANARY), WAIT).await;
+        set(node, Request::default(), (3, "bob", b"later"), 1_000 * WAIT).await;
+        pass(WAIT / 2).await;
+        let backup = cluster.disks[&1].image();
+        pass(WAIT).await;
+        let selector = selector(node).await;
+        let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+        cluster.kill(1).await;
+
+        cluster.restore_from(backup, Archive::default()).await;
+        let node = &cluster.nodes[&1];
+        let newer = node.append(&in_stream(4, "ada")).await.unwrap().first;
+        if has_fired {
+            cluster.fire().await;
+        }
+        let request = node.prepare_erasure_as_of("default", selector, Some(mark)).await;
+        assert!(cluster.has_canary());
+        node.change_storage(StorageChange::Erase(request.unwrap())).await.unwrap();
+        cluster.fire().await;
+        cluster.until("it is complete", |_| matches!(node.state().storage.erasures[0].stage, Stage::Complete(_))).await;
+        assert!(!cluster.has_canary(), "fired: {has_fired}");
+        assert!(!node.events().get(CLICKS, newer).unwrap().unwrap().event.is_erased());
+        assert!(node.timers(CLICKS, ("bob", None), 1).await.unwrap().0[0].stored.is_some());
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn by_position() {
+    check(async |node| Selector::Position(Position(node.events().head(CLICKS).0 - 1)), async |_| ()).await;
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn by_stream_or_tag() {
+    check(async |_| Selector::Stream("ada".into()), async |_| ()).await;
+    check(async |_| Selector::Tag("t=2".into()), async |_| ()).await;
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn by_time() {
+    check(async |node| Selector::Before(node.wall_time()), async |_| ()).await;
+}
+
+/// Saves a snapshot at the last event of a stream.
+pub(super) async fn save_snapshot(node: &Cluster, stream: &str) {
+    use evener_core::erasure::{orders::TakenAt, snapshot_context, snapshot_tag};
+
+    let change = Change::CreateContext("snapshots".into());
+    let create = Command::Operate(Operate { operation: Uuid::max(), principal: None, reason: None, change });
+    node.propose_all(&[create]).await.unwrap();
+    node.barrier().await.unwrap();
+    let last = read(node, CLICKS, Some(stream), false).pop().unwrap();
+    let mut request = Request { context: snapshot_context(), ..in_stream(last.event.id.as_u128(), stream) };
+    request.events[0].tags = vec![snapshot_tag(CLICKS)];
+    request.events[0].extensions = TakenAt::extensions(last.position, last.revision.unwrap(), &last.event).into();
+    node.append(&request).await.unwrap();
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn by_closing_the_books() {
+    let close = async |node: &Cluster| {
+        save_snapshot(node, "ada").await;
+        Selector::BeforeSnapshot("ada".into(), "happened".into())
+    };
+    check(close, async |node| save_snapshot(node, "ada").await).await;
+}
