@@ -11,6 +11,7 @@ pub(crate) mod examine;
 mod expiry;
 pub(crate) mod fence;
 mod listing;
+mod loss;
 mod member_status;
 pub(crate) mod objects;
 mod propose;
@@ -49,6 +50,7 @@ pub use self::{
     erase::Selector,
     expiry::Expiry,
     fence::Adoption,
+    loss::Loss,
     member_status::StatusProvider,
     storage::{OtherReaders, StorageStatus},
     timers::{records::ListedTimer, recurrence::first_due},

@@ -42,7 +42,7 @@ pub use self::{
     applied::{view::Applied, watchers::Watcher},
     catch_up::join::incarnation,
     cluster::{
-        Adoption, Cluster, Expiry, ListedTimer, LogCut, OtherReaders, Selector, StatusProvider, StorageStatus,
+        Adoption, Cluster, Expiry, ListedTimer, LogCut, Loss, OtherReaders, Selector, StatusProvider, StorageStatus,
         first_due,
     },
     config::Config,

@@ -13,6 +13,7 @@ pub mod compaction;
 mod copies;
 pub mod custody;
 pub mod live;
+pub mod loss;
 pub mod orders;
 pub mod retention;
 mod rules;
@@ -61,6 +62,9 @@ pub enum Target {
     SupersededSnapshots,
     /// Those that existed when the erasure was ordered. From level 17 on, operators request no others.
     Ordered(Box<orders::Order>),
+    /// Those of an order that is repeated after a restore, and the events of restored timers that have these ids,
+    /// whether or not the timers have fired again.
+    Repeated(Box<orders::Order>, Vec<Uuid>),
 }
 
 /// A request to erase events.
@@ -184,6 +188,8 @@ pub enum StorageChange {
     Compaction(compaction::CompactionChange),
     /// See [`live`].
     Live(live::LiveChange),
+    /// See [`loss`].
+    Loss(loss::LossChange),
 }
 
 impl StorageChange {
@@ -193,7 +199,9 @@ impl StorageChange {
         match self {
             Self::Retention(_) | Self::Orders(_) | Self::Custody(_) | Self::Compaction(_) => FeatureLevel::SAFEGUARDS,
             Self::Erase(Erase { target: Target::Ordered(_), .. }) => FeatureLevel::SAFEGUARDS,
-            Self::Live(_) => FeatureLevel::PROCESSES,
+            Self::Live(_) | Self::Loss(_) | Self::Erase(Erase { target: Target::Repeated(..), .. }) => {
+                FeatureLevel::PROCESSES
+            }
             _ => FeatureLevel::ERASURE,
         }
     }
@@ -280,6 +288,11 @@ impl Storage {
         let mut recent = Rules::default();
         self.since(as_of).filter(|it| it.stage == Stage::Hiding).for_each(|it| recent.add(it, it.index));
         self.rules.erases(context, entry, event) || recent.erases(context, entry, event)
+    }
+
+    /// Returns the chunks that a round waits for.
+    pub fn awaited_by(&self, round: LogIndex) -> impl Iterator<Item = LogIndex> {
+        self.unexamined.iter().filter(move |(_, first)| **first <= round).map(|(chunk, _)| *chunk)
     }
 
     /// Returns whether any chunk is in the archive.

@@ -17,7 +17,7 @@ use crate::{
     checkpoint::{Expected, Restored},
     command::{Announcement, Bootstrap, Command, Entry, Outcome, RefusalReason},
     declaration::Declared,
-    erasure::{Safeguards, Storage, live::LiveProcesses},
+    erasure::{Safeguards, Storage, live::LiveProcesses, loss::Losses},
     event::EventContent,
     hash,
     id::{
@@ -141,6 +141,8 @@ pub struct State {
     pub trusted_time: Option<Timestamp>,
     /// The processes that retention spares, by the context of their streams.
     pub processes: BTreeMap<ContextId, LiveProcesses>,
+    /// The objects of the archive that are lost.
+    pub losses: Losses,
 }
 
 /// An event store of its own.
@@ -319,11 +321,14 @@ impl State {
     /// Returns the position of a context's next event.
     #[must_use]
     pub fn head(&self, context: ContextId) -> Position {
-        let own = |context| self.contexts.get(&context).map_or(Position(0), |known| known.tail.head());
+        let own = |context| match self.contexts.get(&context) {
+            Some(known) => known.tail.head(),
+            None => self.storage.deleted.get(&context).copied().unwrap_or_default(),
+        };
         match self.contexts.get(&context) {
             Some(Context { merges, .. }) if !merges.is_empty() => merge::head(merges, own),
             Some(known) => known.tail.head(),
-            None => self.storage.deleted.get(&context).copied().unwrap_or_default(),
+            None => own(context),
         }
     }
 

@@ -10,14 +10,17 @@ use std::{
 
 use evener_core::{
     criteria::{Criteria, Criterion},
-    erasure::{ChunkCopies, ChunkRecord, Copies, Rules, Storage, compaction::Compacted, reported_failure, snapshot_of},
+    erasure::{
+        ChunkCopies, ChunkRecord, Copies, Rules, Storage, compaction::Compacted, loss::is_lost, reported_failure,
+        snapshot_context, snapshot_of,
+    },
     event::EventContent,
     id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
     state::State,
     timer::record,
 };
 
-pub use self::survey::{Basis, Snapshots, Survey, count_from};
+pub use self::survey::{Basis, Snapshots, Survey, Unrepeatable, count_from, may_concern};
 use crate::{
     codec::{EncodedEvent, borrow_event},
     events::EventReader,
@@ -109,7 +112,7 @@ impl Eraser {
     }
 
     fn blank(&mut self, frame: &Frame, verdict: &Verdict) -> io::Result<Vec<u8>> {
-        self.has_padding |= frame.is_hollow();
+        self.has_padding |= frame.needs_base();
         blank(&frame.payload, &mut InEntry { eraser: self, verdict })
     }
 
@@ -121,11 +124,16 @@ impl Eraser {
         let Some(location) = self.reader.index.location(context, position)? else { return Ok(false) };
         let mut erases = location.index < self.rules.all_before(context) && !self.reader.index.is_merged(context);
         let chunk = self.reader.journal.sealed_chunk_of(location.index);
-        if !erases && location.index < self.rules.end() && chunk.is_none_or(|it| !self.untouched.contains(&it.first)) {
+        // Only the rules of its own context select any other event.
+        let is_shared = self.reader.index.is_merged(context) || context == snapshot_context();
+        let end = if is_shared { self.rules.end() } else { self.rules.end_of(context) };
+        if !erases && location.index < end && chunk.is_none_or(|it| !self.untouched.contains(&it.first)) {
             let read = self.reader.fetch_stored(&[location], 0, |location, own, event| {
-                // What quotes a spared event expires all the same.
+                let event = borrow_event(event)?;
+                // What quotes a spared event expires all the same. A lost one lacks the names that rules select.
                 erases = location.index < self.rules.all_before(own)
-                    || self.rules.erases(own, location.index, &borrow_event(event)?);
+                    || is_lost(&event)
+                    || self.rules.erases(own, location.index, &event);
                 Ok(true)
             });
             read.map_err(survey::io_error)?;

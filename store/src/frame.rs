@@ -7,7 +7,7 @@
 //!       4      4  crc32c of: first index of the chunk (8), offset of the frame in it (8),
 //!                 bytes 0..4 and bytes 8..length of the frame
 //!       8      1  kind: 1 blank, 2 membership, 3 commands
-//!       9      1  version of the frame: 1, or 2 if it ends its chunk early or is hollow
+//!       9      1  version of the frame: 1, or 2 if it ends its chunk early, is hollow or is lost
 //!      10      2  0
 //!      12      4  context
 //!      16      8  Raft index
@@ -20,7 +20,10 @@
 
 use bytes::Bytes;
 use evener_core::{
-    erasure::compaction::{BASE_END, HOLLOW, SEALING},
+    erasure::{
+        compaction::{BASE_END, HOLLOW, SEALING},
+        loss::{LOST, LOST_END},
+    },
     id::{ContextId, LogIndex, Term},
 };
 
@@ -122,11 +125,11 @@ impl Frame {
     /// Returns whether it is the last frame of its chunk, however short that is.
     #[must_use]
     pub fn ends_chunk(&self) -> bool {
-        matches!(self.context, SEALING | BASE_END) && self.count == 0
+        matches!(self.context, SEALING | BASE_END | LOST_END) && self.count == 0
     }
 
     fn version(&self) -> u8 {
-        if self.ends_chunk() || self.is_hollow() { VERSION } else { 1 }
+        if self.ends_chunk() || self.needs_base() { VERSION } else { 1 }
     }
 
     /// Returns what remains of an entry that a base replaces: a payload of this many zeros.
@@ -146,6 +149,18 @@ impl Frame {
     #[must_use]
     pub fn is_hollow(&self) -> bool {
         self.context == HOLLOW && self.count == 0
+    }
+
+    /// Returns whether it belongs to the [stand-in](crate::stand_in) for a lost chunk.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        matches!(self.context, LOST | LOST_END) && self.count == 0
+    }
+
+    /// Returns whether its commands are gone, so that it cannot be applied.
+    #[must_use]
+    pub fn needs_base(&self) -> bool {
+        self.is_hollow() || self.is_lost()
     }
 
     /// Encodes it for `location`. The payload must be within [`PAYLOAD_BYTES_MAX`].

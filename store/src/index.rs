@@ -42,6 +42,8 @@ use self::{
 
 pub(crate) use self::{
     file::{catalog_entries, entries_in},
+    lost::Remains,
+    name::{ALIAS_BYTES, UNKNOWN_NAME, is_alias, stream_alias},
     pages::{DIRECTORY, UNFINISHED},
     table::PREFETCH_READS_MIN,
 };
@@ -67,6 +69,7 @@ mod hidden;
 mod id_key;
 mod listing;
 mod locations;
+mod lost;
 mod memory;
 mod merged;
 mod name;

@@ -57,6 +57,7 @@ pub mod payload;
 pub mod process;
 #[cfg(test)]
 mod samples;
+pub mod stand_in;
 pub mod timer;
 
 pub mod base;

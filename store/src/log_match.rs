@@ -59,11 +59,12 @@ pub fn committed(disk: &dyn Disk, chunk_bytes: u64) -> Result<Option<LogIndex>, 
     Ok(committed)
 }
 
-/// Returns whether two frames hold the same entry, of which either may be blanked or hollow.
+/// Returns whether two frames hold the same entry, of which either may be blanked, hollow or lost.
 #[must_use]
 pub fn is_same_frame(one: &Frame, other: &Frame) -> bool {
-    if one.is_hollow() || other.is_hollow() {
-        let shape = |frame: &Frame| (frame.index, frame.term, frame.kind, frame.bytes(), frame.ends_chunk());
+    if one.needs_base() || other.needs_base() {
+        // The footer, from which a lost frame is made, does not have its kind.
+        let shape = |frame: &Frame| (frame.index, frame.term, frame.bytes(), frame.ends_chunk());
         return shape(one) == shape(other);
     }
     *one == Frame { payload: one.payload.clone(), ..other.clone() } && is_same_entry(&one.payload, &other.payload)

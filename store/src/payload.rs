@@ -45,7 +45,7 @@ mod tests;
 mod unchecked;
 mod versioned;
 
-pub(crate) use blank::{Blanking, blank, is_same_entry};
+pub(crate) use blank::{Blanking, Everything, blank, is_same_entry};
 pub(crate) use locate::locate_event;
 pub use unchecked::UncheckedAppends;
 

@@ -354,7 +354,7 @@ impl<'a, 'b> Verification<'a, 'b> {
             }
             Some(Err(why)) => {
                 let damage = Damage::new(self.file_of(chunk), offset, why).with_frame(frame.index);
-                self.report.hollow = frame.is_hollow().then(|| damage.clone());
+                self.report.hollow = frame.needs_base().then(|| damage.clone());
                 self.report.damage.push(damage.into());
                 self.applies = false;
                 sealed.cloned()

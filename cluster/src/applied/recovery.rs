@@ -12,7 +12,7 @@ use std::{
 
 use evener_core::{
     command::{Change, Command, Entry, Operate, Outcome},
-    erasure::StorageChange,
+    erasure::{StorageChange, loss::LossChange},
     event::EventContent,
     id::{ClusterId, ContextId, LogIndex, NodeId},
     time::Timestamp,
@@ -362,6 +362,7 @@ const fn erases<E>(command: &Command<E>) -> bool {
     matches!(
         command,
         Command::Storage(StorageChange::Erase(_) | StorageChange::EraseCopies(..) | StorageChange::BeginRound { .. })
+            | Command::Storage(StorageChange::Loss(LossChange::BeginRound { .. } | LossChange::Replaced(..)))
             | Command::RaiseLevel(_)
     )
 }

@@ -10,9 +10,14 @@ use evener_core::{
         Erase, RULES_MAX, StorageChange, Target,
         orders::{ERASURES_PENDING_MAX, Mark},
     },
-    id::{ContextId, FeatureLevel},
+    id::{ContextId, FeatureLevel, Position},
 };
-use evener_store::{eraser::Basis, events::ReadError};
+use evener_store::{
+    EventReader,
+    eraser::{Basis, Unrepeatable},
+    events::ReadError,
+};
+use uuid::Uuid;
 
 use super::Cluster;
 use crate::{
@@ -44,9 +49,35 @@ impl Cluster {
         selector: Selector,
         as_of: Option<Mark>,
     ) -> Result<Erase, Error> {
+        let wanted = selector.clone();
+        let find = move |basis: Basis, reader: &EventReader| {
+            let Some((order, events)) = basis.order(reader, wanted, as_of)? else { return Ok(None) };
+            basis.target(reader, order).map(|(target, more)| Some((target, events + more)))
+        };
+        self.prepare_with(context, &selector, as_of, find).await?.ok_or_else(|| missing(&selector))
+    }
+
+    /// Returns the request that erases the event of a timer, which had this position and id before a restore; `None` if
+    /// no timer has such an event.
+    ///
+    /// # Errors
+    ///
+    /// The cluster would refuse it, or has no leader.
+    pub async fn prepare_timer_erasure(&self, context: &str, at: Position, id: Uuid) -> Result<Option<Erase>, Error> {
+        let find = move |basis: Basis, reader: &EventReader| Ok(basis.timer_target(reader, at, id)?);
+        self.prepare_with(context, &Selector::Position(at), None, find).await
+    }
+
+    async fn prepare_with(
+        &self,
+        context: &str,
+        selector: &Selector,
+        as_of: Option<Mark>,
+        find: impl FnOnce(Basis, &EventReader) -> Result<Option<(Target, u64)>, Unrepeatable> + Send + 'static,
+    ) -> Result<Option<Erase>, Error> {
         self.barrier().await?;
         let id = context::of(context);
-        self.check_selector(id, &selector, as_of)?;
+        self.check_selector(id, selector, as_of)?;
         // A context may be given by its number.
         let name = context.parse::<u32>().map_or_else(|_| context.to_owned(), |_| self.state().context_name(id));
         let (target, (request, events, principal, reason)) = (Target::SupersededSnapshots, Default::default());
@@ -55,11 +86,13 @@ impl Cluster {
         let (basis, last) = self.with_state(|state, last| (Basis::new(state, last, id), last));
         // The index follows the state.
         self.applied_state.view.wait_applied(last).await;
-        let wanted = selector.clone();
-        let found = self.search(SearchPhase::Start, move |events| basis.order(events, wanted, as_of)).await?;
-        let (order, events) = found.map_err(ReadError::Index)?.ok_or_else(|| missing(&selector))?;
-        let request = Erase { target: Target::Ordered(Box::new(order)), events, ..request };
-        self.check_erasure(&request).map(|()| request)
+        let request = match self.search(SearchPhase::Start, move |events| find(basis, events)).await? {
+            Ok(Some((target, events))) => Erase { target, events, ..request },
+            Ok(None) => return Ok(None),
+            Err(Unrepeatable::Io(error)) => return Err(ReadError::Index(error).into()),
+            Err(why) => return Err(Error::new(Class::Invalid, why.to_string())),
+        };
+        self.check_erasure(&request).map(|()| Some(request))
     }
 
     fn check_selector(&self, context: ContextId, selector: &Selector, as_of: Option<Mark>) -> Result<(), Error> {

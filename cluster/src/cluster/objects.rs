@@ -22,8 +22,8 @@ const DOWNLOAD_BYTES: u64 = 8 << 20;
 /// How long a small request may take before the bucket counts as unreachable.
 pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
-/// The objects in one command.
-const OBJECTS_MAX: usize = 8_192;
+/// The objects, keys or letters in one command.
+pub(crate) const ITEMS_MAX: usize = 8_192;
 
 /// The objects in the bucket, compared with the log.
 pub(crate) struct Inventory {
@@ -83,7 +83,7 @@ impl Cluster {
         change: fn(Vec<ObjectId>) -> CustodyChange,
         ids: &[ObjectId],
     ) -> io::Result<()> {
-        for ids in ids.chunks(OBJECTS_MAX) {
+        for ids in ids.chunks(ITEMS_MAX) {
             self.change_storage(StorageChange::Custody(change(ids.to_vec()))).await.map_err(io::Error::other)?;
         }
         Ok(())
@@ -179,7 +179,7 @@ impl Cluster {
         Ok((!is_intact && self.object(chunk).is_some_and(|(now, _)| now == id)).then(|| {
             format!(
                 "the archive's object {} is missing or has wrong bytes; a member that has the chunk uploads it again; \
-                 if none has, run `evener storage repair BACKUP`",
+                 if none has, run `evener storage repair BACKUP`, or else `evener storage abandon`",
                 self.name_of_object(id)
             )
         }))

@@ -53,7 +53,7 @@ impl Replay {
                 check_membership(payload).map_err(|error| error.to_string())?;
                 Ok((Vec::new(), self.view.apply_without_commands(*term, *index, Some(payload.clone()))))
             }
-            FrameKind::Commands if frame.is_hollow() => Err(COMPACTED.into()),
+            FrameKind::Commands if frame.needs_base() => Err(COMPACTED.into()),
             FrameKind::Commands => {
                 let entry: Entry<EncodedEvent<'_>> = payload::read_entry(payload).map_err(|error| error.to_string())?;
                 Ok(self.view.apply(*term, *index, &entry))

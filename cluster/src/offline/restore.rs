@@ -115,7 +115,7 @@ pub enum RestoreError {
     #[error("the cluster was created later")]
     BeforeCreation,
     /// Entries before the point to restore are hollow. Nothing was written.
-    #[error("the log was compacted beyond that point, because a context drops its stubs")]
+    #[error("the log was compacted beyond that point, because a context drops its stubs or an object was abandoned")]
     Compacted,
     /// The position is of a context that does not exist or is a merged one. Nothing was written.
     #[error("only these contexts have events of their own: {}", .0.join(", "))]

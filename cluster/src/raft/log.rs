@@ -256,7 +256,7 @@ impl RaftLogStorage<Types> for Log {
     {
         let frames: Vec<_> = entries.into_iter().map(frame_of).collect();
         // Their results are only in the footers, which Raft does not send.
-        if frames.iter().any(Frame::is_hollow) {
+        if frames.iter().any(Frame::needs_base) {
             return Err(self.journal.lacks_base());
         }
         let (sync_times, begun) = (self.sync_times.clone(), Instant::now());

@@ -17,6 +17,7 @@ use evener_store::{
     verify::hash,
 };
 
+use super::object_repair_task::replace_lost;
 use crate::{
     blocking,
     cluster::{Cluster, storage::Duty},
@@ -52,10 +53,14 @@ async fn lead(node: &Cluster) -> io::Result<()> {
     let (step, leads) =
         (node.with_state(|state, _| state.safeguards.compaction.step), node.leads() && node.is_current());
     match step {
-        Step::Idle if leads => match next_floors(node).await? {
-            floors if floors.is_empty() => Ok(()),
-            floors => write_base(node, floors).await,
-        },
+        Step::Idle if leads => {
+            // Between two cycles, the base covers exactly the events that the index has dropped.
+            let replaced = Box::pin(replace_lost(node)).await;
+            match next_floors(node).await? {
+                floors if floors.is_empty() => replaced,
+                floors => replaced.and(write_base(node, floors).await),
+            }
+        }
         Step::Writing(_) if leads => {
             // Each attempt ends a chunk, so none is made while it would fail again.
             write_index(node).await?;

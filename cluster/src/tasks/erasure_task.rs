@@ -2,20 +2,21 @@
 
 use std::{io, time::Duration};
 
-use evener_core::{erasure::StorageChange, id::LogIndex, state::State};
-use evener_store::eraser::Survey;
+use evener_core::{
+    erasure::{ChunkCopies, Stage, Storage, StorageChange, loss::LossChange},
+    id::{FeatureLevel, LogIndex},
+    state::State,
+};
+use evener_store::eraser::{Survey, may_concern};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, storage::Duty};
+use crate::cluster::{Cluster, objects::ITEMS_MAX, storage::Duty};
 
 /// The time for failures and snapshots that are on their way into the log, before a node acknowledges an erasure.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 
 /// How long a round waits for the other active nodes, once a majority has acknowledged its erasures.
 const MINORITY_WAIT: Duration = Duration::from_secs(3);
-
-/// The keys or letters in one command.
-const ITEMS_MAX: usize = 8_192;
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: Cluster) {
@@ -26,9 +27,10 @@ pub(crate) async fn run(node: Cluster) {
         }
     };
     let surveying = async {
-        let mut by_most = None;
+        let (mut by_most, mut checked) = (None, LogIndex(0));
         loop {
-            node.rest(Duty::Survey, begin_round(&node, acknowledged(&node, &mut by_most)).await).await;
+            let begun = begin_round(&node, acknowledged(&node, &mut by_most)).await;
+            node.rest(Duty::Survey, begun.and(release_unaffected(&node, &mut checked).await)).await;
         }
     };
     tokio::join!(acknowledging, surveying);
@@ -51,6 +53,8 @@ fn acknowledged(node: &Cluster, by_most: &mut Option<(LogIndex, Instant)>) -> Lo
     let waits = |(entry, _): &(LogIndex, Instant)| first.is_some_and(|first| first <= *entry);
     *by_most = by_most.filter(waits).or(Some((state.hidden_by_most(), Instant::now()))).filter(waits);
     let overdue = by_most.filter(|(_, since)| since.elapsed() >= MINORITY_WAIT);
+    // The first erasure may wait for a damaged object, so the later ones need a time of their own.
+    by_most.take_if(|_| overdue.is_some() && !state.safeguards.custody.damaged.is_empty());
     state.hidden_by_all().max(overdue.map_or(LogIndex(0), |(entry, _)| entry))
 }
 
@@ -79,26 +83,91 @@ async fn survey(node: &Cluster, through: LogIndex) -> io::Result<Option<Vec<Stor
             || Vec::from_iter(state.releasing(through).map(|(context, live)| (context, live.released.clone())));
         is_due.then(|| (state.storage.clone(), state.chunk_copies(), state.events_with_copies(), released(), as_of))
     });
-    let Some((storage, copies, copied, released, as_of)) = due else { return Ok(None) };
+    let Some((mut storage, copies, copied, released, as_of)) = due else { return Ok(None) };
     // The index follows the state.
     node.applied_state.view.wait_applied(as_of).await;
     let (events, previous) = (node.events.clone(), storage.round);
+    let may_overtake = has_losses(node);
     let survey = crate::blocking::run(move || {
-        let mut survey = Survey::of(&events, &storage, copies, copied, (through, as_of))?;
+        let of = |storage: &Storage| Survey::of(&events, storage, copies.clone(), copied.clone(), (through, as_of));
+        let (mut survey, only) = match of(&storage) {
+            Err(error) if may_overtake => {
+                let entries = keep_possible(&mut storage, through, |alone| of(alone).is_ok());
+                (if entries.is_empty() { Err(error) } else { of(&storage) }?, Some(entries))
+            }
+            all => (all?, None),
+        };
         for (context, streams) in released {
             let to = storage.rules.all_before(context);
             streams
                 .iter()
                 .try_for_each(|(stream, from)| survey.add_released(&events, context, stream, &(*from..to)))?;
         }
-        Ok(survey)
+        Ok((survey, only))
     });
-    let survey = survey.await?;
+    let (survey, only) = survey.await?;
     // Letters first: a new key takes effect at once, and a sweep may then blank the causes of what it selects.
     let letters = survey.letters.chunks(ITEMS_MAX).map(|letters| StorageChange::Forget(letters.to_vec()));
     let keys = survey.keys.chunks(ITEMS_MAX).map(|keys| StorageChange::EraseCopies(keys.to_vec(), as_of.next()));
-    let begin = StorageChange::BeginRound { previous, through, as_of, chunks: survey.chunks.into_iter().collect() };
+    let chunks = survey.chunks.into_iter().collect();
+    let begin = match only {
+        Some(erasures) => StorageChange::Loss(LossChange::BeginRound { previous, erasures, as_of, chunks }),
+        None => StorageChange::BeginRound { previous, through, as_of, chunks },
+    };
     Ok(Some(letters.chain(keys).chain([begin]).collect()))
+}
+
+/// Returns whether erasures may wait for an operator, so that others have to overtake them.
+fn has_losses(node: &Cluster) -> bool {
+    node.with_state(|state, _| state.level >= FeatureLevel::PROCESSES && !state.safeguards.custody.damaged.is_empty())
+}
+
+/// Keeps only those erasures up to an entry whose copies can be found now, and returns their entries.
+fn keep_possible(storage: &mut Storage, through: LogIndex, is_possible: impl Fn(&Storage) -> bool) -> Vec<LogIndex> {
+    let (due, mut kept) = (Vec::from_iter(storage.hiding().filter(|it| it.index <= through).cloned()), Vec::new());
+    for of_entry in due.chunk_by(|one, next| one.index == next.index) {
+        storage.erasures = of_entry.to_vec();
+        if is_possible(storage) {
+            kept.append(&mut storage.erasures);
+        }
+    }
+    storage.erasures = kept;
+    storage.erasures.iter().map(|erasure| erasure.index).collect()
+}
+
+/// Lets the erasures continue that take nothing in the chunks which their rounds wait for. `checked` is the value of
+/// [`Storage::sweep_due`] for which that is done.
+async fn release_unaffected(node: &Cluster, checked: &mut LogIndex) -> io::Result<()> {
+    if !node.leads_storage() || !has_losses(node) || node.state().storage.sweep_due == *checked {
+        return Ok(());
+    }
+    let (storage, copies, last) =
+        node.with_state(|state, last| (state.storage.clone(), state.safeguards.custody.copies.clone(), last));
+    // The index follows the state.
+    node.applied_state.view.wait_applied(last).await;
+    let (events, due) = (node.events.clone(), storage.sweep_due);
+    let changes = crate::blocking::run(move || {
+        let (mut changes, none) = (Vec::new(), ChunkCopies::default());
+        'erasures: for erasure in &storage.erasures {
+            let Stage::Examining(round) = erasure.stage else { continue };
+            for chunk in storage.awaited_by(round) {
+                let known =
+                    copies.get(&chunk).or_else(|| storage.record(chunk).filter(|it| !it.has_copies).and(Some(&none)));
+                if known.map_or(Ok(true), |copies| may_concern(&events, erasure, chunk, copies))? {
+                    continue 'erasures;
+                }
+            }
+            changes.push(StorageChange::Loss(LossChange::Unaffected(
+                erasure.request.id,
+                storage.awaited_by(round).collect(),
+            )));
+        }
+        Ok(changes)
+    });
+    if report_all(node, changes.await?).await {
+        *checked = due;
+    }
+    Ok(())
 }
 
 /// Proposes changes until one fails, and returns whether none did.

@@ -3,8 +3,12 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
-    erasure::custody::{CustodyChange, ObjectId},
-    id::LogIndex,
+    erasure::{
+        StorageChange,
+        custody::{CustodyChange, ObjectId},
+        loss::LossChange,
+    },
+    id::{FeatureLevel, LogIndex},
 };
 use evener_store::{archive::Unavailable, chunk::chunk_file_bytes_max, verify};
 use tokio::time::Instant;
@@ -77,15 +81,40 @@ async fn mend_all(node: &Cluster, retries: &mut Retries) -> io::Result<()> {
         // The leader goes first, so that members rarely upload the same chunk at once.
         let first = Instant::now() + if node.leads() { Duration::ZERO } else { RETRY_FIRST };
         let (due, delay) = retries.entry((chunk, has_frames)).or_insert((first, RETRY_FIRST));
-        if Instant::now() < *due || !node.is_current() || !(has_frames || node.leads()) {
+        let repairs = has_frames || node.leads();
+        if Instant::now() < *due || !node.is_current() || !(repairs || owes_report(node, chunk)) {
             continue;
         }
         // A copy of the cluster must not bring back what the original has erased.
         let may_upload = node.dispute(&node.markers().await?, None).is_none_or(|it| it.allows_uploads(false));
         // Without the frames, reads may find them in the cache, or in another version of the object.
-        let result = mend(node, chunk, may_upload && (has_frames || *delay >= MEMBERS_WAIT)).await;
+        let result = mend(node, chunk, may_upload && repairs && (has_frames || *delay >= MEMBERS_WAIT)).await;
         (*due, *delay) = (Instant::now() + *delay, RETRY_MAX.min(*delay * 2));
-        result.or_else(|error| if Unavailable::of(&error).is_some() { Ok(()) } else { Err(error) })?;
+        unless_unavailable(result)?;
+    }
+    Ok(())
+}
+
+fn unless_unavailable(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if Unavailable::of(&error).is_some() { Ok(()) } else { Err(error) })
+}
+
+/// Returns whether the log has yet to learn that this node has only the head of a chunk.
+fn owes_report(node: &Cluster, chunk: LogIndex) -> bool {
+    node.check_level(FeatureLevel::PROCESSES).is_ok()
+        && node.journal.is_archived(chunk)
+        && !node.state().losses.lacking.contains(&(chunk, node.me()))
+}
+
+/// Replaces the objects that are given up, after a last attempt to repair each.
+pub(super) async fn replace_lost(node: &Cluster) -> io::Result<()> {
+    let (given_up, writes_in) = (node.state().losses.given_up.clone(), *node.storage.writes_in.lock());
+    for chunk in given_up.into_iter().filter(|_| writes_in.is_some_and(|term| node.leads_in(term))) {
+        unless_unavailable(mend(node, chunk, true).await)?;
+        let lost = node.object(chunk).filter(|(id, _)| node.state().may_stand_in(*id));
+        if let Some((id, object)) = lost.filter(|_| node.journal.is_archived(chunk)) {
+            node.replace_object(id, &object).await?;
+        }
     }
     Ok(())
 }
@@ -93,6 +122,9 @@ async fn mend_all(node: &Cluster, retries: &mut Retries) -> io::Result<()> {
 async fn mend(node: &Cluster, chunk: LogIndex, uploads: bool) -> io::Result<()> {
     let Some((id, object)) = node.object(chunk).filter(|_| node.has_damaged_object(chunk)) else { return Ok(()) };
     let is_intact = node.download_head(id, &object).await?.is_some();
+    if !is_intact && owes_report(node, chunk) {
+        node.report(StorageChange::Loss(LossChange::Lacks(node.me(), id))).await;
+    }
     if !is_intact && uploads {
         take_earlier_version(node, chunk).await?;
     }

@@ -98,8 +98,11 @@ impl Sweeper<'_> {
         for (chunk, form) in forms.into_iter().rev() {
             local += if form.is_archived() { 0 } else { form.stored_bytes().unwrap_or(chunk.bytes) };
             let Some(record) = node.state().storage.record(chunk.first).cloned() else { continue };
-            let is_unwanted =
-                tries_left > 0 && !node.has_damaged_object(chunk.first) && local > node.config.storage.local_bytes;
+            // No rewrite turns the original of an abandoned chunk into its stand-in.
+            let is_replaced = chunk.hash != Some(record.hash) && node.state().losses.replaced.contains(&chunk.first);
+            let is_unwanted = tries_left > 0
+                && !node.has_damaged_object(chunk.first)
+                && (is_replaced || local > node.config.storage.local_bytes);
             let is_damaged = tries_left > 0 && node.journal.damaged_chunks().contains(&chunk.first);
             let swept = match &record.object {
                 Some(object) if form == Form::Archived(object.head_bytes, object.head_hash) && !is_damaged => Ok(()),

@@ -32,6 +32,9 @@ use crate::{
 /// The most erasures that are unfinished or lack their audit events. Further ones have to wait.
 pub const ERASURES_PENDING_MAX: usize = 16_384;
 
+/// The most events of restored timers that one erasure takes. Its entry has all their ids.
+pub const RESTORED_TIMERS_MAX: usize = 16_384;
+
 /// The replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orders {
@@ -128,7 +131,13 @@ impl Target {
     /// Returns its order, if it has one.
     #[must_use]
     pub fn order(&self) -> Option<&Order> {
-        if let Self::Ordered(order) = self { Some(order) } else { None }
+        if let Self::Ordered(order) | Self::Repeated(order, _) = self { Some(order) } else { None }
+    }
+
+    /// Returns the ids of the events of restored timers that it selects beside those of its order.
+    #[must_use]
+    pub fn timer_events(&self) -> &[Uuid] {
+        if let Self::Repeated(_, ids) = self { ids } else { &[] }
     }
 
     /// Returns the entry before which the records of pending timers have to be renewed first, and their stream unless
@@ -137,7 +146,7 @@ impl Target {
     pub fn renewal(&self) -> Option<(LogIndex, Option<&str>)> {
         match self {
             Self::Before(_, before) | Self::Expired(before) => Some((*before, None)),
-            Self::Ordered(order) => match &order.selector {
+            Self::Ordered(order) | Self::Repeated(order, _) => match &order.selector {
                 Selector::Before(_) => Some((order.before, None)),
                 Selector::BeforeSnapshot(stream, _) => Some((order.before, Some(stream))),
                 _ => None,
@@ -149,7 +158,7 @@ impl Target {
     /// Returns the target of the same kind that is not [`Target::Ordered`], and so may select more.
     #[must_use]
     pub fn unbounded(&self) -> Self {
-        let Self::Ordered(order) = self else { return self.clone() };
+        let Some(order) = self.order() else { return self.clone() };
         match &order.selector {
             Selector::Stream(stream) | Selector::BeforeSnapshot(stream, _) => Self::Stream(stream.clone()),
             Selector::Tag(tag) => Self::Tag(tag.clone()),

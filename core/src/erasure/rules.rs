@@ -117,12 +117,15 @@ impl Rules {
         for id in order.iter().flat_map(|order| &order.ids) {
             self.add_key(context, Key::event(*id), end.next());
         }
+        for id in erasure.request.target.timer_events() {
+            self.add_key(context, Key::event(*id), index.next());
+        }
         let rules = self.0.entry(context).or_default();
         if !matches!(target, Target::Expired(_) | Target::SupersededSnapshots) {
             rules.refused = rules.refused.max(as_of.next());
         }
         let all = match &target {
-            Target::Ordered(_) => unreachable!("an unbounded target has no order"),
+            Target::Ordered(_) | Target::Repeated(..) => unreachable!("an unbounded target has no order"),
             Target::Stream(stream) => return self.add_key(context, Key::stream(stream), end),
             Target::Tag(tag) => return self.add_key(context, Key::tag(tag), end),
             Target::Event(_, id) => return self.add_key(context, Key::event(*id), index),

@@ -32,7 +32,7 @@ impl StorageFacts {
         if self.damaged_objects > 0 {
             let message = format!(
                 "The archive lacks an intact copy of {}. Members upload those that they still have. For the others, \
-                 pass the path or URL of a backup.",
+                 pass the path or URL of a backup. If no backup has them, see `evener storage abandon --dry-run`.",
                 some(self.damaged_objects, "chunk")
             );
             add(Code::Incomplete, message, "evener storage repair BACKUP");

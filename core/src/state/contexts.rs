@@ -114,6 +114,10 @@ impl State {
         if let Some(other) = known.filter(|known| known.merges.is_empty() || known.name != name) {
             return invalid(Invalid::ContextName { name: name.into(), same_number: other.name.clone() });
         }
+        // Another merged context still counts the stubs of the deleted context of this name.
+        if let Some(refusal) = self.source_refusal(name, true) {
+            return refusal;
+        }
         if known.is_none() && self.listed_contexts().count() >= max as usize {
             return Outcome::Refused(RefusalReason::Limit(LimitReached::new(LimitName::Contexts, max)));
         }
@@ -166,13 +170,26 @@ impl State {
         if self.timers.contexts.contains_key(&id) && !erases {
             return Some(invalid(Invalid::ContextWithTimers(name.into())));
         }
-        let has_it = |context: &&Context| context.merges.iter().any(|source| source.context == id);
-        if let Some(merged) = self.contexts.values().find(has_it) {
-            return Some(invalid(Invalid::SourceContext { name: name.into(), merged: merged.name.clone() }));
+        if let Some(refusal) = self.source_refusal(name, self.level < FeatureLevel::PROCESSES) {
+            return Some(refusal);
         }
         let user = self.processors.values().find(|processor| processor.definition.context == id);
         let processor = user.map(|user| user.definition.name.clone()).or_else(|| self.reader_of(id))?;
         Some(invalid(Invalid::ContextInUse { name: name.into(), processor }))
+    }
+
+    /// Refuses a name that is a source of a merged context, or with `ever`, that has been one.
+    fn source_refusal(&self, name: &str, ever: bool) -> Option<Outcome> {
+        let id = context::named(name);
+        let is_it = |source: &Source| source.context == id && (ever || source.to.is_none());
+        let merged = self.contexts.values().find(|context| context.merges.iter().any(is_it))?;
+        Some(invalid(Invalid::SourceContext { name: name.into(), merged: merged.name.clone() }))
+    }
+
+    /// Returns whether all events of a source belong to a context that was deleted.
+    #[must_use]
+    pub fn is_deleted(&self, source: &Source) -> bool {
+        source.to.is_some_and(|to| to <= self.start(source.context))
     }
 
     pub(super) fn remove_context(&mut self, index: LogIndex, id: ContextId) {

@@ -27,7 +27,8 @@ pub enum Scope<'a> {
 }
 
 impl State {
-    /// Returns whether a grant has the role in the scope. A merged context includes every source that it ever had.
+    /// Returns whether a grant has the role in the scope. A merged context includes every source that it ever had,
+    /// until that is deleted.
     #[must_use]
     pub fn permits(&self, grant: &Grant, role: Role, scope: Scope<'_>) -> bool {
         let permits = |context| self.permits(grant, role, Scope::Context(context));
@@ -37,7 +38,8 @@ impl State {
             Scope::Cluster => grant.has_everywhere(role),
             Scope::Context(id) => match self.contexts.get(&id) {
                 Some(known) => {
-                    let mut sources = known.merges.iter().map(|source| self.context_name(source.context));
+                    let sources = known.merges.iter().filter(|source| !self.is_deleted(source));
+                    let mut sources = sources.map(|source| self.context_name(source.context));
                     grant.has_in(role, &known.name) && sources.all(|source| grant.has_in(role, &source))
                 }
                 None => grant.contexts.is_empty() || grant.contexts.iter().any(|name| context::of(name) == id),

@@ -3,6 +3,7 @@
 mod compaction;
 mod custody;
 mod live;
+mod loss;
 mod orders;
 mod retention;
 
@@ -30,6 +31,7 @@ impl State {
             StorageChange::Custody(change) => return self.change_custody(index, change),
             StorageChange::Compaction(change) => return self.change_compaction(index, change),
             StorageChange::Live(change) => return self.change_live(index, change),
+            StorageChange::Loss(change) => return self.change_losses(index, change),
             StorageChange::Pad(_) => return Outcome::Done,
             StorageChange::Erase(request) if storage.erasure(request.id).is_some() => return Outcome::Done,
             StorageChange::Erase(request) => match self.erase_refusal(request) {
@@ -65,7 +67,7 @@ impl State {
             }
             StorageChange::BeginRound { through, as_of, chunks, .. } => {
                 self.erase_released(*through);
-                self.begin_round(index, *through, *as_of, chunks);
+                self.begin_round(index, |entry| entry <= *through, *as_of, chunks);
             }
             StorageChange::Examined(chunk, round, record) => {
                 if !may_replace(storage.record(*chunk), *round, record.as_ref()) {
@@ -152,9 +154,15 @@ impl State {
         self.storage.erasures.retain(|it| !is_expiry(it) || it.stage == Stage::Hiding || Some(it.index) == oldest);
     }
 
-    fn begin_round(&mut self, index: LogIndex, through: LogIndex, as_of: LogIndex, chunks: &[LogIndex]) {
+    fn begin_round(
+        &mut self,
+        index: LogIndex,
+        is_for: impl Fn(LogIndex) -> bool,
+        as_of: LogIndex,
+        chunks: &[LogIndex],
+    ) {
         let storage = &mut self.storage;
-        for erasure in storage.erasures.iter_mut().filter(|it| it.stage == Stage::Hiding && it.index <= through) {
+        for erasure in storage.erasures.iter_mut().filter(|it| it.stage == Stage::Hiding && is_for(it.index)) {
             storage.rules.add(erasure, as_of);
             erasure.stage = Stage::Examining(index);
         }

@@ -279,7 +279,8 @@ codes! {
     BUCKET = "EV0411" Overloaded 503 "a bucket cannot be used at the moment",
         "check the bucket, and the AWS variables of the process that uses it; then try again",
         "The bucket of the archive or of a backup is slow or unreachable, refuses the credentials, or returns wrong \
-         bytes. Events that a node has on its disk stay readable, and processors wait for archived ones.";
+         bytes. Events that a node has on its disk stay readable, and processors wait for archived ones. If an object \
+         is missing, `evener storage repair` takes it from a backup, and `evener storage abandon` gives it up.";
 
     UNKNOWN_SETTING = "EV0500" Invalid 400 "there is no such setting",
         "`evener config` lists all settings",

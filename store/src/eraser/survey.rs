@@ -1,6 +1,8 @@
 //! Prepares a round: finds the copies of erased events, and the chunks that may hold either.
 
 mod orders;
+mod reach;
+mod restored;
 mod snapshots;
 mod timers;
 
@@ -20,6 +22,8 @@ use evener_core::{
 
 pub use self::{
     orders::{Basis, count_from},
+    reach::may_concern,
+    restored::Unrepeatable,
     snapshots::Snapshots,
 };
 use super::Eraser;
@@ -27,7 +31,7 @@ use crate::{
     codec::{EncodedEvent, borrow_event},
     events::{EventReader, ReadError},
     frame::STEP_BYTES,
-    index::{EventLocation, Index, Wanted},
+    index::{EventLocation, Index, Wanted, is_alias, stream_alias},
 };
 
 /// The most ranges in [`Survey::erased`].
@@ -56,7 +60,7 @@ impl Selection {
             Target::Event(position, _) => Self { range: *position..position.next(), ..all },
             Target::Before(_, before) | Target::Expired(before) => all.in_entries(index, LogIndex(0)..*before)?,
             Target::Context => all,
-            Target::Ordered(order) => Self::ordered(context, order, all.range.end),
+            Target::Ordered(order) | Target::Repeated(order, _) => Self::ordered(context, order, all.range.end),
             Target::SupersededSnapshots => Self { range: Position(0)..Position(0), ..all },
         })
     }
@@ -137,6 +141,7 @@ impl Survey {
         let (mut survey, mut eraser) = (Self { log, copies, ..Self::default() }, Eraser::new(reader.clone(), storage));
         for erasure in storage.hiding().filter(|erasure| erasure.index <= through) {
             survey.add(reader, storage, erasure)?;
+            survey.add_timer_events(reader, storage, erasure)?;
             eraser.rules.add(erasure, as_of);
         }
         survey.keys.iter().for_each(|(context, key)| eraser.rules.add_key(*context, *key, as_of.next()));
@@ -179,13 +184,22 @@ impl Survey {
             return self.add_chunks(index, snapshots);
         }
         let streams = match target {
-            Target::Ordered(_) => unreachable!("an unbounded target has no order"),
+            Target::Ordered(_) | Target::Repeated(..) => unreachable!("an unbounded target has no order"),
             // Later snapshots expire in their turn. Until then, their streams can still be loaded.
             Target::Expired(_) => return Ok(()),
             Target::SupersededSnapshots => return self.add_chunks(index, snapshots),
             _ if snapshots.first(index)?.is_none() => return Ok(()),
             Target::Stream(stream) => [stream.clone()].into(),
-            Target::Tag(_) | Target::Event(..) => streams_of(&events)?,
+            Target::Tag(_) | Target::Event(..) => {
+                let mut streams = streams_of(&events)?;
+                // The stub of a lost event may have only the alias of its stream.
+                if streams.iter().any(|stream| is_alias(stream)) {
+                    let mut named = streams_of(&snapshots)?;
+                    named.retain(|stream| streams.contains(&stream_alias(stream)));
+                    streams.extend(named);
+                }
+                streams
+            }
             Target::Before(..) | Target::Context => {
                 streams_of(&snapshots.clone().in_entries(index, end..LogIndex(u64::MAX))?)?
             }

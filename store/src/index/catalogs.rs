@@ -14,7 +14,7 @@ use super::{
     file::{FilePart, FileRange, catalog_name},
     files::{Files, READ_BYTES},
     memory::MemoryPart,
-    name::NameKind,
+    name::{NameKind, is_alias},
     pages::UNFINISHED,
 };
 use crate::{disk::Op, payload::Payload, verdict::Verdict};
@@ -102,7 +102,7 @@ impl Files {
 }
 
 fn is_listed(entry: &io::Result<Entry>) -> bool {
-    !entry.as_ref().is_ok_and(|(key, _)| catalog::parts(key).0 == ContextId::TIMERS)
+    !entry.as_ref().is_ok_and(|(key, _)| catalog::parts(key).0 == ContextId::TIMERS || is_alias(catalog::parts(key).1))
 }
 
 /// The index works without a catalog, so a failure must not keep it from being written.

@@ -151,6 +151,7 @@ impl Index {
         let applied = LogIndex(0)..journal.applied_next().unwrap_or_default();
         let base = if has_drops { journal.base(applied)?.unwrap_or_default() } else { Base::default() };
         let (floors, revisions) = (base.state.safeguards.compaction.floors, Arc::new(base.revisions));
+        let mut has_aliases = false;
         while from < to {
             let frames = journal.read_applied(from, to, READ_BYTES)?;
             let missing = || io::Error::other(format!("failed to index entry {from}: the log lacks it or its result"));
@@ -168,12 +169,16 @@ impl Index {
                 } else if frame.index < dropped_at {
                     *self.0.parts.read().recent.revisions.lock() = revisions.clone();
                 }
+                has_aliases |= frame.is_lost();
                 self.apply_accepted(frame.index, verdict.recorded, verdict.first, &verdict.accepted, &frame.payload)
                     .map_err(io::Error::other)?;
                 if self.complete_recent_part(sizes.part_events) {
                     self.repairing(|| self.write_complete_parts())?;
                 }
             }
+        }
+        if has_aliases && self.complete_recent_part(1) {
+            self.repairing(|| self.write_complete_parts())?;
         }
         Ok(revisions)
     }
@@ -396,7 +401,7 @@ impl Index {
         let heads = damaged.contexts.iter().map(|context| (context.contents.context, context.contents.first));
         let recent = MemoryPart::starting_at(first);
         let compaction = self.0.parts.read().compaction.clone();
-        if !compaction.floors.is_empty() {
+        if !compaction.floors.is_empty() || compaction.base().is_some() {
             damaged.retire();
         }
         let parts =

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use evener_core::{
-    erasure::{Rules, retention::TimeResets},
+    erasure::{Rules, loss::is_lost, retention::TimeResets},
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
 };
 use parking_lot::RwLock;
 
-use super::{Index, starts::Starts};
+use super::{Index, UNKNOWN_NAME, is_alias, starts::Starts};
 use crate::codec::{borrow_event, is_stub, put_event, take_event};
 
 #[derive(Default)]
@@ -55,8 +55,12 @@ impl Index {
         if !(is_stub(event) || entry.0 < hidden.end.load(SeqCst) && erases()) {
             return None;
         }
-        let mut stub = Vec::new();
-        put_event(&mut stub, &take_event(event).ok()?.into_stub());
+        let (mut stub, mut event) = (Vec::new(), take_event(event).ok()?.into_stub());
+        if is_lost(&event) {
+            event.tags.clear();
+            event.stream = event.stream.map(|stream| if is_alias(&stream) { UNKNOWN_NAME.into() } else { stream });
+        }
+        put_event(&mut stub, &event);
         Some(stub)
     }
 }

@@ -1,6 +1,6 @@
 //! What an index file is written from: a part in memory once it is sorted, or smaller files.
 
-use std::io;
+use std::{collections::BTreeMap, io};
 
 use evener_core::id::Position;
 use prefetch_index::prefetch_index;
@@ -79,14 +79,28 @@ impl<'p> SortedContext<'p> {
             let NameKey(high, low) = NameKey::of(kind, text);
             KeyedName { high, low, number_and_kind: number << 1 | u32::from(kind == NameKind::Stream) }
         });
-        let keyed = sorted(named.collect(), |name| name.high, KeyedName::key);
+        let mut keyed = sorted(named.collect(), |name| name.high, KeyedName::key);
+        // A name and its alias have the same key.
+        let mut joined = BTreeMap::<NameKey, Vec<Ordinal>>::new();
+        keyed.dedup_by(|next, kept| {
+            let is_same = next.key() == kept.key();
+            if is_same {
+                let events = joined.entry(kept.key()).or_insert_with(|| known.name(kept.number()).postings.to_vec());
+                events.extend_from_slice(&known.name(next.number()).postings);
+                events.sort_unstable();
+                events.dedup();
+                *kept = if next.is_stream() { *next } else { *kept };
+            }
+            is_same
+        });
         let streams: Vec<NameKey> = keyed.iter().filter(|name| name.is_stream()).map(KeyedName::key).collect();
         let mut earlier = earlier(&streams)?.into_iter();
         drop(streams);
         let mut postings = Vec::with_capacity(known.names().map(|name| name.postings.len()).sum());
         let (mut revisions, mut names) = (vec![EventRevision(0); part.id_keys.len()], Vec::with_capacity(keyed.len()));
         for name in prefetched(&keyed, |name| known.prefetch(name.number())) {
-            let (events, mut stream_events) = (&known.name(name.number()).postings, 0);
+            let events = joined.get(&name.key()).map_or(&known.name(name.number()).postings[..], Vec::as_slice);
+            let mut stream_events = 0;
             if name.is_stream() {
                 let earlier = earlier.next().expect("each stream has a number");
                 let earlier = in_base(events).unwrap_or(earlier);

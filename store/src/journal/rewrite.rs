@@ -51,6 +51,13 @@ impl Journal {
         self.inner.versions.read_recursive()
     }
 
+    /// Returns the header and the footer of a sealed chunk, which need no archive.
+    pub(crate) fn outline(&self, first: LogIndex) -> io::Result<(Vec<u8>, Footer)> {
+        let _held = self.hold_chunks();
+        let chunk = self.sealed_chunk_of(first).ok_or_else(|| io::Error::other("the chunk is not sealed"))?;
+        Ok((encode_header(first, self.inner.chunk_bytes).to_vec(), chunk.read_footer(&*self.inner.disk)?.0))
+    }
+
     /// Returns a sealed chunk with the payloads that `blank` returns, for the archive's `object` unless that is empty.
     /// With `mends`, frames are taken from the copy written by [`repair::write_copy`] where that has them. The
     /// entries that are `compacted` become hollow.

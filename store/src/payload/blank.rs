@@ -111,7 +111,8 @@ pub(crate) fn is_same_entry(one: &[u8], other: &[u8]) -> bool {
     one == other || matches!((blank(one, &mut Everything), blank(other, &mut Everything)), (Ok(a), Ok(b)) if a == b)
 }
 
-struct Everything;
+/// Blanks all that can be blanked.
+pub(crate) struct Everything;
 
 impl Blanking for Everything {
     fn event(&mut self, _: usize, _: &EncodedEvent<'_>) -> io::Result<bool> {

@@ -188,7 +188,7 @@ impl Sizes {
     fn add(&mut self, frame: &Frame, verdict: &Verdict) {
         let (first, chunk) = self.chunks.iter_mut().next_back().expect("a chunk's first frame has added it");
         self.last = frame.index;
-        if frame.is_hollow() {
+        if frame.needs_base() {
             *self.stubs.entry(verdict.context).or_default() += u64::from(verdict.events);
         }
         if frame.is_hollow() && chunk.is_packed {
@@ -201,6 +201,9 @@ impl Sizes {
             return;
         }
         self.indexed = *first;
+        if frame.is_lost() {
+            return;
+        }
         let entry: Entry<EncodedEvent<'_>> = read_entry(&frame.payload).expect("it was applied");
         let appends = verdict.accepted.iter().filter_map(|command| entry.commands[*command as usize].append());
         let stubs = appends.flat_map(|append| &append.events).filter(|event| event.is_erased());

@@ -77,7 +77,9 @@ impl State {
         let compaction = &self.safeguards.compaction;
         let Step::Written(_, earlier_ms) = compaction.step else { return None };
         let is_held = !compaction.contexts.is_disjoint(&self.safeguards.retention.held);
-        (!is_held).then(|| Duration::from_millis(self.shortest_period_ms().unwrap_or(earlier_ms)))
+        // Backups fail until a lost object has its stand-in, which waits for this cycle.
+        let ms = if self.losses.given_up.is_empty() { self.shortest_period_ms().unwrap_or(earlier_ms) } else { 0 };
+        (!is_held).then(|| Duration::from_millis(ms))
     }
 
     /// Returns the shortest retention period of the contexts that drop stubs.

@@ -70,13 +70,14 @@ impl State {
                 custody.directories.clear();
             }
         }
+        self.forget_repaired();
         self.changed = index;
         Outcome::Done
     }
 
     /// Returns whether a result may replace the record of its chunk. An archived chunk stays archived, and only an
     /// upload that is not obsolete can become its object.
-    fn may_record(&self, Examination { chunk, round, record, .. }: &Examination) -> bool {
+    pub(super) fn may_record(&self, Examination { chunk, round, record, .. }: &Examination) -> bool {
         let is_late = self.storage.record(*chunk).is_some_and(|known| known.round > *round);
         let is_valid = record.as_ref().is_none_or(|record| match record.object_of(*chunk) {
             _ if record.round != *round => false,
@@ -86,7 +87,7 @@ impl State {
         is_valid && !is_late && *round <= self.storage.round
     }
 
-    fn record(&mut self, index: LogIndex, found: &Examination) {
+    pub(super) fn record(&mut self, index: LogIndex, found: &Examination) {
         let (storage, custody) = (&mut self.storage, &mut self.safeguards.custody);
         let Examination { chunk, round, record, copies } = found.clone();
         if let Some(mut copies) = copies {
@@ -130,6 +131,7 @@ impl State {
     pub(super) fn leave_archive(&mut self) {
         let Custody { awaited, copies, .. } = mem::take(&mut self.safeguards.custody);
         self.safeguards.custody = Custody { awaited, copies, ..Custody::default() };
+        self.forget_repaired();
     }
 
     /// Returns the copies in all examined chunks.

@@ -32,7 +32,9 @@ impl State {
         let (rules, deletions) = (self.storage.rules_for_reads(), &self.safeguards.orders.deletions);
         // The rule of a deleted context concerns none of the next one's events.
         let begin = |id| deletions.get(id).map_or(LogIndex(0), |(entry, _)| entry.next());
-        self.contexts.keys().any(|id| self.has_events_of(own, *id) && rules.end_of(*id) > begin(id))
+        let mut sources = self.contexts.get(&own).into_iter().flat_map(|known| &known.merges);
+        sources.any(|source| source.from < self.start(source.context))
+            || self.contexts.keys().any(|id| self.has_events_of(own, *id) && rules.end_of(*id) > begin(id))
     }
 
     /// Returns whether an order has to be prepared again.

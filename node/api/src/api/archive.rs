@@ -1,5 +1,7 @@
 //! The requests and replies for an archive that needs an operator.
 
+use std::collections::BTreeMap;
+
 use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 
@@ -61,4 +63,56 @@ pub struct DamagedObject {
     pub chunk: u64,
     /// Its name below the archive's URL.
     pub object: String,
+}
+
+/// A request to give up an object of the archive that no member and no backup can replace. Its events become stubs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AbandonObject {
+    /// The first entry of its chunk.
+    pub chunk: u64,
+    /// The reason, for the audit event. Only a dry run needs none.
+    pub reason: Option<String>,
+    /// Whether to report what is lost without changing anything.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// What is lost with an object. It is listed as damaged until the leader has replaced it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct AbandonedObject {
+    /// The first entry of its chunk.
+    pub chunk: u64,
+    /// Its name below the archive's URL.
+    pub object: String,
+    /// Whether the bucket still lists it, so that some of its events may be readable.
+    pub exists: bool,
+    /// Its events.
+    pub events: Vec<LostEvents>,
+    /// The pending timers that will not fire, each as `CONTEXT/KEY`.
+    pub timers: Vec<String>,
+}
+
+/// The events of one context in a lost object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct LostEvents {
+    /// The name of the context.
+    pub context: String,
+    /// The first position.
+    pub first: u64,
+    /// The last position (inclusive).
+    pub last: u64,
+    /// When the first one was recorded.
+    pub first_recorded: String,
+    /// When the last one was recorded.
+    pub last_recorded: String,
+    /// Their streams.
+    pub streams: Vec<String>,
+    /// Their numbers by type.
+    pub types: BTreeMap<String, u64>,
+    /// The number of those that reads by tag may miss, because their stubs have no room for all tags.
+    pub untagged: u64,
 }

@@ -33,7 +33,9 @@ pub use crate::model::snapshot::SaveSnapshot;
 pub use access::{
     CreateToken, Invitation, Invite, ListTokens, NewToken, RevokeToken, RotateCa, RotatedCa, SecretText, Token,
 };
-pub use archive::{AdoptArchive, AdoptedArchive, DamagedObject, RepairArchive};
+pub use archive::{
+    AbandonObject, AbandonedObject, AdoptArchive, AdoptedArchive, DamagedObject, LostEvents, RepairArchive,
+};
 pub use ask::Ask;
 #[doc(hidden)]
 pub use borrowed_event::BorrowedEvent;

@@ -176,6 +176,9 @@ macro_rules! verbs {
             DroppedTimers: Reads(Read) GET "/dropped-timers", "timer dropped",
                 "list the timers that have ended without their events, with the reasons",
                 api::ListDroppedTimers => api::DroppedTimerPage;
+            AbandonObject: Destroys(Admin) POST "/archive/abandon", "storage abandon",
+                "give up an object of the archive that cannot be repaired",
+                api::AbandonObject => api::AbandonedObject;
         }
     };
 }

@@ -1,22 +1,27 @@
-//! Ends disputes over the archive, repairs its objects, and reports its health.
+//! Ends disputes over the archive, repairs or abandons its objects, and reports its health.
 
 use std::{io, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use evener_cluster::Adoption;
+use evener_cluster::{Adoption, Loss};
 use evener_core::{
     erasure::Stage,
     health::StorageFacts,
     id::{FeatureLevel, LogIndex},
+    state::State,
 };
 use serde_json::json;
 
 use super::local::Engine;
 use crate::{
-    api::{AdoptArchive, AdoptedArchive, Answer, DamagedObject, NodeSummary, RepairArchive},
+    api::{
+        AbandonObject, AbandonedObject, AdoptArchive, AdoptedArchive, Answer, DamagedObject, LostEvents, NodeSummary,
+        RepairArchive,
+    },
     codes,
     error::ApiError,
     literal::Literal,
+    text::describe::time_text,
 };
 
 impl Answer<AdoptArchive> for Engine {
@@ -52,6 +57,27 @@ impl Answer<RepairArchive> for Engine {
     }
 }
 
+impl Answer<AbandonObject> for Engine {
+    async fn answer(&self, request: &AbandonObject) -> Result<AbandonedObject, ApiError> {
+        self.archive().await?;
+        let AbandonObject { chunk, ref reason, dry_run, .. } = *request;
+        if !dry_run && reason.as_ref().is_none_or(|reason| reason.trim().is_empty()) {
+            let error = ApiError::new(&codes::INVALID_CHANGE, "abandoning an object needs a `reason`");
+            return Err(error.hint("give one for the audit event"));
+        }
+        let loss = self.cluster().abandon_object(LogIndex(chunk), dry_run).await;
+        let loss =
+            loss.map_err(|error| self.api_error(error).hint("`evener storage` shows the state of the archive"))?;
+        let lost = abandoned(&self.cluster().state(), chunk, loss);
+        if !dry_run {
+            let range = |it: &LostEvents| json!({"context": it.context, "first": it.first, "last": it.last});
+            let events = Vec::from_iter(lost.events.iter().map(range));
+            self.audit("object-abandoned", json!({"object": lost.object, "events": events, "reason": reason})).await;
+        }
+        Ok(lost)
+    }
+}
+
 impl Engine {
     /// Returns what the verdict needs to know of the archive and of erasures.
     pub(super) fn storage_facts(&self, nodes: &[NodeSummary]) -> StorageFacts {
@@ -79,6 +105,24 @@ impl Engine {
         let none = || ApiError::new(&codes::INVALID_CHANGE, "the cluster has no archive");
         archive.ok_or_else(|| none().hint("`evener storage` shows each node's --archive, and any failure"))
     }
+}
+
+fn abandoned(state: &State, chunk: u64, Loss { object, exists, events, timers }: Loss) -> AbandonedObject {
+    let events = events.into_iter().filter_map(|(id, lost)| {
+        let events = Literal::<LostEvents> {
+            context: state.listed_context(id).filter(|_| lost.positions.end > state.start(id))?.name.clone(),
+            first: lost.positions.start.0,
+            last: lost.positions.end.0 - 1,
+            first_recorded: time_text(lost.recorded.0),
+            last_recorded: time_text(lost.recorded.1),
+            streams: lost.streams.into_iter().collect(),
+            types: lost.types,
+            untagged: lost.untagged,
+        };
+        Some(events.build())
+    });
+    let timers = timers.iter().map(|(context, key)| format!("{}/{key}", state.context_name(*context))).collect();
+    Literal::<AbandonedObject> { chunk, object, exists, events: events.collect(), timers }.build()
 }
 
 fn unavailable(error: io::Error) -> ApiError {

@@ -120,8 +120,12 @@ impl Engine {
         }
         let name = request.context.as_deref().unwrap_or("default");
         let context = self.check_context(name)?;
-        self.check_position(request, context).await?;
-        let prepared = self.cluster().prepare_erasure_as_of(name, selector.clone(), as_of).await;
+        let prepared = match self.moved_event(request, context).await? {
+            Some((at, id)) => {
+                self.cluster().prepare_timer_erasure(name, at, id).await.transpose().ok_or_else(|| moved(at, id))?
+            }
+            None => self.cluster().prepare_erasure_as_of(name, selector.clone(), as_of).await,
+        };
         let prepared = prepared.map_err(|error| self.api_error(error))?;
         if prepared.target.unbounded() == Target::Context {
             self.check_unused_by_applications(name, context).await?;
@@ -150,16 +154,12 @@ impl Engine {
         id.ok_or_else(|| ApiError::new(&codes::UNKNOWN_CONTEXT, format!("there is no context {name}")))
     }
 
-    /// Checks that a position still belongs to the event that an earlier erasure has found there.
-    async fn check_position(&self, request: &Erase, context: ContextId) -> Result<(), ApiError> {
-        let (Some(position), Some(id)) = (request.position, request.event) else { return Ok(()) };
+    /// Returns the position and the id of the event of an earlier erasure, if it is not there any more.
+    async fn moved_event(&self, request: &Erase, context: ContextId) -> Result<Option<(Position, Uuid)>, ApiError> {
+        let (Some(position), Some(id)) = (request.position, request.event) else { return Ok(None) };
         let found = self.cluster().search(SearchPhase::Start, move |events| events.get(context, Position(position)));
         let found = found.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
-        if found.is_some_and(|stored| stored.event.id == id) {
-            return Ok(());
-        }
-        let error = ApiError::new(&codes::HISTORY_CHANGED, format!("the event {id} is not at position {position}"));
-        Err(error.hint("nothing was erased; if the event was appended again, erase it at its new position"))
+        Ok(found.is_none_or(|stored| stored.event.id != id).then_some((Position(position), id)))
     }
 
     /// Returns the erasure with this id. One that the state no longer lists is complete, and has its audit event.
@@ -249,7 +249,7 @@ fn requested(request: &erasure::Erase) -> Erasure {
         (_, Target::Before(time, _)) => ("before", Some(time_text(time))),
         (_, Target::Expired(_)) => ("retention", None),
         (_, Target::SupersededSnapshots) => ("superseded-snapshots", None),
-        (_, Target::Ordered(_)) => unreachable!("an unbounded target has no order"),
+        (_, Target::Ordered(_) | Target::Repeated(..)) => unreachable!("an unbounded target has no order"),
     };
     Literal::<Erasure> {
         operation: request.id,
@@ -282,7 +282,7 @@ pub(super) fn shown(state: &State, erasure: &erasure::Erasure) -> Erasure {
             Literal::<Erasure> { waits_for: behind.map(name).collect(), ..shown.into() }.build()
         }
         Stage::Examining(round) => {
-            let chunks_left = storage.unexamined.values().filter(|first| **first <= round).count() as u64;
+            let chunks_left = storage.awaited_by(round).count() as u64;
             Literal::<Erasure> { stage: "examining".into(), chunks_left, ..shown.into() }.build()
         }
         Stage::Rewriting(_) => Literal::<Erasure> {
@@ -295,6 +295,11 @@ pub(super) fn shown(state: &State, erasure: &erasure::Erasure) -> Erasure {
             Literal::<Erasure> { stage: "complete".into(), completed: Some(time_text(at)), ..shown.into() }.build()
         }
     }
+}
+
+fn moved(position: Position, id: Uuid) -> ApiError {
+    ApiError::new(&codes::HISTORY_CHANGED, format!("the event {id} is not at position {position}"))
+        .hint("nothing was erased; if the event was appended again, erase it at its new position")
 }
 
 fn overtaken() -> ApiError {

@@ -49,7 +49,8 @@ impl Engine {
         read::fresh(self).await.map_err(|error| error.hint("try again"))?;
         let sources = self.cluster().with_state(|state, _| {
             let known = state.listed_context(context)?;
-            Some(Vec::from_iter(known.merges.iter().map(|source| state.context_name(source.context))).join(", "))
+            let sources = known.merges.iter().filter(|source| !state.is_deleted(source));
+            Some(Vec::from_iter(sources.map(|source| state.context_name(source.context))).join(", "))
         });
         let unknown =
             || ApiError::from(RefusalReason::NotFound(NotFound::Context(context))).doing(format!("context {name}"));

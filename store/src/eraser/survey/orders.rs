@@ -13,6 +13,7 @@ use evener_core::{
     hash::Hasher,
     id::{ClusterId, ContextId, LogIndex, Position},
     state::State,
+    timer::Schedule,
 };
 use uuid::Uuid;
 
@@ -27,17 +28,19 @@ const RECOGNIZED_EVENTS_MAX: usize = 1_024;
 
 /// The state of a context from which an order is prepared.
 pub struct Basis {
-    context: ContextId,
-    cluster: ClusterId,
-    restores: Vec<Restored>,
+    pub(super) context: ContextId,
+    pub(super) cluster: ClusterId,
+    pub(super) restores: Vec<Restored>,
     /// The entry that follows the state.
-    next: LogIndex,
+    pub(super) next: LogIndex,
     /// The last entry that appended to the context, or that created it.
     appended: LogIndex,
     /// The entry that last deleted a context of its name.
     deleted: Option<LogIndex>,
     /// The last entry that renewed one of its timers; `None` if no context has had a timer.
     renewed: Option<LogIndex>,
+    /// Its pending timers.
+    pub(super) schedule: Option<Schedule>,
 }
 
 impl Basis {
@@ -50,6 +53,7 @@ impl Basis {
             cluster: state.cluster,
             restores: state.restores.clone(),
             next: last.next(),
+            schedule: state.timers.contexts.get(&context).cloned(),
             appended: state.contexts.get(&context).map_or(last, |known| known.appended),
             deleted: state.safeguards.orders.deletions.get(&context).map(|(entry, _)| *entry),
             renewed: state.contexts.contains_key(&ContextId::TIMERS).then(|| renewed.unwrap_or_default()),
@@ -221,7 +225,7 @@ impl Selection {
         Self::by(context, &order.selector, order.range.clone()).until(if has_events { head } else { Position(0) })
     }
 
-    fn by(context: ContextId, selector: &Selector, range: Range<Position>) -> Self {
+    pub(super) fn by(context: ContextId, selector: &Selector, range: Range<Position>) -> Self {
         let all = Self { range, ..Self::all(context, Criteria::default()) };
         match selector {
             Selector::Stream(stream) | Selector::BeforeSnapshot(stream, _) => all.of_stream(stream),

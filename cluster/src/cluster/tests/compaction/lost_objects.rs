@@ -1,5 +1,8 @@
 //! An object of the archive that no member and no backup has.
 
+use evener_core::erasure::loss::LossChange;
+use evener_store::archive::BucketFault;
+
 use super::{
     restored_timers::{save_snapshot, set},
     *,
@@ -48,6 +51,15 @@ impl TestCluster {
         BUCKET.with(|bucket| bucket.objects.lock().remove(&name)).unwrap();
     }
 
+    async fn abandon(&self, chunk: LogIndex) {
+        self.nodes[&1].abandon_object(chunk, false).await.unwrap();
+        self.until("all have its stand-in", |it| {
+            let state = it.nodes[&1].state();
+            state.losses.replaced.contains(&chunk) && state.swept_by_all() >= state.storage.chunks[&chunk].0
+        })
+        .await;
+    }
+
     async fn order(&self, selector: Selector) {
         let node = &self.nodes[&1];
         let request = node.prepare_erasure("default", selector).await.unwrap();
@@ -75,5 +87,107 @@ async fn only_the_erasures_that_need_it_wait() {
         cluster.order(selector).await;
     }
     cluster.until("the fourth is complete", |it| it.completed() == [false, true, false, true, false]).await;
-    //GIVEUP
+    cluster.abandon(chunk).await;
+    cluster.until("all are complete", |it| it.completed() == [true; 5]).await;
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn another_context_expires_and_drops_its_stubs() {
+    let (cluster, chunk) = TestCluster::with_lost_chunk(52, 1).await;
+    let (node, context) = (&cluster.nodes[&1], evener_core::context::of("other"));
+    let change = Change::CreateContext("other".into());
+    node.propose(Command::Operate(Operate { operation: Uuid::from_u128(7), principal: None, reason: None, change }))
+        .await
+        .unwrap();
+    cluster.order(Selector::Tag("t=3".into())).await;
+    node.change_storage(StorageChange::Compaction(CompactionChange::DropStubs(context, true))).await.unwrap();
+    node.change_storage(StorageChange::Retain(context, Some(2_000))).await.unwrap();
+    for id in 1..=2 {
+        node.append(&Request { context, ..event(id.into()) }).await.unwrap();
+        cluster.until("it is dropped", |_| node.events().first(context) == Position(id)).await;
+        cluster.until("it has expired", |it| it.completed() == [false, true]).await;
+    }
+    cluster.abandon(chunk).await;
+    cluster.until("all are complete", |it| it.completed() == [true; 2]).await;
+}
+
+/// Returns the position, the revision and the erasure of each event, of those of a stream, and of those with a tag.
+fn outline(node: &Cluster) -> [Vec<(u64, u64, bool)>; 3] {
+    let criteria = &Criteria::tags(["t=3"]);
+    let tagged = node.events().read(&Query { criteria, limit: 9, ..Query::all(CLICKS) }).unwrap().events;
+    [read(node, CLICKS, None, false), read(node, CLICKS, Some("ada"), false), tagged]
+        .map(|events| events.iter().map(|it| (it.position.0, it.revision.unwrap().0, it.event.is_erased())).collect())
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p8_its_stubs_are_the_same_on_old_new_rebuilt_and_restored_nodes() {
+    for has_catalogs in [true, false] {
+        BUCKET.with(|bucket| bucket.objects.lock().clear());
+        let (mut cluster, chunk) = TestCluster::with_lost_chunk(53, 3).await;
+        let loss = cluster.nodes[&2].abandon_object(chunk, true).await.unwrap();
+        let lost = &loss.events[&CLICKS];
+        assert_eq!((&lost.positions, lost.untagged), (&(Position(1)..Position(5)), 1));
+        assert_eq!(Vec::from_iter(&lost.streams), ["ada", "bob", "eve"]);
+        assert_eq!(loss.timers, [(CLICKS, "timer".into())]);
+        assert!(cluster.nodes[&2].state().losses.given_up.is_empty());
+        for disk in cluster.disks.values().filter(|_| !has_catalogs) {
+            let catalogs = disk.image().files().into_iter().filter(|(file, _)| file.ends_with(".names"));
+            disk.perform(catalogs.map(|(file, _)| Op::Remove { file }).collect()).unwrap();
+        }
+        cluster.abandon(chunk).await;
+
+        let mut again = in_stream(50, "ada");
+        again.events[0].tags = vec!["t=3".into()];
+        cluster.nodes[&1].append(&again).await.unwrap();
+        cluster.settle().await;
+        let expected = outline(&cluster.nodes[&1]);
+        assert_eq!(expected[1], [(0, 0, false), (1, 1, true), (3, 2, true), (5, 3, false), (9, 4, false)]);
+        assert_eq!(expected[2], [(3, 2, true), (9, 4, false)]);
+        assert_eq!(cluster.nodes[&1].timers(CLICKS, ("", None), 1).await.unwrap().0[0].stored, None);
+        cluster.kill(3).await;
+        ["index", "checkpoint"].into_iter().for_each(|prefix| cluster.remove_files(3, prefix));
+        cluster.revive(3).await;
+        cluster.join(4).await.unwrap();
+        cluster.check_contents().await;
+        for nth in 1..=4 {
+            assert_eq!(outline(&cluster.nodes[&nth]), expected, "n{nth}");
+            cluster.kill(nth).await;
+        }
+        let archive = Archive::new(Some(BUCKET.with(Arc::clone)), 0);
+        cluster.restore_from(cluster.disks[&1].image(), archive).await;
+        assert_eq!(outline(&cluster.nodes[&1]), expected);
+        cluster.kill(1).await;
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p1_it_stays_while_a_member_may_have_it() {
+    let (mut cluster, chunk) = TestCluster::with_lost_chunk(54, 3).await;
+    cluster.kill(3).await;
+    pass(Duration::from_secs(5)).await;
+    let node = &cluster.nodes[&1];
+    assert!(node.abandon_object(chunk, false).await.unwrap_err().message.contains("n3 may still have it"));
+    node.change_storage(StorageChange::Loss(LossChange::GiveUp(node.object(chunk).unwrap().0))).await.unwrap_err();
+    cluster.revive(3).await;
+    cluster.abandon(chunk).await;
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p1_an_outage_is_no_loss() {
+    let (cluster, _) = TestCluster::with_lost_chunk(55, 1).await;
+    let node = &cluster.nodes[&1];
+    let entry = node.applied_state.index.location(CLICKS, Position(5)).unwrap().unwrap().index;
+    let chunk = node.journal.chunks().iter().rfind(|it| it.first <= entry).unwrap().first;
+    let fail = |fault| BUCKET.with(|bucket| *bucket.fault.lock() = fault);
+    assert!(node.abandon_object(chunk, false).await.unwrap_err().message.contains("is intact"));
+    fail(Some(BucketFault::Unreachable));
+    node.abandon_object(chunk, false).await.unwrap_err();
+    // This one looks like damage, even to an operator.
+    fail(Some(BucketFault::WrongReads));
+    assert!(node.abandon_object(chunk, false).await.unwrap().exists);
+    pass(Duration::from_secs(30)).await;
+    fail(None);
+    cluster.until("it is intact", |_| !node.has_damaged_object(chunk)).await;
+    assert!(node.with_state(|state, _| state.losses.given_up.is_empty() && state.losses.replaced.is_empty()));
+    assert!(!node.events().get(CLICKS, Position(5)).unwrap().unwrap().event.is_erased());
 }

@@ -64,7 +64,17 @@ async fn check(selector: impl AsyncFn(&Cluster) -> Selector, prepare: impl Async
         if has_fired {
             cluster.fire().await;
         }
-        let request = node.prepare_erasure_as_of("default", selector, Some(mark)).await;
+        let request = match selector.clone() {
+            Selector::Position(at) => {
+                assert_eq!(node.prepare_timer_erasure("default", at, Uuid::max()).await.unwrap(), None);
+                node.prepare_timer_erasure("default", at, event(2).events[0].id).await.map(Option::unwrap)
+            }
+            other => node.prepare_erasure_as_of("default", other, Some(mark)).await,
+        };
+        if let Selector::BeforeSnapshot(..) = selector {
+            assert!(request.unwrap_err().message.contains("the restored timer \"ada\""));
+            continue;
+        }
         assert!(cluster.has_canary());
         node.change_storage(StorageChange::Erase(request.unwrap())).await.unwrap();
         cluster.fire().await;
@@ -107,7 +117,7 @@ pub(super) async fn save_snapshot(node: &Cluster, stream: &str) {
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
-async fn by_closing_the_books() {
+async fn closing_the_books_is_refused() {
     let close = async |node: &Cluster| {
         save_snapshot(node, "ada").await;
         Selector::BeforeSnapshot("ada".into(), "happened".into())

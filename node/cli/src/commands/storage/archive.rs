@@ -1,12 +1,13 @@
-//! `evener storage adopt` and `evener storage repair`
+//! `evener storage adopt`, `repair` and `abandon`
 
 use std::{path::PathBuf, time::Duration};
 
 use evener::{
     client::Client,
     codes,
-    engine::{AdoptArchive, AdoptedArchive, DamagedObject, RepairArchive},
+    engine::{AbandonObject, AbandonedObject, AdoptArchive, AdoptedArchive, DamagedObject, LostEvents, RepairArchive},
     error::ApiError,
+    printable::printable,
     storage::{RepairSource, in_bucket},
 };
 use serde_json::json;
@@ -43,6 +44,21 @@ pub(super) enum Command {
         #[command(flatten)]
         args: Args,
     },
+    /// Give up objects of the archive that no member and no backup can replace
+    ///
+    /// Their events become stubs, permanently. Try `evener storage repair` with every backup first. --dry-run names
+    /// the events.
+    #[command(mut_arg("reason", |reason| reason.required_unless_present("dry_run")))]
+    Abandon {
+        /// Chunks to give up, as the dry run names them [default with --dry-run: all with damaged objects]
+        #[arg(value_name = "CHUNK", required_unless_present = "dry_run")]
+        chunks: Vec<u64>,
+        /// Do not ask for confirmation: required without a terminal, as in scripts
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        args: Args,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -62,6 +78,7 @@ impl Command {
     pub(super) fn run(self) -> Result<(), ApiError> {
         match self {
             Self::Adopt { yes, args } => args.adopt(yes),
+            Self::Abandon { chunks, yes, args } => args.abandon(chunks, yes),
             Self::Repair { backup, args } => args.repair(&match bucket::url(&backup).map(in_bucket::split_url) {
                 Some((url, name)) => RepairSource::in_bucket(bucket::open(url)?, name)?,
                 None => RepairSource::open(&backup)?,
@@ -111,7 +128,39 @@ impl Args {
         }
         let error =
             ApiError::new(&codes::DAMAGED, format!("this backup cannot repair {}", some(left.len() as u64, "object")));
-        Err(error.hint("try another backup of this cluster; a member that still has a chunk uploads it by itself"))
+        Err(error
+            .hint("try another backup of this cluster; if none has a chunk, see `evener storage abandon --dry-run`"))
+    }
+
+    fn abandon(&self, mut chunks: Vec<u64>, yes: bool) -> Result<(), ApiError> {
+        let client = self.server.client_with(UPLOAD_WAIT)?;
+        let lost = block_on(async {
+            if chunks.is_empty() {
+                chunks.extend(self.damaged(&client, true).await?.iter().map(|damaged| damaged.chunk));
+            }
+            let trial = self.give_up(&client, &chunks, true).await?;
+            if self.dry_run {
+                return Ok(trial);
+            } else if !yes {
+                confirm("abandon", &losses(&trial, "this permanently abandons"))?;
+            }
+            let lost = self.give_up(&client, &chunks, false).await?;
+            for chunk in &chunks {
+                self.uploaded(&client, *chunk, "is given up, but the leader has not replaced its object yet").await?;
+            }
+            Ok(lost)
+        })?;
+        let verb = if self.dry_run { "would abandon" } else { "abandoned" };
+        self.server.format().show_done(&lost, || losses(&lost, verb) + "\n")
+    }
+
+    async fn give_up(&self, client: &Client, chunks: &[u64], dry_run: bool) -> Result<Vec<AbandonedObject>, ApiError> {
+        let (mut request, mut lost) = (AbandonObject::default(), Vec::new());
+        for chunk in chunks {
+            (request.chunk, request.reason, request.dry_run) = (*chunk, self.reason.clone(), dry_run);
+            lost.push(client.get(request.clone()).await.map_err(|error| error.doing("failed to abandon an object"))?);
+        }
+        Ok(lost)
     }
 
     async fn damaged(&self, client: &Client, dry_run: bool) -> Result<Vec<DamagedObject>, ApiError> {
@@ -125,11 +174,15 @@ impl Args {
         for request in source.requests(chunk)? {
             client.get(request).await?;
         }
+        self.uploaded(client, chunk, "is on the node, which has not uploaded it").await
+    }
+
+    /// Waits until the object of a chunk is intact.
+    async fn uploaded(&self, client: &Client, chunk: u64, otherwise: &str) -> Result<(), ApiError> {
         let deadline = Instant::now() + self.server.timeout.unwrap_or(UPLOAD_WAIT);
         while self.damaged(client, true).await?.iter().any(|damaged| damaged.chunk == chunk) {
             if Instant::now() >= deadline {
-                let error =
-                    ApiError::new(&codes::BUCKET, format!("the node has chunk {chunk}, but has not uploaded it"));
+                let error = ApiError::new(&codes::BUCKET, format!("chunk {chunk} {otherwise}"));
                 return Err(error.hint("`evener storage` shows why; then repeat this command"));
             }
             sleep(POLL).await;
@@ -151,6 +204,25 @@ fn consequences(
         "\nadopt only on the original: any other copy loses the archived events that this one erases".into(),
     ]
     .concat()
+}
+
+fn losses(objects: &[AbandonedObject], verb: &str) -> String {
+    let mut parts = vec![format!("{verb} {}", some(objects.len() as u64, "object"))];
+    let names = |names: &[String]| Vec::from_iter(names.iter().map(|name| printable(name).to_string()));
+    for AbandonedObject { chunk, object, exists, events, timers, .. } in objects {
+        let state = if *exists { "is damaged or refused; export first what can still be read" } else { "is missing" };
+        parts.push(format!("\n\nchunk {chunk}: {object} {state}"));
+        for LostEvents { context, first, last, first_recorded, last_recorded, streams, types, untagged, .. } in events {
+            let count = some(last - first + 1, "event");
+            parts.push(format!("\ncontext {context}: {count} at positions {first} to {last}"));
+            parts.push(format!(", recorded from {first_recorded} to {last_recorded}"));
+            parts.extend((*untagged > 0).then(|| format!("; reads by tag may miss {untagged} of their stubs")));
+            let types = Vec::from_iter(types.iter().map(|(kind, count)| format!("{kind} ({count})")));
+            parts.extend([list("types", &names(&types)), list("streams", &names(streams))]);
+        }
+        parts.push(list("timers that will not fire", &names(timers)));
+    }
+    parts.concat()
 }
 
 fn list(title: &str, lines: &[String]) -> String {

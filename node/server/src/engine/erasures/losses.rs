@@ -38,11 +38,15 @@ pub(super) async fn of(engine: &Engine, request: &Erase) -> Result<Vec<String>, 
     let (context, now) = (context::of(&request.context), engine.cluster().wall_time());
     let mut readers = applications::readers(engine).await;
     readers.retain(|(_, own, _)| *own == context);
-    let (rules, known) = engine.cluster().with_state(|state, _| {
+    let (rules, mut known) = engine.cluster().with_state(|state, _| {
         let needed = state.needed_by_processors(context);
         readers.extend(needed.map(|(it, first)| (it.definition.name.clone(), it.definition.context, first)));
         (state.storage.rules_for_reads(), in_state(state, context, &order, request.events, now))
     });
+    let timers = request.target.timer_events().len() as u64;
+    known.extend(
+        (timers > 0).then(|| format!("{} of restored timers would be erased, fired or not", some(timers, "event"))),
+    );
     let found = engine.cluster().search(SearchPhase::Continue, move |reader| {
         let snapshots = of_snapshots(&Snapshots { reader, rules: &rules, of: context }, &order);
         let missed = readers.iter().map(|processor| of_processor(reader, context, &order, processor));

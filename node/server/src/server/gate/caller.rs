@@ -362,6 +362,7 @@ impl Caller {
                     | Verb::ResetTime
                     | Verb::AdoptArchive
                     | Verb::RepairArchive
+                    | Verb::AbandonObject
             );
         if is_open || !matches!(self.0.identity, Identity::Trusted) {
             return Ok(());

@@ -74,6 +74,7 @@ pub(super) fn filter(
         | AnyReply::Change(_)
         | AnyReply::AdoptArchive(_)
         | AnyReply::RepairArchive(_)
+        | AnyReply::AbandonObject(_)
         | AnyReply::Erase(_)
         | AnyReply::Erasures(_)
         | AnyReply::Retain(_)

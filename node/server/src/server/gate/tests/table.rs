@@ -61,6 +61,7 @@ GET /overview                               | observe operate
 GET /processors/{name}/why                  | observe operate
 GET /actors                                 | observe operate
 GET /settings                               | operate
+POST /archive/abandon                       |                 | "chunk":1
 POST /archive/adopt                         |
 POST /archive/repair                        |
 POST /cluster/join                          |                 | "peer":"n:1"

@@ -1,0 +1,222 @@
+//! The timers in a backup whose events an erasure has taken. They fire again after a restore, at other positions and
+//! times, so a repetition of the erasure selects their events by id.
+
+use std::{collections::BTreeSet, io, ops::Range, time::Duration};
+
+use evener_core::{
+    append::History,
+    command::Command,
+    context,
+    criteria::{Criteria, Criterion},
+    erasure::{
+        Erasure, Storage, Target,
+        orders::{Mark, Order, RESTORED_TIMERS_MAX, Selector},
+        snapshot_context, snapshot_tag,
+    },
+    event::EventContent,
+    id::{ContextId, LogIndex, Position},
+    time::Timestamp,
+    timer::{Effect, Record, record},
+};
+use uuid::Uuid;
+
+use super::{Basis, Selection, Snapshots, Survey, io_error};
+use crate::{
+    codec::EncodedEvent, events::EventReader, history::HistorySearch, payload::decode_entry, timer::from_record,
+};
+
+/// How long after a record the entry that sets its timer is searched for, and the bytes that are read at a time.
+const SETTING_TIME_MAX: Duration = Duration::from_secs(60);
+const SEARCH_BYTES: usize = 16 << 10;
+
+/// Why an erasure cannot be repeated.
+#[derive(Debug, thiserror::Error)]
+pub enum Unrepeatable {
+    /// The log cannot be read.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// Its snapshot does not include the event of the timer with this key, or the timer's due time is unknown.
+    #[error(
+        "the erasure may have taken the event of the restored timer {0:?}; once that has fired or is cancelled, \
+         order a new erasure"
+    )]
+    Timer(String),
+    /// It selects too many timers.
+    #[error(
+        "the erasure has taken the events of more than {RESTORED_TIMERS_MAX} restored timers (restored_timers_max); \
+         once they have fired, order a new erasure"
+    )]
+    TooMany,
+}
+
+/// The record of a timer.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Timer {
+    id: Uuid,
+    entry: LogIndex,
+    key: String,
+    /// The id from which those of its occurrences are derived, if it recurs.
+    series: Option<String>,
+}
+
+impl Basis {
+    /// Returns the target for an order, and the number of its events beyond those of the order.
+    pub fn target(&self, reader: &EventReader, mut order: Order) -> Result<(Target, u64), Unrepeatable> {
+        let (pending, fired) = self.restored_timers(reader, &order)?;
+        order.spared = order.spared.saturating_sub(fired.len() as u64);
+        match Vec::from_iter(&pending | &fired) {
+            ids if ids.is_empty() => Ok((Target::Ordered(order.into()), 0)),
+            ids if ids.len() > RESTORED_TIMERS_MAX => Err(Unrepeatable::TooMany),
+            ids => Ok((Target::Repeated(order.into(), ids), fired.len() as u64)),
+        }
+    }
+
+    /// Returns the target for an event that had this position and id in another log, and the number of its events here;
+    /// `None` unless it is the event of a timer.
+    pub fn timer_target(&self, reader: &EventReader, at: Position, id: Uuid) -> io::Result<Option<(Target, u64)>> {
+        let selector = Selector::Position(at);
+        let is_it = |_, event: &EncodedEvent<'_>| record::event_id(event).filter(|own| *own == id);
+        if self.schedule.is_none() || records(self.context, &selector).collect(reader, is_it)?.is_empty() {
+            return Ok(None);
+        }
+        let events = u64::from(position_of(reader, self.context, id)?.is_some());
+        let (mark, range, before) = (Mark { events, ..Mark::default() }, Position(0)..Position(0), LogIndex(0));
+        let order =
+            Order { selector, mark, prepared: self.next, range, before, ids: vec![id], deletes: false, spared: 0 };
+        Ok(Some((Target::Repeated(order.into(), vec![id]), events)))
+    }
+
+    /// Returns the ids of the events that the original of an order has taken: those that timers would append again, and
+    /// those that they have appended.
+    fn restored_timers(
+        &self,
+        reader: &EventReader,
+        order: &Order,
+    ) -> Result<(BTreeSet<Uuid>, BTreeSet<Uuid>), Unrepeatable> {
+        let (mut pending, mut fired) = (BTreeSet::new(), BTreeSet::new());
+        let (Some(schedule), Some(end)) = (&self.schedule, self.restored_end(reader, order)?) else {
+            return Ok((pending, fired));
+        };
+        let later = Selection::by(self.context, &order.selector, order.range.end..Position(u64::MAX));
+        let later = later.collect(reader, |_, event| {
+            let series = event.given_id().and_then(|id| Some(String::from(id).rsplit_once('@')?.0.to_owned()));
+            Some((series, event.id()))
+        })?;
+        let ids = BTreeSet::from_iter(later.iter().map(|(_, id)| *id));
+        let timers = Vec::from_iter(records(self.context, &order.selector).collect(reader, |entry, event| {
+            let (id, key) = (record::event_id(event)?, event.source());
+            let stored = from_record(self.context, &event.to_event()).ok().flatten();
+            let event = stored.filter(|it| it.recurrence.is_some()).and_then(|mut it| it.append.events.pop());
+            let series = event.map(|event| event.given_id.unwrap_or_else(|| id.to_string()));
+            let matters = series.is_some() || ids.contains(&id) || schedule.get(key).is_some();
+            matters.then(|| Timer { id, entry, key: key.into(), series })
+        })?);
+        // A timer that was renewed has several records.
+        for records in timers.chunk_by(|one, next| one.id == next.id).filter(|records| records[0].entry < end) {
+            let Timer { id, key, series, .. } = &records[0];
+            let waiting = records.iter().find_map(|it| schedule.get(&it.key).filter(|timer| timer.entry == it.entry));
+            if matches!(order.selector, Selector::Before(_) | Selector::BeforeSnapshot(..)) {
+                // These erasures end no timer, so they have taken only the events of those that were due.
+                let due = match waiting {
+                    _ if series.is_some() => continue,
+                    Some(timer) => Some(timer.due),
+                    None if ids.contains(id) => {
+                        records.iter().find_map(|it| self.due(reader, it).transpose()).transpose()?
+                    }
+                    None => continue,
+                };
+                match (due, &order.selector) {
+                    (Some(due), _) if due > order.mark.time => continue,
+                    (Some(_), Selector::Before(_)) => {}
+                    _ => return Err(Unrepeatable::Timer(key.clone())),
+                }
+            }
+            pending.extend(waiting.map(|_| *id));
+            fired.extend(ids.get(id));
+            if series.is_some() {
+                fired.extend(later.range((series.clone(), Uuid::nil())..=(series.clone(), Uuid::max())).map(|it| it.1));
+            }
+        }
+        Ok((pending, fired))
+    }
+
+    /// Returns the entry before which the records are that the log of an order's original had too; `None` if the order
+    /// misses no event of theirs.
+    fn restored_end(&self, reader: &EventReader, order: &Order) -> io::Result<Option<LogIndex>> {
+        let Some(origin) = order.mark.origin.filter(|origin| origin.cluster != self.cluster) else { return Ok(None) };
+        let restore = self.restores.iter().find(|restore| restore.cluster == origin.cluster);
+        let Some(restore) = restore.or(self.restores.last()) else { return Ok(None) };
+        let head = |context| restore.heads.get(&context).copied().unwrap_or_default();
+        let may_miss = match order.selector {
+            Selector::Stream(_) | Selector::Tag(_) | Selector::Context => !order.deletes,
+            Selector::Before(_) | Selector::BeforeSnapshot(..) => origin.end > head(self.context),
+            Selector::Position(_) | Selector::SupersededSnapshots => false,
+        };
+        let first_own = reader.index.location(ContextId::TIMERS, head(ContextId::TIMERS))?;
+        Ok(may_miss.then(|| first_own.map_or(self.next, |it| it.index).min(origin.entry)))
+    }
+
+    /// Returns the due time in the entry that has set a timer with this record.
+    fn due(&self, reader: &EventReader, timer: &Timer) -> io::Result<Option<Timestamp>> {
+        let (mut entries, mut stored): (Range<LogIndex>, _) = (timer.entry..self.next, None);
+        while !entries.is_empty() {
+            let frames = reader.journal.read_applied(entries.start, entries.end, SEARCH_BYTES)?;
+            entries.start = frames.last().map_or(entries.end, |(last, _)| last.index.next());
+            for (frame, verdict) in frames {
+                if verdict.recorded.since(*stored.get_or_insert(verdict.recorded)) > SETTING_TIME_MAX {
+                    return Ok(None);
+                }
+                let commands = decode_entry(&frame.payload).map(|entry| entry.commands).unwrap_or_default();
+                let steps =
+                    commands.iter().filter_map(Command::append).flat_map(|append| match append.timers.as_deref() {
+                        Some(Effect::Change { context, steps, .. }) if *context == self.context => &steps[..],
+                        _ => &[],
+                    });
+                for (due, record) in steps.filter(|(key, _)| *key == timer.key).filter_map(|(_, set)| *set) {
+                    let entry = if let Record::Stored(_, entry) = record { entry } else { frame.index };
+                    if entry == timer.entry {
+                        return Ok(Some(due));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Survey {
+    /// Adds the [events of timers](Target::timer_events) that an erasure takes, with their records and snapshots.
+    pub(super) fn add_timer_events(
+        &mut self,
+        reader: &EventReader,
+        storage: &Storage,
+        erasure: &Erasure,
+    ) -> io::Result<()> {
+        let Target::Repeated(order, ids) = &erasure.request.target else { return Ok(()) };
+        let (index, of) = (&reader.index, context::of(&erasure.request.context));
+        self.add_chunks(index, records(of, &order.selector))?;
+        for id in ids {
+            let Some(at) = position_of(reader, of, *id)? else { continue };
+            index.location(of, at)?.into_iter().for_each(|event| self.add_entry(event.index));
+            let Some(stream) = reader.get(of, at).map_err(io_error)?.and_then(|it| it.event.stream) else { continue };
+            let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(of)])).of_stream(&stream);
+            if snapshots.first(index)?.is_some() {
+                self.keys.extend(Snapshots { reader, rules: &storage.rules, of }.keys_of_stream(&stream, at)?);
+                self.add_chunks(index, snapshots)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the records of the timers whose events a selector may match.
+pub(super) fn records(of: ContextId, selector: &Selector) -> Selection {
+    let tags = if let Selector::Tag(tag) = selector { vec![tag.clone()] } else { Vec::new() };
+    let criteria = Criteria(vec![Criterion { types: vec![record::kind(of)], tags }]);
+    Selection { criteria, ..Selection::by(ContextId::TIMERS, selector, Position(0)..Position(u64::MAX)) }
+}
+
+fn position_of(reader: &EventReader, context: ContextId, id: Uuid) -> io::Result<Option<Position>> {
+    let history = HistorySearch::of(context, reader, usize::MAX);
+    history.checked(history.event_id(context, id).map(|(position, _)| position)).map_err(io_error)
+}
