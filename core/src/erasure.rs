@@ -62,9 +62,8 @@ pub enum Target {
     SupersededSnapshots,
     /// Those that existed when the erasure was ordered. From level 17 on, operators request no others.
     Ordered(Box<orders::Order>),
-    /// Those of an order that is repeated after a restore, and the events of restored timers that have these ids,
-    /// whether or not the timers have fired again.
-    Repeated(Box<orders::Order>, Vec<Uuid>),
+    /// Those of an order that is repeated after a restore, and some events of the restored timers.
+    Repeated(Box<orders::Order>, Box<orders::TimerEvents>),
 }
 
 /// A request to erase events.

@@ -127,6 +127,15 @@ pub struct Order {
     pub spared: u64,
 }
 
+/// The events of restored timers that a repeated order takes, whether or not the timers have fired again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimerEvents {
+    /// Their ids.
+    pub ids: Vec<Uuid>,
+    /// The keys and due times of the timers that recur. After a further occurrence, the order is outdated.
+    pub recurring: Vec<(String, Timestamp)>,
+}
+
 impl Target {
     /// Returns its order, if it has one.
     #[must_use]
@@ -137,7 +146,7 @@ impl Target {
     /// Returns the ids of the events of restored timers that it selects beside those of its order.
     #[must_use]
     pub fn timer_events(&self) -> &[Uuid] {
-        if let Self::Repeated(_, ids) = self { ids } else { &[] }
+        if let Self::Repeated(_, events) = self { &events.ids } else { &[] }
     }
 
     /// Returns the entry before which the records of pending timers have to be renewed first, and their stream unless

@@ -152,9 +152,14 @@ impl State {
         outcome
     }
 
-    /// Returns whether an erasure would end timers that it should spare, or miss some that were renewed meanwhile.
+    /// Returns whether an erasure would end timers that it should spare, or miss some that were renewed or recurred.
     pub(super) fn conflicts_with_timers(&self, request: &Erase) -> bool {
         let Some(schedule) = self.timers.contexts.get(&context::named(&request.context)) else { return false };
+        if let Target::Repeated(_, events) = &request.target
+            && events.recurring.iter().any(|(key, due)| schedule.get(key).is_none_or(|timer| timer.due != *due))
+        {
+            return true;
+        }
         match request.target.renewal() {
             Some((before, None)) => schedule.by_key(Bound::Unbounded).any(|(_, timer)| timer.entry < before),
             Some(_) => false,

@@ -191,4 +191,6 @@ pub enum Recovery {
     Dropped,
     /// A timer has fired.
     Fired,
+    /// A lost object was replaced with its stand-in.
+    Abandoned,
 }

@@ -46,6 +46,7 @@ pub mod database;
 mod erasures;
 pub mod exactly_once;
 mod lifetimes;
+mod lost_object;
 mod managers;
 mod quoting;
 mod restores;

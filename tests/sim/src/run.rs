@@ -23,7 +23,7 @@ use super::{
     fault_kind::FaultKind,
     final_check,
     freezer::Freezer,
-    handlers,
+    handlers, lost_object,
     machine::Process,
     operators,
     plan::Plan,
@@ -157,6 +157,9 @@ impl Run {
         let mut rng = SimRng::new(plan.seed).derive("stuck");
         if plan.scenario.is_none() && cluster.monitor.violations().is_empty() && rng.once_in(2) {
             verdicts::get_stuck(cluster, rng).await;
+        } else if cluster.monitor.violations().is_empty() {
+            observer.abort();
+            cluster.monitor.report(Box::pin(lost_object::run(cluster, rng)).await);
         }
         observer.abort();
         Ok(())

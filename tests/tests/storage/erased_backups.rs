@@ -155,3 +155,31 @@ async fn a_backup_of_format_2_is_restored() {
     assert!(all.contains(FILLER) && !all.contains(CANARY), "{all}");
     assert_eq!(json(&cluster, &["erasures"]).await["erasures"][0]["events"], 1);
 }
+
+#[tokio::test]
+async fn a_repeated_erasure_takes_the_events_of_restored_timers() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    let ([backup, list], data) = (["backup", "list.json"].map(|name| path(&cluster, name)), format!("\"{CANARY}\""));
+    let fire = async |cluster: &TestCluster| {
+        cluster.run_ok(&["timer", "resume"]).await;
+        until(cluster, &["read"], |events| events[1]["subject"] == "secret").await;
+    };
+    cluster.run_ok(&["timer", "pause"]).await;
+    for (key, due) in [("once", "--in=1ms"), ("secret", "--every=1s")] {
+        cluster.run_ok(&["timer", "set", key, due, "--stream", key, "--type", "due", "--data", &data]).await;
+    }
+    cluster.run_ok(&["backup", &backup]).await;
+    fire(&cluster).await;
+    cluster.run_ok(&["erase", "--position", "0", "--reason", "test", "--yes"]).await;
+    cluster.run_ok(&ERASE).await;
+    fs::write(&list, json(&cluster, &["erasures"]).await.to_string()).unwrap();
+    for has_fired in [false, true] {
+        let new = restored(TestCluster::new(EVENER), &[&backup]).await;
+        if has_fired {
+            fire(&new).await;
+        }
+        new.run_ok(&["erase", "--repeat", &list, "--yes", "--wait"]).await;
+        assert!(with_canary(&path(&new, "n1")).is_empty(), "fired: {has_fired}");
+    }
+}

@@ -4,7 +4,7 @@ use evener_tests::test_cluster::{TestCluster, copy_folder};
 use serde_json::Value;
 
 use crate::storage::{
-    events::{ERASE, append, has_canary, json, others, path, until, until_archived, until_erased},
+    events::{ERASE, append, has_canary, json, others, path, restored, until, until_archived, until_erased},
     s3_server::{ARCHIVE, ARCHIVING, S3Server, request},
 };
 
@@ -87,4 +87,41 @@ async fn p8_damaged_objects_are_found_and_uploaded_again_from_a_member_or_a_back
     assert!(objects.iter().all(|(name, bytes)| repaired[name] == bytes));
     cluster.run_ok(&["cluster", "verify"]).await;
     assert!(others(&cluster, "n1").await == events);
+}
+
+#[tokio::test]
+#[ignore = "needs minio"]
+async fn p8_everything_works_again_once_a_lost_object_is_abandoned() {
+    let s3 = S3Server::start().await;
+    let mut cluster = impatient(&s3);
+    let backup = path(&cluster, "backup");
+    cluster.add_node("n1", &ARCHIVING).await;
+    cluster.run_ok(&["backup", &backup]).await;
+    append(&cluster, 0..150).await;
+    until_archived(&cluster).await;
+    cluster.stop("n1").await;
+    let name = s3.objects(ARCHIVE).await.into_keys().find(|name| name.ends_with(".chunk")).unwrap();
+    request(|reply| s3.bucket(ARCHIVE).delete(&name, reply)).await.unwrap();
+    cluster.start("n1").await;
+    cluster.run_ok(&ERASE).await;
+    cluster.run_ok(&["erase", "--position", "148", "--reason", "test", "--yes", "--wait"]).await;
+    assert_eq!(json(&cluster, &["erasures"]).await["erasures"][0]["stage"], "examining");
+
+    let lost = json(&cluster, &["storage", "abandon", "--dry-run"]).await[0].take();
+    let (chunk, events) = (lost["chunk"].to_string(), &lost["events"][0]);
+    let named = format!("positions {} to {}", events["first"], events["last"]);
+    let abandon = ["storage", "abandon", &chunk, "--reason", "test", "--yes"];
+    assert!(cluster.run_err(&abandon[..5]).await.1.contains("--yes"));
+    assert!(cluster.run_ok(&abandon).await.contains(&named));
+    assert!(cluster.run_err(&abandon).await.1.contains("is intact"));
+    assert!(cluster.run_ok(&["read", "--context", "system"]).await.contains("evener.object-abandoned.v1"));
+
+    until_erased(&cluster).await;
+    cluster.add_node("n2", &ARCHIVING).await;
+    for command in [&["cluster", "verify"][..], &["backup", &backup], &["verify", &backup]] {
+        cluster.run_ok(command).await;
+    }
+    let (events, new) = (others(&cluster, "n1").await, restored(impatient(&s3), &[&backup]).await);
+    assert_eq!(events.len(), 120);
+    assert!(others(&cluster, "n2").await == events && others(&new, "n1").await == events);
 }

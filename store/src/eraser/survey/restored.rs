@@ -1,7 +1,7 @@
 //! The timers in a backup whose events an erasure has taken. They fire again after a restore, at other positions and
 //! times, so a repetition of the erasure selects their events by id.
 
-use std::{collections::BTreeSet, io, ops::Range, time::Duration};
+use std::{collections::BTreeSet, io, time::Duration};
 
 use evener_core::{
     append::History,
@@ -10,7 +10,7 @@ use evener_core::{
     criteria::{Criteria, Criterion},
     erasure::{
         Erasure, Storage, Target,
-        orders::{Mark, Order, RESTORED_TIMERS_MAX, Selector},
+        orders::{Mark, Order, RESTORED_TIMERS_MAX, Selector, TimerEvents},
         snapshot_context, snapshot_tag,
     },
     event::EventContent,
@@ -62,12 +62,13 @@ struct Timer {
 impl Basis {
     /// Returns the target for an order, and the number of its events beyond those of the order.
     pub fn target(&self, reader: &EventReader, mut order: Order) -> Result<(Target, u64), Unrepeatable> {
-        let (pending, fired) = self.restored_timers(reader, &order)?;
+        let (mut events, fired) = self.restored_timers(reader, &order)?;
         order.spared = order.spared.saturating_sub(fired.len() as u64);
-        match Vec::from_iter(&pending | &fired) {
-            ids if ids.is_empty() => Ok((Target::Ordered(order.into()), 0)),
-            ids if ids.len() > RESTORED_TIMERS_MAX => Err(Unrepeatable::TooMany),
-            ids => Ok((Target::Repeated(order.into(), ids), fired.len() as u64)),
+        events.ids.extend(&fired);
+        match events.ids.len() {
+            0 => Ok((Target::Ordered(order.into()), 0)),
+            count if count > RESTORED_TIMERS_MAX => Err(Unrepeatable::TooMany),
+            _ => Ok((Target::Repeated(order.into(), events.into()), fired.len() as u64)),
         }
     }
 
@@ -83,7 +84,7 @@ impl Basis {
         let (mark, range, before) = (Mark { events, ..Mark::default() }, Position(0)..Position(0), LogIndex(0));
         let order =
             Order { selector, mark, prepared: self.next, range, before, ids: vec![id], deletes: false, spared: 0 };
-        Ok(Some((Target::Repeated(order.into(), vec![id]), events)))
+        Ok(Some((Target::Repeated(order.into(), TimerEvents { ids: vec![id], recurring: Vec::new() }.into()), events)))
     }
 
     /// Returns the ids of the events that the original of an order has taken: those that timers would append again, and
@@ -92,8 +93,8 @@ impl Basis {
         &self,
         reader: &EventReader,
         order: &Order,
-    ) -> Result<(BTreeSet<Uuid>, BTreeSet<Uuid>), Unrepeatable> {
-        let (mut pending, mut fired) = (BTreeSet::new(), BTreeSet::new());
+    ) -> Result<(TimerEvents, BTreeSet<Uuid>), Unrepeatable> {
+        let (mut pending, mut fired) = (TimerEvents::default(), BTreeSet::new());
         let (Some(schedule), Some(end)) = (&self.schedule, self.restored_end(reader, order)?) else {
             return Ok((pending, fired));
         };
@@ -131,9 +132,10 @@ impl Basis {
                     _ => return Err(Unrepeatable::Timer(key.clone())),
                 }
             }
-            pending.extend(waiting.map(|_| *id));
+            pending.ids.extend(waiting.map(|_| *id));
             fired.extend(ids.get(id));
             if series.is_some() {
+                pending.recurring.extend(waiting.map(|timer| (key.clone(), timer.due)));
                 fired.extend(later.range((series.clone(), Uuid::nil())..=(series.clone(), Uuid::max())).map(|it| it.1));
             }
         }
@@ -158,7 +160,7 @@ impl Basis {
 
     /// Returns the due time in the entry that has set a timer with this record.
     fn due(&self, reader: &EventReader, timer: &Timer) -> io::Result<Option<Timestamp>> {
-        let (mut entries, mut stored): (Range<LogIndex>, _) = (timer.entry..self.next, None);
+        let (mut entries, mut stored) = (timer.entry..self.next, None);
         while !entries.is_empty() {
             let frames = reader.journal.read_applied(entries.start, entries.end, SEARCH_BYTES)?;
             entries.start = frames.last().map_or(entries.end, |(last, _)| last.index.next());
@@ -192,10 +194,10 @@ impl Survey {
         storage: &Storage,
         erasure: &Erasure,
     ) -> io::Result<()> {
-        let Target::Repeated(order, ids) = &erasure.request.target else { return Ok(()) };
+        let Target::Repeated(order, events) = &erasure.request.target else { return Ok(()) };
         let (index, of) = (&reader.index, context::of(&erasure.request.context));
         self.add_chunks(index, records(of, &order.selector))?;
-        for id in ids {
+        for id in &events.ids {
             let Some(at) = position_of(reader, of, *id)? else { continue };
             index.location(of, at)?.into_iter().for_each(|event| self.add_entry(event.index));
             let Some(stream) = reader.get(of, at).map_err(io_error)?.and_then(|it| it.event.stream) else { continue };

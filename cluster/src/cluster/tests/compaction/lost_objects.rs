@@ -41,14 +41,14 @@ impl TestCluster {
         self.fill_chunk(1_000 + u128::from(chunk.0), &["last"]).await;
         self.until("it is archived", |it| it.nodes.values().all(|node| node.journal.is_archived(chunk))).await;
         let name = self.nodes[&1].name_of_object(self.nodes[&1].object(chunk).unwrap().0);
-        // A restart empties the cache.
+        BUCKET.with(|bucket| bucket.objects.lock().remove(&name)).unwrap();
+        // Otherwise the leader could repair it from its cache.
         for nth in 1..=self.nodes.len() as u64 {
             self.kill(nth).await;
             self.revive(nth).await;
         }
         self.settle().await;
         pass(Duration::from_secs(3)).await;
-        BUCKET.with(|bucket| bucket.objects.lock().remove(&name)).unwrap();
     }
 
     async fn abandon(&self, chunk: LogIndex) {

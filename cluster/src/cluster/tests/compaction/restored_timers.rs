@@ -1,6 +1,6 @@
 //! A repeated erasure takes the events of restored timers, if the original erasure has taken them.
 
-use evener_core::timer::{Due, NewTimer, TimerChange};
+use evener_core::timer::{Due, NewTimer, Recurrence, TimerChange};
 use evener_store::disk::DiskImage;
 
 use super::*;
@@ -99,6 +99,37 @@ async fn by_stream_or_tag() {
 #[tokio::test(start_paused = true, crate = "seeded")]
 async fn by_time() {
     check(async |node| Selector::Before(node.wall_time()), async |_| ()).await;
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn an_order_that_would_miss_an_occurrence_is_refused() {
+    let mut cluster = TestCluster::configured(42, 1, local).await;
+    let (node, selector) = (&cluster.nodes[&1], Selector::Stream("ada".into()));
+    let event = Event { data: CANARY.into(), ..in_stream(1, "ada").events.remove(0) };
+    let timer = NewTimer {
+        due: Due::Recurring(Recurrence::Every(WAIT), None),
+        event,
+        conditions: Vec::new(),
+        expect: Vec::new(),
+    };
+    node.append_timed(&Request::default(), &[TimerChange { key: "ada".into(), set: Some(timer), setter: None }])
+        .await
+        .unwrap();
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    cluster.kill(1).await;
+    cluster.restore_from(cluster.disks[&1].image(), Archive::default()).await;
+
+    let node = &cluster.nodes[&1];
+    let prepare = async || {
+        StorageChange::Erase(node.prepare_erasure_as_of("default", selector.clone(), Some(mark)).await.unwrap())
+    };
+    let early = prepare().await;
+    node.pause_timers(false).await.unwrap();
+    pass(WAIT * 3 / 2).await;
+    node.change_storage(early).await.unwrap_err();
+    node.change_storage(prepare().await).await.unwrap();
+    cluster.until("it is complete", |_| matches!(node.state().storage.erasures[0].stage, Stage::Complete(_))).await;
+    assert!(node.events().head(CLICKS) == Position(1) && !cluster.has_canary());
 }
 
 /// Saves a snapshot at the last event of a stream.

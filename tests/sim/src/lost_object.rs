@@ -1,0 +1,106 @@
+//! The end of a run in which an object of the archive is lost, and abandoned while nodes lose power and the bucket
+//! fails. Exactly the events that the dry run names become stubs, on every node and in an index that is built again.
+
+use std::time::Duration;
+
+use evener_cluster::{Cluster, Loss, verify::verify_directory};
+use evener_core::id::{ContextId, FeatureLevel, LogIndex};
+use evener_store::{
+    Disk,
+    archive::BucketFault::{LostReplies, Unreachable, WrongReads, WrongWrites},
+    chunk::chunk_file,
+    disk::{Form, Op},
+};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    client::read_log,
+    fault_kind::Recovery,
+    sim_cluster::{SimCluster, poll},
+    sim_rng::SimRng,
+};
+use crate::oracle::{LogEvent, Violation};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(200);
+const FAULTS: u32 = 4;
+
+/// Loses an object of a cluster that has settled, if there is one whose chunk no member has.
+pub(super) async fn run(cluster: &SimCluster, mut rng: SimRng) -> Option<Violation> {
+    let members = cluster.members();
+    let state = members.first()?.1.cluster.state().clone();
+    let is_last_copy =
+        |chunk| members.iter().all(|(it, _)| it.chunks().form(&chunk_file(chunk)).is_ok_and(Form::is_archived));
+    let objects = Vec::from_iter(state.storage.objects().map(|(id, _)| id).filter(|id| is_last_copy(id.chunk)));
+    if objects.is_empty() || state.level < FeatureLevel::PROCESSES || state.members.len() != members.len() {
+        return None;
+    }
+    let (id, before) = (rng.pick(&objects), read_log(&members[0].1.cluster, ContextId::DEFAULT).ok()?);
+    cluster.trace.record(format_args!("the object of chunk {} is lost", id.chunk));
+    cluster.monitor.bucket.objects.lock().remove(&id.name(state.cluster));
+    let done = timeout(TIMEOUT, abandon(cluster, rng, id.chunk, &before)).await;
+    let what = done.unwrap_or_else(|_| Err("it is not replaced".into())).err()?;
+    Some(Violation { promise: "P8", what: format!("after the loss of chunk {}: {what}", id.chunk) })
+}
+
+async fn abandon(cluster: &SimCluster, mut rng: SimRng, chunk: LogIndex, before: &[LogEvent]) -> Result<(), String> {
+    let machines = Vec::from_iter(cluster.members().into_iter().map(|(machine, _)| machine));
+    let nodes = || machines.iter().map(|it| Some(it.process()?.cluster)).collect::<Option<Vec<_>>>();
+    // Otherwise the leader could repair it from its cache.
+    for machine in &machines {
+        machine.kill();
+        cluster.start(machine);
+    }
+    let loss = loop {
+        match Box::pin(rng.pick(&poll(POLL, nodes).await).abandon_object(chunk, false)).await {
+            Ok(loss) => break loss,
+            Err(error) => cluster.trace.record(format_args!("it is not given up: {error}")),
+        }
+        sleep(POLL).await;
+    };
+    for _ in 0..FAULTS {
+        *cluster.monitor.bucket.fault.lock() =
+            rng.pick(&[None, Some(Unreachable), Some(WrongReads), Some(WrongWrites), Some(LostReplies)]);
+        sleep(rng.time(Duration::ZERO, 3 * POLL)).await;
+        // A node that has missed the base needs the bucket for its start.
+        *cluster.monitor.bucket.fault.lock() = None;
+        let machine = rng.pick(&machines);
+        machine.cut_power();
+        cluster.start(&machine);
+        poll(POLL, nodes).await;
+    }
+    let is_done = |node: &Cluster| {
+        node.with_state(|it, _| it.losses.replaced.contains(&chunk) && it.swept_by_all() >= it.storage.sweep_due)
+    };
+    poll(POLL, || nodes().filter(|all| all.iter().all(is_done))).await;
+
+    let rebuilt = rng.pick(&machines);
+    rebuilt.kill();
+    let report = verify_directory(&rebuilt.chunks()).map_err(|error| error.to_string())?.ok_or("no node is left")?;
+    if !report.log.damage.is_empty() {
+        return Err(format!("{} has damage: {:?}", rebuilt.name, report.log.damage));
+    }
+    let index = rebuilt.disk().image().files().into_iter().filter(|(file, _)| file.starts_with("index/"));
+    rebuilt.disk().perform(index.map(|(file, _)| Op::Remove { file }).collect()).map_err(|error| error.to_string())?;
+    cluster.start(&rebuilt);
+    for node in poll(POLL, || nodes().filter(|all| all.iter().all(is_done))).await {
+        compare(before, &read_log(&node, ContextId::DEFAULT)?, &loss)
+            .map_err(|what| format!("{} {what}", node.name()))?;
+    }
+    cluster.recoveries.lock().add(Recovery::Abandoned, 1);
+    Ok(())
+}
+
+fn compare(before: &[LogEvent], after: &[LogEvent], loss: &Loss) -> Result<(), String> {
+    let lost = loss.events.get(&ContextId::DEFAULT).map(|lost| lost.positions.clone()).unwrap_or_default();
+    for (nth, old) in before.iter().enumerate() {
+        let is_right = |new: &LogEvent| match lost.contains(&old.position) {
+            true => new.event.is_erased() && (new.position, new.revision) == (old.position, old.revision),
+            false => new == old,
+        };
+        if !after.get(nth).is_some_and(is_right) {
+            return Err(format!("has {:?} in place of {old:?}", after.get(nth)));
+        }
+    }
+    Ok(())
+}
