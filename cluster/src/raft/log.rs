@@ -183,6 +183,8 @@ impl RaftLogReader<Types> for Log {
         // A new leader finds the end of each follower's log by bisection, which must not wait for the archive. Although
         // openraft asks for at least one entry, it sends an empty request, and that answers the question too.
         if !self.journal.is_archived(LogIndex(start)) {
+            // The next chunk may be archived.
+            let end = self.journal.end_of_sealed(LogIndex(start)).map_or(end, |next| end.min(next.0));
             return self.read(start, end, READ_BYTES_MAX).await;
         }
         if self.sent_next.take() != Some(start) && !self.acknowledged.is_awaited(LogIndex(start)) {

@@ -45,6 +45,12 @@ impl Journal {
         self.sealed_chunk_of(entry).is_some_and(|chunk| self.form(chunk.first).is_ok_and(Form::is_archived))
     }
 
+    /// Returns the entry that follows the chunk of an entry, if that is sealed.
+    #[must_use]
+    pub fn end_of_sealed(&self, entry: LogIndex) -> Option<LogIndex> {
+        self.sealed_chunk_of(entry).map(|chunk| chunk.next)
+    }
+
     /// Keeps all chunks from being replaced by other versions until the result is dropped.
     #[must_use]
     pub fn hold_chunks(&self) -> impl Sized {

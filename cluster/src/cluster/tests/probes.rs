@@ -65,3 +65,20 @@ async fn a_block_of_one_archived_event_downloads_no_later_chunks() {
     assert_eq!(node.events().block(ContextId::DEFAULT, Position(100), 1, 1).unwrap().next(), Position(101));
     assert!((1..=2 * CHUNK_BYTES_MIN).contains(&(downloaded() - before)), "{} bytes", downloaded() - before);
 }
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn a_new_leader_needs_no_object_to_find_the_ends_of_the_logs() {
+    let mut cluster = TestCluster::configured(4, 3, archiving).await;
+    for id in 0..200 {
+        cluster.append(1, id).await.unwrap();
+    }
+    let most = LogIndex(cluster.nodes[&1].status().applied.0 - 80);
+    cluster.until("most is archived", |it| it.nodes.values().all(|node| node.journal.is_archived(most))).await;
+    BUCKET.with(|bucket| bucket.objects.lock().clear());
+    for nth in 1..=3 {
+        cluster.kill(nth).await;
+        cluster.revive(nth).await;
+    }
+    cluster.settle().await;
+    assert_eq!(cluster.append(1, 200).await.unwrap(), Position(200));
+}

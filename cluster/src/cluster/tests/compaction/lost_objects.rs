@@ -37,10 +37,15 @@ impl TestCluster {
         (cluster, chunk)
     }
 
-    async fn lose(&mut self, chunk: LogIndex) {
+    /// Returns the object of a chunk, once no node has the chunk.
+    async fn archive(&self, chunk: LogIndex) -> String {
         self.fill_chunk(1_000 + u128::from(chunk.0), &["last"]).await;
         self.until("it is archived", |it| it.nodes.values().all(|node| node.journal.is_archived(chunk))).await;
-        let name = self.nodes[&1].name_of_object(self.nodes[&1].object(chunk).unwrap().0);
+        self.nodes[&1].name_of_object(self.nodes[&1].object(chunk).unwrap().0)
+    }
+
+    async fn lose(&mut self, chunk: LogIndex) {
+        let name = self.archive(chunk).await;
         BUCKET.with(|bucket| bucket.objects.lock().remove(&name)).unwrap();
         // Otherwise the leader could repair it from its cache.
         for nth in 1..=self.nodes.len() as u64 {
@@ -162,9 +167,12 @@ async fn p8_its_stubs_are_the_same_on_old_new_rebuilt_and_restored_nodes() {
 
 #[tokio::test(start_paused = true, crate = "seeded")]
 async fn p1_it_stays_while_a_member_may_have_it() {
-    let (mut cluster, chunk) = TestCluster::with_lost_chunk(54, 3).await;
+    let mut cluster = TestCluster::configured(54, 3, archiving).await;
+    cluster.fill_chunk(0, &["ada"]).await;
+    let chunk = cluster.fill_chunk(1, &["ada"]).await;
+    let name = cluster.archive(chunk).await;
     cluster.kill(3).await;
-    pass(Duration::from_secs(5)).await;
+    BUCKET.with(|bucket| bucket.objects.lock().remove(&name)).unwrap();
     let node = &cluster.nodes[&1];
     assert!(node.abandon_object(chunk, false).await.unwrap_err().message.contains("n3 may still have it"));
     node.change_storage(StorageChange::Loss(LossChange::GiveUp(node.object(chunk).unwrap().0))).await.unwrap_err();
