@@ -93,7 +93,7 @@ async fn p8_damaged_objects_are_found_and_uploaded_again_from_a_member_or_a_back
 #[ignore = "needs minio"]
 async fn p8_everything_works_again_once_a_lost_object_is_abandoned() {
     let s3 = S3Server::start().await;
-    let mut cluster = impatient(&s3);
+    let (mut cluster, bucket) = (impatient(&s3), s3.bucket(ARCHIVE));
     let backup = path(&cluster, "backup");
     cluster.add_node("n1", &ARCHIVING).await;
     cluster.run_ok(&["backup", &backup]).await;
@@ -101,7 +101,7 @@ async fn p8_everything_works_again_once_a_lost_object_is_abandoned() {
     until_archived(&cluster).await;
     cluster.stop("n1").await;
     let name = s3.objects(ARCHIVE).await.into_keys().find(|name| name.ends_with(".chunk")).unwrap();
-    request(|reply| s3.bucket(ARCHIVE).delete(&name, reply)).await.unwrap();
+    request(|reply| bucket.delete(&name, reply)).await.unwrap();
     cluster.start("n1").await;
     cluster.run_ok(&ERASE).await;
     cluster.run_ok(&["erase", "--position", "148", "--reason", "test", "--yes", "--wait"]).await;
