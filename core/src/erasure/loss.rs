@@ -32,7 +32,7 @@ pub fn stub_id(context: ContextId, position: Position) -> Uuid {
     Uuid::from_u64_pair(u64::from(ID_PREFIX) << 32 | u64::from(context.0), position.0)
 }
 
-/// Returns whether an event is the stub of a lost one.
+/// Returns whether a stored event is the stub of a lost one.
 #[must_use]
 pub fn is_lost(event: &impl EventContent) -> bool {
     event.is_erased() && event.id().as_fields().0 == ID_PREFIX && event.source().is_empty()

@@ -12,6 +12,9 @@ use parking_lot::RwLock;
 use super::{Index, UNKNOWN_NAME, is_alias, starts::Starts};
 use crate::codec::{borrow_event, is_stub, put_event, take_event};
 
+/// The source that readers get for a lost event.
+const LOST_SOURCE: &str = "/evener/lost";
+
 #[derive(Default)]
 pub(super) struct Hidden {
     rules: RwLock<Rules>,
@@ -57,7 +60,7 @@ impl Index {
         }
         let (mut stub, mut event) = (Vec::new(), take_event(event).ok()?.into_stub());
         if is_lost(&event) {
-            event.tags.clear();
+            (event.tags, event.source) = (Vec::new(), LOST_SOURCE.into());
             event.stream = event.stream.map(|stream| if is_alias(&stream) { UNKNOWN_NAME.into() } else { stream });
         }
         put_event(&mut stub, &event);

@@ -1,6 +1,9 @@
 //! A repeated erasure takes the events of restored timers, if the original erasure has taken them.
 
-use evener_core::timer::{Due, NewTimer, Recurrence, TimerChange};
+use evener_core::{
+    erasure::orders::RESTORED_TIMERS_MAX,
+    timer::{Due, NewTimer, Recurrence, TimerChange},
+};
 use evener_store::disk::DiskImage;
 
 use super::*;
@@ -130,6 +133,26 @@ async fn an_order_that_would_miss_an_occurrence_is_refused() {
     node.change_storage(prepare().await).await.unwrap();
     cluster.until("it is complete", |_| matches!(node.state().storage.erasures[0].stage, Stage::Complete(_))).await;
     assert!(node.events().head(CLICKS) == Position(1) && !cluster.has_canary());
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p10_too_many_are_refused() {
+    let mut cluster = TestCluster::configured(43, 1, local).await;
+    let (node, selector) = (&cluster.nodes[&1], Selector::Stream("ada".into()));
+    let change = |id: &u128| {
+        let event = Event { data: Vec::new(), ..in_stream(*id, "ada").events.remove(0) };
+        let timer = NewTimer { due: Due::After(1_000 * WAIT), event, conditions: Vec::new(), expect: Vec::new() };
+        TimerChange { key: id.to_string(), set: Some(timer), setter: None }
+    };
+    for ids in Vec::from_iter(0..=RESTORED_TIMERS_MAX as u128).chunks(64) {
+        let request = Request { request: Uuid::from_u128(ids[0]), ..Request::default() };
+        node.append_timed(&request, &Vec::from_iter(ids.iter().map(change))).await.unwrap();
+    }
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    cluster.kill(1).await;
+    cluster.restore_from(cluster.disks[&1].image(), Archive::default()).await;
+    let refused = cluster.nodes[&1].prepare_erasure_as_of("default", selector, Some(mark)).await;
+    assert!(refused.unwrap_err().message.contains("restored_timers_max"));
 }
 
 /// Saves a snapshot at the last event of a stream.
