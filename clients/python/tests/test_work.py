@@ -80,11 +80,22 @@ def test_a_failing_batch_is_halved_until_its_event_is_alone(evener_node, evener_
             raise evener.SetAside("unlucky")
         handled.extend(event.data for event in batch.events)
 
-    evener_client.append([Event("t", n, f"s{n}") for n in range(100)])
     with Working(kind, evener_node.url, handle, batch=32):
+        # Events that wait for the worker begin with smaller batches.
+        evener_client.append([Event("t", n, f"s{n}") for n in range(100)])
         evener_client.caught_up("p")
     assert (handled, max(sizes)) == ([n for n in range(100) if n != 13], 32)
     assert causes(evener_client) == {"s13": "unlucky"}
+
+
+def test_events_that_wait_for_a_worker_come_in_batches(evener_node, evener_client):
+    sizes = []
+    with Working("sync", evener_node.url, print, batch=8):
+        pass
+    evener_client.append([Event("t", subject="s") for _ in range(8)])
+    with Working("sync", evener_node.url, lambda batch: sizes.append(len(batch.events)), batch=8):
+        evener_client.caught_up("p")
+    assert sizes in ([8], [1, 7])
 
 
 def test_a_batch_may_be_larger_than_any_page(evener_node, evener_client):

@@ -178,7 +178,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         let (begun, mut handled, mut checked) = (Instant::now(), 0, None);
         let mut now = begun;
         for work in works {
-            if self.is_over() || (handled > 0 && now - begun > RUN_MAX) {
+            if self.is_over() || (handled > 0 && !self.continues(now - begun)) {
                 break;
             }
             let guard = self.locks.lock(self.processor, work.hash).await;
@@ -205,6 +205,11 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
             consume_budget().await;
         }
         Ran::until(handled, None)
+    }
+
+    /// Returns whether a run without batches goes on. A program that takes batches may have connected since it began.
+    fn continues(&self, elapsed: Duration) -> bool {
+        elapsed <= RUN_MAX && self.runner.batch_events_max() <= 1
     }
 
     /// Waits briefly after a lock conflict, and returns whether there was one. The next run repeats its events.
@@ -293,7 +298,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         emitted: &mut Emitted,
     ) -> Ran {
         let (begun, mut handled, row_min) = (Instant::now(), 0, self.runner.row_min());
-        while handled < works.len() && !self.is_over() && (handled == 0 || begun.elapsed() <= RUN_MAX) {
+        while handled < works.len() && !self.is_over() && (handled == 0 || self.continues(begun.elapsed())) {
             let size = self.row_length.load(Relaxed).clamp(row_min, self.runner.row_max().max(row_min));
             // An event that is tried again is alone, since the others are not.
             let row = self.row(&works[handled..], if attempt > 1 { 1 } else { size });
