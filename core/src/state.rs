@@ -137,7 +137,7 @@ pub struct State {
     pub declared: BTreeMap<ProcessorId, Declared>,
     /// The events that versions add.
     pub added: BTreeMap<ProcessorId, Added>,
-    /// The last [trusted](crate::timer::clock) time; none after an upgrade or a restore.
+    /// The last [trusted](crate::timer::clock) time; none until the leader records one.
     pub trusted_time: Option<Timestamp>,
     /// The processes that retention spares, by the context of their streams.
     pub processes: BTreeMap<ContextId, LiveProcesses>,

@@ -14,7 +14,7 @@ use crate::{
     limits::LimitName,
     reason::LimitReached,
     time::Timestamp,
-    timer::{Effect, Guard, Pending, Record, Seen, TIMERS_MAX, TIMERS_RESERVE, record},
+    timer::{Effect, Guard, Pending, Record, Seen, TIMERS_MAX, TIMERS_RESERVE, clock, record},
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
@@ -107,8 +107,9 @@ impl State {
     }
 
     fn change_timers(&mut self, context: ContextId, steps: &[Step], (first, index): (Position, LogIndex)) {
-        if self.level >= FeatureLevel::PROCESSES && self.timers.count() == 0 {
-            self.trusted_time = Some(self.recorded);
+        // No time was recorded while no timer was pending. The leader does that now, since the log's may be ahead.
+        if self.timers.count() == 0 && clock::implausible_step(self.trusted_time, self.recorded).is_some() {
+            self.trusted_time = None;
         }
         let schedule = self.timers.contexts.entry(context).or_default();
         for (key, timer) in steps {

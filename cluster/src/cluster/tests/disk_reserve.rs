@@ -145,5 +145,5 @@ async fn a_pending_timer_does_not_keep_a_full_disk_from_being_freed() {
     assert_eq!(cluster.fill(1, 1).await.1.reason, Some(ErrorReason::DiskReserve));
     let request = node.prepare_erasure("default", Selector::Before(node.log_time())).await.unwrap();
     node.change_storage(StorageChange::Erase(Erase { id: Uuid::from_u128(1), ..request })).await.unwrap();
-    assert!(node.timers(ContextId::DEFAULT, ("", None), 1).await.unwrap().0[0].append.is_some());
+    assert!(node.timers(ContextId::DEFAULT, ("", None), 1).await.unwrap().0[0].stored.is_some());
 }

@@ -249,6 +249,7 @@ async fn p9_timers_wait_after_an_implausible_step_until_it_is_corrected_or_confi
         for days in [2, 7, 9, 30] {
             cluster.set_timer(days).await;
         }
+        pass(SECOND).await;
         // Two long weekends, a wrong year in a restart loop, its correction, and a long shutdown.
         for (day, pending, is_held) in
             [(4, 3, false), (8, 2, false), (400, 2, true), (400, 2, true), (10, 1, false), (40, 1, true)]
@@ -275,4 +276,17 @@ async fn p11_a_cancelled_timer_expires_in_a_context_without_events() {
     node.append_timed(&request, &[TimerChange::new("1".into(), None)]).await.unwrap();
     pass(8 * SECOND).await;
     assert!(node.events().records(&[record]).unwrap()[0].is_erased());
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p9_a_log_time_that_is_ahead_is_not_trusted_for_timers() {
+    let (mut cluster, year) = (TestCluster::bootstrapped(1, 1).await, 365 * 86_400_000);
+    cluster.reboot_with_clocks(&[year]).await;
+    cluster.nodes[&1].append(&event(1)).await.unwrap();
+    cluster.reboot_with_clocks(&[0]).await;
+    cluster.set_timer(30).await;
+    pass(SECOND).await;
+    cluster.reboot_with_clocks(&[year]).await;
+    pass(3 * SECOND).await;
+    assert_eq!(cluster.nodes[&1].state().timers.count(), 1);
 }
