@@ -101,6 +101,10 @@ class Admin:
         """`evener context retain`: set the period after which the events of a context are erased."""
         return cast('Retention', self._send("POST", "/contexts/{name}/retention", {"name": name, "drop_stubs": drop_stubs, "dry_run": dry_run, "period": period, "reason": reason}, timeout))
 
+    def timer_dropped(self, *, before: str | None = None, context: str | None = None, key: str | None = None, limit: int | None = None, timeout: float | None = None) -> DroppedTimerPage:
+        """`evener timer dropped`: list the timers that have ended without their events, with the reasons."""
+        return cast('DroppedTimerPage', self._send("GET", "/dropped-timers", {"before": before, "context": context, "key": key, "limit": limit}, timeout))
+
     def erasures(self, *, timeout: float | None = None) -> Erasures:
         """`evener erasures`: list erasures and retention periods."""
         return cast('Erasures', self._send("GET", "/erasures", {}, timeout))
@@ -359,6 +363,10 @@ class AsyncAdmin:
     async def context_retain(self, name: str, *, drop_stubs: bool | None = None, dry_run: bool | None = None, period: str, reason: str | None = None, timeout: float | None = None) -> Retention:
         """`evener context retain`: set the period after which the events of a context are erased."""
         return cast('Retention', await self._send("POST", "/contexts/{name}/retention", {"name": name, "drop_stubs": drop_stubs, "dry_run": dry_run, "period": period, "reason": reason}, timeout))
+
+    async def timer_dropped(self, *, before: str | None = None, context: str | None = None, key: str | None = None, limit: int | None = None, timeout: float | None = None) -> DroppedTimerPage:
+        """`evener timer dropped`: list the timers that have ended without their events, with the reasons."""
+        return cast('DroppedTimerPage', await self._send("GET", "/dropped-timers", {"before": before, "context": context, "key": key, "limit": limit}, timeout))
 
     async def erasures(self, *, timeout: float | None = None) -> Erasures:
         """`evener erasures`: list erasures and retention periods."""
@@ -788,6 +796,30 @@ class Disk(TypedDict):
     total_bytes: int
 
 
+class DroppedTimer(TypedDict):
+    """A timer that has ended without its event, although nobody has cancelled or replaced it."""
+
+    #: The reason in words.
+    detail: str
+    #: When it was dropped, in RFC 3339.
+    dropped: str
+    #: When it was due, in RFC 3339.
+    due: str
+    #: Its key.
+    key: str
+    #: `condition`, `revision`, `id-exists`, `erased` or `refused`.
+    reason: str
+
+
+class DroppedTimerPage(TypedDict):
+    """A page of dropped timers."""
+
+    #: The `before` of the next page, if there is one.
+    next: NotRequired[str | None]
+    #: The timers.
+    timers: list[DroppedTimer]
+
+
 class EditedPayload(TypedDict):
     """A payload as CloudEvents carries it."""
 
@@ -1133,14 +1165,20 @@ class PendingTimer(TypedDict):
 
     #: The conditions that are checked when it fires, as in an append.
     conditions: list[Any]
+    #: The cron expression by which it recurs.
+    cron: NotRequired[str | None]
     #: When it is due, in RFC 3339.
     due: str
     #: Its event as a CloudEvent; none if that was erased, so that it will not fire.
     event: NotRequired[CloudEvent | None]
+    #: The interval at which it recurs, in milliseconds.
+    every_ms: NotRequired[int | None]
     #: The revisions that are expected then, as in an append.
     expect: list[Any]
     #: Its key.
     key: str
+    #: The time zone of that expression.
+    time_zone: NotRequired[str | None]
 
 
 class Processor(TypedDict):
@@ -1314,6 +1352,8 @@ class Retention(TypedDict):
     hold: NotRequired[str | None]
     #: When the last of them was recorded.
     last_expired: NotRequired[str | None]
+    #: The live processes whose records are spared, although they are older than the period.
+    live_processes: NotRequired[int]
     #: The merged contexts that lose them too.
     merged_into: NotRequired[list[str]]
     #: The period, such as `90d`, or `forever`.
@@ -1532,6 +1572,8 @@ TimeReset = TypedDict('TimeReset', {'ahead': 'bool', 'events': 'int', 'from': 's
 class TimerPage(TypedDict):
     """A page of pending timers."""
 
+    #: Whether timers wait because the time has made an implausible step. Resuming them confirms it.
+    held: NotRequired[bool]
     #: The `after` of the next page, if there is one.
     next: NotRequired[str | None]
     #: Whether no timer of the cluster fires.
@@ -1545,6 +1587,8 @@ class TimerPage(TypedDict):
 class TimerSummary(TypedDict):
     """The timers of all contexts."""
 
+    #: Whether they wait because the time has made an implausible step. Resuming them confirms it.
+    held: NotRequired[bool]
     #: For how long the first one has been due; 0 if none is.
     overdue_seconds: float
     #: Whether none fires.

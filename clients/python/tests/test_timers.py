@@ -212,6 +212,7 @@ def test_each_occurrence_has_its_own_id_and_its_scheduled_time(evener_node, even
     evener_client.append(Timer.cancel("k"))
     ticks = settled(evener_client)
     assert len({it.id for it in ticks}) == len({it.time for it in ticks}) == len(ticks)
+    assert all(it.id.startswith("k@") for it in ticks)
     assert all(it.time.endswith(".123Z") and not it.time.startswith("2020") for it in ticks)
 
 

@@ -111,6 +111,11 @@ export class Admin {
     return this.send({ method: "POST", path: "/contexts/{name}/retention", known: ["drop_stubs", "dry_run", "period", "reason"] }, {name}, options);
   }
 
+  /** `evener timer dropped`: list the timers that have ended without their events, with the reasons. */
+  timerDropped(options: TimerDroppedOptions = {}): Promise<DroppedTimerPage> {
+    return this.send({ method: "GET", path: "/dropped-timers", known: ["before", "context", "key", "limit"] }, {}, options);
+  }
+
   /** `evener erasures`: list erasures and retention periods. */
   erasures(options: ErasuresOptions = {}): Promise<Erasures> {
     return this.send({ method: "GET", path: "/erasures", known: [] }, {}, options);
@@ -808,6 +813,28 @@ export interface DoctorOptions {
   timeout?: number;
 }
 
+/** A timer that has ended without its event, although nobody has cancelled or replaced it. */
+export interface DroppedTimer {
+  /** The reason in words. */
+  detail: string;
+  /** When it was dropped, in RFC 3339. */
+  dropped: string;
+  /** When it was due, in RFC 3339. */
+  due: string;
+  /** Its key. */
+  key: string;
+  /** `condition`, `revision`, `id-exists`, `erased` or `refused`. */
+  reason: string;
+}
+
+/** A page of dropped timers. */
+export interface DroppedTimerPage {
+  /** The `before` of the next page, if there is one. */
+  next?: string | null;
+  /** The timers. */
+  timers: Array<DroppedTimer>;
+}
+
 /** A payload as CloudEvents carries it. */
 export interface EditedPayload {
   /** JSON. */
@@ -1190,14 +1217,20 @@ export interface Overview {
 export interface PendingTimer {
   /** The conditions that are checked when it fires, as in an append. */
   conditions: Array<unknown>;
+  /** The cron expression by which it recurs. */
+  cron?: string | null;
   /** When it is due, in RFC 3339. */
   due: string;
   /** Its event as a CloudEvent; none if that was erased, so that it will not fire. */
   event?: CloudEvent | null;
+  /** The interval at which it recurs, in milliseconds. */
+  every_ms?: number | null;
   /** The revisions that are expected then, as in an append. */
   expect: Array<unknown>;
   /** Its key. */
   key: string;
+  /** The time zone of that expression. */
+  time_zone?: string | null;
 }
 
 /** A processor. */
@@ -1611,6 +1644,8 @@ export interface Retention {
   hold?: string | null;
   /** When the last of them was recorded. */
   last_expired?: string | null;
+  /** The live processes whose records are spared, although they are older than the period. */
+  live_processes?: number;
   /** The merged contexts that lose them too. */
   merged_into?: Array<string>;
   /** The period, such as `90d`, or `forever`. */
@@ -1874,6 +1909,19 @@ export interface TimerCancelOptions {
   timeout?: number;
 }
 
+export interface TimerDroppedOptions {
+  /** The `next` of the previous page. */
+  before?: string;
+  /** The name or the number of their context; by default `default`. */
+  context?: string;
+  /** Only those with this key. */
+  key?: string;
+  /** The most to return: by default 100, and at most 1,000. */
+  limit?: number;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 export interface TimerListOptions {
   /** Only those after this key: the `next` of the previous page. */
   after?: string;
@@ -1889,6 +1937,8 @@ export interface TimerListOptions {
 
 /** A page of pending timers. */
 export interface TimerPage {
+  /** Whether timers wait because the time has made an implausible step. Resuming them confirms it. */
+  held?: boolean;
   /** The `after` of the next page, if there is one. */
   next?: string | null;
   /** Whether no timer of the cluster fires. */
@@ -1919,6 +1969,8 @@ export interface TimerResumeOptions {
 
 /** The timers of all contexts. */
 export interface TimerSummary {
+  /** Whether they wait because the time has made an implausible step. Resuming them confirms it. */
+  held?: boolean;
   /** For how long the first one has been due; 0 if none is. */
   overdue_seconds: number;
   /** Whether none fires. */

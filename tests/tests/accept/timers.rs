@@ -183,3 +183,33 @@ async fn the_benchmark_of_timers_has_a_row_for_each_number_and_for_none() {
     assert_eq!(Vec::from_iter(rows.iter().map(|row| row["pending"].as_u64())), [Some(0), Some(600)]);
     assert!(rows.iter().all(|row| row["burst_per_s"].as_f64() > Some(0.0)));
 }
+
+#[tokio::test]
+async fn each_occurrence_is_appended_once_through_a_kill_until_a_condition_fails() {
+    let mut cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    run(&cluster, "timer set tick --every 1s --unless-type stop").await;
+    let mut count = 0;
+    for _ in 0..2 {
+        let (mut progress, wanted) = (Progress::begin(), count + 2);
+        while count < wanted {
+            assert!(progress.continues(count));
+            pause().await;
+            count = events(&cluster, "--type tick").await.len();
+        }
+        let leader = cluster.leader().await;
+        cluster.kill(&leader).await;
+        cluster.start(&leader).await;
+    }
+    run(&cluster, "append s --type stop").await;
+    until_pending(&cluster, 0).await;
+    let time = |event: &Value| event["id"].as_str().unwrap().strip_prefix("tick@").unwrap().parse::<u64>().unwrap();
+    let times = Vec::from_iter(events(&cluster, "--type tick").await.iter().map(time));
+    assert!(times.is_sorted_by(|a, b| a < b && (b - a).is_multiple_of(1_000)), "{times:?}");
+    assert!(run(&cluster, "timer dropped tick").await.contains("an event of type 'stop'"));
+
+    let weekly = |zone| ["timer", "set", "weekly", "--cron", "0 9 * * MON", "--time-zone", zone];
+    assert!(cluster.run_err(&weekly("Tokio")).await.1.contains("IANA name"));
+    cluster.run_ok(&weekly("Asia/Tokyo")).await;
+    let list = run(&cluster, "timer list").await;
+    assert!(list.contains("T00:00:00") && list.contains("0 9 * * MON (Asia/Tokyo)"), "{list}");
+}

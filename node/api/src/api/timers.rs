@@ -59,7 +59,10 @@ impl TimedAppend {
                     return Err(invalid(why).hint("give a plain delay or a time"));
                 }
                 // So no occurrence is appended again after the timer is set again.
-                Due::Recurring(..) => identify(event, || key.clone()),
+                Due::Recurring(..) => {
+                    (event.id, event.given_id) = (Uuid::nil(), None);
+                    identify(event, || key.clone());
+                }
                 Due::At(_) | Due::After(_) => identify(event, || format!("{}/{nth}", append.request)),
             }
             let wrong = |error| ApiError::new(&codes::BAD_EVENT, format!("the event of timer {key:?}: {error}"));
