@@ -25,6 +25,8 @@ pub(super) async fn first_expired(
     if from < services.cluster().events().first(context) {
         return Ok(Some(from));
     }
+    let live = services.look(|state, _| state.processes.get(&context).cloned()).unwrap_or_default();
+    let may_be_spared = |stream: &str| [&live.spared, &live.released].iter().any(|it| it.contains_key(&stream.into()));
     while Some(from) < to {
         let criteria = definition.criteria.clone();
         let read = move |events: &EventReader| {
@@ -35,8 +37,8 @@ pub(super) async fn first_expired(
         let page = services.fetch(read).await?;
         for stored in &page.events {
             let (position, event) = (stored.position, &stored.event);
-            // The events of one context expire in order.
-            if !event.is_erased() && !is_merged {
+            // The events of one context expire in order, except for those in the streams of live processes.
+            if !event.is_erased() && !is_merged && !event.stream.as_deref().is_some_and(may_be_spared) {
                 return Ok(None);
             }
             let is_missing = |hash| {
