@@ -23,6 +23,9 @@ pub const END_TYPE: &str = "evener.process-ended.v1";
 /// The extension of the first record after an end. It shows that the state is whole once the end is dropped.
 pub const START_EXTENSION: &str = "processstart";
 
+/// The extension of a record that follows records for later events. All others are in the order of their causes.
+pub const LATE_EXTENSION: &str = "processlate";
+
 /// The record of a change is stored before the change takes effect, by much less than this. An older record cannot
 /// have superseded a timer that has fired: it is from an attempt that failed.
 pub const CHANGE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -79,6 +82,19 @@ pub fn manager_of(stream: &str) -> Option<&str> {
     stream.split_once('/').map(|(manager, _)| manager)
 }
 
+/// Returns whether a stream is of the processes with this [`prefix`], or of another manager that has reacted to their
+/// records. Such a manager's sequence is their stream, so two managers would nest their names without end.
+#[must_use]
+pub fn derives_from(stream: &str, prefix: &str) -> bool {
+    stream.starts_with(prefix) || stream.contains(&format!("/{prefix}"))
+}
+
+/// Returns whether a record has one of the extensions of this module.
+#[must_use]
+pub fn is_marked(record: &Event, extension: &str) -> bool {
+    record.extensions.iter().any(|(name, _)| name == extension)
+}
+
 /// Returns [`Setter::process`] for a stream.
 #[must_use]
 pub fn hash(stream: &str) -> u128 {
@@ -108,12 +124,16 @@ pub struct AsOf {
     pub to: Option<Position>,
     /// Whether that is a record for this very event, which was therefore handled before.
     pub is_repeated: bool,
+    /// Whether it is handled after later events.
+    pub is_late: bool,
+    /// The position that this event had then, if it is one of a merged context. A copy of that has another order.
+    pub handled_at: Option<Position>,
     /// Whether an earlier process has ended in its stream, and nothing was recorded since.
     pub is_restart: bool,
 }
 
 impl AsOf {
-    /// Turns what a handler has emitted into what is stored. `pending` has the keys of the process's timers, if it ends.
+    /// Turns what a handler has emitted into what is stored. If the process ends, `pending` has its timers.
     pub fn complete(self, output: &mut Output, stream: &str, cause: Position, pending: Option<Vec<String>>) {
         let Output { events, timers } = output;
         if self.is_repeated {
@@ -121,16 +141,21 @@ impl AsOf {
             events.clear();
         }
         events.sort_by_key(|event| ends(event, stream));
-        if let Some(first) = events.iter_mut().find(|it| self.is_restart && it.stream.as_deref() == Some(stream)) {
-            first.extensions.retain(|(name, _)| name != START_EXTENSION);
-            first.extensions.push((START_EXTENSION.into(), "true".into()));
+        for (nth, record) in events.iter_mut().filter(|it| it.stream.as_deref() == Some(stream)).enumerate() {
+            for (mark, applies) in [(LATE_EXTENSION, self.is_late), (START_EXTENSION, self.is_restart && nth == 0)] {
+                record.extensions.retain(|(name, _)| name != mark);
+                record.extensions.extend(applies.then(|| (mark.into(), "true".into())));
+            }
         }
         match pending {
             Some(pending) => {
                 timers.iter_mut().for_each(|change| change.set = None);
                 timers.extend(pending.into_iter().map(|key| TimerChange::new(key, None)));
             }
-            None => timers.iter_mut().for_each(|it| it.setter = Some(Setter { process: hash(stream), cause })),
+            None => {
+                let (process, cause) = (hash(stream), self.handled_at.unwrap_or(cause));
+                timers.iter_mut().zip(0..).for_each(|(it, number)| it.setter = Some(Setter { process, cause, number }));
+            }
         }
     }
 }

@@ -76,6 +76,8 @@ pub struct Setter {
     pub process: u128,
     /// The position of the event that it handles.
     pub cause: Position,
+    /// The number of the change among those for that event.
+    pub number: usize,
 }
 
 /// A timer to set.

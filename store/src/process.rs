@@ -9,7 +9,7 @@ use evener_core::{
     criteria::{Criteria, Criterion},
     event::Event,
     id::{ContextId, Position},
-    process::{self, AsOf, CHANGE_TIME_MAX, END_TYPE, Origin, START_EXTENSION},
+    process::{self, AsOf, CHANGE_TIME_MAX, END_TYPE, LATE_EXTENSION, Origin, START_EXTENSION},
     timer::{Schedule, record},
 };
 use uuid::Uuid;
@@ -26,6 +26,9 @@ const NEAR_RECORDS: usize = 2;
 
 /// The latest records among which an event of a merged context is looked for, unless they were copied.
 const MOVED_RECORDS_MAX: usize = 128;
+
+/// The latest changes of timers that are examined for an event that is handled again.
+const LATER_CHANGES_MAX: usize = 1_024;
 
 /// The stream of a process.
 #[derive(Clone, Copy)]
@@ -66,12 +69,14 @@ impl<'p> ProcessStream<'p> {
     }
 
     /// Returns the state as of an event, or the present one; `None` if the event was handled before, and the process
-    /// has ended since or the event has moved.
+    /// has ended since.
     pub fn as_of(self, input: Option<Input<'_>>) -> Result<Option<AsOf>, ReadError> {
-        if input.filter(|input| input.context != self.context).map_or(Ok(false), |input| self.has_moved(input))? {
-            return Ok(None);
-        }
-        let later = input.map_or(Ok(None), |input| self.first_not_before(input))?;
+        let merged = input.filter(|input| input.context != self.context);
+        let (own, handled_at) = merged.map_or(Ok(None), |input| self.record_by_id(input))?.unzip();
+        let later = match own {
+            Some(own) => Some((own, true)),
+            None => input.map_or(Ok(None), |input| self.first_not_before(input))?,
+        };
         let (to, is_repeated) = (later.map(|(to, _)| to), later.is_some_and(|(_, is_own)| is_own));
         let (head, end) = (self.events.head(self.context), self.last_end(None)?);
         if end.zip(to).is_some_and(|(end, to)| end.position >= to) {
@@ -79,7 +84,7 @@ impl<'p> ProcessStream<'p> {
         }
         let has_gap = end.is_some() || self.events.first(self.context) > Position(0);
         let first = if has_gap { self.first_after(end)?.map(|first| first.position) } else { None };
-        let is_start = |it: Stored| it.event.extensions.iter().any(|(name, _)| name == START_EXTENSION);
+        let is_start = |it: Stored| process::is_marked(&it.event, START_EXTENSION);
         // The end itself may be dropped before the state is read.
         let from = match (end, first) {
             (Some(end), None) => head.max(end.position.next()),
@@ -87,28 +92,26 @@ impl<'p> ProcessStream<'p> {
             (None, Some(first)) if self.events.get(self.context, first)?.is_some_and(is_start) => first,
             (None, _) => Position(0),
         };
-        Ok(Some(AsOf { from, to, is_repeated, is_restart: end.is_some() && first.is_none() }))
+        let is_late = input.is_none() || to.is_some();
+        Ok(Some(AsOf { from, to, is_repeated, is_late, handled_at, is_restart: end.is_some() && first.is_none() }))
     }
 
-    /// Returns whether an event of a merged context was handled at another position, in a log that this one was copied
-    /// from. Contexts are copied one by one, so a merged one has another order there.
-    fn has_moved(self, input: Input<'_>) -> Result<bool, ReadError> {
-        let mut is_copied = false;
+    /// Returns the first record for an event of a merged context, and the position at which that was handled.
+    fn record_by_id(self, input: Input<'_>) -> Result<Option<(Position, Position)>, ReadError> {
+        let (mut is_copied, mut found) = (false, None);
         for (nth, record) in self.events.walk(Query { backwards: true, ..self.since(Position(0)) }).enumerate() {
             let record = record?;
-            if nth >= MOVED_RECORDS_MAX && !is_copied {
+            let Some(Origin { cause, position: Some(at), .. }) = Origin::of_record(&record.event) else { continue };
+            let has_moved = || self.events.get(input.context, at).map(|it| it.is_none_or(|it| it.event.id != cause));
+            // Two sources may use one id.
+            if cause == input.id && (at == input.stored.position || has_moved()?) {
+                found = Some((record.position, at));
+            } else if found.is_some() || (nth >= MOVED_RECORDS_MAX && !is_copied && !has_moved()?) {
                 break;
             }
-            if let Some(Origin { cause, position: Some(position), .. }) = Origin::of_record(&record.event)
-                && (cause == input.id || nth + 1 == MOVED_RECORDS_MAX)
-            {
-                is_copied = self.events.get(input.context, position)?.is_none_or(|it| it.event.id != cause);
-                if is_copied && cause == input.id {
-                    return Ok(true);
-                }
-            }
+            is_copied = nth >= MOVED_RECORDS_MAX;
         }
-        Ok(false)
+        Ok(found)
     }
 
     /// Returns the position of the first record for an event or a later one, and whether it is for that event.
@@ -117,13 +120,14 @@ impl<'p> ProcessStream<'p> {
         // Positions of different contexts cannot be compared.
         let later = self.since(if input.context == self.context { position.next() } else { Position(0) });
         let cause = |record: &Stored| self.cause(input, Origin::of_record(&record.event));
-        let is_record = |it: &Result<Stored, _>| !it.as_ref().is_ok_and(|it| Origin::of_record(&it.event).is_none());
+        let is_unordered = |it: &Event| Origin::of_record(it).is_none() || process::is_marked(it, LATE_EXTENSION);
+        let is_ordered = |it: &Result<Stored, _>| !it.as_ref().is_ok_and(|it| is_unordered(&it.event));
         let near = if input.context == self.context { NEAR_RECORDS } else { 0 };
         let mut records = self.events.walk(later);
         for nth in 0.. {
             // Behind a backlog, there may be many, and all are for earlier events.
             if nth == near {
-                let last = self.events.walk(Query { backwards: true, ..later }).find(is_record).transpose()?;
+                let last = self.events.walk(Query { backwards: true, ..later }).find(is_ordered).transpose()?;
                 if last.as_ref().map_or(Ok(None), cause)? < Some(position) {
                     break;
                 }
@@ -191,6 +195,14 @@ impl<'p> ProcessStream<'p> {
             }
         }
         Ok(false)
+    }
+
+    /// Returns the keys of the timers that the process has changed for events after a position.
+    pub fn changed_after(self, cause: Position) -> Result<Vec<String>, ReadError> {
+        let criteria = &self.changes(self.tag());
+        let changes = self.events.walk(Query { criteria, backwards: true, ..Query::all(ContextId::TIMERS) });
+        let key = |it: Stored| (record::cause(&it.event) > Some(cause)).then_some(it.event.source);
+        changes.take(LATER_CHANGES_MAX).filter_map(|change| change.map(key).transpose()).collect()
     }
 
     /// Returns the keys of the timers that the process has set, among those of a schedule that the index has reached.

@@ -4,7 +4,12 @@
 //! an exception for each one's stream. Once a process has ended, the next expiry removes its exception. So the state
 //! lists only processes that are older than the retention period.
 
-use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    sync::Arc,
+    vec::Vec,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +26,8 @@ pub const SPARED_PROCESSES_MAX: usize = 500_000;
 pub struct LiveProcesses {
     /// The names of the process managers, each with the entry that has deleted it, if any.
     pub managers: BTreeMap<String, Option<LogIndex>>,
+    /// Those of them that are only presumed to be managers: they are from before the upgrade, and have not run since.
+    pub presumed: BTreeSet<String>,
     /// The spared streams, each with the entry of its process's first record.
     pub spared: SharedMap<Arc<str>, LogIndex>,
     /// The streams of which the next expiry takes spared events, each with the entry of the first one.
@@ -62,4 +69,6 @@ pub enum LiveChange {
     Manages(ProcessorId),
     /// The leader has searched a context.
     Found(ContextId, Found),
+    /// A processor that is presumed to have a process manager has none.
+    Plain(ProcessorId),
 }

@@ -124,3 +124,13 @@ fn no_remedy_can_lose_anything() {
     }
     assert_eq!(findings.iter().filter(|it| it.last_resort.as_deref().is_some_and(is_final)).count(), 4);
 }
+
+#[test]
+fn held_timers_are_not_also_overdue_and_kept_stubs_name_their_process() {
+    let found = assessed(&[], |facts| {
+        (facts.overdue, facts.clock_step) = ([("c".into(), 2 * LIMIT)].into(), Some(9_000 * LIMIT));
+        facts.kept_stubs.push(("c".into(), "p/a b".into()));
+    });
+    let remedies = Vec::from_iter(found.findings.iter().map(|it| it.remedy.as_str()));
+    assert_eq!(remedies, ["evener timer resume --dry-run", "evener read --context c --stream 'p/a b'"]);
+}

@@ -271,6 +271,9 @@ impl State {
             if self.level < FeatureLevel::SAFEGUARDS && level >= FeatureLevel::SAFEGUARDS {
                 self.release_deleted_names(index);
             }
+            if self.level < FeatureLevel::PROCESSES && level >= FeatureLevel::PROCESSES {
+                self.presume_managers();
+            }
             self.level = level;
             self.mark_changed(index);
         }

@@ -66,7 +66,7 @@ pub fn completed(mut record: Event, change: &TimerChange) -> Event {
     let (every, cron, zone) = change.recurrence().cloned().map(Recurrence::into_parts).unwrap_or_default();
     let parts = [("every", every.map(|ms| ms.to_string())), ("cron", cron), ("zone", zone)];
     record.extensions.extend(parts.into_iter().filter_map(|(name, value)| Some((name.into(), value?))));
-    if let Some(Setter { process, cause }) = change.setter {
+    if let Some(Setter { process, cause, .. }) = change.setter {
         record.tags.push(process_tag(process));
         record.tags.extend(change.set.iter().map(|timer| event_tag(timer.event.id)));
         record.schema = Some(cause.0.to_string());

@@ -1,14 +1,25 @@
 //! Processes that end, lag, are copied or outlast the retention period; and timers that recur or are dropped.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::{Duration, UNIX_EPOCH},
+};
 
+use evener_cluster::sim_wire::{Settings, SimClock, SimNet};
+use evener_core::time::Timestamp;
+use evener_store::disk::{DiskImage, MemoryDisk};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::{
-    Aggregate, Criteria, Emit, Erased, Event, Meta, Node, Position, Process, Processor, Result, Snapshots, Timer,
+    Aggregate, Criteria, Emit, Erased, Event, Meta, Node, Position, Process, Processor, ResetAt, ResetOptions,
+    ResetRequest, Result, Snapshots, Timer,
     engine::{Erase, ListDroppedTimers, ListErasures, ListTimers, Retain},
     handler::Raw,
+    node::{Environment, NodeBuilder},
     stores::EventStore,
     testing::Scenario,
 };
@@ -60,8 +71,17 @@ async fn manage(input: Input, meta: Meta, mut count: Process<Count>, emit: Emit)
     }
 }
 
+/// Returns an ephemeral node whose wall clock follows the paused time too.
+fn builder() -> NodeBuilder {
+    let runtime = tokio::runtime::Handle::current();
+    let disk = MemoryDisk::with(DiskImage::default(), Arc::new(move |job| drop(runtime.spawn(async move { job() }))));
+    let transport = Arc::new(SimNet::new(Settings::seeded(1)).host("127.0.0.1"));
+    let clock = Arc::new(SimClock::new(Timestamp(1_800_000_000_000)));
+    Node::ephemeral().with_environment(Environment { disk: Arc::new(disk), transport, clock, seed: 1 })
+}
+
 async fn start() -> Node {
-    Node::ephemeral().processor(Processor::new("p").on(manage)).start().await.unwrap()
+    builder().processor(Processor::new("p").on(manage)).start().await.unwrap()
 }
 
 async fn send(node: &Node, stream: &str, inputs: impl Into<Vec<Input>>) {
@@ -163,15 +183,18 @@ async fn a_lagging_process_ignores_superseded_timers_and_so_does_its_copy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn managers_without_types_get_no_records() {
+async fn managers_without_types_get_the_records_of_each_other_but_nothing_that_follows_from_their_own() {
     async fn count(_: Raw, mut count: Process<Count>) -> Result {
         count.record(Counted { before: count.0 })
     }
-    let node = Node::ephemeral().processor(Processor::new("p").on_any(count));
+    let node = builder().processor(Processor::new("p").on_any(count));
     let node = node.processor(Processor::new("q").on_any(count)).start().await.unwrap();
     node.append("a", [Input::Step]).await.unwrap();
     sleep(3 * SECOND).await;
-    assert_eq!(node.read(Criteria::ANY).await.unwrap().events.len(), 3);
+    let log = node.read(Criteria::ANY).await.unwrap().events;
+    let mut streams = Vec::from_iter(log.into_iter().filter_map(|it| it.event.stream));
+    streams.sort();
+    assert_eq!(streams, ["a", "p/a", "p/q/a", "q/a", "q/p/a"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,7 +208,7 @@ async fn a_scenario_advances_the_time_from_which_a_delay_counts() {
 
 #[tokio::test(start_paused = true)]
 async fn each_occurrence_is_appended_once_even_if_the_timer_is_set_again() {
-    let node = Node::ephemeral().start().await.unwrap();
+    let node = builder().start().await.unwrap();
     for _ in 0..20 {
         node.timer(Timer::every("tick", 10 * SECOND, "ticks", Input::Wake).starting_at(UNIX_EPOCH)).await.unwrap();
         sleep(2 * SECOND).await;
@@ -201,7 +224,7 @@ async fn each_occurrence_is_appended_once_even_if_the_timer_is_set_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_timer_that_does_not_fire_is_listed_with_its_reason() {
-    let node = Node::ephemeral().start().await.unwrap();
+    let node = builder().start().await.unwrap();
     node.append("a", [Input::Step]).await.unwrap();
     let stored = node.read(Criteria::ANY).await.unwrap().events.remove(0).event;
     node.timer(Timer::every("condition", 5 * SECOND, "a", Input::Wake).unless(Criteria::ANY, Position(0)))
@@ -220,4 +243,33 @@ async fn a_timer_that_does_not_fire_is_listed_with_its_reason() {
         request.before = page.next;
     }
     assert_eq!((request.before, pending(&node).await.len()), (None, 0));
+}
+
+async fn handle_again(node: &Node) {
+    let (request, options) = (ResetRequest::to(ResetAt::Beginning), ResetOptions::default().as_new());
+    node.processor("p").reset_with(request, options).await.unwrap();
+    sleep(5 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_revives_no_timer_that_the_process_has_cancelled() {
+    let node = start().await;
+    send(&node, "a", [Input::Snooze { seconds: 2 }, Input::Cancel, Input::Step]).await;
+    sleep(5 * SECOND).await;
+    handle_again(&node).await;
+    assert_eq!(node.read(Criteria::types(["wake"])).await.unwrap().events, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_record_does_not_hide_that_later_events_were_handled() {
+    static IS_AGAIN: AtomicBool = AtomicBool::new(false);
+    async fn count(input: Input, mut count: Process<Count>) -> Result {
+        let records = usize::from(input == Input::Step) + usize::from(IS_AGAIN.load(Relaxed));
+        (0..records).try_for_each(|_| count.record(Counted { before: count.0 }))
+    }
+    let node = builder().processor(Processor::new("p").on(count)).start().await.unwrap();
+    send(&node, "a", [vec![Input::Wake], vec![Input::Step; 5]].concat()).await;
+    IS_AGAIN.store(true, Relaxed);
+    handle_again(&node).await;
+    assert_eq!(seen(&node, "a").await, [0, 1, 2, 3, 4, 0]);
 }

@@ -10,9 +10,9 @@ use crate::{
         Erase, Erasure, Target,
         live::{Found, LiveChange, LiveProcesses, SPARED_PROCESSES_MAX, Searched},
     },
-    id::{ContextId, LogIndex},
+    id::{ContextId, FeatureLevel, LogIndex},
     process::manager_of,
-    processor::Processor,
+    processor::{Handler, Processor},
     state::State,
     version::split,
 };
@@ -29,7 +29,31 @@ impl State {
     #[must_use]
     pub fn is_manager(&self, Processor { definition, .. }: &Processor) -> bool {
         let live = self.processes.get(&self.emits_to(definition.context));
-        live.is_some_and(|live| live.managers.get(split(&definition.name).0) == Some(&None))
+        let name = split(&definition.name).0;
+        live.is_some_and(|live| live.managers.get(name) == Some(&None) && !live.presumed.contains(name))
+    }
+
+    /// Returns what the log has to learn about a processor whose program is running.
+    #[must_use]
+    pub fn manager_news(&self, processor: &Processor, has_manager: bool) -> Option<LiveChange> {
+        let live = self.processes.get(&self.emits_to(processor.definition.context));
+        let is_presumed = live.is_some_and(|live| live.presumed.contains(split(&processor.definition.name).0));
+        match has_manager {
+            _ if self.level < FeatureLevel::PROCESSES => None,
+            true => (!self.is_manager(processor)).then_some(LiveChange::Manages(processor.id)),
+            false => is_presumed.then_some(LiveChange::Plain(processor.id)),
+        }
+    }
+
+    /// Spares the processes of existing processors from the upgrade on, even while their programs are down.
+    pub(in crate::state) fn presume_managers(&mut self) {
+        for Processor { definition, .. } in self.processors.values() {
+            if matches!(definition.handler, Handler::Embedded | Handler::Remote) {
+                let live = self.processes.entry(self.emits_to(definition.context)).or_default();
+                live.managers.insert(split(&definition.name).0.into(), None);
+                live.presumed.insert(split(&definition.name).0.into());
+            }
+        }
     }
 
     /// Returns whether retention can spare further processes.
@@ -46,18 +70,26 @@ impl State {
     }
 
     pub(super) fn change_live(&mut self, index: LogIndex, change: &LiveChange) -> Outcome {
-        match change {
-            LiveChange::Found(context, found) => self.spare(index, *context, found),
-            LiveChange::Manages(id) => {
-                if let Some(Processor { definition, .. }) = self.processors.get(id).filter(|it| !self.is_manager(it)) {
-                    let live = self.processes.entry(self.emits_to(definition.context)).or_default();
-                    live.managers.insert(split(&definition.name).0.into(), None);
-                    live.searched = Searched { ends: live.searched.ends, ..Searched::default() };
-                    (live.changed, self.changed) = (index, index);
-                }
-                Outcome::Done
-            }
+        let (id, manages) = match change {
+            LiveChange::Found(context, found) => return self.spare(index, *context, found),
+            LiveChange::Manages(id) => (id, true),
+            LiveChange::Plain(id) => (id, false),
+        };
+        let processor = self.processors.get(id).filter(|it| self.manager_news(it, manages).is_some());
+        let Some(Processor { definition, .. }) = processor else { return Outcome::Done };
+        let live = self.processes.entry(self.emits_to(definition.context)).or_default();
+        let name = split(&definition.name).0;
+        live.presumed.remove(name);
+        if manages {
+            live.managers.insert(name.into(), None);
+            live.searched = Searched { ends: live.searched.ends, ..Searched::default() };
+        } else if live.spared.is_empty() {
+            live.managers.remove(name);
+        } else {
+            live.managers.insert(name.into(), Some(index));
         }
+        (live.changed, self.changed) = (index, index);
+        Outcome::Done
     }
 
     fn spare(&mut self, index: LogIndex, context: ContextId, found: &Found) -> Outcome {
@@ -72,6 +104,7 @@ impl State {
         let mut streams = Vec::from_iter(found.streams.iter().map(|(name, from)| (Arc::from(name.as_str()), *from)));
         for manager in &found.forgotten {
             live.managers.remove(manager);
+            live.presumed.remove(manager);
             let own = live.spared.keys().filter(|stream| manager_of(stream) == Some(manager));
             streams.extend(own.map(|stream| (stream.clone(), None)));
         }
@@ -79,7 +112,8 @@ impl State {
             // A rule changes only in a round, unless that changes nothing that is erased.
             let ruled = live.spared.remove(&stream).map(|old| *live.released.get_or_insert_with(&stream, || old));
             let ruled = ruled.or_else(|| live.released.get(&stream).copied());
-            let Some(from) = from else { continue };
+            let is_managed = manager_of(&stream).is_some_and(|manager| live.managers.contains_key(manager));
+            let Some(from) = from.filter(|_| is_managed) else { continue };
             let from = from.max(ruled.unwrap_or_else(|| self.storage.rules.all_before(context)));
             if ruled.is_none() {
                 self.storage.rules.spare(context, &stream, from);
@@ -186,6 +220,14 @@ mod tests {
         state.find(23, "p/b", None);
         state.run_erasure(24, Target::Expired(LogIndex(20)));
         assert_eq!((state.first_left(), state.storage.rules.count()), ([20; 3], 0));
+    }
+
+    #[test]
+    fn the_step_that_forgets_a_manager_spares_none_of_its_processes() {
+        let (mut state, streams) = (State::with_manager(), vec![("p/a".into(), Some(LogIndex(2)))]);
+        state.spare(LogIndex(9), OWN, &Found { streams, forgotten: vec!["p".into()], ..Found::default() });
+        state.run_erasure(10, Target::Expired(LogIndex(8)));
+        assert_eq!(state.first_left(), [8; 3]);
     }
 
     #[test]

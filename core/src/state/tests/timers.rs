@@ -173,3 +173,19 @@ fn an_occurrence_moves_its_timer_once_and_a_refused_one_leaves_it_for_the_reason
     assert!(matches!(log.fire(&log.seen(), anything()), Outcome::AppendRefused(_)));
     assert_eq!(log.pending().unwrap().due, Timestamp(9));
 }
+
+#[test]
+fn a_processor_from_before_the_upgrade_is_presumed_to_have_processes_until_its_program_runs() {
+    for has_manager in [false, true] {
+        let mut log = Log::with_timer();
+        log.create(OnError::SetAside);
+        log.state.members.values_mut().for_each(|member| member.level = FeatureLevel::PROCESSES);
+        assert_eq!(log.state.manager_news(log.processor(), has_manager), None);
+        log.apply(Command::RaiseLevel(FeatureLevel::PROCESSES));
+        let seen = |log: &Log| (log.state.processes[&OWN].managers.len() == 1, log.state.is_manager(log.processor()));
+        assert_eq!(seen(&log), (true, false));
+        let news = log.state.manager_news(log.processor(), has_manager).unwrap();
+        log.apply(Command::Storage(StorageChange::Live(news)));
+        assert_eq!((seen(&log), log.state.manager_news(log.processor(), false)), ((has_manager, has_manager), None));
+    }
+}

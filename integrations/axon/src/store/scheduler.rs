@@ -62,6 +62,6 @@ async fn schedule(session: &Session, token: Uuid, instant: i64, event: Option<Ev
 
 async fn change(session: &Session, token: Uuid, set: Option<NewTimer>) -> Result<(), Status> {
     let append = append::Request { context: session.context(), request: Uuid::new_v4(), ..append::Request::default() };
-    let request = TimedAppend { append, timers: vec![TimerChange { key: format!("axon-{token}"), set }] };
+    let request = TimedAppend { append, timers: vec![TimerChange::new(format!("axon-{token}"), set)] };
     session.caller().get(request).await.map(drop).map_err(|error| session.status(error))
 }

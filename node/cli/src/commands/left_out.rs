@@ -26,8 +26,8 @@ pub(super) async fn note_not_copied(client: &Client, read_args: &ReadArgs) {
     let contexts = client.clone().within(NOTE_WAIT).get(ask::Contexts).await.unwrap_or_default();
     for merged in contexts.iter().filter(|it| it.merges.iter().any(|source| context::of(source) == copied)) {
         eprintln!(
-            "left out: the order of the merged context '{}'; at the destination, start its processors at the head, or \
-             they emit again",
+            "left out: the order of the merged context '{}'; its processors at the destination may emit again for \
+             these events, unless they start at the head",
             merged.name
         );
     }

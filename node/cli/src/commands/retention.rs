@@ -206,5 +206,8 @@ fn reset(TimeReset { ahead, from, to, events, .. }: &TimeReset, is_trial: bool) 
         return "no change: the log's time is not ahead of the clocks".into();
     }
     let (verb, events) = (if is_trial { "would set" } else { "set" }, some(*events, "event"));
-    format!("{verb} the log's time back from {from} to {to}; selections by time then take {events} as recorded now")
+    format!(
+        "{verb} the log's time back from {from} to {to}; selections by time then take {events} as recorded now\n\
+         timers keep their due times; set those again that were set or have recurred by the wrong clock"
+    )
 }

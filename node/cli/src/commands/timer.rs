@@ -76,7 +76,8 @@ pub(super) struct SetArgs {
     #[arg(long, value_name = "TIME", value_parser = args::time, group = "due", conflicts_with = "after")]
     at: Option<Timestamp>,
     /// Fire repeatedly at this interval, such as 10m; --in or --at sets the first time
-    #[arg(long, value_name = "TIME", value_parser = args::duration, group = "due", conflicts_with_all = ["cron", "time_zone"])]
+    #[arg(long, value_name = "TIME", value_parser = args::duration, group = "due")]
+    #[arg(conflicts_with_all = ["cron", "time_zone"])]
     every: Option<Duration>,
     /// Fire repeatedly by a cron expression: minute, hour, day, month and weekday
     #[arg(long, value_name = "EXPRESSION", group = "due")]
@@ -142,7 +143,8 @@ pub(super) struct DroppedArgs {
     #[arg(long, value_name = "CURSOR")]
     before: Option<String>,
     /// List at most this many timers, the latest first
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=TIMERS_PAGE_MAX), default_value_t = 100)]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=TIMERS_PAGE_MAX))]
+    #[arg(default_value_t = 100)]
     limit: u64,
     #[command(flatten)]
     place: Place,

@@ -1,11 +1,11 @@
 //! Announces the workers that are connected to this node, so that the segments of remote processors follow them,
 //! and which processors have process managers, so that retention spares their processes.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
     command::{Command, WorkerChange},
-    erasure::{StorageChange, live::LiveChange},
+    erasure::StorageChange,
     id::{FeatureLevel, NodeId, SessionId},
     processor::{Handler, Processor},
     state::State,
@@ -19,14 +19,14 @@ use crate::runners::remote::{Placement, RemotePrograms};
 const SETTLE_WAIT: Duration = Duration::from_millis(50);
 
 /// Keeps the log in step with the connected workers, until the node stops.
-pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms, embedded_managers: BTreeSet<String>) {
+pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms, embedded: BTreeMap<String, bool>) {
     let (mut changes, mut session, mut connections) = (services.changes(), services.session(), remote.changes());
     let pending = || {
         let session = *services.session().borrow();
         services.look(|state, _| {
             let mut commands = reconcile(state, services.me(), session, &remote);
-            if session.is_some() && state.level >= FeatureLevel::PROCESSES {
-                commands.extend(new_managers(state, &remote, &embedded_managers));
+            if session.is_some() {
+                commands.extend(manager_news(state, &remote, &embedded));
             }
             commands
         })
@@ -48,13 +48,18 @@ pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms, emb
     }
 }
 
-fn new_managers(state: &State, remote: &RemotePrograms, embedded: &BTreeSet<String>) -> impl Iterator<Item = Command> {
+/// `embedded` says of each embedded processor whether it has a process manager.
+fn manager_news(
+    state: &State,
+    remote: &RemotePrograms,
+    embedded: &BTreeMap<String, bool>,
+) -> impl Iterator<Item = Command> {
     let has_manager = |Processor { definition, .. }: &Processor| match definition.handler {
         Handler::Remote => remote.has_manager(&definition.name),
-        _ => embedded.contains(&definition.name),
+        _ => embedded.get(&definition.name).copied(),
     };
-    let new = state.processors.values().filter(move |it| has_manager(it) && !state.is_manager(it));
-    new.map(|processor| Command::Storage(StorageChange::Live(LiveChange::Manages(processor.id))))
+    let news = state.processors.values().filter_map(move |it| state.manager_news(it, has_manager(it)?));
+    news.map(|change| Command::Storage(StorageChange::Live(change)))
 }
 
 /// Passes the placement of each remote processor to its workers, and returns the announcements that the log lacks.

@@ -68,8 +68,8 @@ impl Actor for Root {
         let services = arguments.services.clone();
         let row = StatusRow::new(&services.board, "node", "node", None, services.wall());
         let mut tasks = JoinSet::new();
-        let managers = arguments.runners.embedded.iter().filter(|(_, runner)| runner.has_own_streams());
-        let managers = managers.map(|(name, _)| name.clone()).collect();
+        let managers =
+            arguments.runners.embedded.iter().map(|(name, it)| (name.clone(), it.has_own_streams())).collect();
         tasks.spawn(super::announcer::run(services.clone(), arguments.runners.settings.remote.clone(), managers));
         tasks.spawn(watch_state(services, me.clone()));
         let mut state = State {

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    command::Output,
+    command::{Command, Output},
+    erasure::StorageChange,
     id::Position,
     process::{self, END_TYPE, Origin},
     state::State,
@@ -62,15 +63,34 @@ impl HandlingNode {
             (Some(as_of), Verdict::Emitted { events }) if self.has_manager() => (*as_of, events),
             (_, verdict) => return Ok(verdict),
         };
+        self.register().await?;
         let mut pending = None;
-        if !as_of.is_repeated && events.iter().any(|event| process::ends(event, &own.name)) {
+        let ends = !as_of.is_repeated && events.iter().any(|event| process::ends(event, &own.name));
+        if ends {
             let context = self.emits_to();
             let schedule = self.services.look(|state, _| state.timers.contexts.get(&context).cloned());
             pending = Some(self.search(&own, move |stream| stream.pending(&schedule.unwrap_or_default())).await?);
         }
         let mut output = Output { events, timers: self.timers.take(position) };
         as_of.complete(&mut output, &own.name, position, pending);
+        // A timer that a later event has cancelled could fire before that event is handled again.
+        if as_of.to.is_some() && !ends && !output.timers.is_empty() {
+            let cause = as_of.handled_at.unwrap_or(position);
+            let overtaken = self.search(&own, move |stream| stream.changed_after(cause)).await?;
+            output.timers.retain(|change| !overtaken.contains(&change.key));
+        }
         Ok(if output == Output::default() { Verdict::Handled } else { self.timers.verdict(position, output) })
+    }
+
+    /// Makes the log know the manager before it has any record of it.
+    async fn register(&self) -> Result<(), Verdict> {
+        let news = self.services.look(|state, _| state.manager_news(state.processors.get(&self.processor_id)?, true));
+        if let Some(change) = news {
+            let command = Command::Storage(StorageChange::Live(change));
+            let failed = |error| Verdict::unable(format!("failed to register the process manager: {error}"));
+            self.services.cluster().propose(command).await.map_err(failed)?;
+        }
+        Ok(())
     }
 
     fn has_manager(&self) -> bool {
@@ -79,17 +99,20 @@ impl HandlingNode {
         self.runner.has_manager().unwrap_or_else(|| self.services.look(is_known))
     }
 
-    /// Returns whether an event is a record of any process manager, and the processor does not name its type.
+    /// Returns whether an event is an end or follows from its own records, unless the processor names its type.
     fn is_unnamed_record(&self, state: &State, delivery: &Delivery) -> bool {
         let event = &delivery.stored.event;
         let is_of_manager = |Origin { processor, .. }| {
             processor == split(&self.processor).0
                 || state.processes.values().any(|it| it.managers.contains_key(processor))
         };
+        let is_own =
+            |stream| process::derives_from(stream, &process::prefix(split(&self.processor).0, &self.component));
+        let is_echo =
+            Origin::of_record(event).is_some_and(is_of_manager) && event.stream.as_deref().is_some_and(is_own);
         let mut criteria =
             state.processors.get(&self.processor_id).into_iter().flat_map(|it| &it.definition.criteria.0);
-        (event.kind == END_TYPE || Origin::of_record(event).is_some_and(is_of_manager))
-            && !criteria.any(|item| item.types.contains(&event.kind))
+        (event.kind == END_TYPE || is_echo) && !criteria.any(|item| item.types.contains(&event.kind))
     }
 
     /// Returns whether a promotion delivers an event out of order. Such events must see each other's records.

@@ -33,12 +33,13 @@ impl HandlingNode {
         }
         let reader = self.services.cluster().events();
         let (dropped, head) = (Position(1)..reader.first(context), reader.head(context));
-        for (nth, TimerChange { key, set, .. }) in timers.iter_mut().enumerate() {
+        for (nth, TimerChange { key, set, setter }) in timers.iter_mut().enumerate() {
             let wrong = |why: &str| format!("the timer {key:?} of the handler is invalid: {why}");
             check_key(key).map_err(wrong)?;
             let Some(timer) = set else { continue };
+            let (position, nth) = setter.map_or((cause.event.position, nth), |it| (it.cause, it.number));
             // The sources of a merged context may use one id for different events.
-            let position = if is_merged { format!("{}/", cause.event.position) } else { String::new() };
+            let position = if is_merged { format!("{position}/") } else { String::new() };
             identify(&mut timer.event, cause, format_args!("{position}timer-{nth}"));
             check_event(&mut timer.event).map_err(|why| wrong(&why))?;
             if let Due::AfterEvent(_, recorded) = &mut timer.due {

@@ -65,9 +65,9 @@ pub(super) struct Pool {
 }
 
 impl RemotePrograms {
-    /// Returns whether a connected worker of a processor has a process manager.
-    pub(crate) fn has_manager(&self, processor: &str) -> bool {
-        self.pool(processor).programs.borrow().iter().any(|program| program.abilities.own_streams)
+    /// Returns whether a connected worker of a processor has a process manager; `None` if none is connected.
+    pub(crate) fn has_manager(&self, processor: &str) -> Option<bool> {
+        self.pool(processor).programs.borrow().iter().map(|program| program.abilities.own_streams).max()
     }
 
     /// Watches programs connect, disconnect, hang and recover.
