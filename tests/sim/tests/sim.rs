@@ -2,6 +2,8 @@
 //! (`seeds/`), must keep every promise. Three seeds are run twice, and must give the same trace.
 #![allow(clippy::unwrap_used, reason = "the panic of a test is its report")]
 
+mod pairs;
+
 use std::{fs, process::Command};
 
 const SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/seeds");

@@ -153,6 +153,8 @@ pub(crate) const BANS: &[Ban] = &[
             "node/src/tests/checkpoint_tests.rs",
             "node/src/tests/long_sequence_tests.rs",
             "node/src/tests/work_tests.rs",
+            // Its clock is paused, but not by the attribute of a test.
+            "tests/sim/tests/pairs/",
             "tests/tests/accept/",
             "tests/tests/mongodb/server.rs",
         ],

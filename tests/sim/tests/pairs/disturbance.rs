@@ -1,0 +1,321 @@
+//! The disturbances: what an operator does for each, and the evidence that it took effect.
+
+use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+
+use evener::{
+    ContextId, Criteria, Erased, Position, Promotion, RawEvent, ResetAt, ResetOptions, ResetRequest,
+    engine::{ConfirmExpiry, Erase, OperationState, PauseTimers, Read, ResumeTimers, Retain},
+    storage::on_disks,
+    stores::{self, EventStore},
+};
+use evener_cluster::restore::NewCluster;
+use evener_core::{
+    context,
+    id::{ClusterId, Incarnation},
+};
+use evener_store::disk::{DiskImage, MemoryDisk};
+use futures::future::try_join_all;
+use tokio::time::sleep;
+
+use super::{
+    Fallible,
+    differences::Move,
+    run::{Run, contexts, managers},
+    script::PERIOD,
+    shop::{Action, MANAGER, tab_of},
+    site::{CHUNK_BYTES, Site},
+};
+
+/// The customer whose streams are erased.
+pub(super) const GUEST: &str = "guest";
+/// The context whose events fill chunks for the archive.
+const FILLER: &str = "filler";
+/// The time in which a paused manager stores what it has handled.
+const DRAIN_TIME: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Disturbance {
+    /// The manager stands still for longer than the retention period.
+    Lag,
+    Retention,
+    /// Retention that drops stubs.
+    Stubs,
+    /// Another customer is erased, who has a live process and a timer.
+    Erasure,
+    Archive,
+    /// A backup is restored, and the newer events are imported.
+    Restore,
+    /// The application moves to a new cluster with a copy of its events.
+    Copy,
+    /// The manager is reset to the beginning: for a replay, and later as new.
+    Reset,
+    Promotion,
+    Split,
+    /// Customers' events have their own context, which the manager reads merged with `default`.
+    Merged,
+}
+
+impl Disturbance {
+    pub(super) const ALL: [Self; 11] = [
+        Self::Lag,
+        Self::Retention,
+        Self::Stubs,
+        Self::Erasure,
+        Self::Archive,
+        Self::Restore,
+        Self::Copy,
+        Self::Reset,
+        Self::Promotion,
+        Self::Split,
+        Self::Merged,
+    ];
+}
+
+/// A step of a disturbance.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operation {
+    Pause,
+    Resume,
+    AdmitGuest,
+    EraseGuest,
+    BackUp,
+    Restore,
+    Copy,
+    Replay,
+    ResetAsNew,
+    Deploy,
+    Promote,
+    Split,
+}
+
+impl Operation {
+    pub(super) const fn disturbance(self) -> Disturbance {
+        match self {
+            Self::Pause | Self::Resume => Disturbance::Lag,
+            Self::AdmitGuest | Self::EraseGuest => Disturbance::Erasure,
+            Self::BackUp | Self::Restore => Disturbance::Restore,
+            Self::Copy => Disturbance::Copy,
+            Self::Replay | Self::ResetAsNew => Disturbance::Reset,
+            Self::Deploy | Self::Promote => Disturbance::Promotion,
+            Self::Split => Disturbance::Split,
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Sets up a new cluster.
+    pub(super) async fn configure(&mut self) -> Fallible {
+        let node = &self.site.node;
+        node.context(FILLER).create().await?;
+        for name in if self.has_retention() { contexts(self.case) } else { &[] } {
+            let mut retain = Retain::new(*name, Some(Duration::from_secs(PERIOD)));
+            node.get(retain.clone()).await?;
+            retain.drop_stubs = true;
+            if self.has(Disturbance::Stubs)
+                && let Err(refusal) = node.get(retain).await
+            {
+                self.outcome.reports.refusal = Some(refusal.message);
+                self.effective.insert(Disturbance::Stubs);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fills chunks for the archive, and looks for the effects of the disturbances that have no steps.
+    pub(super) async fn keep_disturbing(&mut self) -> Fallible {
+        let node = &self.site.node;
+        if self.has(Disturbance::Archive) {
+            let data = vec![b'1'; usize::try_from(CHUNK_BYTES / 8)?];
+            let (id, kind, source) = (self.rng.uuid(), FILLER.into(), FILLER.into());
+            let event = RawEvent {
+                id,
+                kind,
+                source,
+                data,
+                data_kind: evener_core::event::DataKind::Json,
+                ..RawEvent::default()
+            };
+            node.context(FILLER).append_raw([event]).await?;
+        }
+        let oldest = async || node.read(Criteria::ANY).erased(Erased::Stubs).limit(1).await.map(|page| page.events);
+        for disturbance in self.case {
+            let is_effective = match disturbance {
+                _ if self.effective.contains(disturbance) => continue,
+                Disturbance::Retention => oldest().await?.iter().any(|it| it.event.is_erased()),
+                Disturbance::Stubs => oldest().await?.iter().any(|it| it.event.kind == "evener.events-dropped.v1"),
+                Disturbance::Archive => super::leftovers::has_payload_only_in_bucket(&self.site),
+                Disturbance::Merged => {
+                    node.processor(MANAGER).status().await?.head > node.head(ContextId::DEFAULT).await?.0
+                }
+                _ => false,
+            };
+            self.effective.extend(is_effective.then_some(*disturbance));
+        }
+        Ok(())
+    }
+
+    /// Performs a step, and fails unless it takes effect.
+    pub(super) async fn operate(&mut self, operation: Operation) -> Fallible {
+        match operation {
+            Operation::Pause => {
+                self.paused_since = Some(self.started.elapsed());
+                self.set_paused(true).await?;
+            }
+            Operation::Resume => self.resume().await?,
+            Operation::AdmitGuest => {
+                let visit = Action::Visit { customer: GUEST.into(), term: Some(3_600) };
+                visit.perform(&self.site.node, self.door(), 0).await?;
+            }
+            Operation::EraseGuest => self.erase_guest().await?,
+            Operation::BackUp => {
+                let directory = MemoryDisk::with(DiskImage::default(), Arc::new(|_| {}));
+                on_disks::backup(&self.site.node.running().unwrap().engine, &directory, 1 << 30).await?;
+                self.backup = Some(directory.image());
+            }
+            Operation::Restore => self.restore().await?,
+            Operation::Copy => self.move_to(None).await?,
+            Operation::Replay => self.reset(ResetOptions::default()).await?,
+            Operation::ResetAsNew => self.reset(ResetOptions::default().as_new()).await?,
+            Operation::Deploy => self.deploy().await?,
+            Operation::Promote => self.promote().await?,
+            Operation::Split => self.split().await?,
+        }
+        self.effective.insert(operation.disturbance());
+        Ok(())
+    }
+
+    /// Pauses or resumes the active version. A next version keeps running, so that it can be promoted.
+    async fn set_paused(&self, is_paused: bool) -> Fallible {
+        let manager = self.site.node.processor(MANAGER);
+        if is_paused {
+            manager.pause().await?
+        } else {
+            manager.resume().await?
+        };
+        Ok(())
+    }
+
+    async fn resume(&mut self) -> Fallible {
+        self.report_lag().await?;
+        ensure(self.outcome.reports.lag.is_some(), "the status has shown no lag")?;
+        self.paused_since = None;
+        self.set_paused(false).await
+    }
+
+    async fn report_lag(&mut self) -> Fallible {
+        let status = self.site.node.processor(MANAGER).status().await?;
+        let lags = self.outcome.reports.lag.is_some() || status.segments.iter().any(|it| it.token < status.head);
+        if let Some(since) = self.paused_since.filter(|_| lags) {
+            self.outcome.reports.lag = Some(since..self.started.elapsed());
+        }
+        Ok(())
+    }
+
+    async fn erase_guest(&self) -> Fallible {
+        let own = [GUEST.into(), tab_of(GUEST), format!("till-{GUEST}")].map(|stream| ("default", stream));
+        let streams = BTreeSet::from_iter(own.into_iter().chain([(self.door(), GUEST.into())]));
+        let erase = |(context, stream)| self.site.node.get(Erase::stream(stream).in_context(context).because("asked"));
+        let erasures = try_join_all(streams.into_iter().map(erase)).await?;
+        ensure(erasures.iter().any(|erasure| erasure.events > 0), "no event was erased")
+    }
+
+    async fn restore(&mut self) -> Fallible {
+        let backup = MemoryDisk::with(self.backup.take().unwrap(), Arc::new(|_| {}));
+        // A restore waits for its disk, which therefore needs a thread.
+        let data = MemoryDisk::new();
+        let id = uuid::Builder::from_unix_timestamp_millis(self.rng.number() % (1 << 42), &[0; 10]).into_uuid();
+        let new = NewCluster { cluster: ClusterId(id), incarnation: Incarnation(self.rng.uuid()), paused: true };
+        on_disks::restore(&(Arc::new(backup) as _), &(Arc::new(data.clone()) as _), new)?;
+        self.move_to(Some(data.image())).await
+    }
+
+    /// Continues in a restored or an empty cluster, after copying the events that it lacks.
+    async fn move_to(&mut self, restored: Option<DiskImage>) -> Fallible {
+        self.hold().await?;
+        self.observe().await?;
+        let (left_out, is_restored) = (self.pending().await?, restored.is_some());
+        let (bucket, managers) =
+            (self.has(Disturbance::Archive).then(Arc::default), managers(self.case, &self.versions));
+        let new = Site::start(restored.unwrap_or_default(), bucket, managers, &self.clock, self.rng.number()).await?;
+        let old = mem::replace(&mut self.site, new).node;
+        if !is_restored {
+            self.hold().await?;
+            self.configure().await?;
+        }
+        let (node, kept, mut copied) = (&self.site.node, self.pending().await?, 0);
+        for context in contexts(self.case).iter().map(|name| context::of(name)) {
+            let from: Position = node.head(context).await?;
+            copied += stores::copy(&old, Read { context, from, ..Read::default() }, node).await?.new;
+        }
+        old.kill().await;
+        self.observed = node.head(ContextId::DEFAULT).await?;
+        let left_out =
+            left_out.into_iter().filter(|it| !kept.iter().any(|kept| (&kept.key, &kept.due) == (&it.key, &it.due)));
+        let left_out = left_out.map(|timer| timer.key).collect();
+        let (at, has_retention) = (self.started.elapsed(), self.has_retention());
+        self.outcome.reports.moves.push(Move { at, left_out, is_restored, has_retention });
+        if is_restored && has_retention {
+            node.get(ConfirmExpiry::default()).await?;
+        }
+        self.release().await?;
+        ensure(copied > 0, "no event was copied")
+    }
+
+    /// Pauses the timers and all versions of the manager.
+    async fn hold(&self) -> Fallible {
+        self.site.node.get(PauseTimers::default()).await?;
+        for version in &self.versions {
+            self.site.node.processor(format!("{MANAGER}@{version}")).pause().await?;
+        }
+        sleep(DRAIN_TIME).await;
+        Ok(())
+    }
+
+    async fn release(&self) -> Fallible {
+        for version in self.versions.iter().filter(|_| self.paused_since.is_none()) {
+            self.site.node.processor(format!("{MANAGER}@{version}")).resume().await?;
+        }
+        self.site.node.get(ResumeTimers::default()).await?;
+        Ok(())
+    }
+
+    async fn reset(&self, options: ResetOptions) -> Fallible {
+        let manager = self.site.node.processor(MANAGER);
+        // The pause keeps the tokens where the reset has put them.
+        self.set_paused(true).await?;
+        let reset = manager.reset_with(ResetRequest::to(ResetAt::Beginning), options).await?;
+        let first = self.site.node.running().unwrap().cluster.events().first(ContextId::DEFAULT);
+        let is_back = manager.status().await?.segments.iter().all(|segment| segment.token <= first.0);
+        ensure(reset.state == OperationState::Done && is_back, "the manager is not at the beginning")?;
+        self.set_paused(self.paused_since.is_some()).await
+    }
+
+    async fn deploy(&mut self) -> Fallible {
+        self.versions = vec![1, 2];
+        self.site.node.clone().stop().await;
+        let (image, bucket) = (self.site.disk.image(), self.site.bucket.clone());
+        self.site =
+            Site::start(image, bucket, managers(self.case, &self.versions), &self.clock, self.rng.number()).await?;
+        Ok(())
+    }
+
+    async fn promote(&mut self) -> Fallible {
+        self.report_lag().await?;
+        let manager = self.site.node.processor(MANAGER);
+        manager.promote(Promotion::default()).await?;
+        self.versions = vec![2];
+        ensure(manager.status().await?.version == 2, "version 2 is not active")?;
+        self.set_paused(self.paused_since.is_some()).await
+    }
+
+    async fn split(&self) -> Fallible {
+        let manager = self.site.node.processor(MANAGER);
+        let before = manager.status().await?.segments.len();
+        manager.split(None).await?;
+        ensure(manager.status().await?.segments.len() > before, "no segment was split")
+    }
+}
+
+fn ensure(holds: bool, otherwise: &str) -> Fallible {
+    if holds { Ok(()) } else { Err(otherwise.into()) }
+}
