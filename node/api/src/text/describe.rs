@@ -354,10 +354,7 @@ fn invalid(wrong: &Invalid) -> String {
         ),
         Invalid::ContextWithTimers(name) => format!("the context {name} has had timers, whose events are stored"),
         Invalid::SourceContext { name, merged } => {
-            format!(
-                "the merged context {merged} has or had the context {name} as a source: remove it with `evener context \
-                 merge --remove`; if it is removed already, delete {merged} first"
-            )
+            format!("{name} is or was a source of the merged context {merged}: remove it there, or delete {merged}")
         }
         Invalid::ContextInUse { name, processor } => {
             format!("the processor {processor} handles the events of the context {name}; delete the processor first")
