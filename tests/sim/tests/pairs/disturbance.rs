@@ -168,9 +168,13 @@ impl Run<'_> {
             }
             Operation::EraseGuest => self.erase_guest().await?,
             Operation::BackUp => {
-                let directory = MemoryDisk::with(DiskImage::default(), Arc::new(|_| {}));
-                on_disks::backup(&self.site.node.running().unwrap().engine, &directory, 1 << 30).await?;
-                self.backup = Some(directory.image());
+                let engine = self.site.node.running().unwrap().engine.clone();
+                // It may wait for an expiry to complete, while the clients go on.
+                self.backup = Some(tokio::spawn(async move {
+                    let directory = MemoryDisk::with(DiskImage::default(), Arc::new(|_| {}));
+                    on_disks::backup(&engine, &directory, 1 << 30).await.unwrap();
+                    directory.image()
+                }));
             }
             Operation::Restore => self.restore().await?,
             Operation::Copy => self.move_to(None).await?,
@@ -220,7 +224,7 @@ impl Run<'_> {
     }
 
     async fn restore(&mut self) -> Fallible {
-        let backup = MemoryDisk::with(self.backup.take().unwrap(), Arc::new(|_| {}));
+        let backup = MemoryDisk::with(self.backup.take().unwrap().await?, Arc::new(|_| {}));
         // A restore waits for its disk, which therefore needs a thread.
         let data = MemoryDisk::new();
         let id = uuid::Builder::from_unix_timestamp_millis(self.rng.number() % (1 << 42), &[0; 10]).into_uuid();

@@ -16,6 +16,7 @@ use evener_sim::{machine::EPOCH, sim_rng::SimRng};
 use evener_store::disk::DiskImage;
 use tokio::{
     runtime::{Builder, RngSeed, UnhandledPanic},
+    task::JoinHandle,
     time::{Instant, sleep_until, timeout},
 };
 
@@ -52,7 +53,7 @@ pub(super) struct Run<'a> {
     /// The deployed versions of the manager.
     pub(super) versions: Vec<u32>,
     pub(super) paused_since: Option<Duration>,
-    pub(super) backup: Option<DiskImage>,
+    pub(super) backup: Option<JoinHandle<DiskImage>>,
     /// The results before this position are in the outcome.
     pub(super) observed: Position,
     /// The disturbances that were seen to take effect.
