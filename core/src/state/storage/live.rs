@@ -37,11 +37,14 @@ impl State {
     #[must_use]
     pub fn manager_news(&self, processor: &Processor, has_manager: bool) -> Option<LiveChange> {
         let live = self.processes.get(&self.emits_to(processor.definition.context));
-        let is_presumed = live.is_some_and(|live| live.presumed.contains(split(&processor.definition.name).0));
+        let name = split(&processor.definition.name).0;
+        let is_presumed = live.is_some_and(|live| live.presumed.contains(name));
+        let is_only_version =
+            || self.processors.values().filter(|it| split(&it.definition.name).0 == name).count() == 1;
         match has_manager {
             _ if self.level < FeatureLevel::PROCESSES => None,
             true => (!self.is_manager(processor)).then_some(LiveChange::Manages(processor.id)),
-            false => is_presumed.then_some(LiveChange::Plain(processor.id)),
+            false => (is_presumed && is_only_version()).then_some(LiveChange::Plain(processor.id)),
         }
     }
 
