@@ -183,6 +183,8 @@ impl RaftLogReader<Types> for Log {
         // A new leader finds the end of each follower's log by bisection, which must not wait for the archive. Although
         // openraft asks for at least one entry, it sends an empty request, and that answers the question too.
         if !self.journal.is_archived(LogIndex(start)) {
+            // The next chunk may be archived.
+            let end = self.journal.end_of_sealed(LogIndex(start)).map_or(end, |next| end.min(next.0));
             return self.read(start, end, READ_BYTES_MAX).await;
         }
         if self.sent_next.take() != Some(start) && !self.acknowledged.is_awaited(LogIndex(start)) {
@@ -256,7 +258,7 @@ impl RaftLogStorage<Types> for Log {
     {
         let frames: Vec<_> = entries.into_iter().map(frame_of).collect();
         // Their results are only in the footers, which Raft does not send.
-        if frames.iter().any(Frame::is_hollow) {
+        if frames.iter().any(Frame::needs_base) {
             return Err(self.journal.lacks_base());
         }
         let (sync_times, begun) = (self.sync_times.clone(), Instant::now());

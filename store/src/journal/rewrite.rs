@@ -45,10 +45,23 @@ impl Journal {
         self.sealed_chunk_of(entry).is_some_and(|chunk| self.form(chunk.first).is_ok_and(Form::is_archived))
     }
 
+    /// Returns the entry that follows the chunk of an entry, if that is sealed.
+    #[must_use]
+    pub fn end_of_sealed(&self, entry: LogIndex) -> Option<LogIndex> {
+        self.sealed_chunk_of(entry).map(|chunk| chunk.next)
+    }
+
     /// Keeps all chunks from being replaced by other versions until the result is dropped.
     #[must_use]
     pub fn hold_chunks(&self) -> impl Sized {
         self.inner.versions.read_recursive()
+    }
+
+    /// Returns the header and the footer of a sealed chunk, which need no archive.
+    pub(crate) fn outline(&self, first: LogIndex) -> io::Result<(Vec<u8>, Footer)> {
+        let _held = self.hold_chunks();
+        let chunk = self.sealed_chunk_of(first).ok_or_else(|| io::Error::other("the chunk is not sealed"))?;
+        Ok((encode_header(first, self.inner.chunk_bytes).to_vec(), chunk.read_footer(&*self.inner.disk)?.0))
     }
 
     /// Returns a sealed chunk with the payloads that `blank` returns, for the archive's `object` unless that is empty.
