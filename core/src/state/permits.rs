@@ -27,8 +27,7 @@ pub enum Scope<'a> {
 }
 
 impl State {
-    /// Returns whether a grant has the role in the scope. A merged context includes every source that it ever had,
-    /// until that is deleted.
+    /// Returns whether a grant has the role in the scope. A merged context includes every source that it ever had.
     #[must_use]
     pub fn permits(&self, grant: &Grant, role: Role, scope: Scope<'_>) -> bool {
         let permits = |context| self.permits(grant, role, Scope::Context(context));
@@ -38,9 +37,8 @@ impl State {
             Scope::Cluster => grant.has_everywhere(role),
             Scope::Context(id) => match self.contexts.get(&id) {
                 Some(known) => {
-                    let sources = known.merges.iter().filter(|source| !self.is_deleted(source));
-                    let mut sources = sources.map(|source| self.context_name(source.context));
-                    grant.has_in(role, &known.name) && sources.all(|source| grant.has_in(role, &source))
+                    // A source that is deleted has left its stubs there, and has only a number.
+                    grant.has_in(role, &known.name) && known.merges.iter().all(|source| permits(source.context))
                 }
                 None => grant.contexts.is_empty() || grant.contexts.iter().any(|name| context::of(name) == id),
             },

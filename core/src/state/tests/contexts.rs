@@ -244,7 +244,9 @@ fn a_source_that_was_removed_can_be_deleted_and_its_name_used_again() {
     assert_eq!(erase(&mut log), Outcome::Done);
 
     let contexts = ["all", "default"].into_iter().map(Into::into).collect();
-    let grant = Grant { roles: [Role::Read].into(), contexts, ..Grant::default() };
+    let mut grant = Grant { roles: [Role::Read].into(), contexts, ..Grant::default() };
+    assert!(!log.state.permits(&grant, Role::Read, Scope::Context(id("all"))), "it has the stubs of another tenant");
+    grant.contexts.insert("acme".into());
     let seen =
         |log: &Log| (log.state.head(id("all")).0, log.state.permits(&grant, Role::Read, Scope::Context(id("all"))));
     assert_eq!(seen(&log), (3, true));
@@ -254,5 +256,5 @@ fn a_source_that_was_removed_can_be_deleted_and_its_name_used_again() {
     assert_eq!((append(&mut log, "acme", 2, 1), seen(&log)), (appended(3, 5), (3, true)));
     log.change(merge("all", &["acme", "default"]));
     append(&mut log, "acme", 1, 1);
-    assert_eq!(seen(&log), (4, false));
+    assert_eq!(seen(&log), (4, true));
 }
