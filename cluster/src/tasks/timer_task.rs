@@ -235,8 +235,10 @@ impl Firing {
         }
         let (mut fired, mut dropped) = (Vec::new(), Vec::new());
         for (timer, Step { append, next }) in steps {
+            // An occurrence has another id than its record, so reading that has not applied the erasures by id.
+            let read = if next.is_some() { timer.1.entry } else { as_of };
             let is_erased =
-                |it: &Append| it.events.iter().any(|event| self.node.is_erased(context, event, &timer.1, as_of));
+                |it: &Append| it.events.iter().any(|event| self.node.is_erased(context, event, &timer.1, read));
             let seen = records::seen(&timer, as_of);
             let timers = Some(Box::new(match next {
                 Some(next) => Effect::Recur(seen, timer.1.due, next),

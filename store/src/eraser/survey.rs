@@ -193,7 +193,7 @@ impl Survey {
             Target::Tag(_) | Target::Event(..) => {
                 let mut streams = streams_of(&events)?;
                 // The stub of a lost event may have only the alias of its stream.
-                if streams.iter().any(|stream| is_alias(stream)) {
+                if streams.iter().any(is_alias) {
                     let mut named = streams_of(&snapshots)?;
                     named.retain(|stream| streams.contains(&stream_alias(stream)));
                     streams.extend(named);

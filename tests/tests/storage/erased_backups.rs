@@ -180,6 +180,6 @@ async fn a_repeated_erasure_takes_the_events_of_restored_timers() {
             fire(&new).await;
         }
         new.run_ok(&["erase", "--repeat", &list, "--yes", "--wait"]).await;
-        assert!(with_canary(&path(&new, "n1")).is_empty(), "fired: {has_fired}");
+        assert!(with_canary(path(&new, "n1")).is_empty(), "fired: {has_fired}");
     }
 }

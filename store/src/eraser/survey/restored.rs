@@ -10,6 +10,7 @@ use evener_core::{
     criteria::{Criteria, Criterion},
     erasure::{
         Erasure, Storage, Target,
+        loss::stub_id,
         orders::{Mark, Order, RESTORED_TIMERS_MAX, Selector, TimerEvents},
         snapshot_context, snapshot_tag,
     },
@@ -19,6 +20,7 @@ use evener_core::{
     timer::{Effect, Record, record},
 };
 use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Basis, Selection, Snapshots, Survey, io_error};
 use crate::{
@@ -29,7 +31,7 @@ use crate::{
 const SETTING_TIME_MAX: Duration = Duration::from_secs(60);
 const SEARCH_BYTES: usize = 16 << 10;
 
-/// Why an erasure cannot be repeated.
+/// Why an erasure cannot find the timers of its events.
 #[derive(Debug, thiserror::Error)]
 pub enum Unrepeatable {
     /// The log cannot be read.
@@ -47,21 +49,30 @@ pub enum Unrepeatable {
          once they have fired, order a new erasure"
     )]
     TooMany,
+    /// The id by which a timer's record would be found is lost.
+    #[error("the event was in an abandoned object, but a timer may still have its data; erase its stream or tag")]
+    Abandoned,
 }
 
 /// The record of a timer.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Timer {
     id: Uuid,
+    /// If it recurs, the id from which those of its occurrences are derived, and the hash of their data. A timer that
+    /// is set again keeps that id.
+    series: Option<(String, u128)>,
     entry: LogIndex,
     key: String,
-    /// The id from which those of its occurrences are derived, if it recurs.
-    series: Option<String>,
 }
 
 impl Basis {
     /// Returns the target for an order, and the number of its events beyond those of the order.
     pub fn target(&self, reader: &EventReader, mut order: Order) -> Result<(Target, u64), Unrepeatable> {
+        if self.schedule.is_some()
+            && matches!(order.selector, Selector::Position(at) if order.ids == [stub_id(self.context, at)])
+        {
+            return Err(Unrepeatable::Abandoned);
+        }
         let (mut events, fired) = self.restored_timers(reader, &order)?;
         order.spared = order.spared.saturating_sub(fired.len() as u64);
         events.ids.extend(&fired);
@@ -73,14 +84,21 @@ impl Basis {
     }
 
     /// Returns the target for an event that had this position and id in another log, and the number of its events here;
-    /// `None` unless it is the event of a timer.
+    /// `None` unless it may be the event of a timer.
     pub fn timer_target(&self, reader: &EventReader, at: Position, id: Uuid) -> io::Result<Option<(Target, u64)>> {
         let selector = Selector::Position(at);
-        let is_it = |_, event: &EncodedEvent<'_>| record::event_id(event).filter(|own| *own == id);
+        let moved = position_of(reader, self.context, id)?.map_or(Ok(None), |at| reader.get(self.context, at));
+        let moved = moved.map_err(io_error)?.map(|it| it.event.given_id.unwrap_or_default());
+        // Nothing tells whether an id that is not stored is that of a coming occurrence.
+        let may_recur = !self.restores.is_empty() && moved.as_ref().is_none_or(|given| given.contains('@'));
+        let is_it = |_, it: &EncodedEvent<'_>| {
+            (record::event_id(it) == Some(id) || (may_recur && record::recurrence(&it.to_event()).is_some()))
+                .then_some(())
+        };
         if self.schedule.is_none() || records(self.context, &selector).collect(reader, is_it)?.is_empty() {
             return Ok(None);
         }
-        let events = u64::from(position_of(reader, self.context, id)?.is_some());
+        let events = u64::from(moved.is_some());
         let (mark, range, before) = (Mark { events, ..Mark::default() }, Position(0)..Position(0), LogIndex(0));
         let order =
             Order { selector, mark, prepared: self.next, range, before, ids: vec![id], deletes: false, spared: 0 };
@@ -101,19 +119,20 @@ impl Basis {
         let later = Selection::by(self.context, &order.selector, order.range.end..Position(u64::MAX));
         let later = later.collect(reader, |_, event| {
             let series = event.given_id().and_then(|id| Some(String::from(id).rsplit_once('@')?.0.to_owned()));
-            Some((series, event.id()))
+            Some((series.map(|id| (id, xxh3_128(&event.to_event().data))), event.id()))
         })?;
         let ids = BTreeSet::from_iter(later.iter().map(|(_, id)| *id));
         let timers = Vec::from_iter(records(self.context, &order.selector).collect(reader, |entry, event| {
             let (id, key) = (record::event_id(event)?, event.source());
             let stored = from_record(self.context, &event.to_event()).ok().flatten();
             let event = stored.filter(|it| it.recurrence.is_some()).and_then(|mut it| it.append.events.pop());
-            let series = event.map(|event| event.given_id.unwrap_or_else(|| id.to_string()));
+            let series = event.map(|it| (it.given_id.unwrap_or_else(|| id.to_string()), xxh3_128(&it.data)));
             let matters = series.is_some() || ids.contains(&id) || schedule.get(key).is_some();
-            matters.then(|| Timer { id, entry, key: key.into(), series })
+            matters.then(|| Timer { id, series, entry, key: key.into() })
         })?);
         // A timer that was renewed has several records.
-        for records in timers.chunk_by(|one, next| one.id == next.id).filter(|records| records[0].entry < end) {
+        let is_renewal = |one: &Timer, next: &Timer| (one.id, &one.series) == (next.id, &next.series);
+        for records in timers.chunk_by(is_renewal).filter(|records| records[0].entry < end) {
             let Timer { id, key, series, .. } = &records[0];
             let waiting = records.iter().find_map(|it| schedule.get(&it.key).filter(|timer| timer.entry == it.entry));
             if matches!(order.selector, Selector::Before(_) | Selector::BeforeSnapshot(..)) {

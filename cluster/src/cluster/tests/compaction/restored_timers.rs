@@ -46,6 +46,14 @@ pub(super) async fn set(node: &Cluster, with: Request, (id, key, data): (u128, &
     node.append_timed(&request, &[TimerChange { key: key.into(), set: Some(timer), setter: None }]).await.unwrap();
 }
 
+async fn recur(node: &Cluster, data: &[u8]) {
+    let event = Event { data: data.into(), ..in_stream(1, "ada").events.remove(0) };
+    let due = Due::Recurring(Recurrence::Every(WAIT), None);
+    let set = Some(NewTimer { due, event, conditions: Vec::new(), expect: Vec::new() });
+    let request = Request { request: Uuid::from_u128(data.len() as u128), ..Request::default() };
+    node.append_timed(&request, &[TimerChange::new("ada".into(), set)]).await.unwrap();
+}
+
 async fn check(selector: impl AsyncFn(&Cluster) -> Selector, prepare: impl AsyncFn(&Cluster)) {
     for (has_fired, with) in [(false, Request::default()), (true, Request::default()), (true, event(9))] {
         let mut cluster = TestCluster::configured(41, 1, local).await;
@@ -108,16 +116,7 @@ async fn by_time() {
 async fn an_order_that_would_miss_an_occurrence_is_refused() {
     let mut cluster = TestCluster::configured(42, 1, local).await;
     let (node, selector) = (&cluster.nodes[&1], Selector::Stream("ada".into()));
-    let event = Event { data: CANARY.into(), ..in_stream(1, "ada").events.remove(0) };
-    let timer = NewTimer {
-        due: Due::Recurring(Recurrence::Every(WAIT), None),
-        event,
-        conditions: Vec::new(),
-        expect: Vec::new(),
-    };
-    node.append_timed(&Request::default(), &[TimerChange { key: "ada".into(), set: Some(timer), setter: None }])
-        .await
-        .unwrap();
+    recur(node, CANARY).await;
     let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
     cluster.kill(1).await;
     cluster.restore_from(cluster.disks[&1].image(), Archive::default()).await;
@@ -177,4 +176,33 @@ async fn closing_the_books_is_refused() {
         Selector::BeforeSnapshot("ada".into(), "happened".into())
     };
     check(close, async |node| save_snapshot(node, "ada").await).await;
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn an_erased_occurrence_does_not_return_and_a_timer_that_is_set_anew_stays() {
+    let mut cluster = TestCluster::configured(44, 1, local).await;
+    let (node, selector) = (&cluster.nodes[&1], Selector::Stream("ada".into()));
+    recur(node, CANARY).await;
+    pass(WAIT / 2).await;
+    let backup = cluster.disks[&1].image();
+    pass(WAIT * 2 / 3).await;
+    let id = read(node, CLICKS, None, false)[0].event.id;
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    cluster.kill(1).await;
+    cluster.restore_from(backup, Archive::default()).await;
+
+    let node = &cluster.nodes[&1];
+    let request = node.prepare_timer_erasure("default", Position(0), id).await.unwrap().unwrap();
+    node.change_storage(StorageChange::Erase(Erase { id, ..request })).await.unwrap();
+    node.pause_timers(false).await.unwrap();
+    pass(WAIT / 6).await;
+    assert_eq!(node.events().head(CLICKS), Position(0));
+
+    recur(node, b"new").await;
+    pass(WAIT * 3 / 2).await;
+    let request = node.prepare_erasure_as_of("default", selector, Some(mark)).await.unwrap();
+    node.change_storage(StorageChange::Erase(request)).await.unwrap();
+    pass(WAIT).await;
+    assert_eq!(Vec::from_iter(read(node, CLICKS, None, false).into_iter().map(|it| it.event.data)), [b"new"; 2]);
+    assert!(!cluster.has_canary());
 }
