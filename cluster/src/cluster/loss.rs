@@ -17,7 +17,7 @@ use evener_store::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, objects::ITEMS_MAX};
+use super::{Cluster, objects::ITEMS_MAX, storage::request};
 use crate::{
     blocking,
     error::{Class, Error},
@@ -35,6 +35,8 @@ pub struct Loss {
     pub object: String,
     /// Whether the bucket lists it, so that parts of it may be readable.
     pub exists: bool,
+    /// The bucket's answer, if it lists the object but refuses to send it.
+    pub refusal: Option<String>,
     /// Its events, by context.
     pub events: BTreeMap<ContextId, Lost>,
     /// The keys of the pending timers that will not fire, with their contexts.
@@ -59,6 +61,9 @@ impl Cluster {
             return Err(invalid("this node has it, and uploads it again after `evener cluster verify`"));
         }
         let exists = self.inventory().await.map_err(outage)?.listed.contains_key(&id);
+        let (bucket, name) = (self.bucket().map_err(outage)?, self.name_of_object(id));
+        let refusal =
+            request(|reply| bucket.get(&name, 0..1, reply)).await.err().filter(|_| exists).map(|it| it.to_string());
         let built = self.search(SearchPhase::Start, move |events| StandIn::of(events, chunk)).await?;
         let StandIn { entries, lost: events, .. } = built.map_err(|error| invalid(&error.to_string()))?;
         let (schedules, mut timers) = (self.state().timers.contexts.clone(), Vec::new());
@@ -73,7 +78,15 @@ impl Cluster {
             }
             self.change_storage(StorageChange::Loss(LossChange::GiveUp(id))).await?;
         }
-        Ok(Loss { object: self.name_of_object(id), exists, events, timers })
+        Ok(Loss { object: name, exists, refusal, events, timers })
+    }
+
+    /// Withdraws this node's report that it lacks a chunk, if it has got the chunk since.
+    pub(crate) async fn withdraw_lack(&self, chunk: LogIndex) {
+        let is_reported = self.state().losses.lacking.contains(&(chunk, self.me()));
+        if is_reported && !self.journal.is_archived(chunk) {
+            self.report(StorageChange::Loss(LossChange::Received(self.me(), chunk))).await;
+        }
     }
 
     /// Returns a member that does not report in time that it lacks a chunk.

@@ -233,6 +233,8 @@ impl Cluster {
             evener_store::recovery::remove_unfinished(&*disk).and(mended)
         };
         let mended = self.applied_state.background.run(mend).await?;
-        self.place_chunk(chunk, mended.packed.bytes, mended.hash).await
+        self.place_chunk(chunk, mended.packed.bytes, mended.hash).await?;
+        self.withdraw_lack(chunk).await;
+        Ok(())
     }
 }

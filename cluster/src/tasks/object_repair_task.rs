@@ -78,6 +78,7 @@ async fn mend_all(node: &Cluster, retries: &mut Retries) -> io::Result<()> {
     }
     for chunk in damaged {
         let has_frames = !node.journal.is_archived(chunk);
+        node.withdraw_lack(chunk).await;
         // The leader goes first, so that members rarely upload the same chunk at once.
         let first = Instant::now() + if node.leads() { Duration::ZERO } else { RETRY_FIRST };
         let (due, delay) = retries.entry((chunk, has_frames)).or_insert((first, RETRY_FIRST));

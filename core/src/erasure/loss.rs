@@ -71,4 +71,6 @@ pub enum LossChange {
     },
     /// The erasure with this id takes nothing in these chunks, and does not wait for them.
     Unaffected(Uuid, BTreeSet<LogIndex>),
+    /// A member has got a chunk from a backup, which withdraws its report and the operator's decision.
+    Received(NodeId, LogIndex),
 }

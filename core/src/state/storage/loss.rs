@@ -38,6 +38,10 @@ impl State {
                 }
                 (storage.erasures[at].stage, storage.sweep_due) = (Stage::Rewriting(index), index);
             }
+            LossChange::Received(node, chunk) => {
+                self.losses.lacking.remove(&(*chunk, *node));
+                self.losses.given_up.remove(chunk);
+            }
             _ => return OUTDATED,
         }
         self.changed = index;

@@ -89,6 +89,8 @@ pub struct AbandonedObject {
     pub object: String,
     /// Whether the bucket still lists it, so that some of its events may be readable.
     pub exists: bool,
+    /// The bucket's answer, if it refuses to send it. It may then be intact, such as in a cold storage class.
+    pub refusal: Option<String>,
     /// Its events.
     pub events: Vec<LostEvents>,
     /// The pending timers that will not fire, each as `CONTEXT/KEY`.
@@ -113,6 +115,6 @@ pub struct LostEvents {
     pub streams: Vec<String>,
     /// Their numbers by type.
     pub types: BTreeMap<String, u64>,
-    /// The number of those that reads by tag may miss, because their stubs have no room for all tags.
+    /// The number of those that reads and conditions by tag may miss, because their stubs have no room for all tags.
     pub untagged: u64,
 }

@@ -107,7 +107,7 @@ impl Engine {
     }
 }
 
-fn abandoned(state: &State, chunk: u64, Loss { object, exists, events, timers }: Loss) -> AbandonedObject {
+fn abandoned(state: &State, chunk: u64, Loss { object, exists, refusal, events, timers }: Loss) -> AbandonedObject {
     let events = events.into_iter().filter_map(|(id, lost)| {
         let events = Literal::<LostEvents> {
             context: state.listed_context(id).filter(|_| lost.positions.end > state.start(id))?.name.clone(),
@@ -122,7 +122,7 @@ fn abandoned(state: &State, chunk: u64, Loss { object, exists, events, timers }:
         Some(events.build())
     });
     let timers = timers.iter().map(|(context, key)| format!("{}/{key}", state.context_name(*context))).collect();
-    Literal::<AbandonedObject> { chunk, object, exists, events: events.collect(), timers }.build()
+    Literal::<AbandonedObject> { chunk, object, exists, refusal, events: events.collect(), timers }.build()
 }
 
 fn unavailable(error: io::Error) -> ApiError {

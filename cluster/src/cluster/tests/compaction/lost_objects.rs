@@ -199,3 +199,29 @@ async fn p1_an_outage_is_no_loss() {
     assert!(node.with_state(|state, _| state.losses.given_up.is_empty() && state.losses.replaced.is_empty()));
     assert!(!node.events().get(CLICKS, Position(5)).unwrap().unwrap().event.is_erased());
 }
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p11_a_position_does_not_find_the_timer_of_an_abandoned_event() {
+    let (cluster, chunk) = TestCluster::with_lost_chunk(56, 1).await;
+    cluster.abandon(chunk).await;
+    let refused = cluster.nodes[&1].prepare_erasure("default", Selector::Position(Position(3))).await;
+    assert!(refused.unwrap_err().message.contains("erase its stream or tag"));
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p1_a_member_that_receives_the_chunk_withdraws_its_report() {
+    let mut cluster = TestCluster::configured(57, 1, archiving).await;
+    cluster.fill_chunk(0, &["ada"]).await;
+    let chunk = cluster.fill_chunk(1, &["ada"]).await;
+    cluster.fill_chunk(2, &["ada"]).await;
+    pass(Duration::from_secs(3)).await;
+    let (disk, file) = (cluster.nodes[&1].disk.clone(), chunk_file(chunk));
+    let copy = disk.read(&file, 0, disk.len(&file).unwrap().unwrap() as usize).unwrap();
+    cluster.lose(chunk).await;
+    let node = &cluster.nodes[&1];
+    node.report_damaged(vec![node.object(chunk).unwrap().0]).await.unwrap();
+    cluster.until("it has reported", |_| node.state().may_have_chunk(chunk).is_empty()).await;
+    BUCKET.with(|bucket| *bucket.fault.lock() = Some(BucketFault::Unreachable));
+    node.receive_chunk(chunk, 0, &copy, true).await.unwrap();
+    assert_eq!(node.state().may_have_chunk(chunk), [node.me()]);
+}

@@ -209,14 +209,22 @@ fn consequences(
 fn losses(objects: &[AbandonedObject], verb: &str) -> String {
     let mut parts = vec![format!("{verb} {}", some(objects.len() as u64, "object"))];
     let names = |names: &[String]| Vec::from_iter(names.iter().map(|name| printable(name).to_string()));
-    for AbandonedObject { chunk, object, exists, events, timers, .. } in objects {
-        let state = if *exists { "is damaged or refused; export first what can still be read" } else { "is missing" };
+    for AbandonedObject { chunk, object, exists, refusal, events, timers, .. } in objects {
+        let state = match refusal {
+            Some(why) => &format!("is refused ({}); it may be intact, so try to regain access first", printable(why)),
+            None if *exists => "is damaged; export first what can still be read",
+            None => "is missing",
+        };
         parts.push(format!("\n\nchunk {chunk}: {object} {state}"));
         for LostEvents { context, first, last, first_recorded, last_recorded, streams, types, untagged, .. } in events {
             let count = some(last - first + 1, "event");
             parts.push(format!("\ncontext {context}: {count} at positions {first} to {last}"));
             parts.push(format!(", recorded from {first_recorded} to {last_recorded}"));
-            parts.extend((*untagged > 0).then(|| format!("; reads by tag may miss {untagged} of their stubs")));
+            parts.extend(
+                (*untagged > 0).then(|| {
+                    format!("; reads and conditions, such as for unique tags, may miss the tags of {untagged}")
+                }),
+            );
             let types = Vec::from_iter(types.iter().map(|(kind, count)| format!("{kind} ({count})")));
             parts.extend([list("types", &names(&types)), list("streams", &names(streams))]);
         }
