@@ -17,7 +17,7 @@ pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
     let stepped = facts.clock_step.map(|step| {
         let message = format!(
             "Timers are held, because the time has stepped forward by {}. If the clocks are wrong, correct them. If \
-             the cluster was down for that long, repeat this command without --dry-run.",
+             the cluster was down for that long, resume them.",
             span(step)
         );
         Finding::new(Code::TimersHeld, "cluster", message, "evener timer resume --dry-run")

@@ -21,7 +21,10 @@ impl Calendar {
         }
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let cron = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(expression).map_err(|error| {
-            format!("the cron expression {expression:?} is invalid ({error}); give five fields, such as '0 9 * * MON'")
+            format!(
+                "the cron expression {expression:?} is invalid ({error}); its five fields are minute 0-59, hour 0-23, \
+                 day 1-31, month 1-12 and weekday 0-7, and ranges must ascend"
+            )
         })?;
         let unknown = |_| format!("the time zone {zone:?} is unknown; give an IANA name, such as Europe/Berlin");
         Ok(Self(cron, TimeZone::get(zone).map_err(unknown)?))

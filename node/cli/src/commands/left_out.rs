@@ -21,6 +21,9 @@ pub(super) async fn note_not_copied(client: &Client, read_args: &ReadArgs) {
         && page.pending > 0
     {
         eprintln!("left out: {}; only a backup has timers", some(page.pending, "pending timer"));
+        eprintln!(
+            "note: copied events get new recorded times; for process managers, see \"Copies\" in their reference"
+        );
     }
     let copied = context_of(read_args.context.as_ref());
     let contexts = client.clone().within(NOTE_WAIT).get(ask::Contexts).await.unwrap_or_default();

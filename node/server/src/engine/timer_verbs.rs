@@ -42,7 +42,7 @@ impl Answer<TimedAppend> for Engine {
         for (key, timer) in timers.iter().filter_map(|change| Some((&change.key, change.set.as_ref()?))) {
             let invalid = |why| ApiError::new(&codes::INVALID_APPEND, format!("timer {key:?}: {why}"));
             first_due(&timer.due, self.cluster().wall_time())
-                .map_err(|why| invalid(why).hint("see `evener timer set --help`"))?;
+                .map_err(|why| invalid(why).hint("correct the recurrence; nothing was stored"))?;
         }
         if timers.iter().any(|change| change.recurrence().is_some()) {
             self.wait_for_level(FeatureLevel::PROCESSES, "has no recurring timers").await?;

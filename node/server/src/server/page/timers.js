@@ -14,7 +14,7 @@ import { PAGE_ROWS, pager, table } from './table.js';
 
 const PAUSED = 'Timers are paused in all contexts. None fires until `evener timer resume`.';
 const HELD = 'Timers are held in all contexts, because the clock has jumped. Check the time on the nodes first: '
-  + '`evener timer resume` confirms the clock, and every timer that is due by it fires.';
+  + '`evener timer resume` confirms the clock, and all timers that are then overdue fire.';
 /** The milliseconds of the units of an interval, the longest first. */
 const UNITS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1_000 };
 
