@@ -36,11 +36,26 @@ pub(super) async fn run(cluster: &SimCluster, mut rng: SimRng) -> Option<Violati
         return None;
     }
     let (id, before) = (rng.pick(&objects), read_log(&members[0].1.cluster, ContextId::DEFAULT).ok()?);
-    cluster.trace.record(format_args!("the object of chunk {} is lost", id.chunk));
-    cluster.monitor.bucket.objects.lock().remove(&id.name(state.cluster));
+    // The leader would repair it from an earlier version.
+    for version in state.obsolete_objects().map(|(it, _)| it).filter(|it| it.chunk == id.chunk).chain([id]) {
+        cluster.trace.record(format_args!("the object of chunk {} from round {} is lost", id.chunk, version.round));
+        cluster.monitor.bucket.objects.lock().remove(&version.name(state.cluster));
+    }
     let done = timeout(TIMEOUT, abandon(cluster, rng, id.chunk, &before)).await;
-    let what = done.unwrap_or_else(|_| Err("it is not replaced".into())).err()?;
+    let what = done
+        .unwrap_or_else(|_| {
+            Err(format!(
+                "it is not replaced: {:?}",
+                Vec::from_iter(cluster.members().iter().map(|it| progress(&it.1.cluster)))
+            ))
+        })
+        .err()?;
     Some(Violation { promise: "P8", what: format!("after the loss of chunk {}: {what}", id.chunk) })
+}
+
+fn progress(node: &Cluster) -> String {
+    let (status, state) = (node.storage_status(), node.state());
+    format!("{:?}, {:?}, {status:?}", state.losses, state.safeguards.compaction.step)
 }
 
 async fn abandon(cluster: &SimCluster, mut rng: SimRng, chunk: LogIndex, before: &[LogEvent]) -> Result<(), String> {
