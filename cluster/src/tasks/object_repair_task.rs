@@ -10,7 +10,7 @@ use evener_core::{
     },
     id::{FeatureLevel, LogIndex},
 };
-use evener_store::{archive::Unavailable, chunk::chunk_file_bytes_max, verify};
+use evener_store::{archive::Unavailable, chunk::chunk_file_bytes_max, disk::Form, verify};
 use tokio::time::Instant;
 
 use crate::cluster::{
@@ -128,6 +128,9 @@ async fn mend(node: &Cluster, chunk: LogIndex, uploads: bool) -> io::Result<()> 
     if !is_intact && uploads {
         take_earlier_version(node, chunk).await?;
     }
+    // A read that misses the object may have switched to a stand-in that is not recorded yet. That is no repair.
+    let has_other_head = matches!(node.journal.form(chunk)?, Form::Archived(_, hash) if hash != object.head_hash);
+    let uploads = uploads && !(has_other_head && node.state().losses.given_up.contains(&chunk));
     if is_intact || (uploads && put_again(node, id, object.head_hash).await?) {
         node.report_custody(CustodyChange::Intact(id)).await;
     } else if uploads {
