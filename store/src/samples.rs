@@ -3,6 +3,7 @@
 pub(crate) mod compaction;
 mod custody;
 mod orders;
+pub(crate) mod processes;
 pub(crate) mod programs;
 mod retention;
 

@@ -77,9 +77,11 @@ fn the_formats_have_their_fixtures() {
     base.state.timers = samples::timers();
     assert_eq!(decoded(include_str!("base-3.hex")), base);
     samples::programs::add_to(&mut base.state);
-    check_fixture("base-4.hex", &base.encode().unwrap());
+    assert_eq!(decoded(include_str!("base-4.hex")), base);
+    samples::processes::add_to(&mut base.state);
+    check_fixture("base-5.hex", &base.encode().unwrap());
     check_fixture("packed-2.hex", &hollow_chunk(6).1);
-    assert!(Base::decode(b"EVNRBASE\x05\0").unwrap_err().to_string().contains("newer build"));
+    assert!(Base::decode(b"EVNRBASE\x06\0").unwrap_err().to_string().contains("newer build"));
 }
 
 #[test]

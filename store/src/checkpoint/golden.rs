@@ -67,6 +67,7 @@ const GOLDEN: &[(u16, &str)] = &[
     (21, include_str!("golden/21.hex")),
     (22, include_str!("golden/22.hex")),
     (23, include_str!("golden/23.hex")),
+    (24, include_str!("golden/24.hex")),
 ];
 
 const RAISE: &str = "the layout of the replicated state, or the effect of commands on it, has changed: raise VERSION \
@@ -355,6 +356,7 @@ fn draining(state: &mut State) {
     state.deadlines.insert(ProcessorId(1), 45_000);
     state.timers = crate::samples::timers();
     crate::samples::programs::add_to(state);
+    crate::samples::processes::add_to(state);
     let processor = state.processors.get_mut(&ProcessorId(3)).unwrap();
     let sequence = SequenceKey { component: ComponentId(0), name: "r".into() };
     processor.recalled.insert(sequence, Loan { node: NodeId(2), epoch: Epoch(5) });
@@ -484,13 +486,15 @@ fn the_golden_checkpoint_of_this_version_round_trips() {
 }
 
 #[test]
-fn the_golden_checkpoints_of_versions_19_to_22_are_converted() {
+fn the_golden_checkpoints_of_versions_19_to_23_are_converted() {
     let converted = |golden| {
         let (read, _) = SavedCheckpoint::read(&disk_with(bytes_of(golden)));
         codec::decode_image::<State>(&read[0].checkpoint.image).unwrap()
     };
-    let State { databases, declared, added, .. } = State::default();
-    let of_22 = State { databases, declared, added, ..rich() };
+    let State { databases, declared, added, trusted_time, processes, losses, .. } = State::default();
+    let of_23 = State { trusted_time, processes, losses, ..rich() };
+    assert_eq!(converted(include_str!("golden/23.hex")), of_23);
+    let of_22 = State { databases, declared, added, ..of_23 };
     assert_eq!(converted(include_str!("golden/22.hex")), of_22);
     let of_21 = State { timers: Default::default(), ..of_22 };
     assert_eq!(converted(include_str!("golden/21.hex")), of_21);

@@ -10,7 +10,7 @@ use evener_core::{
 
 use super::chunk_record;
 
-const ID: ObjectId = ObjectId { chunk: LogIndex(1), round: LogIndex(2), upload: 3 };
+pub(super) const ID: ObjectId = ObjectId { chunk: LogIndex(1), round: LogIndex(2), upload: 3 };
 const FENCE: Fence = Fence { number: 4, nonce: 5 };
 
 fn copies() -> ChunkCopies {

@@ -30,7 +30,7 @@ pub(crate) fn changes() -> Vec<StorageChange> {
     selectors.into_iter().map(erase).chain([StorageChange::Orders(OrdersChange::Audited(LogIndex(1)))]).collect()
 }
 
-fn erase(selector: Selector) -> StorageChange {
+pub(super) fn erase(selector: Selector) -> StorageChange {
     let (id, entry, end) = (Uuid::from_u128(1), LogIndex(9), Position(3));
     let origin = Origin { cluster: ClusterId(id), entry, end, selector: 4, latest: 5, digest: 6 };
     let mark = Mark { time: Timestamp(7), events: 8, origin: Some(origin) };
