@@ -21,6 +21,10 @@ class Admin:
         """`evener actors`: list the actors of all nodes."""
         return cast('list[NodeActors]', self._send("GET", "/actors", {}, timeout))
 
+    def storage_abandon(self, *, chunk: int, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> AbandonedObject:
+        """`evener storage abandon`: give up an object of the archive that cannot be repaired."""
+        return cast('AbandonedObject', self._send("POST", "/archive/abandon", {"chunk": chunk, "dry_run": dry_run, "reason": reason}, timeout))
+
     def storage_adopt(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> AdoptedArchive:
         """`evener storage adopt`: give a disputed archive to this cluster."""
         return cast('AdoptedArchive', self._send("POST", "/archive/adopt", {"dry_run": dry_run, "reason": reason}, timeout))
@@ -284,6 +288,10 @@ class AsyncAdmin:
         """`evener actors`: list the actors of all nodes."""
         return cast('list[NodeActors]', await self._send("GET", "/actors", {}, timeout))
 
+    async def storage_abandon(self, *, chunk: int, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> AbandonedObject:
+        """`evener storage abandon`: give up an object of the archive that cannot be repaired."""
+        return cast('AbandonedObject', await self._send("POST", "/archive/abandon", {"chunk": chunk, "dry_run": dry_run, "reason": reason}, timeout))
+
     async def storage_adopt(self, *, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> AdoptedArchive:
         """`evener storage adopt`: give a disputed archive to this cluster."""
         return cast('AdoptedArchive', await self._send("POST", "/archive/adopt", {"dry_run": dry_run, "reason": reason}, timeout))
@@ -535,6 +543,23 @@ class AsyncAdmin:
     async def types(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> TypePage:
         """`evener types`: list the event types of a context, with their counts."""
         return cast('TypePage', await self._send("GET", "/types", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
+
+
+class AbandonedObject(TypedDict):
+    """What is lost with an object. It is listed as damaged until the leader has replaced it."""
+
+    #: The first entry of its chunk.
+    chunk: int
+    #: Its events.
+    events: list[LostEvents]
+    #: Whether the bucket still lists it, so that some of its events may be readable.
+    exists: bool
+    #: Its name below the archive's URL.
+    object: str
+    #: The bucket's answer, if it refuses to send it. It may then be intact, such as in a cold storage class.
+    refusal: NotRequired[str | None]
+    #: The pending timers that will not fire, each as `CONTEXT/KEY`.
+    timers: list[str]
 
 
 class ActorStatus(TypedDict):
@@ -968,6 +993,27 @@ class ListedType(TypedDict):
     count: int
     #: Its name.
     type: str
+
+
+class LostEvents(TypedDict):
+    """The events of one context in a lost object."""
+
+    #: The name of the context.
+    context: str
+    #: The first position.
+    first: int
+    #: When the first one was recorded.
+    first_recorded: str
+    #: The last position (inclusive).
+    last: int
+    #: When the last one was recorded.
+    last_recorded: str
+    #: Their streams.
+    streams: list[str]
+    #: Their numbers by type.
+    types: dict[str, int]
+    #: The number of those that reads and conditions by tag may miss, because their stubs have no room for all tags.
+    untagged: int
 
 
 class Member(TypedDict):

@@ -11,6 +11,11 @@ export class Admin {
     return this.send({ method: "GET", path: "/actors", known: [] }, {}, options);
   }
 
+  /** `evener storage abandon`: give up an object of the archive that cannot be repaired. */
+  storageAbandon(options: StorageAbandonOptions): Promise<AbandonedObject> {
+    return this.send({ method: "POST", path: "/archive/abandon", known: ["chunk", "dry_run", "reason"] }, {}, options);
+  }
+
   /** `evener storage adopt`: give a disputed archive to this cluster. */
   storageAdopt(options: StorageAdoptOptions = {}): Promise<AdoptedArchive> {
     return this.send({ method: "POST", path: "/archive/adopt", known: ["dry_run", "reason"] }, {}, options);
@@ -325,6 +330,22 @@ export class Admin {
   types(options: TypesOptions = {}): Promise<TypePage> {
     return this.send({ method: "GET", path: "/types", known: ["after", "context", "limit", "prefix"] }, {}, options);
   }
+}
+
+/** What is lost with an object. It is listed as damaged until the leader has replaced it. */
+export interface AbandonedObject {
+  /** The first entry of its chunk. */
+  chunk: number;
+  /** Its events. */
+  events: Array<LostEvents>;
+  /** Whether the bucket still lists it, so that some of its events may be readable. */
+  exists: boolean;
+  /** Its name below the archive's URL. */
+  object: string;
+  /** The bucket's answer, if it refuses to send it. It may then be intact, such as in a cold storage class. */
+  refusal?: string | null;
+  /** The pending timers that will not fire, each as `CONTEXT/KEY`. */
+  timers: Array<string>;
 }
 
 /** The status of one actor. */
@@ -1009,6 +1030,26 @@ export interface ListedType {
   count: number;
   /** Its name. */
   type: string;
+}
+
+/** The events of one context in a lost object. */
+export interface LostEvents {
+  /** The name of the context. */
+  context: string;
+  /** The first position. */
+  first: number;
+  /** When the first one was recorded. */
+  first_recorded: string;
+  /** The last position (inclusive). */
+  last: number;
+  /** When the last one was recorded. */
+  last_recorded: string;
+  /** Their streams. */
+  streams: Array<string>;
+  /** Their numbers by type. */
+  types: Record<string, number>;
+  /** The number of those that reads and conditions by tag may miss, because their stubs have no room for all tags. */
+  untagged: number;
 }
 
 /** A member of the cluster. */
@@ -1839,6 +1880,17 @@ export interface StatusReport {
   uptime_s: number;
   /** The version of the program. */
   version: string;
+}
+
+export interface StorageAbandonOptions {
+  /** The first entry of its chunk. */
+  chunk: number;
+  /** Whether to report what is lost without changing anything. */
+  dry_run?: boolean;
+  /** The reason, for the audit event. Only a dry run needs none. */
+  reason?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
 }
 
 export interface StorageAdoptOptions {
