@@ -30,7 +30,11 @@ pub fn check(history: &History, processor: &str, lends: bool, report_time_max: D
             let unreported = first.during.start..=full.fold(due, |due, (_, full)| due.max(full.end));
             let own = unused.iter().position(|(node, at)| *node == first.node && unreported.contains(at));
             // Taking a loan back from an interrupted node renews the owner's claim, which fences its progress too.
-            let is_renewed = lends && again.node == first.node && again.epoch > first.epoch;
+            // The segment may move on before the event is repeated.
+            let is_next_claim =
+                |it: &Handling| it.node == first.node && first.epoch < it.epoch && it.epoch <= again.epoch;
+            let of_segment = |it: &&Handling| it.processor == processor && it.segment == first.segment && !it.lent;
+            let is_renewed = lends && history.handlings.iter().filter(of_segment).chain([again]).any(is_next_claim);
             let recently = first.during.start.saturating_sub(report_time_max)..=again.during.start;
             // Without a leader, that can be long after the interruption. The borrower handles nothing meanwhile.
             let is_away = |node, at| {
