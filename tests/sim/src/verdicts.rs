@@ -13,7 +13,7 @@ use evener_cluster::Cluster;
 use evener_core::{
     backoff::Backoff,
     command::{Change, Command, Operate},
-    id::{Generation, NodeId, Position, ProcessorId},
+    id::{Epoch, Generation, NodeId, Position, ProcessorId},
     processor::Definition,
     state::State,
 };
@@ -59,8 +59,9 @@ impl Stuck {
 
 /// The oldest unhandled event of a processor, as a node sees it, and whether it is set aside: the age of a letter
 /// counts from then. The generations are the present one and that after the pending resets: the verdict counts from
-/// when a reset is accepted, and again from when it takes effect.
-type Front = (NodeId, ProcessorId, [Generation; 2], Position, bool);
+/// when a reset is accepted, and again from when it takes effect. The repair of a database discards letters, so one at
+/// the same position is new if the fence has changed.
+type Front = (NodeId, ProcessorId, [Generation; 2], Position, bool, Option<Epoch>);
 
 /// Checks the verdicts of all nodes, until it is dropped.
 pub(super) async fn observe(cluster: SimCluster) {
@@ -108,7 +109,8 @@ fn fronts(node: NodeId, state: &State) -> BTreeMap<Front, String> {
         let letters = it.set_aside.values().map(|aside| (aside.first().position, true));
         let (oldest, is_letter) = letters.chain(unread.map(|low| (low, false))).min_by_key(|(at, _)| *at)?;
         let generations = [it.generation, state.after_resets(it.id)?.generation];
-        Some(((node, it.id, generations, oldest, is_letter), state.address(it)))
+        let fence = state.databases.get(&it.id).filter(|_| is_letter).map(|expected| expected.fence);
+        Some(((node, it.id, generations, oldest, is_letter, fence), state.address(it)))
     });
     fronts.collect()
 }
@@ -120,7 +122,7 @@ fn head(node: &Cluster, processor: ProcessorId) -> Position {
 
 /// Returns whether an event before `head` waits at this front. While nothing can be committed, the tokens of segments
 /// without events stand still too.
-fn has_event(node: &Cluster, &(_, id, _, oldest, is_letter): &Front, head: Position) -> bool {
+fn has_event(node: &Cluster, &(_, id, _, oldest, is_letter, _): &Front, head: Position) -> bool {
     let Some(processor) = node.state().processors.get(&id).cloned() else { return false };
     let Definition { context, sequencing, .. } = &processor.definition;
     let waits = |stored: Stored| {
