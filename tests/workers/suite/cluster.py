@@ -7,7 +7,7 @@ import subprocess
 import sys
 import uuid
 
-from .processes import TIMEOUT, spawn, wait
+from .processes import ENVIRONMENT, TIMEOUT, spawn, wait
 
 # A node that a busy machine delays must keep its session, or it would repeat events without any fault. Long timeouts
 # do not delay a takeover, because the exit of a process is detected immediately.
@@ -100,7 +100,7 @@ class Cluster:
         """Runs a command, and returns the completed process. Its `stdout` includes stderr."""
         command = [self._evener, *map(str, arguments), "--server", self.urls]
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-        done = subprocess.run(command, text=True, timeout=TIMEOUT, **streams)
+        done = subprocess.run(command, text=True, timeout=TIMEOUT, env=ENVIRONMENT, **streams)
         if check and done.returncode != 0:
             raise AssertionError(f"{arguments} exited with {done.returncode}:\n{done.stdout}")
         return done

@@ -1,5 +1,6 @@
 """Child processes that end with this one, and waiting for conditions."""
 
+import os
 import subprocess
 import threading
 import time
@@ -8,6 +9,9 @@ import time
 TIMEOUT = 90
 #: The range of the polling interval, in seconds. It grows during a wait, so that polling spares a busy machine.
 POLL_INTERVAL_MIN, POLL_INTERVAL_MAX = 0.05, 1
+
+#: The environment of child processes. Inheriting it can fail with EFAULT, because pytest changes it in another thread.
+ENVIRONMENT = dict(os.environ)
 
 #: Set to end all waits, as after Ctrl-C.
 interrupted = threading.Event()
@@ -23,7 +27,10 @@ def spawn(command, **arguments):
         # The watchdog leads a new process group, and kills that group when its stdin is closed. It ignores the SIGHUP
         # that an orphaned group gets if one of its members is frozen.
         script = "trap '' HUP; read line; kill -s KILL 0"
-        _watchdog = _watchdog or subprocess.Popen(["sh", "-c", script], stdin=subprocess.PIPE, process_group=0)
+        _watchdog = _watchdog or subprocess.Popen(
+            ["sh", "-c", script], stdin=subprocess.PIPE, process_group=0, env=ENVIRONMENT
+        )
+    arguments.setdefault("env", ENVIRONMENT)
     return subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=_watchdog.pid, **arguments)
 
 

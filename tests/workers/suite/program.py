@@ -1,10 +1,9 @@
 """A process of the worker program under test."""
 
-import os
 import signal
 import subprocess
 
-from .processes import spawn, wait
+from .processes import ENVIRONMENT, spawn, wait
 
 
 class Worker:
@@ -12,7 +11,7 @@ class Worker:
         """Starts the program. Variables whose value is None are left unset."""
         self.name = name
         self._log, self._hang = folder / f"{name}.log", folder / f"{name}.hang"
-        inherited = {key: value for key, value in os.environ.items() if not key.startswith(("EVENER_", "WORKER_"))}
+        inherited = {key: value for key, value in ENVIRONMENT.items() if not key.startswith(("EVENER_", "WORKER_"))}
         variables = {"EVENER_WORKER": name, "WORKER_HANG": self._hang, **variables}
         given = {key: str(value) for key, value in variables.items() if value is not None}
         with self._log.open("w") as log:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import psycopg
 
-from .processes import TIMEOUT, spawn, wait
+from .processes import ENVIRONMENT, TIMEOUT, spawn, wait
 
 #: Both servers refuse to run as root, so `nobody` runs them then.
 OWNER = {"user": 65534, "group": 65534} if os.geteuid() == 0 else {}
@@ -116,7 +116,7 @@ def temporary_folder():
 
 def run(program, *arguments):
     command = [_program(program), *arguments]
-    done = subprocess.run(command, cwd="/", capture_output=True, text=True, timeout=TIMEOUT, **OWNER)
+    done = subprocess.run(command, cwd="/", capture_output=True, text=True, timeout=TIMEOUT, env=ENVIRONMENT, **OWNER)
     assert done.returncode == 0, f"{command} failed:\n{done.stderr}"
     return done.stdout
 
