@@ -244,6 +244,7 @@ impl Firing {
                 Some(next) => Effect::Recur(seen, timer.1.due, next),
                 None => Effect::Fire(seen),
             }));
+            let append = append.and_then(|append| unreached(&append, &fired).map_or(Ok(append), Err));
             match append.and_then(|append| if is_erased(&append) { Err(Dropped::erased()) } else { Ok(append) }) {
                 Ok(append) => fired.push(Append { timers, ..append }),
                 Err(why) if next.is_some() && why.is_of_one_event() => {
@@ -255,6 +256,14 @@ impl Firing {
         let dropping = self.node.propose_appends(ContextId::TIMERS, dropped, true);
         futures::future::try_join(self.node.propose_appends(context, fired, true), dropping).await.map(drop)
     }
+}
+
+/// Returns the reason to drop a timer if a stream is short of its expected revision, and no earlier timer of the batch
+/// appends there. A check lets that pass, and the log would refuse every attempt.
+fn unreached(append: &Append, earlier: &[Append]) -> Option<Dropped> {
+    let grows = |stream| earlier.iter().flat_map(|it| &it.events).any(|event| event.stream.as_ref() == Some(stream));
+    let (expect, head) = append.expect.iter().find(|(it, head)| !it.at.admits(*head) && !grows(&it.stream))?;
+    Dropped::of(&Refusal::Revision { stream: expect.stream.clone(), expected: expect.at, actual: *head })
 }
 
 const fn last_place(time: Timestamp) -> Place {

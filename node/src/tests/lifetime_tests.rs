@@ -273,3 +273,18 @@ async fn a_late_record_does_not_hide_that_later_events_were_handled() {
     handle_again(&node).await;
     assert_eq!(seen(&node, "a").await, [0, 1, 2, 3, 4, 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timer_is_dropped_if_not_even_earlier_timers_reach_its_revision() {
+    let node = builder().start().await.unwrap();
+    let timers = [("1", None), ("2", Some(0)), ("3", Some(7)), ("4", Some(8))]
+        .map(|(key, at)| Timer::at(key, UNIX_EPOCH, "a", Input::Wake).expecting_stream("a", at.map(crate::Revision)));
+    timers.into_iter().fold(node.append("b", [Input::Step]), crate::node::Append::timer).await.unwrap();
+    sleep(SECOND).await;
+    let dropped = node.get(ListDroppedTimers::default()).await.unwrap().timers;
+    assert_eq!(
+        Vec::from_iter(dropped.iter().map(|it| (&*it.key, &*it.reason))),
+        [("4", "revision"), ("3", "revision")]
+    );
+    assert_eq!(node.read(Criteria::ANY).stream("a").await.unwrap().events.len(), 2);
+}
