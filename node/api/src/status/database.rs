@@ -18,7 +18,7 @@ use tokio::{
 /// time, unless it takes longer itself.
 const REST: (u32, Duration) = (4, Duration::from_millis(250));
 
-/// See the [module](self).
+/// What a node knows about the database of a processor, shared by its tasks.
 #[derive(Debug)]
 pub struct SharedDatabase {
     /// What the database has committed, and the log has not learned yet.
