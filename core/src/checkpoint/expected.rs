@@ -26,7 +26,7 @@ pub const SKIPPED_MAX: usize = 4_096;
 /// The most resets that the log remembers for a processor.
 const RESETS_MAX: usize = 16;
 
-/// See the [module](self).
+/// What the log expects of a processor's database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expected {
     /// The last epoch before the latest reset or repair. Receipts up to it are outdated.
