@@ -4,6 +4,7 @@
 mod appends;
 mod books;
 mod bursts;
+mod sources;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -130,6 +131,7 @@ impl Erasures {
             operators::propose(&self.run, rng, change, u64::MAX).await;
         }
         self.change(rng, StorageChange::Retain(context::of(VISITS), Some(RETENTION.as_millis() as u64))).await;
+        self.merge_tenant(rng, true).await;
         if has_burst {
             self.burst(rng, COMPLETED_KEPT + 64).await;
             self.close_books(rng).await;
@@ -215,6 +217,9 @@ impl Erasures {
             (PEOPLE, Selector::SupersededSnapshots),
             (TENANT, Selector::Context),
         ]);
+        if *name == TENANT {
+            self.merge_tenant(rng, false).await;
+        }
         let request = self.prepare(rng, name, selector).await;
         self.expect(name, &Erase { target: request.target.unbounded(), ..request.clone() });
         // The order is delayed, and must spare an event that it would select by now.
@@ -232,6 +237,7 @@ impl Erasures {
         let former = self.logs.lock().remove(TENANT).unwrap_or_default();
         self.deleted.lock().extend(former.iter().map(|it| it.event.id));
         operators::propose(&self.run, rng, Change::CreateContext(TENANT.into()), u64::MAX).await;
+        self.merge_tenant(rng, true).await;
         if let Some(former) = former.last() {
             let event = Event { id: former.event.id, kind: "successor".into(), ..Event::default() };
             self.append_new(rng, TENANT, vec![event]).await;
@@ -309,6 +315,7 @@ impl Erasures {
             }
             Err(why) => found.push(violation(why)),
         }
+        found.extend(nodes.iter().filter_map(|(_, node)| self.check_merged([&nodes[0].1, node], &erased)));
         for (machine, node) in nodes {
             images.push((machine.name.clone(), machine.disk().image()));
             found.extend(logs.iter().filter_map(|(name, expected)| match read_log(&node, context::of(name)) {

@@ -193,4 +193,10 @@ pub enum Recovery {
     Fired,
     /// A lost object was replaced with its stand-in.
     Abandoned,
+    /// An erasure has completed while an earlier one waited for a lost object.
+    Overtaken,
+    /// A context was deleted after its removal from a merged context.
+    FormerSource,
+    /// A repeated erasure has taken the event of a restored timer.
+    RestoredTimer,
 }

@@ -1,10 +1,16 @@
 //! The end of a run in which an object of the archive is lost, and abandoned while nodes lose power and the bucket
 //! fails. Exactly the events that the dry run names become stubs, on every node and in an index that is built again.
+//! Before that, an erasure that needs the object waits, and a later one overtakes it.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use evener_cluster::{Cluster, Loss, verify::verify_directory};
-use evener_core::id::{ContextId, FeatureLevel, LogIndex};
+use evener_cluster::{Cluster, Error, Loss, Selector, verify::verify_directory};
+use evener_core::{
+    append::Request,
+    erasure::{Erase, Stage, StorageChange},
+    event::{DataKind, Event},
+    id::{ContextId, FeatureLevel, LogIndex},
+};
 use evener_store::{
     Disk,
     archive::BucketFault::{LostReplies, Unreachable, WrongReads, WrongWrites},
@@ -12,14 +18,19 @@ use evener_store::{
     disk::{Form, Op},
 };
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
 use super::{
     client::read_log,
     fault_kind::Recovery,
+    machine::Machine,
     sim_cluster::{SimCluster, poll},
     sim_rng::SimRng,
 };
-use crate::oracle::{LogEvent, Violation};
+use crate::oracle::{
+    LogEvent, Violation,
+    erased::{canary, check_file},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(200);
@@ -41,7 +52,7 @@ pub(super) async fn run(cluster: &SimCluster, mut rng: SimRng) -> Option<Violati
         cluster.trace.record(format_args!("the object of chunk {} from round {} is lost", id.chunk, version.round));
         cluster.monitor.bucket.objects.lock().remove(&version.name(state.cluster));
     }
-    let done = timeout(TIMEOUT, abandon(cluster, rng, id.chunk, &before)).await;
+    let done = timeout(TIMEOUT, abandon(cluster, rng, id.chunk, before)).await;
     let what = done
         .unwrap_or_else(|_| {
             Err(format!(
@@ -58,34 +69,33 @@ fn progress(node: &Cluster) -> String {
     format!("{:?}, {:?}, {status:?}", state.losses, state.safeguards.compaction.step)
 }
 
-async fn abandon(cluster: &SimCluster, mut rng: SimRng, chunk: LogIndex, before: &[LogEvent]) -> Result<(), String> {
+async fn abandon(
+    cluster: &SimCluster,
+    mut rng: SimRng,
+    chunk: LogIndex,
+    mut before: Vec<LogEvent>,
+) -> Result<(), String> {
     let machines = Vec::from_iter(cluster.members().into_iter().map(|(machine, _)| machine));
-    let nodes = || machines.iter().map(|it| Some(it.process()?.cluster)).collect::<Option<Vec<_>>>();
+    let nodes = || nodes_of(&machines);
     // Otherwise the leader could repair it from its cache.
     for machine in &machines {
         machine.kill();
         cluster.start(machine);
     }
-    let loss = loop {
-        match Box::pin(rng.pick(&poll(POLL, nodes).await).abandon_object(chunk, false)).await {
-            Ok(loss) => break loss,
-            Err(error) => cluster.trace.record(format_args!("it is not given up: {error}")),
+    let loss = ask(cluster, &machines, &mut rng, async |node| node.abandon_object(chunk, true).await).await;
+    let stream = loss.events.get(&ContextId::DEFAULT).and_then(|lost| lost.streams.first());
+    let mut blocked = None;
+    if let Some(stream) = stream {
+        blocked = Some(overtake(cluster, &machines, &mut rng, stream).await?);
+        for old in before.iter_mut().filter(|old| old.event.stream.as_ref() == Some(stream)) {
+            old.event = old.event.clone().into_stub();
         }
-        sleep(POLL).await;
-    };
-    for _ in 0..FAULTS {
-        *cluster.monitor.bucket.fault.lock() =
-            rng.pick(&[None, Some(Unreachable), Some(WrongReads), Some(WrongWrites), Some(LostReplies)]);
-        sleep(rng.time(Duration::ZERO, 3 * POLL)).await;
-        // A node that has missed the base needs the bucket for its start.
-        *cluster.monitor.bucket.fault.lock() = None;
-        let machine = rng.pick(&machines);
-        machine.cut_power();
-        cluster.start(&machine);
-        poll(POLL, nodes).await;
     }
+    ask(cluster, &machines, &mut rng, async |node| node.abandon_object(chunk, false).await).await;
+    disturb(cluster, &machines, &mut rng).await;
     let is_done = |node: &Cluster| {
-        node.with_state(|it, _| it.losses.replaced.contains(&chunk) && it.swept_by_all() >= it.storage.sweep_due)
+        blocked.is_none_or(|id| is_complete(node, id))
+            && node.with_state(|it, _| it.losses.replaced.contains(&chunk) && it.swept_by_all() >= it.storage.sweep_due)
     };
     poll(POLL, || nodes().filter(|all| all.iter().all(is_done))).await;
 
@@ -99,11 +109,79 @@ async fn abandon(cluster: &SimCluster, mut rng: SimRng, chunk: LogIndex, before:
     rebuilt.disk().perform(index.map(|(file, _)| Op::Remove { file }).collect()).map_err(|error| error.to_string())?;
     cluster.start(&rebuilt);
     for node in poll(POLL, || nodes().filter(|all| all.iter().all(is_done))).await {
-        compare(before, &read_log(&node, ContextId::DEFAULT)?, &loss)
+        compare(&before, &read_log(&node, ContextId::DEFAULT)?, &loss)
             .map_err(|what| format!("{} {what}", node.name()))?;
     }
     cluster.recoveries.lock().add(Recovery::Abandoned, 1);
     Ok(())
+}
+
+/// Erases a stream with lost events, and then a new one. Returns the first erasure, once the second is complete.
+async fn overtake(
+    cluster: &SimCluster,
+    machines: &[Arc<Machine>],
+    rng: &mut SimRng,
+    stream: &str,
+) -> Result<Uuid, String> {
+    let (blocked, id, later) = (rng.uuid(), rng.uuid(), "unrelated");
+    let (data, kind) = (format!("\"{}\"", canary(id)).into(), later.into());
+    let event = Event { id, kind, stream: Some(later.into()), data_kind: DataKind::Json, data, ..Event::default() };
+    let request = Request { request: id, events: vec![event], ..Request::default() };
+    ask(cluster, machines, rng, async |node| node.append(&request).await).await;
+    for (id, stream) in [(blocked, stream), (id, later)] {
+        let prepare = async |node: Cluster| node.prepare_erasure("default", Selector::Stream(stream.into())).await;
+        let erase = StorageChange::Erase(Erase { id, ..ask(cluster, machines, rng, prepare).await });
+        ask(cluster, machines, rng, async |node| node.change_storage(erase.clone()).await).await;
+        sleep(rng.time(Duration::ZERO, 5 * POLL)).await;
+    }
+    disturb(cluster, machines, rng).await;
+    let nodes = poll(POLL, || nodes_of(machines).filter(|all| all.iter().all(|node| is_complete(node, id)))).await;
+    if is_complete(&nodes[0], blocked) {
+        return Err("an erasure is complete although its object may return".into());
+    }
+    let objects = cluster.monitor.bucket.objects.lock().clone().into_iter().map(|(name, it)| (name, it.to_vec()));
+    let mut files = machines.iter().flat_map(|machine| machine.disk().image().files()).chain(objects);
+    cluster.recoveries.lock().add(Recovery::Overtaken, 1);
+    files.find_map(|(file, bytes)| check_file(&file, &bytes, &[id].into())).map_or(Ok(blocked), |it| Err(it.what))
+}
+
+/// Returns whether a node knows that an erasure is complete.
+pub(super) fn is_complete(node: &Cluster, erasure: Uuid) -> bool {
+    node.state().storage.erasure(erasure).is_some_and(|it| matches!(it.stage, Stage::Complete(_)))
+}
+
+fn nodes_of(machines: &[Arc<Machine>]) -> Option<Vec<Cluster>> {
+    machines.iter().map(|it| Some(it.process()?.cluster)).collect()
+}
+
+/// Sends a request to random nodes until it succeeds.
+async fn ask<T>(
+    cluster: &SimCluster,
+    machines: &[Arc<Machine>],
+    rng: &mut SimRng,
+    send: impl AsyncFn(Cluster) -> Result<T, Error>,
+) -> T {
+    loop {
+        match Box::pin(send(rng.pick(&poll(POLL, || nodes_of(machines)).await))).await {
+            Ok(answer) => return answer,
+            Err(error) => cluster.trace.record(format_args!("the operator gets: {error}")),
+        }
+        sleep(POLL).await;
+    }
+}
+
+async fn disturb(cluster: &SimCluster, machines: &[Arc<Machine>], rng: &mut SimRng) {
+    for _ in 0..FAULTS {
+        *cluster.monitor.bucket.fault.lock() =
+            rng.pick(&[None, Some(Unreachable), Some(WrongReads), Some(WrongWrites), Some(LostReplies)]);
+        sleep(rng.time(Duration::ZERO, 3 * POLL)).await;
+        // A node that has missed the base needs the bucket for its start.
+        *cluster.monitor.bucket.fault.lock() = None;
+        let machine = rng.pick(machines);
+        machine.cut_power();
+        cluster.start(&machine);
+        poll(POLL, || nodes_of(machines)).await;
+    }
 }
 
 fn compare(before: &[LogEvent], after: &[LogEvent], loss: &Loss) -> Result<(), String> {

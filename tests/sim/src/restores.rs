@@ -1,6 +1,8 @@
 //! Two schedules of backups share one prefix, while their requests fail or arrive late, and a disk snapshot is taken.
 //! At the end, the backup and the snapshot are restored into a new archive.
 
+mod erased_timer;
+
 use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
 use evener::{
@@ -26,6 +28,7 @@ use super::{
     backups::Backups,
     client::{RunContext, read_log},
     erasures::break_bucket,
+    fault_kind::Recovery,
     handlers::HandlerContext,
     machine::Machine,
     monitor::{Monitor, last_committed_on_disk},
@@ -33,7 +36,7 @@ use super::{
     sim_cluster::SimCluster,
     sim_rng::SimRng,
 };
-use crate::oracle::{LogEvent, Violation};
+use crate::oracle::{LogEvent, Violation, erased::check_file};
 
 /// The bytes that a backup copies per second: few enough that backups overlap.
 const RATE: u64 = 4 << 20;
@@ -190,15 +193,29 @@ impl Restores {
         let machine = Machine::new("restored", &[], &net, trace, &Monitor::new(trace), &rng);
         machine.restore(data.image().crash(rng.number()));
         let (mut config, handlers) = (Config::new("", ""), HandlerContext::new(&Arc::default(), trace, rng.number()));
+        config.storage.grace = self.cluster.config.storage.grace.min(START_TIMEOUT / 10);
         config.storage.bucket = Some(archive.inner.clone());
         *archive.inner.fault.lock() = Some(BucketFault::Unreachable);
-        let started = timeout(START_TIMEOUT, Box::pin(machine.start(config, &handlers))).await.unwrap_or(Ok(None))?;
+        let started =
+            timeout(START_TIMEOUT, Box::pin(machine.start(config.clone(), &handlers))).await.unwrap_or(Ok(None))?;
         let node = started.ok_or_else(|| format!("the node of {what} does not start"))?.cluster;
         *archive.inner.fault.lock() = None;
         let restored = read_log(&node, ContextId::DEFAULT)?;
-        Box::pin(super::timers::check_restored(&node)).await?;
+        let original = self.cluster.members()[0].1.cluster.clone();
+        if rng.once_in(2) {
+            Box::pin(super::timers::check_restored(&node)).await?;
+        } else if let Some(id) =
+            timeout(START_TIMEOUT, Box::pin(erased_timer::run(&original, &machine, (&config, &handlers), rng)))
+                .await
+                .map_err(|_| format!("an erasure on the node of {what} does not complete"))??
+        {
+            let objects = archive.inner.objects.lock().clone().into_iter().map(|(name, bytes)| (name, bytes.to_vec()));
+            let mut files = objects.chain(machine.disk().image().files());
+            self.cluster.monitor.report(files.find_map(|(file, bytes)| check_file(&file, &bytes, &[id].into())));
+            self.cluster.count(&machine, Recovery::RestoredTimer);
+        }
         machine.kill();
-        let original = read_log(&self.cluster.members()[0].1.cluster, ContextId::DEFAULT)?;
+        let original = read_log(&original, ContextId::DEFAULT)?;
         let is_same = |(ours, theirs): &(&LogEvent, &LogEvent)| ours == theirs || theirs.event.is_erased();
         let same = restored.iter().zip(&original).take_while(is_same).count() as u64;
         if same >= events { Ok(()) } else { Err(format!("{what} restores {same} of {events} events")) }

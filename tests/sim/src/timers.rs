@@ -35,7 +35,7 @@ use crate::oracle::{
 };
 
 /// Its contexts. The events of the second expire before its timers are due.
-const CONTEXTS: [&str; 2] = ["deadlines", "fleeting"];
+pub(super) const CONTEXTS: [&str; 2] = ["deadlines", "fleeting"];
 const RETENTION: Duration = Duration::from_secs(1);
 /// The longest delay of a timer that is meant to fire.
 const DELAY_MAX: Duration = Duration::from_secs(4);
