@@ -133,12 +133,19 @@ class Operator:
                 self.reset(0)
 
     def _wait_rejected(self, key):
+        tokens, last = set(), self.scenario.events[-1][0]
+
+        def progress():
+            # A replay has to reach the event first.
+            tokens.add(min(last, *(it["token"] for it in self.segments())))
+            return len(tokens)
+
         def is_rejected():
             self._apply_remedy()
             letter = self.scenario.dead_letters(self.name).get(key)
             return letter and REJECTION in (letter.get("cause") or "")
 
-        self.scenario.wait(f"{key} is set aside", is_rejected)
+        self.scenario.wait(f"{key} is set aside", is_rejected, progress)
 
 
 def _asks_for_reset(segment):
