@@ -25,6 +25,11 @@ pub(crate) fn is_unchanged(disk: &dyn Disk) -> bool {
     disk.boot_id().is_some_and(|id| read(disk) == Some(id))
 }
 
+/// Returns whether the system is known to have booted since, which has emptied the page cache.
+pub(crate) fn has_changed(disk: &dyn Disk) -> bool {
+    disk.boot_id().zip(read(disk)).is_some_and(|(id, recorded)| id != recorded)
+}
+
 /// Records a boot: after the recovery is durable, and before the next append. If it is unknown or the disk is full,
 /// removes the earlier one, because the volume may return to that system after a power cut of this one.
 pub(crate) fn record(disk: &dyn Disk, id: Option<Uuid>) -> io::Result<()> {

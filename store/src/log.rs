@@ -259,6 +259,10 @@ impl Log {
         chunk.ends.push(u32::try_from(end).expect("a chunk is at most 1 GiB and a frame"));
         chunk.is_full = is_full(end, self.chunk_bytes) || frame.ends_chunk();
         self.record_term(frame.index, frame.term);
+        debug_assert!(
+            self.recent.back().is_none_or(|last| last.index.next() == frame.index),
+            "recent frames have no gaps"
+        );
         self.recent_bytes += frame.bytes();
         self.recent.push_back(frame);
         (location, is_new)
@@ -273,7 +277,10 @@ impl Log {
 
     /// Records the hash of a sealed chunk that was rewritten, and forgets its former frames.
     pub(crate) fn rewritten(&mut self, chunk: SealedChunk) {
-        self.chunk_mut(chunk.first).expect("a sealed chunk stays").phase = Phase::Sealed(chunk);
+        let known = self.chunk_mut(chunk.first).expect("a sealed chunk stays");
+        assert!(known.is_sealed(), "only a sealed chunk is rewritten");
+        debug_assert_eq!((known.next(), known.end()), (chunk.next, chunk.end), "a rewrite moves no frame");
+        known.phase = Phase::Sealed(chunk);
         while let Some(oldest) = self.recent.pop_front_if(|oldest| oldest.index < chunk.next) {
             self.recent_bytes -= oldest.bytes();
         }
@@ -313,6 +320,8 @@ impl Log {
         }
         self.durable = if self.chunks.is_empty() { None } else { self.durable.min(last) };
         self.truncations += 1;
+        assert_eq!(self.terms.is_empty(), self.chunks.is_empty(), "every frame has a term");
+        debug_assert_eq!(self.recent_bytes, self.recent.iter().map(Frame::bytes).sum::<usize>());
         truncation
     }
 

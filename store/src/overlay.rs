@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use crate::disk::{Disk, Done, Op, Space};
+use crate::disk::{Disk, Done, Form, Op, Space};
 
 /// A disk with further or replaced files. All writes go to the base.
 pub struct Overlay {
@@ -17,6 +17,10 @@ impl Overlay {
         Self { base, files: files.into_iter().collect() }
     }
 
+    fn is_only_elsewhere(&self, file: &str) -> io::Result<bool> {
+        Ok(self.files.contains_key(file) && self.base.len(file)?.is_none())
+    }
+
     fn disk_of(&self, file: &str) -> &dyn Disk {
         &**self.files.get(file).unwrap_or(&self.base)
     }
@@ -28,7 +32,30 @@ impl Disk for Overlay {
     }
 
     fn perform(&self, ops: Vec<Op>) -> io::Result<()> {
-        self.base.perform(ops)
+        for op in ops {
+            // Opening a log writes its newest footer again, which a file of another disk does not need.
+            let is_needless = match &op {
+                Op::Write { file, offset, bytes } => {
+                    self.is_only_elsewhere(file)? && self.read(file, *offset, bytes.len())? == *bytes
+                }
+                Op::SyncData { file } => self.is_only_elsewhere(file)?,
+                _ => false,
+            };
+            if !is_needless {
+                self.base.perform(vec![op])?;
+            }
+        }
+        Ok(())
+    }
+
+    fn form(&self, file: &str) -> io::Result<Form> {
+        if self.files.contains_key(file) { Ok(Form::Plain) } else { self.base.form(file) }
+    }
+
+    fn read_stored(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.files
+            .get(file)
+            .map_or_else(|| self.base.read_stored(file, offset, len), |disk| disk.read(file, offset, len))
     }
 
     fn read(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {

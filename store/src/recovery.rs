@@ -9,12 +9,15 @@
 //! - Anything else is damage: synced bytes have changed. Nothing is modified and the directory is not opened, because a
 //!   node that lost acknowledged entries must not vote.
 //!
-//! Then the log is synced once: after a kill of the process it may be in the page cache only.
+//! Then the log is synced once: after a kill of the process it may be in the page cache only. What no sync is known
+//! to have covered is written again first.
 //!
 //! An invalid checkpoint is not damage: the previous one or a replay of the whole log replaces it. Only a checkpoint of
 //! this log that contradicts it is damage, because then the log has lost frames. A checkpoint of another cluster proves
 //! nothing about this log. A checkpoint of another node of this cluster may be used: at a frame of the same index and
 //! term, every node has the same state.
+
+mod unconfirmed;
 
 use std::io;
 
@@ -102,15 +105,29 @@ pub(crate) fn recover(
         // First, since the repairs remove the evidence.
         recovery.repairs.splice(..0, LostTail::mark(disk, watermark.committed)?);
     }
-    let watermark = recovery.sync()?;
+    if !boot::has_changed(disk) {
+        let rewrites = unconfirmed::rewrites(disk, &recovery.log, watermark, saved.as_ref());
+        recovery
+            .repairs
+            .extend(rewrites.map_err(OpenError::io(format!("read the end of the log in {}", disk.name())))?);
+    }
+    let (found, watermark) = (watermark, recovery.sync()?);
+    assert!(watermark.end >= found.end || vote_record.hidden.is_some(), "a start keeps all frames that were synced");
     remove_unfinished(disk).map_err(OpenError::io(format!("remove unfinished copies in {}", disk.name())))?;
     if !is_same_boot {
         boot::record(disk, disk.boot_id()).map_err(OpenError::io(format!("write the boot id in {}", disk.name())))?;
     }
+    debug_assert!(!boot::has_changed(disk), "no frame is appended under the id of an earlier boot");
     let Recovery { log, torn, .. } = recovery;
+    assert_eq!(
+        log.durable.map(LogIndex::next),
+        watermark.end.map(|(_, next)| next),
+        "all that a start finds is synced"
+    );
     let mut writer = Writer::new(log, chunk_bytes, vote_record, watermark, has_checkpoint);
     let mut recovered = Recovered { fresh, checkpoint: None, torn };
     if let Some(SavedCheckpoint { checkpoint, open }) = saved {
+        assert!(Some(checkpoint.index) < writer.log.next(), "a checkpoint is never ahead of its log");
         writer.applied_next = Some(checkpoint.index.next());
         // They must have no gap, although a repair may have put a sealed chunk between unsealed ones.
         let unsealed = |verdict: &Verdict| writer.log.chunk_of(verdict.index).is_some_and(|chunk| !chunk.is_sealed());

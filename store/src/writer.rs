@@ -264,7 +264,20 @@ impl Writer {
             }
         }
         self.start(&mut effects);
+        self.check_invariants(&effects);
         effects
+    }
+
+    fn check_invariants(&self, effects: &Effects) {
+        assert!(
+            self.in_flight.is_some() || self.queue.is_empty() || self.failed.is_some(),
+            "a group waits only for another"
+        );
+        assert!(self.failed.is_none() || effects.group.is_none(), "nothing is written after a failure");
+        assert!(self.log.durable.is_none() || self.log.durable < self.log.next(), "a synced frame is in the log");
+        debug_assert!(effects.group.iter().filter_map(|ops| ops.last()).all(Op::is_sync), "a group ends with a sync");
+        debug_assert!(self.written_watermark.end <= self.watermark.end, "the file claims no more than is synced");
+        debug_assert!(self.synced_watermark.end <= self.written_watermark.end, "only a truncation lowers it");
     }
 
     fn append(&mut self, frames: Vec<Frame>, done: Done) {
@@ -372,7 +385,10 @@ impl Writer {
     }
 
     fn seal(&mut self, chunk: LogIndex, footer: Vec<u8>, hash: u128) {
-        let end = self.log.chunk_mut(chunk).expect("a chunk being sealed stays").end();
+        let (durable, sealing) = (self.log.durable, self.log.chunk_mut(chunk).expect("a chunk being sealed stays"));
+        assert!(sealing.is_full && sealing.phase == Phase::Sealing, "a full chunk gets one footer");
+        assert!(durable.map(LogIndex::next) >= Some(sealing.next()), "a footer follows synced frames");
+        let end = sealing.end();
         let bytes = end + footer.len() as u64;
         let file = chunk_file(chunk);
         let ops = vec![
@@ -434,6 +450,8 @@ impl Writer {
         let group = self.in_flight.take().expect("the disk reports once for each group");
         match group.work {
             Work::Append(append) => {
+                assert!(append.writes.is_empty(), "all of a group was submitted");
+                assert!(self.watermark.end.is_none_or(|(end, _)| end < append.end.0), "the watermark follows the sync");
                 self.watermark.base = Some(append.base);
                 self.watermark.end = Some((append.end.0, append.end.1.next()));
                 if let Some(last) = append.last {

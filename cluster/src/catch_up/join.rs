@@ -54,14 +54,15 @@ pub fn incarnation(config: &Config, disk: &dyn Disk) -> Result<Incarnation, Star
         return Ok(Rejoin::read(disk)?.map_or(identity.incarnation, |rejoin| rejoin.incarnation));
     }
     let failed = || OpenError::io(format!("write the incarnation into {}", disk.name()));
+    let mut generated = unique_id(config.random_id, IdPurpose::Incarnation, 0);
     if disk.len(INCARNATION_FILE).map_err(failed())? == Some(16) {
         let bytes = disk.read(INCARNATION_FILE, 0, 16).map_err(failed())?;
         let written = Uuid::from_slice(&bytes).expect("16 bytes were read");
         if !written.is_nil() {
-            return Ok(Incarnation(written));
+            // It is written again, because its sync may have failed.
+            generated = written;
         }
     }
-    let generated = unique_id(config.random_id, IdPurpose::Incarnation, 0);
     let file = INCARNATION_FILE.to_owned();
     let bytes = Bytes::copy_from_slice(generated.as_bytes());
     disk.perform(vec![

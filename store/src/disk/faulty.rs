@@ -21,6 +21,8 @@ struct FaultPlan {
     recording: bool,
     count: u64,
     fails_at: Option<u64>,
+    /// The end of the name of the files whose next sync fails.
+    failing_sync: Option<&'static str>,
 }
 
 impl FaultyDisk {
@@ -48,11 +50,16 @@ impl FaultyDisk {
         self.plan.lock().count
     }
 
-    /// Makes the operation after `more` others fail without any effect. Later operations succeed, which reveals a
-    /// journal that continues after a failed sync.
+    /// Makes the operation after `more` others fail; for a sync, see [`DiskImage::fail_sync`]. Later operations
+    /// succeed, which reveals a journal that continues after a failed sync.
     pub fn fail_after(&self, more: u64) {
         let mut plan = self.plan.lock();
         plan.fails_at = Some(plan.count + more);
+    }
+
+    /// Fails the next sync of a file whose name has this suffix.
+    pub fn fail_next_sync(&self, suffix: &'static str) {
+        self.plan.lock().failing_sync = Some(suffix);
     }
 
     /// Cuts the power: this disk performs and reports nothing more, not even what is waiting. Returns a disk with
@@ -125,7 +132,8 @@ impl FaultPlan {
     fn perform(&mut self, op: &Op) -> io::Result<()> {
         let number = self.count;
         self.count += 1;
-        if self.fails_at == Some(number) {
+        let is_due = |suffix: &mut &str| matches!(op, Op::SyncData { file } if file.ends_with(*suffix));
+        if self.fails_at == Some(number) || self.failing_sync.take_if(is_due).is_some() {
             return Err(io::Error::other("the disk failed"));
         }
         if self.recording {

@@ -3,7 +3,8 @@
 //! Each unsynced sector, change of a file's length and change of a directory survives or is lost independently. That is
 //! stricter than any file system, so data that survives here survives on real disks.
 //!
-//! An append writes the same whole blocks as on the real disk.
+//! An append writes the same whole blocks as on the real disk. After a failed sync the sectors stay readable, as on ext4
+//! and XFS, but reach the device only if their block is written again.
 
 mod faults;
 
@@ -57,6 +58,8 @@ struct File {
     pending: Vec<FileChange>,
     /// The blocks of each unsynced write that is not atomic.
     in_flight: Vec<Range<u64>>,
+    /// The sectors that a failed sync has left in the page cache only.
+    unwritten: BTreeSet<u64>,
 }
 
 /// An unsynced change of a file.
@@ -279,6 +282,12 @@ impl File {
             }
             at += now.len() as u64;
             rest = later;
+        }
+        let blocks = offset - offset % BLOCK_BYTES as u64..end.next_multiple_of(BLOCK_BYTES as u64);
+        let sectors = blocks.start / SECTOR_BYTES as u64..blocks.end / SECTOR_BYTES as u64;
+        for number in Vec::from_iter(self.unwritten.range(sectors).copied()) {
+            self.unwritten.remove(&number);
+            self.change(FileChange::Sector(number, Arc::new(*self.live.sector(number))));
         }
     }
 

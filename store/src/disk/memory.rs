@@ -152,7 +152,11 @@ impl MemoryDisk {
 impl Shared {
     fn perform(&self, op: Op) -> io::Result<()> {
         if let Some(fault_hook) = &mut *self.fault_hook.lock() {
-            fault_hook(&op)?;
+            fault_hook(&op).inspect_err(|_| {
+                if let Op::SyncData { file } = &op {
+                    self.image.lock().fail_sync(file);
+                }
+            })?;
         }
         if let Some(capacity) = *self.capacity.lock() {
             let image = self.image.lock();

@@ -315,6 +315,24 @@ fn p1_frames_found_after_a_kill_survive_the_next_power_cut() {
 }
 
 #[test]
+fn p1_what_is_found_after_a_failed_sync_survives_the_next_power_cut() {
+    for seed in 1..=8 {
+        let mut image = DiskImage::default();
+        for (performed, op) in Run::start(seed).ops.into_iter().enumerate() {
+            if let Op::SyncData { file } = &op {
+                let (mut failed, case) = (image.clone(), format!("run {seed}, operation {performed} on {file}"));
+                failed.fail_sync(file);
+                let (scheduler, disk, journal, recovered) = start(failed, &case);
+                let (.., after, _) = start(disk.image().crash(0), &case);
+                assert_eq!((after.chunks(), after.vote()), (journal.chunks(), journal.vote()), "{case}");
+                continue_running(&scheduler, &disk, &journal, &recovered, &case);
+            }
+            image.perform(op).unwrap();
+        }
+    }
+}
+
+#[test]
 fn p1_a_crash_during_a_start_loses_nothing() {
     let scenario = Run::start(9);
     let mut image = DiskImage::default();

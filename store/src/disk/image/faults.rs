@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use super::{Content, DiskImage, File, Rng, in_dir};
+use super::{Content, DiskImage, File, FileChange, Rng, in_dir};
 use crate::{
     chunk::CHUNK_DIR,
     disk::{SECTOR_BYTES, blocks::BLOCK_BYTES},
@@ -31,6 +31,18 @@ impl DiskImage {
         let file = self.file(file).expect("a file");
         file.write(offset, &byte);
         file.sync();
+    }
+
+    /// Fails a sync of a file: its unsynced sectors stay readable, and no later sync writes them.
+    pub fn fail_sync(&mut self, file: &str) {
+        let Ok(File { pending, unwritten, in_flight, .. }) = self.file(file) else { return };
+        in_flight.clear();
+        for change in std::mem::take(pending) {
+            match change {
+                FileChange::Sector(number, _) => _ = unwritten.insert(number),
+                FileChange::Len(_) => pending.push(change),
+            }
+        }
     }
 
     /// Gives a file the content of `other`, durably, as a misdirected write does. Returns whether both exist and
