@@ -58,6 +58,8 @@ pub(crate) fn plan(
     dead: &[NodeId],
     voters_max: usize,
 ) -> Option<MembershipStep> {
+    // A leader that has removed itself leads for a moment longer, and must leave the rest to its successor.
+    raft_status.raft_members.get(&me)?;
     let members = &state.members;
     let raft_members = members.iter().map(|(node, member)| (*node, raft_member(member)));
     let wrong: BTreeMap<_, _> =
@@ -323,6 +325,11 @@ mod tests {
     fn the_voters_do_not_shrink_before_the_progress_of_a_live_learner_is_known() {
         let voters = |known: &[u64]| settle_with(&[1, 2, 3], &[1, 2, 3, 4], known, &[1, 2, 4], &[1, 4]).0;
         assert_eq!([voters(&[1]), voters(&[1, 4])], [[1, 2, 3], [1, 2, 4]]);
+    }
+
+    #[test]
+    fn a_leader_outside_the_group_changes_nothing() {
+        assert_eq!(settle(&[2], &[2, 3], &[2, 3, 4], &[2, 3, 4]), (vec![2], vec![2, 3]));
     }
 
     #[test]
