@@ -223,6 +223,7 @@ impl Cluster {
             |node| async move { node.fail(divergence::describe(node.consensus.diverged().await, "the leader")) },
         );
         self.spawn(|node| async move { node.consensus.resume(node.config.raft.heartbeat).await });
+        self.spawn(|node| async move { node.consensus.end_unused_lease(node.config.raft.election_min).await });
         self.spawn(join::announce_address);
         self.spawn(|node| heads::cover_before(node.clone(), session_task::run(node)));
         self.spawn(Self::propose_batches);

@@ -30,6 +30,7 @@ use super::{
     contradiction::{contradicted_entry, is_second_leader},
     guard::{Guard, candidate_of},
     layout::{Appended, Layout},
+    leader_changes::LeaderChanges,
     log::{Log, vote_of},
     machine::Machine,
     network::{Call, ConnectionClass, Network, Peers},
@@ -125,22 +126,6 @@ pub(crate) struct RaftStatus {
     pub stopped: Option<String>,
 }
 
-/// Notifies of changes of the leader or the group's membership.
-pub(crate) struct LeaderChanges(WatchReceiverOf<Types, openraft::metrics::RaftServerMetrics<Types>>);
-
-impl LeaderChanges {
-    /// Returns the current term and leader, and marks them as seen.
-    pub(crate) fn current(&mut self) -> (Term, Option<NodeId>) {
-        let metrics = self.0.borrow_and_update();
-        (Term(metrics.vote.leader_id.term), metrics.current_leader.map(NodeId))
-    }
-
-    /// Waits for a change. Returns false if there will be none.
-    pub(crate) async fn changed(&mut self) -> bool {
-        self.0.changed().await.is_ok()
-    }
-}
-
 fn raft_status(metrics: &openraft::RaftMetrics<Types>) -> RaftStatus {
     let index = |id: &Option<super::types::LogId>| id.as_ref().map(|id| LogIndex(id.index));
     let membership = metrics.membership_config.membership();
@@ -218,6 +203,9 @@ pub(crate) struct Consensus {
     /// The committed entry that a leader has contradicted.
     diverged: Arc<watch::Sender<Option<LogIndex>>>,
     candidacies: Arc<Mutex<Candidacies>>,
+    leader_changes: LeaderChanges,
+    /// The last term in which this node has begun a transfer.
+    transferred: Arc<Mutex<Term>>,
 }
 
 impl Consensus {
@@ -242,12 +230,25 @@ impl Consensus {
         let polling = Arc::new(Polling::new(settings.poll_time, move |time| polled.set_poll_time(time)));
         log.raise_vote().await.map_err(|error| format!("failed to start consensus: {error}"))?;
         let raft = seeded(seed, Raft::new(me.0, Arc::new(config), network.clone(), log, machine)).await;
-        let raft = raft.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
+        let raft = raft.map_err(|error| format!("failed to start consensus: {error}"))?;
         // Until the core runs, the status has no members.
         let running = raft.with_raft_state(|_| ()).await;
         running.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
-        let (diverged, candidacies) = Default::default();
-        let consensus = Self { raft, me, seed, network, polling, sync_times, journal, diverged, candidacies };
+        let (diverged, candidacies, transferred) = Default::default();
+        let leader_changes = LeaderChanges::of(raft.server_metrics());
+        let consensus = Self {
+            raft,
+            me,
+            seed,
+            network,
+            polling,
+            sync_times,
+            journal,
+            diverged,
+            candidacies,
+            leader_changes,
+            transferred,
+        };
         let own = consensus.standing();
         consensus.guard().update(|rule| rule.on_answer(me, Some(own)));
         let members = consensus.status().raft_members.into_keys().collect();
@@ -322,21 +323,12 @@ impl Consensus {
 
     /// Returns the index up to which a node must have applied the log for a linearizable read. Requires a quorum.
     pub(crate) async fn read_index(&self) -> Result<LogIndex, WriteError> {
-        let (confirmations, metrics) = (&self.network.confirmations, self.raft.metrics());
-        let begun = confirmations.now();
-        // Each call sends heartbeats, and waits for what it takes for their answers.
-        loop {
-            let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|error| match error {
-                RaftError::APIError(LinearizableReadError::ForwardToLeader(to)) => {
-                    WriteError::NotLeader(to.leader_id.map(NodeId))
-                }
-                error => WriteError::Unknown(error.to_string()),
-            })?;
-            let (id, membership) = (read.read_log_id(), metrics.borrow_watched().membership_config.clone());
-            let voters = membership.membership().get_joint_config();
-            if confirmations.has_quorum(self.me, voters, Term(id.committed_leader_id().term), begun) {
-                return Ok(LogIndex(id.index()));
+        match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+            Ok(read) => Ok(LogIndex(read.read_log_id().index())),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
+                Err(WriteError::NotLeader(to.leader_id.map(NodeId)))
             }
+            Err(error) => Err(WriteError::Unknown(error.to_string())),
         }
     }
 
@@ -371,14 +363,14 @@ impl Consensus {
 
     /// Returns a receiver of changes of the leader and the membership, which are far rarer than log growth.
     pub(crate) fn leader_changes(&self) -> LeaderChanges {
-        LeaderChanges(self.raft.server_metrics())
+        self.leader_changes.clone()
     }
 
     /// Waits until it has stopped, and returns the reason.
     pub(crate) async fn ended(&self) -> String {
-        let (metrics, mut rare) = (self.raft.metrics(), self.raft.server_metrics());
+        let (metrics, mut rare) = (self.raft.metrics(), self.leader_changes());
         // The core drops the sender when it ends. All metrics change with each append.
-        while rare.changed().await.is_ok() {}
+        while rare.changed().await {}
         let ended = metrics.borrow_watched();
         ended.running_state.as_ref().err().map_or_else(|| "its core has ended".into(), describe)
     }
@@ -406,7 +398,26 @@ impl Consensus {
 
     /// Transfers leadership, without a guarantee that it succeeds.
     pub(crate) async fn transfer(&self, to: NodeId) {
+        *self.transferred.lock() = self.synced_term();
         let _ = self.raft.trigger().transfer_leader(to.0).await;
+    }
+
+    /// Returns whether this node has tried to give up its leadership of a term.
+    pub(crate) fn has_transferred(&self, term: Term) -> bool {
+        *self.transferred.lock() == term
+    }
+
+    /// Ends the lease that openraft grants the former leader at a start, unless that sends a request within this time.
+    /// The lease protects a kind of read that Evener does not use, and would delay the first election after an outage.
+    pub(crate) async fn end_unused_lease(&self, after: Duration) {
+        let metrics = self.raft.server_metrics();
+        let vote = metrics.borrow_watched().vote;
+        tokio::time::sleep(after).await;
+        let is_unused = metrics.borrow_watched().last_leader_contact.is_none();
+        if is_unused && vote.committed && vote.leader_id.voted_for != self.me.0 {
+            // No member has the number 0.
+            let _ = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, 0, None)).await;
+        }
     }
 
     /// Retries a member at once instead of after its backoff, because it is reachable again.
@@ -456,12 +467,16 @@ impl Consensus {
                 Ok(answer.ok_or_else(stopped)??.to_bytes())
             }
             Call::Vote | Call::PreVote => {
-                let request = VoteRequest::<Types>::from_bytes(bytes).map_err(io::Error::other)?;
+                let mut request = VoteRequest::<Types>::from_bytes(bytes).map_err(io::Error::other)?;
                 if matches!(call, Call::Vote) {
                     let (candidate, end) = candidate_of(&request);
                     self.candidacies.lock().insert(candidate, (Term(request.vote.leader_id.term), end));
                 }
                 self.guard().admit(&request).await?;
+                if let Some(former) = &mut request.leadership_transfer_from {
+                    // Overriding the lease of any leader is safe, because no read relies on it.
+                    *former = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(io::Error::other)?;
+                }
                 let answer = match call {
                     Call::Vote => self.raft.vote(request).await,
                     _ => self.raft.pre_vote(request).await,
@@ -543,7 +558,7 @@ fn openraft_config(settings: &Settings) -> Result<openraft::Config, openraft::Co
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),
         enable_leader_restore: Some(false),
-        backoff: "100ms 200ms 400ms ..1s".into(),
+        backoff: Some("100ms 200ms 400ms ..1s".into()),
         ..openraft::Config::default()
     }
     .validate()

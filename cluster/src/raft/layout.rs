@@ -27,7 +27,7 @@ use evener_core::id::{ContextId, Incarnation, NodeId, Term};
 use openraft::{
     EntryPayload,
     entry::RaftEntry,
-    raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse},
 };
 use uuid::Uuid;
 
@@ -62,7 +62,7 @@ pub(crate) fn group_of_one(node: NodeId, incarnation: Incarnation, term: Term) -
 }
 
 /// A follower's answer to an append request.
-pub(super) type Appended = std::result::Result<Option<LogId>, StreamAppendError<Types>>;
+pub(super) type Appended = AppendResult<Types>;
 
 /// A Raft type with a layout of our own.
 pub(super) trait Layout: Sized {
@@ -318,11 +318,12 @@ impl Layout for Appended {
                 to.put_u8(0);
                 put_maybe(matched.as_ref(), to);
             }
-            Err(StreamAppendError::Conflict(place)) => {
+            // Released nodes refuse an answer with more bytes.
+            Err(AppendError::Conflict { log_id: place, hint: _ }) => {
                 to.put_u8(1);
                 place.put(to);
             }
-            Err(StreamAppendError::HigherVote(vote)) => {
+            Err(AppendError::HigherVote(vote)) => {
                 to.put_u8(2);
                 vote.put(to);
             }
@@ -332,8 +333,8 @@ impl Layout for Appended {
     fn take(from: &mut Reader) -> Result<Self> {
         match from.u8()? {
             0 => Ok(Ok(from.maybe()?)),
-            1 => Ok(Err(StreamAppendError::Conflict(LogId::take(from)?))),
-            2 => Ok(Err(StreamAppendError::HigherVote(Vote::take(from)?))),
+            1 => Ok(Err(AppendError::Conflict { log_id: LogId::take(from)?, hint: None })),
+            2 => Ok(Err(AppendError::HigherVote(Vote::take(from)?))),
             _ => Err(from.error("its kind is unknown to this build")),
         }
     }
@@ -345,12 +346,13 @@ impl Layout for VoteRequest<Types> {
     fn put(&self, to: &mut BytesMut) {
         self.vote.put(to);
         put_maybe(self.last_log_id.as_ref(), to);
-        to.put_u8(u8::from(self.leadership_transfer));
+        to.put_u8(u8::from(self.leadership_transfer_from.is_some()));
     }
 
     fn take(from: &mut Reader) -> Result<Self> {
         let mut request = Self::new(Vote::take(from)?, from.maybe()?);
-        request.leadership_transfer = from.flag()?;
+        // The layout does not name the former leader: the receiver puts in the one that it follows.
+        request.leadership_transfer_from = from.flag()?.then_some(request.vote);
         Ok(request)
     }
 }

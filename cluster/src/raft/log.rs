@@ -232,12 +232,18 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        debug_assert!(self.read_vote().await?.is_none_or(|saved| saved <= *vote), "a vote is never taken back");
         let bytes = vote.to_bytes();
         finished(|done| self.journal.save_vote(bytes, done)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         if let Some(id) = committed {
+            let own = || self.journal.term_at(LogIndex(id.index));
+            debug_assert!(
+                own().is_none_or(|own| own.0 == id.leader_id.term),
+                "the committed entry is the one in the log"
+            );
             self.journal.save_committed(LogIndex(id.index));
         }
         Ok(())
@@ -257,6 +263,7 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: OptionalSend,
     {
         let frames: Vec<_> = entries.into_iter().map(frame_of).collect();
+        debug_assert!(frames.is_sorted_by_key(|frame| frame.term), "terms never decrease along the log");
         // Their results are only in the footers, which Raft does not send.
         if frames.iter().any(Frame::needs_base) {
             return Err(self.journal.lacks_base());

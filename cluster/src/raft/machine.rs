@@ -70,6 +70,7 @@ impl Machine {
         let entry: Entry<EncodedEvent<'_>> = payload::read_entry(&payload.bytes)
             .map_err(|error| io::Error::other(format!("failed to apply entry {index} of the log: {error}")))?;
         let (outcomes, verdict) = self.applied_state.view.apply(term, index, &entry);
+        debug_assert_eq!(outcomes.len(), entry.commands.len(), "each command has one outcome");
         self.applied_state.index_events(index, verdict.recorded, &entry, &payload.bytes, &outcomes);
         Ok((outcomes, verdict))
     }
@@ -122,6 +123,7 @@ impl RaftStateMachine<Types> for Machine {
                 ),
                 EntryPayload::Blank => (Vec::new(), self.applied_state.view.apply_without_commands(term, index, None)),
             };
+            assert_eq!(verdict.index, index, "each entry gets its own verdict");
             batch.verdicts.push(verdict);
             batch.answers.extend(responder.map(|responder| (responder, outcomes)));
             let answers: usize = batch.answers.iter().map(|(_, outcomes)| outcomes.len()).sum();

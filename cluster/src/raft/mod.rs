@@ -2,12 +2,12 @@
 //! crate.
 
 mod acknowledged;
-mod confirmations;
 mod consensus;
 mod contradiction;
 mod guard;
 mod held_commits;
 mod layout;
+mod leader_changes;
 mod log;
 mod machine;
 mod network;
@@ -21,9 +21,10 @@ pub(crate) mod fuzz;
 
 pub use self::consensus::Role;
 pub(crate) use self::{
-    consensus::{Consensus, LeaderChanges, RaftStatus, WriteError},
+    consensus::{Consensus, RaftStatus, WriteError},
     guard::Guard,
     layout::{check_membership, group_of_one},
+    leader_changes::LeaderChanges,
     log::vote_of,
     network::{Answers, Call, ConnectionClass, Peers},
     types::{Payload, RaftMember},

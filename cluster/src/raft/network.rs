@@ -1,11 +1,9 @@
 //! Raft's network: requests to peers over our links, in our layout.
 //!
 //! Entries go over one stream per follower, with several requests under way, answered in order. Heartbeats and votes
-//! use another connection class, so that no bulk data delays them. Every request ends within the time given by
-//! openraft.
+//! use another connection class, so that no bulk data delays them. Every request has a time limit.
 
 use std::{
-    collections::VecDeque,
     future::Future,
     io,
     sync::{
@@ -23,16 +21,14 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{RPCOption, v2::RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-        TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
     type_config::alias::SnapshotOf,
 };
-use parking_lot::Mutex;
 
 use super::{
     acknowledged::AcknowledgedEntries,
-    confirmations::{Confirmations, Moment},
     guard::Guard,
     held_commits::with_commits_held,
     layout::{Appended, Layout},
@@ -115,32 +111,30 @@ pub(crate) type Answers = BoxFuture<'static, io::Result<BoxStream<'static, io::R
 pub(super) struct Network {
     pub peers: Arc<dyn Peers>,
     pub acknowledged: Arc<AcknowledgedEntries>,
-    pub confirmations: Arc<Confirmations>,
     pub guard: Guard,
 }
 
 impl Network {
     pub(super) fn new(peers: Arc<dyn Peers>, guard: Guard) -> Self {
-        Self { peers, acknowledged: Arc::default(), confirmations: Arc::default(), guard }
+        Self { peers, acknowledged: Arc::default(), guard }
     }
 
     fn client(&self, target: u64, class: ConnectionClass) -> Client {
         Client { network: self.clone(), target: NodeId(target), class }
     }
 
-    /// Records a follower's answer to a request that was sent at this moment. One that lacks entries it held is
-    /// unreachable.
-    fn record(&self, target: NodeId, term: Term, sent: Moment, appended: &Appended) -> Result<(), RPCError<Types>> {
-        let Self { acknowledged, confirmations, .. } = self;
+    /// Records a follower's answer. One that lacks entries it held is unreachable.
+    fn record(&self, target: NodeId, term: Term, appended: &Appended) -> Result<(), RPCError<Types>> {
+        let acknowledged = &self.acknowledged;
         match appended {
             Ok(matched) => acknowledged.record_held(target, term, matched.as_ref().map(|id| LogIndex(id.index))),
-            Err(StreamAppendError::Conflict(id)) if acknowledged.record_missing(target, term, LogIndex(id.index)) => {
+            Err(AppendError::Conflict { log_id: id, .. })
+                if acknowledged.record_missing(target, term, LogIndex(id.index)) =>
+            {
                 return Err(unreachable(&io::Error::other("it has lost entries that it acknowledged")));
             }
-            Err(StreamAppendError::Conflict(_)) => {}
-            Err(StreamAppendError::HigherVote(_)) => return Ok(()),
+            Err(_) => {}
         }
-        confirmations.record(target, term, sent);
         Ok(())
     }
 }
@@ -210,25 +204,24 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let sent = self.network.confirmations.now();
+    ) -> Result<Appended, RPCError<Types>> {
         let answer = self.call(Call::Append, self.class, &rpc, option.soft_ttl()).await?;
         let appended = read::<Appended>(answer)?;
-        self.network.record(self.target, Term(rpc.vote.leader_id.term), sent, &appended)?;
-        Ok(appended.into())
+        self.network.record(self.target, Term(rpc.vote.leader_id.term), &appended)?;
+        Ok(appended)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Item>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let unanswered = Arc::new(Mutex::new(VecDeque::new()));
-        let (sent, confirmations) = (unanswered.clone(), self.network.confirmations.clone());
-        let questions = input.fuse().inspect(move |_| sent.lock().push_back(confirmations.now()));
+        let unanswered = Arc::new(AtomicUsize::new(0));
+        let sent = unanswered.clone();
+        let questions = input.fuse().inspect(move |_| _ = sent.fetch_add(1, Relaxed));
         let questions = match self.class {
             ConnectionClass::Bulk => with_commits_held(questions, |request| !request.entries.is_empty()).boxed(),
             ConnectionClass::Urgent => questions.boxed(),
@@ -239,14 +232,12 @@ impl RaftNetworkV2<Types> for Client {
         let mut questions = questions.inspect(move |(_, bytes)| _ = measured.fetch_max(bytes.len(), Relaxed)).fuse();
         let (network, target, class) = (self.network.clone(), self.target, self.class);
         Box::pin(async move {
-            // openraft waits after a failure only when it is asked for the next request: a stream that fails to open
-            // without asking is reopened at once, in a busy loop.
             let Some((term, first)) = questions.next().await else { return Ok(stream::empty().boxed()) };
             let questions = stream::iter([first]).chain(questions.map(|(_, question)| question));
             let answers =
                 within(option.soft_ttl(), network.peers.clone().stream(target, class, Call::Append, questions.boxed()))
                     .await?;
-            let stall = option.hard_ttl() * STALL_TTLS;
+            let stall = option.hard_ttl() * if class == ConnectionClass::Urgent { HEARTBEAT_TTLS } else { STALL_TTLS };
             let state = AnswerStream { answers: answers.fuse(), network, target, term, unanswered, longest, stall };
             Ok(stream::unfold(Some(state), AnswerStream::next).fuse().boxed())
         })
@@ -295,6 +286,8 @@ impl RaftNetworkV2<Types> for Client {
 /// A stream whose requests stay unanswered for this many times the timeout of one request is closed. An answer waits
 /// for the follower's disk, which may be slow for a while.
 const STALL_TTLS: u32 = 10;
+/// The same for a heartbeat, which holds back the next one.
+const HEARTBEAT_TTLS: u32 = 3;
 /// A request gets that time again for so many of its bytes.
 const STALL_BYTES: usize = 1 << 20;
 
@@ -304,33 +297,33 @@ struct AnswerStream {
     network: Network,
     target: NodeId,
     term: Term,
-    /// When the requests without an answer were sent.
-    unanswered: Arc<Mutex<VecDeque<Moment>>>,
+    /// The number of requests without an answer.
+    unanswered: Arc<AtomicUsize>,
     /// The bytes of the longest request since none was without an answer.
     longest: Arc<AtomicUsize>,
     stall: Duration,
 }
 
-type Item = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Item = Result<Appended, RPCError<Types>>;
 
 impl AnswerStream {
     /// Reads and records the answer to the oldest request without one.
     fn take(&self, answer: Bytes) -> Result<Appended, RPCError<Types>> {
-        let (appended, sent) = (read(answer)?, self.unanswered.lock().pop_front());
-        let sent = sent.ok_or_else(|| unreachable(&io::Error::other("the peer sent an answer without a request")))?;
-        self.network.record(self.target, self.term, sent, &appended).map(|()| appended)
+        let (appended, left) = (read(answer)?, self.unanswered.fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1)));
+        left.map_err(|_| unreachable(&io::Error::other("the peer sent an answer without a request")))?;
+        self.network.record(self.target, self.term, &appended).map(|()| appended)
     }
 
     async fn next(state: Option<Self>) -> Option<(Item, Option<Self>)> {
         let (mut state, mut stalls) = (state?, 0);
         loop {
-            if state.unanswered.lock().is_empty() {
+            if state.unanswered.load(Relaxed) == 0 {
                 state.longest.store(0, Relaxed);
             }
             let answer = tokio::time::timeout(state.stall, state.answers.next()).await;
             return match answer {
                 // No answer is expected while there is no pending request.
-                Err(_) if state.unanswered.lock().is_empty() => continue,
+                Err(_) if state.unanswered.load(Relaxed) == 0 => continue,
                 // A large entry that is sent again would never arrive over a slow link.
                 Err(_) if stalls < state.longest.load(Relaxed) / STALL_BYTES => {
                     stalls += 1;

@@ -25,7 +25,9 @@ impl openraft::RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Payload, u64, RaftMember>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::impls::ChangeMembers<u64, RaftMember>;
+    type Payload = openraft::EntryPayload<Payload, Membership>;
     type Entry = alias::DefaultEntryOf<Self>;
     // The default one also signals the commit, which has no receiver here. The macro cannot express this.
     type Responder<T>

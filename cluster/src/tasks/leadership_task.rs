@@ -10,7 +10,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::succession::replace_leader;
+use super::succession::{regain_leadership, replace_leader};
 use crate::{
     cluster::Cluster,
     liveness::leadership::{Leadership, LeadershipMonitor, NoDecision, NoDecisionReason, Observed},
@@ -23,7 +23,7 @@ pub(crate) async fn run(node: Cluster) {
     let (me, raft) = (node.me(), node.config.raft);
     let mut changes = node.consensus.leader_changes();
     let mut monitor = LeadershipMonitor::new(me, raft.election_max, Instant::now());
-    let mut election = Election { awake: Instant::now(), updated: Instant::now(), running: None };
+    let mut election = Election { awake: Instant::now(), updated: Instant::now(), led: None, running: None };
     loop {
         let (term, leader) = changes.current();
         let raft_status = RaftStatus { term, leader, ..node.consensus.status() };
@@ -45,6 +45,7 @@ pub(crate) async fn run(node: Cluster) {
             node.proposer.fail_waiting(no_decision);
         }
         publish(&node, leadership);
+        election.contest_deposition(&node, &raft_status);
         election.replace_unresponsive_leader(&node, &raft_status, now);
         if timeout_at(node.next_tick(raft.heartbeat / 2), led_otherwise(&mut changes, (term, leader))).await
             == Ok(false)
@@ -102,10 +103,23 @@ struct Election {
     /// When this node was last seen to resume: time before it does not count as time without an answer.
     awake: Instant,
     updated: Instant,
+    /// The term in which this node led at the last update.
+    led: Option<Term>,
     running: Option<JoinHandle<()>>,
 }
 
 impl Election {
+    /// Takes part in the election if this node was just deposed, and knows no successor.
+    fn contest_deposition(&mut self, node: &Cluster, RaftStatus { term, leader, .. }: &RaftStatus) {
+        let led = mem::replace(&mut self.led, (*leader == Some(node.me())).then_some(*term));
+        if let Some(led) = led.filter(|led| led < term && leader.is_none() && !node.consensus.has_transferred(*led)) {
+            let node = node.clone();
+            self.running = Some(tokio::spawn(async move {
+                node.stop.run_until_cancelled(regain_leadership(&node, led)).await;
+            }));
+        }
+    }
+
     /// Asks for votes if the leader does not answer a majority of the voters; one campaign at a time.
     fn replace_unresponsive_leader(&mut self, node: &Cluster, raft_status: &RaftStatus, now: Instant) {
         let timeout_ = node.config.raft.election_min;

@@ -182,10 +182,13 @@ impl Service for PeerService {
             let questions = receiver.take_while(|item| ready(item.is_ok()));
             let questions = questions.filter_map(|item| ready(item.ok())).boxed();
             let answers = node.consensus.serve_appends(questions);
+            // Raft answers heartbeats without the disk, so a leader would count this node as part of a working majority.
+            let is_stalled = node.storage.is_stalled.load(std::sync::atomic::Ordering::Relaxed);
             // The stream must not keep the node alive.
             drop(node);
             let mut answers = pin!(with_repeated_held(answers));
             while let Some(answer) = answers.next().await
+                && !is_stalled
                 && sender.send(answer).await.is_ok()
             {}
         })

@@ -5,7 +5,7 @@ use evener_core::{
         is_quorum,
         succession::{Step, Succession, Survey},
     },
-    id::NodeId,
+    id::{NodeId, Term},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -15,10 +15,24 @@ use crate::{catch_up::rollback, cluster::Cluster, raft::RaftStatus};
 /// Takes part in replacing `former`, if that is the leader and this node votes. Returns when there is another leader,
 /// or when Raft's own timeouts take over.
 pub(crate) async fn replace_leader(node: &Cluster, former: NodeId) {
-    let (RaftStatus { term, leader, voters, .. }, raft) = (node.consensus.status(), node.config.raft);
-    if leader != Some(former) || !voters.contains(&node.me()) {
-        return;
+    let RaftStatus { term, leader, voters, .. } = node.consensus.status();
+    if leader == Some(former) && voters.contains(&node.me()) {
+        find_successor(node, term, former).await;
     }
+}
+
+/// Runs on a leader of this term that a candidate has deposed. The candidate may lack its last entries, and the voters
+/// that have them would wait for the end of its lease.
+pub(crate) async fn regain_leadership(node: &Cluster, term: Term) {
+    let mut leadership = node.leadership();
+    let elected = leadership.wait_for(|now| now.term > term && now.leader.is_some());
+    if timeout(node.config.raft.heartbeat / 10, elected).await.is_err() {
+        find_successor(node, term, node.me()).await;
+    }
+}
+
+async fn find_successor(node: &Cluster, term: Term, former: NodeId) {
+    let raft = node.config.raft;
     let (mut succession, begun) = (Succession::new(node.me(), (term, former), raft.heartbeat), Instant::now());
     let (mut leadership, mut last_campaign) = (node.leadership(), None);
     let has_successor = || {
@@ -36,7 +50,7 @@ pub(crate) async fn replace_leader(node: &Cluster, former: NodeId) {
             Step::GiveUp => return,
             Step::Campaign if is_current => {
                 debug_assert!(own.vote.0 >= term, "a vote never goes back");
-                if last_campaign.replace(own.vote.0) != Some(own.vote.0) {
+                if former != node.me() && last_campaign.replace(own.vote.0) != Some(own.vote.0) {
                     tracing::info!(
                         "the leader {} has exited or does not answer; asking for votes",
                         node.name_of(former)

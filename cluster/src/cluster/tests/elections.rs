@@ -73,14 +73,7 @@ async fn with_slow_syncs_a_killed_leader_costs_one_election_and_no_session() {
         pass(Duration::from_secs(1)).await;
         cluster.net.partition(&["n1"], &["n2"]);
         cluster.append(1, 1).await.unwrap();
-        for disk in cluster.disks.values() {
-            disk.set_sync_scheduler(Arc::new(move |job| {
-                tokio::spawn(async move {
-                    pass(sync).await;
-                    job();
-                });
-            }));
-        }
+        cluster.disks.values().for_each(|disk| slow_syncs(disk, sync));
         let (sessions, term) =
             ([2, 3].map(|nth| cluster.nodes[&nth].session()), cluster.nodes[&1].status().leadership.term);
         cluster.net.cut("n1", "n2");
@@ -239,4 +232,43 @@ async fn of_five_members_five_vote_and_of_four_three() {
     cluster.nodes.remove(&leaving).unwrap().leave().await.unwrap();
     cluster.settle().await;
     assert_eq!(cluster.append(4, 2).await.unwrap(), Position(1));
+}
+
+pub(super) fn slow_syncs(disk: &FaultyDisk, sync: Duration) {
+    disk.set_sync_scheduler(Arc::new(move |job| {
+        tokio::spawn(async move {
+            pass(sync).await;
+            job();
+        });
+    }));
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn followers_with_slow_disks_are_a_majority_and_those_with_hung_disks_are_not() {
+    for (sync, hangs) in [(3, false), (600, true)] {
+        let cluster = TestCluster::bootstrapped(1, 3).await;
+        pass(Duration::from_secs(2)).await;
+        [2, 3].iter().for_each(|nth| slow_syncs(&cluster.disks[nth], Duration::from_secs(sync)));
+        let (leader, request) = (&cluster.nodes[&1], event(1));
+        let mut leadership = leader.leadership();
+        let lost = async {
+            timeout(Duration::from_secs(10), leadership.wait_for(|it| it.no_decision.is_some())).await.is_ok()
+        };
+        let (appended, is_lost) = tokio::join!(leader.append(&request), lost);
+        assert_eq!((appended.is_err(), is_lost), (hangs, hangs));
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn a_leader_that_a_losing_candidate_deposes_is_replaced_at_once() {
+    let cluster = TestCluster::bootstrapped(1, 3).await;
+    pass(Duration::from_secs(1)).await;
+    cluster.net.partition(&["n1"], &["n2"]);
+    cluster.append(1, 1).await.unwrap();
+    let term = cluster.nodes[&1].status().leadership.term;
+    cluster.nodes[&2].consensus.campaign(term).await;
+    pass(Duration::from_millis(20)).await;
+    cluster.net.heal();
+    pass(Duration::from_millis(800)).await;
+    assert!(cluster.leader().is_some() && cluster.nodes[&3].status().leadership.term > term);
 }

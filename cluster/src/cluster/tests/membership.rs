@@ -3,7 +3,7 @@
 use evener_core::id::{FeatureLevel, NodeId};
 use evener_store::disk::Op;
 
-use super::*;
+use super::{elections::slow_syncs, *};
 use crate::catch_up::join;
 
 #[tokio::test(start_paused = true, crate = "seeded")]
@@ -177,6 +177,8 @@ async fn a_node_leaves_although_its_log_never_reaches_its_removal() {
         for id in 0..100 {
             cluster.append(1, id).await.unwrap();
         }
+        // It takes no further entries while many wait for its disk.
+        slow_syncs(&cluster.disks[&nth], Duration::from_millis(200));
         cluster.net.heal();
         let node = &cluster.nodes[&nth];
         timeout(Duration::from_secs(20), node.leave()).await.expect("it stops").unwrap();

@@ -17,6 +17,7 @@ async fn chunks_that_ended_early_are_copied_and_repaired() {
     cluster.revive(3).await;
     cluster.join(4).await.unwrap();
     cluster.settle().await;
+    cluster.until("all have sealed", |it| it.nodes.values().all(|node| node.chunks()[4].hash.is_some())).await;
     let chunks = cluster.nodes[&1].chunks();
     assert_eq!(chunks.len(), 6);
     for (chunk, offset) in [(chunks[1], 80), (chunks[2], chunks[2].bytes - 30)] {

@@ -78,15 +78,18 @@ fn golden_append() {
     );
     check(&request, &golden);
     check::<Appended>(&Ok(Some(place(2, 7))), "00 01 0200000000000000 0700000000000000");
-    check::<Appended>(&Err(StreamAppendError::Conflict(place(2, 7))), "01 0200000000000000 0700000000000000");
-    check::<Appended>(&Err(StreamAppendError::HigherVote(Vote::new_committed(3, 2))), &format!("02 {VOTE}"));
+    check::<Appended>(
+        &Err(AppendError::Conflict { log_id: place(2, 7), hint: None }),
+        "01 0200000000000000 0700000000000000",
+    );
+    check::<Appended>(&Err(AppendError::HigherVote(Vote::new_committed(3, 2))), &format!("02 {VOTE}"));
 }
 
 #[test]
 fn golden_ballots_and_transfer() {
     let last = "01 0200000000000000 0700000000000000";
     let mut request = VoteRequest::<Types>::new(Vote::new_committed(3, 2), Some(place(2, 7)));
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(request.vote);
     check(&request, &format!("{VOTE} {last} 01"));
     check(&VoteResponse::<Types>::new(Vote::new_committed(3, 2), None, true), &format!("{VOTE} 01 00"));
     let transfer = TransferLeaderRequest::<Types>::new(Vote::new_committed(3, 2), 4, Some(place(2, 7)));
