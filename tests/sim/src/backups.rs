@@ -206,7 +206,7 @@ impl Answers for Backups {
 }
 
 /// Returns a disk for backups, which perform their operations at once.
-fn disk_of(image: DiskImage) -> MemoryDisk {
+pub(super) fn disk_of(image: DiskImage) -> MemoryDisk {
     MemoryDisk::with(image, Arc::new(|_| {}))
 }
 

@@ -30,6 +30,8 @@ pub struct Database {
     content: Arc<Mutex<Content>>,
     /// The source of faults; `None` once they have ended.
     faults: Arc<Mutex<Option<SimRng>>>,
+    /// The time that a claim takes in addition.
+    pub(super) claim_delay: Arc<Mutex<Duration>>,
     trace: Trace,
 }
 
@@ -62,7 +64,12 @@ impl Database {
     /// Creates an empty database.
     #[must_use]
     pub fn new(rng: SimRng, trace: &Trace) -> Self {
-        Self { content: Arc::default(), faults: Arc::new(Mutex::new(Some(rng))), trace: trace.clone() }
+        Self {
+            content: Arc::default(),
+            faults: Arc::new(Mutex::new(Some(rng))),
+            claim_delay: Arc::default(),
+            trace: trace.clone(),
+        }
     }
 
     /// Ends its faults.
@@ -104,16 +111,19 @@ impl Database {
 impl Tables for Database {
     fn claim<'a>(&'a self, _: &'a str, segment: Segment, rule: ClaimRule<'a>) -> BoxFuture<'a, Result<(), Cause>> {
         Box::pin(async move {
-            let fault = self.next_fault();
+            let (fault, delay) = (self.next_fault(), *self.claim_delay.lock());
             match fault {
                 Fault::Lost | Fault::Conflict | Fault::Late(_) => return Err("the connection is lost".into()),
                 Fault::Slow(delay) => sleep(delay).await,
-                Fault::None | Fault::AnswerLost => sleep(Duration::from_millis(1)).await,
+                Fault::None | Fault::AnswerLost => sleep(delay + Duration::from_millis(1)).await,
             }
             let mut content = self.content.lock();
             let (rows, records) = content.of_segment(segment);
             let changes = rule(&rows, &records)?;
             self.trace.record(format_args!("the database takes a claim of {segment:?}: {changes:?}, {fault:?}"));
+            let latest = rows.iter().map(|row| row.epoch).max();
+            let is_former = |row: &Row| segment.holds(u64::from(row.part.id)) && Some(row.epoch) < latest;
+            assert!(!changes.inserted.iter().any(is_former), "P4: a former owner takes rows of epoch {latest:?}");
             content.change(changes);
             if fault == Fault::AnswerLost { Err("the answer is lost".into()) } else { Ok(()) }
         })

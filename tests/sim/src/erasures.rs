@@ -47,6 +47,9 @@ const VISITS: &str = "visits";
 const TENANT: &str = "tenant";
 const SNAPSHOTS: &str = "snapshots";
 
+/// The kinds of selectors that it erases with.
+const SELECTORS: usize = 6;
+
 const RETENTION: Duration = Duration::from_secs(1);
 
 /// The time after which a request is repeated at another node.
@@ -135,6 +138,13 @@ impl Erasures {
         if has_burst {
             self.burst(rng, COMPLETED_KEPT + 64).await;
             self.close_books(rng).await;
+            for nth in 0..SELECTORS {
+                for name in [PEOPLE, PEOPLE, TENANT] {
+                    let event = personal(rng, format!("s{nth}"), "t=0".into());
+                    self.append_new(rng, name, vec![event]).await;
+                }
+                self.erase(rng, nth).await;
+            }
         }
         while !self.run.stop.is_cancelled() {
             for _ in 0..rng.between(5, 25) {
@@ -145,7 +155,10 @@ impl Erasures {
             match rng.between(0, 5) {
                 0 => self.burst(rng, bursts::STREAMS).await,
                 1 => self.close_books(rng).await,
-                _ => self.erase(rng).await,
+                _ => {
+                    let nth = rng.between(1, SELECTORS as u64) - 1;
+                    self.erase(rng, nth as usize).await;
+                }
             }
         }
         self.until_audited(rng).await;
@@ -200,7 +213,8 @@ impl Erasures {
         }
     }
 
-    async fn erase(&self, rng: &mut SimRng) {
+    /// Erases with the selector of this number.
+    async fn erase(&self, rng: &mut SimRng, nth: usize) {
         let count = self.logs.lock().entry(PEOPLE).or_default().len() as u64;
         let Some(position) = count.checked_sub(1).map(|last| Position(rng.between(0, last))) else { return };
         let read = move |node: Cluster| async move {
@@ -209,14 +223,15 @@ impl Erasures {
         };
         let some = self.ask(rng, read).await.expect("it was acknowledged");
         let (stream, tag) = (some.event.stream.unwrap_or_default(), some.event.tags[0].clone());
-        let (name, selector) = &rng.pick(&[
+        let selectors: [_; SELECTORS] = [
             (PEOPLE, Selector::Stream(stream.clone())),
             (PEOPLE, Selector::Tag(tag.clone())),
             (PEOPLE, Selector::Position(position)),
             (PEOPLE, Selector::Before(some.recorded)),
             (PEOPLE, Selector::SupersededSnapshots),
             (TENANT, Selector::Context),
-        ]);
+        ];
+        let (name, selector) = &selectors[nth];
         if *name == TENANT {
             self.merge_tenant(rng, false).await;
         }

@@ -9,14 +9,17 @@ mod wrong_year;
 
 mod barred_owner;
 mod cloned_cluster;
+mod crash_points;
 mod damage;
 mod damaged_backup;
 mod damaged_object;
+mod failed_sync;
 mod full_disk;
 mod leaderless;
 mod older_copy;
 mod older_majority;
 mod slow_election;
+mod stale_owner;
 mod stall;
 mod torn_write;
 mod uncommitted_tail;
@@ -33,6 +36,7 @@ use self::{older_copy::Snapshot, voters::Voters};
 use super::{
     counts::Counts,
     fault_kind::FaultKind,
+    oracle::Violation,
     plan::Plan,
     sim_cluster::{SimCluster, poll},
     sim_rng::SimRng,
@@ -40,6 +44,9 @@ use super::{
 
 /// How long a staged fault waits for a healthy cluster. After that, a process is killed instead.
 const HEALTH_WAIT: Duration = Duration::from_secs(2);
+
+/// How long a scenario goes on after its time, until its fault has taken effect once.
+const RETRY_TIME: Duration = Duration::from_secs(30);
 
 /// The source of the faults of a run.
 pub struct FaultInjector {
@@ -79,6 +86,16 @@ impl FaultInjector {
                 return;
             }
         }
+        // A staged fault can miss: a power cut may garble nothing, and a young node has no two files to mix up.
+        while let Some(kind) = plan.scenario.filter(|kind| kind.is_staged())
+            && self.effective_faults.kinds().all(|done| *done != kind)
+            && trace.now() < end + RETRY_TIME
+        {
+            self.cluster.load.surge_after(plan.pause_max / 4).await;
+            if self.inject(kind, Duration::ZERO).await.is_some_and(FaultKind::is_fatal) {
+                return;
+            }
+        }
         while !self.outdated().is_empty() {
             self.inject(FaultKind::Upgrade, Duration::ZERO).await;
         }
@@ -88,7 +105,7 @@ impl FaultInjector {
 
     /// Injects a fault, and returns the kind that took effect.
     async fn inject(&mut self, mut kind: FaultKind, duration: Duration) -> Option<FaultKind> {
-        if FaultKind::STAGED.contains(&kind) || FaultKind::SCRIPTED.contains(&kind) {
+        if kind.is_staged() {
             if self.inject_staged(kind).await.is_some() {
                 self.effective_faults.add(kind, 1);
                 return Some(kind);
@@ -107,7 +124,7 @@ impl FaultInjector {
             (exclusive, poll(Duration::from_millis(50), || Voters::if_healthy(&cluster)).await)
         };
         let (exclusive, voters) = timeout(HEALTH_WAIT, healthy).await.ok()?;
-        if voters.followers.is_empty() {
+        if voters.followers.is_empty() && kind != FaultKind::TornFooter {
             return None;
         }
         cluster.trace.record(format_args!("{kind:?} begins; the leader is {}", voters.leader.name));
@@ -122,6 +139,14 @@ impl FaultInjector {
             FaultKind::Leaderless => return self.leaderless(&voters).await,
             FaultKind::BarredOwner => return self.barred_owner(&voters).await,
             FaultKind::Stall => return self.stall().await,
+            FaultKind::FailedSync => return self.failed_sync(&voters).await,
+            FaultKind::CrashPoints => return self.crash_points(&voters).await,
+            FaultKind::StaleOwner => return Box::pin(self.stale_owner(&voters)).await,
+            FaultKind::CopiedFiles => return self.copied_files(&voters).await,
+            FaultKind::TornFooter => self.torn_footer(&voters).await?,
+            FaultKind::LostFiles => self.lost_files(&voters).await?,
+            FaultKind::SharedRot => self.shared_rot(&voters).await?,
+            FaultKind::OlderOnlyVoter => self.older_only_voter(&voters).await?,
             FaultKind::DamagedBackup => self.damaged_backup(&voters).await?,
             FaultKind::UnknownCandidate => self.unknown_candidate(&voters).await?,
             FaultKind::OlderCopy => self.older_copy(&voters).await?,
@@ -135,6 +160,10 @@ impl FaultInjector {
             drop(exclusive);
         });
         Some(())
+    }
+
+    fn report(&self, promise: &'static str, what: String) {
+        self.cluster.monitor.report([Violation { promise, what }]);
     }
 
     /// Sleeps for a random number of milliseconds in this range.

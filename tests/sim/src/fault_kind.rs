@@ -74,6 +74,22 @@ pub enum FaultKind {
     UnknownCandidate,
     /// A follower and the leader stall for just less and just more than a session tolerates, and are killed.
     Stall,
+    /// The sync of a chunk fails. The node restarts without a boot, and then loses power.
+    FailedSync,
+    /// A leader is deposed with uncommitted entries. Before each sync, copies of its disk lose power and are opened.
+    CrashPoints,
+    /// A power cut garbles the footer that a single node is writing.
+    TornFooter,
+    /// A node starts with a damaged log, without checkpoints and without addresses to join.
+    LostFiles,
+    /// Two running nodes have bit rot at different places of one chunk.
+    SharedRot,
+    /// A node starts on a copy from the time when it was the only voter.
+    OlderOnlyVoter,
+    /// Reports and claims of former owners arrive late, also after the same node has regained the segment.
+    StaleOwner,
+    /// Copies of all directories erase every event while the original cluster is down.
+    CopiedFiles,
 }
 
 impl FaultKind {
@@ -109,8 +125,21 @@ impl FaultKind {
     ];
 
     /// The staged faults that run only as scenarios.
-    pub const SCRIPTED: [Self; 5] =
-        [Self::Stall, Self::Leaderless, Self::BarredOwner, Self::DamagedBackup, Self::UnknownCandidate];
+    pub const SCRIPTED: [Self; 13] = [
+        Self::Stall,
+        Self::Leaderless,
+        Self::BarredOwner,
+        Self::DamagedBackup,
+        Self::UnknownCandidate,
+        Self::FailedSync,
+        Self::CrashPoints,
+        Self::TornFooter,
+        Self::LostFiles,
+        Self::SharedRot,
+        Self::OlderOnlyVoter,
+        Self::StaleOwner,
+        Self::CopiedFiles,
+    ];
 
     /// The faults that workers draw themselves, while processes are killed or other faults strike.
     pub const OF_WORKERS: [Self; 3] = [Self::SlowWorker, Self::HungWorker, Self::LeavingWorker];
@@ -121,23 +150,48 @@ impl FaultKind {
         self.to_possible_value().expect("no variant is skipped").get_name().into()
     }
 
+    /// Returns whether it begins in a healthy cluster.
+    #[must_use]
+    pub fn is_staged(self) -> bool {
+        Self::STAGED.contains(&self) || Self::SCRIPTED.contains(&self)
+    }
+
     /// Returns whether the fault is beyond the promises, so that the cluster cannot recover.
     #[must_use]
     pub fn is_fatal(self) -> bool {
         self == Self::OlderMajority
     }
 
+    /// Returns whether its scenario leaves little time in which appends can succeed.
+    #[must_use]
+    pub fn stops_appends(self) -> bool {
+        self.is_fatal() || matches!(self, Self::Leaderless | Self::TornWrite | Self::CopiedFiles)
+    }
+
     /// Returns whether the steps of a staged fault need appends in flight all the time.
     #[must_use]
     pub fn needs_load(self) -> bool {
-        matches!(self, Self::UncommittedTail | Self::OlderMajority | Self::TornWrite | Self::SlowElection)
+        matches!(
+            self,
+            Self::UncommittedTail | Self::OlderMajority | Self::TornWrite | Self::SlowElection | Self::TornFooter
+        )
+    }
+
+    /// Returns the numbers of nodes with which its scenario may begin.
+    #[must_use]
+    pub const fn founders(self) -> &'static [usize] {
+        match self {
+            Self::TornFooter => &[1],
+            Self::OlderOnlyVoter => &[3],
+            _ => &[3, 3, 3, 5],
+        }
     }
 
     /// Returns the archived chunks that nodes must keep at least, if the fault needs an archive.
     #[must_use]
     pub const fn local_chunks(self) -> Option<u64> {
         match self {
-            Self::ClonedCluster => Some(0),
+            Self::ClonedCluster | Self::CopiedFiles => Some(0),
             Self::DamagedObject => Some(3),
             _ => None,
         }
@@ -151,6 +205,10 @@ impl FaultKind {
             Self::UncommittedTail | Self::OlderMajority | Self::Leaderless => chunk_bytes <= 128 << 10,
             // Several chunks have to be archived.
             Self::ClonedCluster | Self::DamagedObject => chunk_bytes <= 128 << 10,
+            // Chunks have to be sealed often.
+            Self::FailedSync | Self::CrashPoints | Self::TornFooter | Self::SharedRot | Self::CopiedFiles => {
+                chunk_bytes <= 64 << 10
+            }
             // Each expiry rewrites a chunk.
             Self::WrongYear => chunk_bytes <= 128 << 10,
             // The syncs of new chunks would delay those of the election.

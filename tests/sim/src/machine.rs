@@ -427,7 +427,8 @@ impl Machine {
         garbled
     }
 
-    fn power_off(&self, crash: impl FnOnce(&FaultyDisk, u64) -> FaultyDisk) -> bool {
+    /// Cuts the power, and lets `crash` choose what the disk keeps.
+    pub fn power_off(&self, crash: impl FnOnce(&FaultyDisk, u64) -> FaultyDisk) -> bool {
         let seed = self.inner.lock().rng.between(0, u64::from(u32::MAX));
         self.isolate(true);
         self.inner.lock().powered_off = true;

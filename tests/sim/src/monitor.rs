@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{log_cursor::LogCursor, trace::Trace};
-use crate::oracle::{Violation, committed::CommittedLog, log_matching::LogMatching, states::StateHashes};
+use crate::oracle::{Violation, committed::CommittedLog, log_matching::LogMatching, owner, states::StateHashes};
 
 /// A running node is checked at the applied indexes that are multiples of this, so that states can be compared.
 const CHECK_INTERVAL_ENTRIES: u64 = 64;
@@ -72,7 +72,8 @@ impl Monitor {
         if inner.disabled {
             return;
         }
-        let found = [inner.check_log(node, &self.chunks(disk)), inner.check_state(node)];
+        let found =
+            [inner.check_log(node, &self.chunks(disk)), inner.check_state(node), owner::check_epochs(&node.state())];
         drop(inner);
         self.report(found.into_iter().flatten());
     }

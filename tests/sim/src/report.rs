@@ -81,8 +81,7 @@ impl Report {
         let seconds = self.plan.safety.as_secs();
         let has_load = self.acknowledged >= seconds * ACKNOWLEDGED_PER_SECOND_MIN;
         match self.plan.scenario {
-            // A fatal fault ends the run early.
-            Some(kind) => (has_load || kind.is_fatal()) && self.effective_faults.kinds().any(|it| *it == kind),
+            Some(kind) => (has_load || kind.stops_appends()) && self.effective_faults.kinds().any(|it| *it == kind),
             None => has_load && self.effective_faults.total() >= seconds / SECONDS_PER_EFFECTIVE_FAULT_MAX,
         }
     }

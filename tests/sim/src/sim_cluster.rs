@@ -7,7 +7,7 @@ use evener_cluster::{
     sim_wire::{Settings, SimNet},
 };
 use evener_core::session::IN_ZONE;
-use evener_store::lost_tail::LostTail;
+use evener_store::{Damage, Disk, OpenError, lost_tail::LostTail, recovery::examine};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -80,6 +80,7 @@ impl SimCluster {
         if plan.seed.is_multiple_of(7) {
             config.proposer.spacing = Duration::from_millis(5);
         }
+        config.storage.directory = Some(1);
         config.searches.is_inline = true;
         // Short enough that a fault outlasts it.
         config.replace_voter_after = Duration::from_secs(1);
@@ -151,6 +152,16 @@ impl SimCluster {
     /// Returns why the process has exited; `None` if it was killed, or if the machine has another process.
     async fn run_process(&self, machine: &Machine, config: Config) -> Option<String> {
         let was_member = machine.has_identity();
+        // A repair would hide it.
+        if was_member
+            && machine.data_loss().is_none()
+            && machine.process().is_none()
+            && !machine.is_starting()
+            && let Some(damage) = self.damage_on(&machine.chunks())
+        {
+            let what = format!("{} has damage that no fault has caused: {damage}", machine.name);
+            self.monitor.report([Violation { promise: "P1", what }]);
+        }
         let Process { cluster, killed, .. } = match Box::pin(machine.start(config, &self.handler_context)).await {
             Ok(process) => process?,
             Err(why) => return Some(why),
@@ -167,6 +178,14 @@ impl SimCluster {
         };
         self.handler_context.interrupt(cluster.me());
         why
+    }
+
+    /// Returns the damage that a start would find on a disk.
+    pub fn damage_on(&self, disk: &dyn Disk) -> Option<Damage> {
+        match examine(disk, self.config.journal, &mut |_| Ok(())) {
+            Err(OpenError::Damaged(damage)) => Some(damage),
+            _ => None,
+        }
     }
 
     async fn record_lost_sessions(&self, node: &Cluster) {

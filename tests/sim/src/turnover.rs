@@ -38,7 +38,7 @@ pub async fn run(cluster: SimCluster, plan: Plan) {
 }
 
 /// Makes a node leave; if it is killed meanwhile, it is started and leaves again.
-async fn leave(cluster: &SimCluster, machine: &Arc<Machine>) {
+pub(super) async fn leave(cluster: &SimCluster, machine: &Arc<Machine>) {
     machine.set_leaving(true);
     let number = node_id_of(cluster, machine).await;
     while !machine.leave().await && !is_removed(cluster, machine, number) {

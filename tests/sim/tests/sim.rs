@@ -37,6 +37,10 @@ cases! { p1_p2_p3_p4_p5_p7_p9_hold, run_seed:
 
 cases! { p4_p5_hold_in_scenario, run_scenario: short_freeze long_freeze stall upgrade hung_worker }
 
+cases! { p1_p4_p8_hold_in_scenario, run_once:
+    failed_sync crash_points torn_footer lost_files shared_rot older_only_voter stale_owner copied_files
+}
+
 cases! { p1_p2_p3_p4_p5_p7_p8_p9_hold_for_seeds_that_once_failed, run_recorded:
     backup_from_damaged_node cloned_cluster damaged_object diverged_follower erasure_burst idle_with_a_bar
     last_copy_overwritten late_manifest loops_without_waiting lost_object slow_vote spliced_log torn_acknowledged_block
@@ -53,6 +57,10 @@ fn run_twice(name: &str) {
 
 fn run_scenario(name: &str) {
     run(&format!("--seed 1 --seconds 8 --scenario {name}"));
+}
+
+fn run_once(name: &str) {
+    run(&format!("--seed 1 --seconds 2 --scenario {name}"));
 }
 
 /// The first line of a file has the arguments of the run, the rest describes the failure.

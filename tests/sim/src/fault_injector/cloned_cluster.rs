@@ -38,7 +38,7 @@ impl FaultInjector {
         self.fill_chunks(&voters.all(), 2).await;
         self.pause(100, 500).await;
         voters.leader.process().filter(|it| it.cluster.state().storage.has_objects())?;
-        let (cluster, clones) = (self.cluster.clone(), self.start_clones());
+        let (cluster, clones) = (self.cluster.clone(), self.start_clones(self.cluster.config.storage.directory));
         let erasing = tokio::spawn(erase_all(clones.clone()));
         let has_noticed = || nodes(&clones).iter().any(|node| node.storage_status().archive_dispute.is_some());
         if timeout(NOTICE_WAIT, until(has_noticed)).await.is_err() {
@@ -56,7 +56,25 @@ impl FaultInjector {
         Some(())
     }
 
-    fn start_clones(&mut self) -> Vec<Arc<Machine>> {
+    /// The original cannot object, so only the ids of their directories tell the copies what they are.
+    pub(super) async fn copied_files(&mut self, voters: &Voters) -> Option<()> {
+        self.fill_chunks(&voters.all(), 2).await;
+        self.pause(2_000, 3_000).await;
+        let leader = voters.leader.process()?.cluster;
+        leader.state().storage.has_objects().then_some(())?;
+        let (cluster, clones) = (self.cluster.clone(), self.start_clones(Some(u64::MAX)));
+        cluster.machines.iter().for_each(|machine| _ = machine.kill());
+        let erasing = tokio::spawn(erase_all(clones.clone()));
+        sleep(cluster.config.storage.grace * 4).await;
+        if missing(&cluster, &leader) > 0 {
+            self.report("P1", "a copy has deleted objects of the original".into());
+        }
+        clones.iter().for_each(|clone| _ = clone.kill());
+        cluster.machines.iter().for_each(|machine| cluster.start(machine));
+        erasing.is_finished().then_some(())
+    }
+
+    fn start_clones(&mut self, directory: Option<u64>) -> Vec<Arc<Machine>> {
         let (trace, net) = (&self.cluster.trace, SimNet::new(Settings::seeded(self.rng.number())));
         let (monitor, seed) = (Monitor::new(trace), self.rng.number());
         monitor.disable();
@@ -65,6 +83,7 @@ impl FaultInjector {
             clone.restore(original.disk().image());
             let (machine, mut config) = (clone.clone(), self.cluster.config.clone());
             config.capabilities.clear();
+            config.storage.directory = directory;
             let handlers = HandlerContext::new(&Arc::default(), trace, seed);
             tokio::spawn(async move { drop(Box::pin(machine.start(config, &handlers)).await) });
             clone

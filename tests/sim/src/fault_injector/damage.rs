@@ -1,8 +1,13 @@
 //! Bit rot and misdirected or stale files on one node, at rest or while it runs.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use evener_store::{chunk::CHUNK_DIR, disk::DiskImage};
+use evener_cluster::Config;
+use evener_store::{
+    Disk,
+    chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file},
+    disk::{DiskImage, Op},
+};
 use tokio::time::sleep;
 
 use super::{
@@ -12,7 +17,8 @@ use super::{
 };
 use crate::{
     fault_kind::{FaultKind, Recovery},
-    machine::DataLoss,
+    machine::{DataLoss, Machine},
+    sim_cluster::{poll, until},
     sim_rng::SimRng,
 };
 
@@ -49,6 +55,62 @@ impl FaultInjector {
         }
         sleep(WATERMARK_WAIT).await;
         Some(Aftermath { machine, recovery })
+    }
+
+    pub(super) async fn lost_files(&mut self, voters: &Voters) -> Option<Aftermath> {
+        let machine = self.rng.pick(&voters.all());
+        let node = machine.process()?.cluster;
+        let open = node.chunks().pop().filter(|it| it.hash.is_none() && Some(it.first) < node.status().durable)?;
+        machine.kill();
+        let disk = machine.disk();
+        let checkpoints = disk.list("").ok()?.into_iter().filter(|file| file.contains("checkpoint"));
+        disk.perform(checkpoints.map(|file| Op::Remove { file }).collect()).unwrap();
+        disk.corrupt(|image| image.flip(&chunk_file(open.first), open.bytes / 2, 0));
+        self.start_damaged(&machine).await;
+        Some(Aftermath { machine, recovery: Some(Recovery::ChunkRepair) })
+    }
+
+    /// Starts a damaged node without addresses to join. It must repair itself at the first attempt.
+    pub(super) async fn start_damaged(&self, machine: &Arc<Machine>) {
+        let exits = machine.exits();
+        machine.set_data_loss(Some(DataLoss::Damage));
+        self.cluster.start_with(machine, Config { join: Vec::new(), ..self.cluster.config.clone() });
+        until(|| machine.process().is_some() || machine.exits() > exits).await;
+        if machine.exits() > exits {
+            self.report("P8", format!("{} does not repair its log", machine.name));
+        }
+    }
+
+    /// The first machine asks the second for a copy, and must not take over its damage.
+    pub(super) async fn shared_rot(&mut self, voters: &Voters) -> Option<Aftermath> {
+        let pair = [0, 1].map(|nth| self.cluster.machines[nth].clone());
+        self.fill_chunks(&voters.all(), 2).await;
+        // Otherwise they would repair it from their memory.
+        for machine in &pair {
+            self.pause(100, 300).await;
+            machine.kill();
+            self.cluster.start(machine);
+            until(|| Voters::if_healthy(&self.cluster).is_some()).await;
+        }
+        let (nodes, disks) =
+            ([pair[0].process()?.cluster, pair[1].process()?.cluster], pair.each_ref().map(|it| it.disk()));
+        let chunk = nodes[0].chunks()[0].clone();
+        let (file, offsets) = (chunk_file(chunk.first), [CHUNK_HEADER_BYTES as u64, nodes[0].chunk_bytes() - 1]);
+        let bytes_on = |nth: usize| offsets.map(|offset| disks[nth].read(&file, offset, 1).ok());
+        let intact = bytes_on(0);
+        for nth in 0..2 {
+            pair[nth].set_data_loss(Some(DataLoss::Damage));
+            disks[nth].corrupt(|image| image.flip(&file, offsets[nth], 0));
+        }
+        for nth in 0..2 {
+            let repaired = poll(Duration::from_millis(1), || Some(bytes_on(nth)).filter(|it| it[nth] == intact[nth]));
+            let (bytes, _) = tokio::join!(repaired, nodes[nth].verify_chunk_queued(Some(chunk.first), 0, chunk.last));
+            if bytes != intact {
+                self.report("P8", format!("{} has replaced intact bytes of {file} with damaged ones", pair[nth].name));
+            }
+        }
+        pair[0].set_data_loss(None);
+        Some(Aftermath { machine: pair[1].clone(), recovery: Some(Recovery::ChunkRepair) })
     }
 }
 

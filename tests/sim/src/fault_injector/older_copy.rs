@@ -83,6 +83,33 @@ impl FaultInjector {
         Some(self.roll_back_among(snapshot, cluster.config, lagging, true).await)
     }
 
+    /// All nodes restart, so that none remembers what the node had. It must learn from its former learner that it is
+    /// not the only voter any more.
+    pub(super) async fn older_only_voter(&mut self, Voters { leader, followers }: &Voters) -> Option<Aftermath> {
+        let (cluster, [learner, third]) = (self.cluster.clone(), &followers[..]) else { return None };
+        let has_followers = |count| Voters::if_healthy(&cluster).is_some_and(|it| it.followers.len() == count);
+        turnover::leave(&cluster, third).await;
+        until(|| has_followers(0)).await;
+        self.pause(100, 600).await;
+        let snapshot = Snapshot::of(leader)?;
+        third.wipe();
+        third.set_leaving(false);
+        cluster.start(third);
+        until(|| has_followers(2)).await;
+        third.kill();
+        // The former learner gets all that the third node has.
+        Snapshot::of(leader)?.until_outdated_on(learner).await;
+        learner.kill();
+        leader.restore(snapshot.image);
+        leader.set_data_loss(Some(DataLoss::OlderCopy));
+        cluster.start(learner);
+        self.pause(100, 600).await;
+        cluster.start(leader);
+        self.pause(3_000, 6_000).await;
+        cluster.start(third);
+        Some(Aftermath { machine: leader.clone(), recovery: None })
+    }
+
     async fn roll_back(&mut self, snapshot: Snapshot, config: Config, voters: &Voters) -> Aftermath {
         let (lagging, is_cut_off) = (voters.minority_without(&snapshot.machine, &mut self.rng), self.rng.once_in(2));
         self.roll_back_among(snapshot, config, lagging, is_cut_off).await

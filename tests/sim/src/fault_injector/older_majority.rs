@@ -3,7 +3,7 @@
 
 use std::{iter, sync::Arc, time::Duration};
 
-use evener_store::Frame;
+use evener_store::{Frame, log_match};
 use tokio::time::timeout;
 
 use super::{FaultInjector, older_copy::Snapshot, voters::Voters};
@@ -33,8 +33,10 @@ impl FaultInjector {
         self.pause(10, 150).await;
         let last = last_committed_on_disk(&intact.process()?.cluster)?;
         let committed: Vec<_> = self.entries_of(&intact).take_while(|entry| entry.index <= last).collect();
-        // The node learns from its files which entries are committed.
+        // The node learns from its files which entries are committed. They get that with the next write.
         self.pause(20, 100).await;
+        let known = || log_match::committed(&intact.disk(), cluster.config.journal.chunk_bytes);
+        until(|| known().is_ok_and(|known| known >= Some(last))).await;
 
         cluster.monitor.disable();
         intact.set_leaving(true);

@@ -11,16 +11,13 @@ use crate::{machine::Machine, oracle::Violation, sim_cluster::poll};
 
 /// With the heartbeat interval, this stays below the 1.25 s after which a node gives up its session.
 const HARMLESS: Duration = Duration::from_millis(900);
-/// The same for the election timeout. A leader that resumes during the election can make the candidate lose, and all
-/// sessions end if the next election takes longer than two thirds of a lease.
-const HARMLESS_FOR_LEADER: Duration = Duration::from_millis(700);
 const TOO_LONG: Duration = Duration::from_millis(1_300);
 
 impl FaultInjector {
     pub(super) async fn stall(&mut self) -> Option<()> {
         assert_eq!(self.cluster.config.lease, Config::new("", "").lease);
-        for (leads, harmless) in [(false, HARMLESS), (true, HARMLESS_FOR_LEADER)] {
-            for stall in [Some(harmless), Some(TOO_LONG), None] {
+        for leads in [false, true] {
+            for stall in [Some(HARMLESS), Some(TOO_LONG), None] {
                 let voters = poll(Duration::from_millis(50), || Voters::if_healthy(&self.cluster)).await;
                 let target = if leads { voters.leader } else { self.rng.pick(&voters.followers) };
                 self.pause(0, 250).await;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use evener_core::state::State;
+
 use super::{History, Violation};
 
 /// Returns every epoch under which two nodes handled events.
@@ -22,6 +24,18 @@ pub fn check(history: &History) -> Vec<Violation> {
         }
     }
     found
+}
+
+/// Checks that each claim and each loan has an epoch of its own, which will not be assigned again.
+#[must_use]
+pub fn check_epochs(state: &State) -> Option<Violation> {
+    let claims = state.processors.values().flat_map(|it| it.segments.values()).map(|share| &share.claim);
+    let loans = state.processors.values().flat_map(|it| it.set_aside.values()).filter_map(|it| Some(it.loan?.epoch));
+    let mut epochs = Vec::from_iter(claims.filter_map(|claim| claim.owner.and(Some(claim.epoch))).chain(loans));
+    epochs.sort_unstable();
+    epochs.push(state.issued.epoch.next());
+    let twice = epochs.windows(2).find(|pair| pair[0] >= pair[1])?[0];
+    Some(Violation { promise: "P4", what: format!("epoch {twice} is assigned twice, or is not recorded") })
 }
 
 #[cfg(test)]

@@ -33,7 +33,8 @@ pub(super) async fn run(
     }
     let failed = |error: Error| error.message;
     let (pending, _) = node.timers(context::of(name), ("", None), 1).await.map_err(failed)?;
-    let Some((key, id)) = pending.into_iter().find_map(|it| Some((it.key.to_string(), it.stored?.append.events[0].id))) else {
+    let Some((key, id)) = pending.into_iter().find_map(|it| Some((it.key.to_string(), it.stored?.append.events[0].id)))
+    else {
         return Ok(None);
     };
     let selector = rng.pick(&[Selector::Stream(key.clone()), Selector::Tag(key)]);
