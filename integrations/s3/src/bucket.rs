@@ -1,12 +1,10 @@
 //! Requests to S3. They run on threads of their own, so that signing and copying a chunk delays nothing else.
 
 use std::{
-    error::Error,
     hash::{BuildHasher, RandomState},
-    io, iter,
+    io,
     ops::Range,
     sync::Arc,
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -16,33 +14,29 @@ use object_store::{
     Attribute, Attributes, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutOptions, aws::AmazonS3, path::Path,
     prefix::PrefixStore,
 };
-use tokio::{
-    runtime::{Builder, Runtime},
-    time::timeout,
-};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::{request::in_time, uploads::Uploads};
 
 /// One thread can download while another hashes an upload.
 const THREADS: usize = 2;
-
-/// The time limit of a request with its retries, and the bytes for each of which it gets another second.
-const REQUEST_WAIT: Duration = Duration::from_secs(30);
-const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
-
-/// The longest description of a failure, in characters: a proxy may answer with a whole page.
-const CAUSE_CHARS_MAX: usize = 300;
 
 /// The objects below a prefix.
 pub(crate) struct S3Bucket {
     location: String,
     store: Arc<dyn ObjectStore>,
+    uploads: Arc<Uploads>,
     /// `None` only while it is dropped.
     runtime: Option<Runtime>,
 }
 
 impl S3Bucket {
-    pub(crate) fn new(location: String, store: AmazonS3, prefix: Path) -> io::Result<Self> {
+    pub(crate) fn new(location: String, store: AmazonS3, fallback: Option<AmazonS3>, prefix: Path) -> io::Result<Self> {
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).thread_name("evener-s3").enable_all().build();
-        Ok(Self { location, store: Arc::new(PrefixStore::new(store, prefix)), runtime: Some(runtime?) })
+        let below = |store| -> Arc<dyn ObjectStore> { Arc::new(PrefixStore::new(store, prefix.clone())) };
+        let store = below(store);
+        let uploads = Arc::new(Uploads::new(store.clone(), fallback.map(below)));
+        Ok(Self { location, store, uploads, runtime: Some(runtime?) })
     }
 
     fn send<T: Send + 'static>(&self, reply: Reply<T>, request: impl Future<Output = io::Result<T>> + Send + 'static) {
@@ -70,13 +64,13 @@ impl Bucket for S3Bucket {
     }
 
     fn put(&self, name: &str, bytes: Bytes, reply: Reply<()>) {
-        let (store, path) = (self.store.clone(), Path::from(name));
-        self.send(reply, async move { in_time(bytes.len() as u64, store.put(&path, bytes.into())).await.map(drop) });
+        let (uploads, path) = (self.uploads.clone(), Path::from(name));
+        self.send(reply, async move { uploads.put(&path, bytes, PutOptions::default()).await });
     }
 
     fn create(&self, name: &str, bytes: Bytes, reply: Reply<()>) {
-        let (store, path) = (self.store.clone(), Path::from(name));
-        self.send(reply, async move { create(&*store, &path, bytes).await });
+        let (store, uploads, path) = (self.store.clone(), self.uploads.clone(), Path::from(name));
+        self.send(reply, async move { create(&*store, &uploads, &path, bytes).await });
     }
 
     fn list(&self, directory: &str, reply: Reply<Vec<(String, u64)>>) {
@@ -104,7 +98,7 @@ impl Bucket for S3Bucket {
 }
 
 /// Creates an object with a conditional write.
-async fn create(store: &dyn ObjectStore, path: &Path, bytes: Bytes) -> io::Result<()> {
+async fn create(store: &dyn ObjectStore, uploads: &Uploads, path: &Path, bytes: Bytes) -> io::Result<()> {
     let exists = || io::Error::new(io::ErrorKind::AlreadyExists, format!("{path} exists already"));
     // Some servers ignore the condition. With this check, they replace an object only in a race. It may fail:
     // without the right to list the whole bucket, Amazon answers 403 for a missing object.
@@ -114,7 +108,7 @@ async fn create(store: &dyn ObjectStore, path: &Path, bytes: Bytes) -> io::Resul
     let (key, id) = (Attribute::Metadata("evener-request".into()), RandomState::new().hash_one(path).to_string());
     let attributes = Attributes::from_iter([(key.clone(), id.clone())]);
     let options = PutOptions { mode: PutMode::Create, attributes, ..PutOptions::default() };
-    let Err(error) = in_time(bytes.len() as u64, store.put_opts(path, bytes.into(), options)).await else {
+    let Err(error) = uploads.put(path, bytes, options).await else {
         return Ok(());
     };
     // The status does not tell who has won: a retry is refused if the first attempt has succeeded, and a 409 only means
@@ -133,49 +127,5 @@ async fn attributes_of(store: &dyn ObjectStore, path: &Path) -> io::Result<Optio
     match in_time(0, store.get_opts(path, GetOptions { head: true, ..GetOptions::default() })).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         found => Ok(Some(found?.attributes)),
-    }
-}
-
-/// Waits for a request that transfers this many bytes.
-async fn in_time<T>(bytes: u64, request: impl Future<Output = object_store::Result<T>>) -> io::Result<T> {
-    let wait = REQUEST_WAIT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {wait:?}"));
-    timeout(wait, request).await.map_err(late)?.map_err(|error| {
-        let kind = match error {
-            object_store::Error::NotFound { .. } => io::ErrorKind::NotFound,
-            object_store::Error::NotImplemented { .. } => io::ErrorKind::Unsupported,
-            _ if error.to_string().contains("501 Not Implemented") => io::ErrorKind::Unsupported,
-            _ if error.to_string().contains("400 Bad Request") => io::ErrorKind::InvalidInput,
-            _ => io::ErrorKind::Other,
-        };
-        io::Error::new(kind, describe(&error))
-    })
-}
-
-/// Returns the root cause of an error. Of an answer it keeps the code and the message: the rest may repeat a token.
-fn describe(error: &(dyn Error + 'static)) -> String {
-    let whole = error.to_string();
-    let element = |name: &str| Some(whole.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
-    let root = iter::successors(Some(error), |error| (*error).source()).last().unwrap_or(error);
-    let cause = match element("Code") {
-        Some(code) => format!("{code}: {}", element("Message").unwrap_or_default().trim_end_matches('.')),
-        None if whole.contains("/latest/api/token") => {
-            format!("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are not set, and the instance has no role: {root}")
-        }
-        None => root.to_string(),
-    };
-    cause.chars().filter(|c| !c.is_control()).take(CAUSE_CHARS_MAX).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::future::pending;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_request_without_an_answer_fails() {
-        let error = in_time::<()>(0, pending()).await.unwrap_err();
-        assert_eq!((error.kind(), error.to_string()), (io::ErrorKind::TimedOut, "no answer within 30s".to_owned()));
     }
 }

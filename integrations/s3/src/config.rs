@@ -36,11 +36,12 @@ fn is_endpoint(text: &str) -> bool {
         && url::Url::parse(text).is_ok()
 }
 
-/// Returns the client of a bucket. Values are trimmed, because secrets that come from files often end in a newline.
-pub(crate) fn store(
+/// Returns the client of a bucket, and one without checksums unless a variable decides on them. Values are trimmed,
+/// because secrets that come from files often end in a newline.
+pub(crate) fn stores(
     bucket: &str,
     variables: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
-) -> Result<AmazonS3, ApiError> {
+) -> Result<(AmazonS3, Option<AmazonS3>), ApiError> {
     let invalid = |why: String| ApiError::new(&codes::BAD_SETTING, why).hint("correct the AWS variables");
     // Plain HTTP is used only for an endpoint that asks for it. Each request has a time limit of its own.
     let options = ClientOptions::new().with_allow_http(true).with_timeout_disabled();
@@ -48,11 +49,11 @@ pub(crate) fn store(
     let mut builder = AmazonS3Builder::new().with_client_options(options).with_retry(retry);
     // Objects are deleted one at a time, and some servers lack the bulk request.
     builder = builder.with_config(Key::DisableBulkDelete, "true");
-    let mut sends_checksums = true;
+    let mut sends_checksums = None;
     for (name, value) in variables {
         let (name, value) = (name.as_ref(), value.as_ref().trim_start_matches('\u{feff}').trim());
-        if name == "AWS_REQUEST_CHECKSUM_CALCULATION" {
-            sends_checksums = !value.eq_ignore_ascii_case("when_required");
+        if name == "AWS_REQUEST_CHECKSUM_CALCULATION" && !value.is_empty() {
+            sends_checksums = Some(!value.eq_ignore_ascii_case("when_required"));
         }
         let key = name.to_ascii_lowercase().parse().ok().filter(|_| name.starts_with("AWS_") && !value.is_empty());
         let Some(key) = key else { continue };
@@ -68,14 +69,18 @@ pub(crate) fn store(
         };
         return Err(invalid(format!("{name} must be {expected}")));
     }
-    // The server refuses an upload that was damaged on its way, and Object Lock requires a checksum. The signature
-    // needs this hash anyway.
-    if sends_checksums && builder.get_config_value(&Key::Checksum).is_none() {
-        builder = builder.with_checksum_algorithm(Checksum::SHA256);
-    }
     // The library takes the provider of the process. This fails if the program has chosen one, which is then used.
     #[cfg(any(feature = "ring", not(feature = "aws-lc")))]
     #[allow(deprecated, reason = "the rest of Evener uses ring")]
     let _ = rustls::crypto::ring::default_provider().install_default();
-    builder.with_bucket_name(bucket).build().map_err(|error| invalid(format!("failed to set up S3: {error}")))
+    let build = |builder: AmazonS3Builder| {
+        builder.with_bucket_name(bucket).build().map_err(|error| invalid(format!("failed to set up S3: {error}")))
+    };
+    if sends_checksums == Some(false) || builder.get_config_value(&Key::Checksum).is_some() {
+        return Ok((build(builder)?, None));
+    }
+    // The server refuses an upload that was damaged on its way, and Object Lock requires a checksum. The signature
+    // needs this hash anyway.
+    let store = build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?;
+    Ok((store, sends_checksums.is_none().then(|| build(builder)).transpose()?))
 }

@@ -8,8 +8,11 @@
 //! # }
 //! ```
 
-mod bucket;
 mod config;
+mod request;
+mod uploads;
+
+mod bucket;
 
 use std::{env, sync::Arc};
 
@@ -39,7 +42,8 @@ pub fn open_with(
 ) -> Result<Arc<dyn Bucket>, ApiError> {
     let (name, prefix) = config::parse_url(url)?;
     let location = format!("s3://{name}/{prefix}").trim_end_matches('/').to_owned();
-    let bucket = bucket::S3Bucket::new(location, config::store(name, variables)?, prefix)
+    let (store, fallback) = config::stores(name, variables)?;
+    let bucket = bucket::S3Bucket::new(location, store, fallback, prefix)
         .map_err(|error| ApiError::new(&codes::START, format!("failed to start the threads for S3: {error}")))?;
     Ok(Arc::new(bucket))
 }

@@ -52,10 +52,14 @@ async fn mock(statuses: &'static [u16], checksums: &str) -> Arc<dyn Bucket> {
         let fixed = [("etag", "\"1\""), ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT")];
         (StatusCode::from_u16(status).unwrap(), stored.clone(), fixed, "x")
     };
+    serve(axum::Router::new().fallback(answer), checksums).await
+}
+
+async fn serve(server: axum::Router, checksums: &str) -> Arc<dyn Bucket> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut variables = variables(&listener.local_addr().unwrap().to_string());
     variables.push(("AWS_REQUEST_CHECKSUM_CALCULATION".into(), checksums.into()));
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
+    tokio::spawn(axum::serve(listener, server).into_future());
     evener_s3::open_with("s3://events", variables).unwrap()
 }
 
@@ -83,5 +87,69 @@ async fn uploads_have_checksums_unless_they_are_turned_off() {
     for (setting, has_checksum) in [("", true), ("when_required", false)] {
         let bucket = mock(&[200], setting).await;
         assert_eq!(request(|reply| bucket.put("object", "x".into(), reply)).await.is_ok(), has_checksum);
+    }
+}
+
+/// A status and its code.
+type Answer = (u16, &'static str);
+const STORED: Answer = (200, "");
+const INVALID: Answer = (400, "InvalidArgument");
+
+/// Creates an object, and replaces it twice. The server's answer depends on the number of the request, and on whether
+/// it has a checksum. Returns whether each upload was stored with a checksum, and whether each request had one.
+async fn three_uploads(
+    checksums: &str,
+    rule: impl Fn(usize, bool) -> Answer + Copy + Send + Sync + 'static,
+) -> (Vec<Result<bool, String>>, Vec<bool>) {
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let seen = requests.clone();
+    let answer = move |method: Method, headers: HeaderMap, _: Bytes| async move {
+        let (mut seen, has_checksum) = (seen.lock(), headers.keys().any(|name| name.as_str().contains("checksum")));
+        let (status, code) = if method == Method::PUT { rule(seen.len(), has_checksum) } else { (404, "NoSuchKey") };
+        seen.extend((method == Method::PUT).then_some(has_checksum));
+        (StatusCode::from_u16(status).unwrap(), [("etag", "\"1\"")], format!("<Error><Code>{code}</Code></Error>"))
+    };
+    let (bucket, mut results) = (serve(axum::Router::new().fallback(answer), checksums).await, Vec::new());
+    for upload in [Bucket::create, Bucket::put, Bucket::put] {
+        let result = request(|reply| upload(&*bucket, "object", "x".into(), reply)).await;
+        results.push(result.map(|()| *requests.lock().last().unwrap()).map_err(|error| error.to_string()));
+    }
+    (results, requests.lock().clone())
+}
+
+#[tokio::test]
+async fn a_bucket_that_refuses_checksums_gets_none_until_it_requires_them() {
+    for refusal in [INVALID, (403, "SignatureDoesNotMatch"), (501, "NotImplemented")] {
+        let (results, requests) = three_uploads("", move |_, checked| if checked { refusal } else { STORED }).await;
+        assert_eq!(results, [Ok(false), Ok(false), Ok(false)]);
+        assert!(requests.ends_with(&[true, false, false, false]), "{requests:?}");
+    }
+    let (results, _) = three_uploads("", |nth, checked| if checked == (nth > 2) { STORED } else { INVALID }).await;
+    assert_eq!(results, [Ok(false), Ok(true), Ok(true)]);
+}
+
+#[tokio::test]
+async fn other_failures_do_not_turn_checksums_off() {
+    let rules: [fn(usize, bool) -> Answer; 4] = [
+        |_, _| (400, "BadDigest"),
+        |_, _| (403, "AccessDenied"),
+        |nth, _| if nth == 0 { INVALID } else { STORED },
+        |nth, _| if nth == 0 { STORED } else { INVALID },
+    ];
+    for rule in rules {
+        assert!(!three_uploads("", rule).await.1.contains(&false));
+    }
+    let (results, _) = three_uploads("", |nth, _| if nth < 3 { INVALID } else { STORED }).await;
+    assert_eq!(results[1..], [Ok(true), Ok(true)]);
+}
+
+#[tokio::test]
+async fn the_refusal_of_a_choice_names_its_variable() {
+    for (setting, refused) in [("when_supported", true), ("when_required", false)] {
+        for result in
+            three_uploads(setting, move |_, checked| if checked == refused { INVALID } else { STORED }).await.0
+        {
+            assert!(result.unwrap_err().contains("AWS_REQUEST_CHECKSUM_CALCULATION"));
+        }
     }
 }
