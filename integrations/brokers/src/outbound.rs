@@ -2,11 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener::{Error, Node, Processor, Raw, engine::ReportBridge};
+use evener::{Deadline, Error, Node, Processor, Raw, engine::ReportBridge};
 use tokio::{
+    signal::unix::{SignalKind, signal},
     sync::{Notify, mpsc, oneshot},
-    time::timeout,
+    time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     amqp,
@@ -22,10 +24,12 @@ use crate::{
 /// well below the default of `sequences_max`.
 const CONCURRENCY: usize = 32;
 const WAITING_MAX: usize = 1_024;
-/// How long an event waits for its confirmation before its segment stalls. A node counts an event as failed after 30 s.
+/// How long an event waits for its confirmation before its segment stalls.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(20);
-/// The same during an outage, and the pause until the next try.
+/// The same during an outage or after a stop signal, and the pause until the next try.
 const OUTAGE_WAIT: Duration = Duration::from_secs(3);
+/// The least deadline of an event: its wait, and time for the answer. The default of 30 s needs no extension.
+const DEADLINE_MIN: Duration = CONFIRMATION_WAIT.saturating_add(Duration::from_secs(8));
 
 /// A bridge that publishes events to a Kafka topic or an AMQP exchange.
 #[derive(Clone, Debug)]
@@ -58,12 +62,25 @@ impl Outbound {
         let (retry, connection) = (Arc::new(Retry::default()), Notify::new());
         let mut report = ReportBridge::default();
         (report.name, report.target, report.outbound) = (processor.name().into(), target.clone(), true);
-        let shared = retry.clone();
-        let handler = move |event: Raw| handle(event, mode, prefix, queue.clone(), shared.clone());
+        let stop = CancellationToken::new();
+        let (shared, stopping) = (retry.clone(), stop.clone());
+        let handler = move |event: Raw, deadline: Deadline| {
+            // A missed deadline would count as a failed attempt, although only the broker is at fault.
+            deadline.extend(DEADLINE_MIN);
+            handle(event, mode, prefix, queue.clone(), shared.clone(), stopping.clone())
+        };
         let working = async {
             // A wrong URL must not leave a processor behind.
             connection.notified().await;
-            node.work(processor.on_any(handler).concurrency(CONCURRENCY)).await
+            let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+            let shutdown = async {
+                tokio::select! {
+                    _ = terminate.recv() => {}
+                    _ = interrupt.recv() => {}
+                }
+                stop.cancel();
+            };
+            node.work_with_shutdown(processor.on_any(handler).concurrency(CONCURRENCY), shutdown).await
         };
         let connected = || connection.notify_one();
         let publishing = async {
@@ -87,6 +104,7 @@ async fn handle(
     prefix: &str,
     queue: mpsc::Sender<Pending>,
     retry: Arc<Retry>,
+    stop: CancellationToken,
 ) -> evener::Result {
     // Two bridges that form a cycle would reject each other's rejections without end.
     if event.event.kind == REJECTED_TYPE {
@@ -98,7 +116,15 @@ async fn handle(
         answer.await?.map_err(Error::retry)
     };
     let wait = if retry.progress.waits_for().is_some() { OUTAGE_WAIT } else { CONFIRMATION_WAIT };
-    timeout(wait, confirmed).await.unwrap_or_else(|_| {
+    let answer = tokio::select! {
+        biased;
+        answer = timeout(wait, confirmed) => answer,
+        // An event that is unanswered when the process exits counts as failed too.
+        () = async { stop.cancelled().await; sleep(OUTAGE_WAIT).await } => {
+            return Err(Error::unavailable(OUTAGE_WAIT, "the bridge has stopped while it waited for the broker"));
+        }
+    };
+    answer.unwrap_or_else(|_| {
         let why = retry.progress.waits_for().unwrap_or_else(|| format!("no confirmation within {wait:?}"));
         retry.progress.wait(&why);
         Err(Error::unavailable(OUTAGE_WAIT, format!("waiting for the broker: {why}")))
