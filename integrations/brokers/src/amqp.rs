@@ -4,6 +4,11 @@ pub(crate) mod frames;
 mod relay;
 
 mod connection;
+
+mod chunks;
+mod probes;
+
+mod gaps;
 mod stream;
 
 mod consumer;

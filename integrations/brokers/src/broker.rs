@@ -1,15 +1,15 @@
 //! The addresses of a broker, and the login there.
 
-use std::{collections::BTreeMap, fmt, path::Path, sync::Arc};
+use std::{fmt, path::Path};
 
 use evener::error::ApiError;
 use percent_encoding::percent_decode_str;
-use rustls::ClientConfig;
 
 use crate::{
     failure::{Failure, Result, usage},
-    properties,
-    security::{Sasl, Security, text},
+    properties::{self, Properties},
+    renewable::Renewable,
+    security::{Sasl, Security, Tls},
 };
 
 /// A Kafka cluster or an AMQP broker. It is displayed without its login.
@@ -19,11 +19,11 @@ pub struct Broker {
     pub(crate) hosts: Vec<Host>,
     pub(crate) vhost: String,
     /// The user and the password.
-    pub(crate) login: Option<(String, String)>,
+    pub(crate) login: Option<(String, Renewable<String>)>,
     pub(crate) sasl: Sasl,
-    pub(crate) tls: Option<Arc<ClientConfig>>,
-    /// The properties of librdkafka that the user has given, directly or as files for TLS.
-    pub(crate) properties: BTreeMap<String, String>,
+    pub(crate) tls: Option<Renewable<Tls>>,
+    /// The properties of librdkafka that the user has given. Later ones take precedence.
+    pub(crate) properties: Vec<Renewable<Properties>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,7 +70,7 @@ impl Broker {
             login,
             sasl: security.sasl,
             tls: has_tls.then(|| security.tls()).transpose()?,
-            properties: security.tls_properties()?.into_iter().map(|(name, value)| (name.into(), value)).collect(),
+            properties: Vec::new(),
         })
     }
 
@@ -78,12 +78,8 @@ impl Broker {
     ///
     /// # Errors
     /// If the broker is not Kafka, librdkafka refuses the property, or the guarantees of the bridge depend on it.
-    pub fn with_property(mut self, name: &str, value: &str) -> Result<Self, ApiError> {
-        if !self.is_kafka {
-            return Err(invalid("must begin with kafka:// or kafkas:// if Kafka properties are given"));
-        }
-        self.properties.insert(properties::checked(name, value)?.into(), value.into());
-        Ok(self)
+    pub fn with_property(self, name: &str, value: &str) -> Result<Self, ApiError> {
+        self.with_properties(Renewable::fixed([(properties::checked(name, value)?.into(), value.into())].into()))
     }
 
     /// Sets the [properties](Self::with_property) in a file, which has lines of the form `NAME=VALUE`.
@@ -91,8 +87,15 @@ impl Broker {
     /// # Errors
     /// If the file or one of the properties is unusable.
     pub fn with_properties_file(self, path: impl AsRef<Path>) -> Result<Self, ApiError> {
-        let text = text(path.as_ref())?;
-        properties::parse(&text)?.into_iter().try_fold(self, |broker, (name, value)| broker.with_property(name, value))
+        self.with_properties(properties::of_file(path.as_ref())?)
+    }
+
+    fn with_properties(mut self, properties: Renewable<Properties>) -> Result<Self, ApiError> {
+        if !self.is_kafka && !properties.current().is_empty() {
+            return Err(invalid("must begin with kafka:// or kafkas:// if Kafka properties are given"));
+        }
+        self.properties.push(properties);
+        Ok(self)
     }
 
     /// Returns whether the protocol is Kafka's. Otherwise it is AMQP.
@@ -124,11 +127,11 @@ impl Host {
     }
 }
 
-fn login(user: &str, from_file: Option<String>) -> Result<Option<(String, String)>, ApiError> {
+fn login(user: &str, from_file: Option<Renewable<String>>) -> Result<Option<(String, Renewable<String>)>, ApiError> {
     match (user.split_once(':'), from_file) {
         (None, None) if user.is_empty() => Ok(None),
         (None, Some(password)) if !user.is_empty() => Ok(Some((decoded(user)?, password))),
-        (Some((user, password)), None) => Ok(Some((decoded(user)?, decoded(password)?))),
+        (Some((user, password)), None) => Ok(Some((decoded(user)?, Renewable::fixed(decoded(password)?)))),
         _ => Err(invalid("needs a user and one password: in the URL, or in --broker-password-file")),
     }
 }

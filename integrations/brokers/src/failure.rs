@@ -1,6 +1,10 @@
 //! What can go wrong, and whether a bridge waits or stops.
 
-use std::{fmt::Display, io, time::Duration};
+use std::{
+    fmt::{self, Display},
+    io,
+    time::Duration,
+};
 
 use evener::{codes, error::ApiError};
 use parking_lot::Mutex;
@@ -39,6 +43,21 @@ impl Failure {
             Some(tls) => Self::Refused(format!("TLS failed: {tls}")),
             None => Self::unavailable(error),
         }
+    }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unavailable(why) | Self::Refused(why) => f.write_str(why),
+            Self::Fatal(error) => f.write_str(&error.message),
+        }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::of_io(&error)
     }
 }
 

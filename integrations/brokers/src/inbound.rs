@@ -38,6 +38,11 @@ pub struct Inbound {
     pub only_new: bool,
     /// Whether to continue if the broker has deleted messages before they were stored.
     pub skip_lost: bool,
+    /// Whether to pass the offsets of a RabbitMQ stream that AMQP does not deliver, such as compressed batches.
+    pub skip_unreadable: bool,
+    /// The port of RabbitMQ's stream protocol, which tells what such offsets hold. By default it is 5552 beside AMQP's
+    /// 5672, and 5551 beside 5671.
+    pub stream_port: Option<u16>,
 }
 
 impl Inbound {
@@ -55,6 +60,8 @@ impl Inbound {
             kind: None,
             only_new: false,
             skip_lost: false,
+            skip_unreadable: false,
+            stream_port: None,
         }
     }
 
@@ -62,7 +69,7 @@ impl Inbound {
     /// appends.
     ///
     /// # Errors
-    /// If the broker refuses the first connection, or has lost messages.
+    /// If the broker refuses the first connection, has lost messages, or has messages that cannot be read.
     pub async fn run(&self, node: &Node, stop: impl Future<Output = ()>) -> Result<(), ApiError> {
         let (busy, retry, mut report) = (Mutex::new(()), Retry::default(), ReportBridge::default());
         (report.name, report.target) = (self.name.clone(), self.target.clone());
@@ -76,7 +83,7 @@ impl Inbound {
     }
 
     async fn consume(&self, node: &Node, busy: &Mutex<()>, retry: &Retry) -> Result<(), ApiError> {
-        let Self { broker, target, .. } = self;
+        let Self { ref broker, ref target, only_new, skip_lost, skip_unreadable, stream_port, .. } = *self;
         let protocol = if broker.is_kafka() { "kafka" } else { "amqp" };
         let source = self.source.clone();
         let source = source.unwrap_or_else(|| format!("/{protocol}/{}", utf8_percent_encode(target, ESCAPED)));
@@ -84,7 +91,7 @@ impl Inbound {
         let sample = Message { id: self.name.clone(), kind: target.clone(), ..Message::default() };
         sample.event(&defaults, Fit::default()).map_err(|why| usage(why, "check the name, --source and --type"))?;
         let inbox = &Inbox::new(node, self.context, &self.name, defaults);
-        let source = Source { broker, name: target, inbox, retry, only_new: self.only_new, skip_lost: self.skip_lost };
+        let source = Source { broker, name: target, inbox, retry, only_new, skip_lost, skip_unreadable, stream_port };
         let mut may_be_stream = true;
         loop {
             let ended = if broker.is_kafka() {

@@ -4,6 +4,7 @@
 //! The manual's page `docs/reference/bridges.md` has the formats.
 //!
 //! This crate builds librdkafka, which needs `make`, a C++ compiler, `pkg-config` and the headers of OpenSSL.
+//! OAuth also needs the development files of libcurl. With the feature `complete`, the build fails without them.
 //!
 //! ```no_run
 //! use evener::{Node, Processor};
@@ -22,6 +23,7 @@ mod progress;
 mod failure;
 mod payload;
 mod properties;
+mod renewable;
 mod security;
 
 mod binding;

@@ -15,11 +15,11 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 
-use crate::failure::usage;
+use crate::{failure::usage, renewable::Renewable};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// How a bridge and a broker authenticate each other.
+/// How a bridge and a broker authenticate each other. The files are read again when the bridge reconnects.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Security {
@@ -46,19 +46,32 @@ pub enum Sasl {
     ScramSha512,
 }
 
+/// The same certificates for rustls and for librdkafka.
+#[derive(Clone)]
+pub(crate) struct Tls {
+    pub config: Arc<ClientConfig>,
+    pub properties: Vec<(&'static str, String)>,
+}
+
 impl Security {
-    pub(crate) fn password(&self) -> Result<Option<String>, ApiError> {
-        self.password_file.as_deref().map(|path| Ok(text(path)?.trim_end().to_owned())).transpose()
+    pub(crate) fn password(&self) -> Result<Option<Renewable<String>>, ApiError> {
+        let Some(path) = self.password_file.clone() else { return Ok(None) };
+        Renewable::new(&self.password_file, move |_| Ok(text(&path)?.trim_end().to_owned())).map(Some)
     }
 
-    /// Returns the same files as [`Self::tls`] uses, as properties of librdkafka.
-    pub(crate) fn tls_properties(&self) -> Result<Vec<(&'static str, String)>, ApiError> {
+    pub(crate) fn tls(&self) -> Result<Renewable<Tls>, ApiError> {
+        let (own, (certificate, key)) = (self.clone(), self.identity.clone().unzip());
+        let files = [self.ca.clone(), certificate, key].into_iter().flatten();
+        Renewable::new(files, move |_| Ok(Tls { config: own.tls_config()?, properties: own.tls_properties()? }))
+    }
+
+    fn tls_properties(&self) -> Result<Vec<(&'static str, String)>, ApiError> {
         let (certificate, key) = self.identity.clone().unzip();
         let files = [("ssl.ca.pem", self.ca.clone()), ("ssl.certificate.pem", certificate), ("ssl.key.pem", key)];
         files.into_iter().filter_map(|(name, path)| Some(text(&path?).map(|text| (name, text)))).collect()
     }
 
-    pub(crate) fn tls(&self) -> Result<Arc<ClientConfig>, ApiError> {
+    fn tls_config(&self) -> Result<Arc<ClientConfig>, ApiError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match &self.ca {
             Some(path) => certificates(path)?,

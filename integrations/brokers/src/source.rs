@@ -14,6 +14,8 @@ pub(crate) struct Source<'a> {
     pub retry: &'a Retry,
     pub only_new: bool,
     pub skip_lost: bool,
+    pub skip_unreadable: bool,
+    pub stream_port: Option<u16>,
 }
 
 impl Source<'_> {

@@ -4,12 +4,15 @@
 import com.fasterxml.jackson.databind.*;
 import com.rabbitmq.client.*;
 import com.rabbitmq.client.impl.Frame;
+import com.rabbitmq.stream.compression.*;
+import com.rabbitmq.stream.impl.*;
 import io.cloudevents.CloudEvent;
 import io.cloudevents.jackson.JsonFormat;
 import io.cloudevents.kafka.KafkaMessageFactory;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.*;
+import java.util.concurrent.*;
 import org.apache.kafka.clients.admin.*;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.*;
@@ -121,6 +124,7 @@ class Peer {
     }
 
     static Object amqp(String command, String queue, JsonNode argument) throws Exception {
+        if (command.equals("stream")) return stream(queue, argument);
         var factory = new ConnectionFactory();
         factory.setUri("amqp://user:secret@" + address);
         var all = JSON.createArrayNode();
@@ -158,6 +162,42 @@ class Peer {
             }
         }
         return all;
+    }
+
+    // The first step is the stream port. The others are a number to publish, [CODEC, FROM, TO] for a batch of numbers,
+    // or "track" for the offset of a consumer, which takes an offset itself.
+    static Object stream(String stream, JsonNode steps) throws Exception {
+        var confirmed = new Semaphore(0);
+        var settings = new Client.ClientParameters().host("127.0.0.1").port(steps.get(0).asInt());
+        settings.username("user").password("secret").publishConfirmListener((publisher, id) -> confirmed.release());
+        settings.compressionCodecFactory(new DefaultCompressionCodecFactory());
+        try (var client = new Client(settings)) {
+            client.declarePublisher((byte) 0, null, stream);
+            for (var number = 1; number < steps.size(); number++) {
+                var step = steps.get(number);
+                if (step.isTextual()) {
+                    var consumer = UUID.randomUUID().toString();
+                    client.storeOffset(consumer, stream, 0);
+                    while (!client.queryOffset(consumer, stream).isOk()) Thread.sleep(10);
+                    continue;
+                }
+                if (step.isNumber()) {
+                    client.publish((byte) 0, List.of(numbered(client, step.asInt())));
+                } else {
+                    var batch = new MessageBatch(Compression.valueOf(step.get(0).asText()));
+                    for (var nth = step.get(1).asInt(); nth < step.get(2).asInt(); nth++) {
+                        batch.add(numbered(client, nth));
+                    }
+                    client.publishBatches((byte) 0, List.of(batch));
+                }
+                if (!confirmed.tryAcquire(1, TimeUnit.MINUTES)) throw new AssertionError("unconfirmed: " + step);
+            }
+        }
+        return null;
+    }
+
+    static com.rabbitmq.stream.Message numbered(Client client, int number) {
+        return client.messageBuilder().addData(Integer.toString(number).getBytes()).build();
     }
 
     // Replaces each tilde by a byte that is not UTF-8, which this client would never send.

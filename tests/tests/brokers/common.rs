@@ -1,10 +1,16 @@
 //! The scenarios that hold for both protocols.
 
+use std::{fs, mem};
+
+use evener::{Credentials, Node};
+use evener_tests::test_cluster::TestCluster;
 use serde_json::{Value, json};
 
 use crate::brokers::{
+    EVENER,
+    pki::write_private,
     process::{Process, until},
-    rig::{Rig, event},
+    rig::{Rig, TLS, event, issue_certificates},
 };
 
 /// Sends events through the broker and back, while each party is killed in turn.
@@ -48,7 +54,7 @@ pub(crate) async fn an_outage_costs_no_attempt(rig: &mut Rig, broker: &mut Proce
     let sent: Vec<_> = (0..100).map(event).collect();
     rig.append("outage", &sent[..50]).await;
     rig.stored("outage", 50).await;
-    rig.cluster.run_ok(&["processor", "edit", "outage-out", "--retry-attempts", "1"]).await;
+    rig.cluster.run_ok(&["processor", "edit", "outage-out", "--retry-attempts", "1", "--deadline", "2500ms"]).await;
     broker.kill();
     rig.append("outage", &sent[50..]).await;
     for name in ["outage-in", "outage-out"] {
@@ -59,6 +65,44 @@ pub(crate) async fn an_outage_costs_no_attempt(rig: &mut Rig, broker: &mut Proce
     broker.start();
     assert!(by_stream(rig.stored("outage", sent.len()).await) == by_stream(sent), "the events differ");
     rig.finding("bridge-delayed", "outage", false).await;
+}
+
+/// Replaces the CA of a secure cluster, and then the broker's CA, the client certificate and the password, which the
+/// broker has in the file `users`.
+pub(crate) async fn running_bridges_use_renewed_files(rig: &mut Rig, broker: &mut Process, users: &str) {
+    let mut secure = TestCluster::new(EVENER);
+    secure.add_node("n1", &["--secure"]).await;
+    secure.log_in_at("n1");
+    let [ca, token] = ["clients-ca.pem", "n1/admin.token"].map(|file| secure.folder().join(file).display().to_string());
+    let node = Node::connect_with(&secure.urls(), Credentials::new().ca_file(&ca).token_file(&token)).unwrap();
+    let usual = mem::replace(&mut rig.node, node);
+    rig.create("renewed", Value::Null).await;
+    write_private(&rig.cluster, "renewed", "first-secret");
+    let url = format!("{}s://renewed@{}", rig.scheme, rig.addresses()[1]);
+    let flags =
+        format!("{TLS} --broker-password-file renewed --server {} --ca {ca} --token-file {token}", secure.urls());
+    let _bridges = ["out", "in"].map(|direction| rig.bridge_to(&url, direction, "renewed", &flags));
+    let passes = async |number: usize| {
+        rig.append("renewed", &[event(number)]).await;
+        rig.expect("renewed", (0..=number).collect()).await;
+    };
+    passes(0).await;
+
+    fs::write(&ca, secure.run_ok(&["cluster", "rotate-ca"]).await).unwrap();
+    fs::write(&ca, secure.run_ok(&["cluster", "rotate-ca", "--finish"]).await).unwrap();
+    until("the node's new certificate", async || secure.run(&["context", "list"]).await.status.success()).await;
+    secure.stop("n1").await;
+    secure.start("n1").await;
+    passes(1).await;
+
+    broker.kill();
+    issue_certificates(&rig.cluster);
+    for file in [users, "renewed"].map(|file| rig.cluster.folder().join(file)) {
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace("first-secret", "second-secret")).unwrap();
+    }
+    broker.start();
+    passes(2).await;
+    rig.node = usual;
 }
 
 pub(crate) async fn the_sdk_reads_the_selected_events(rig: &mut Rig, mode: &str, settings: Value) {
@@ -91,14 +135,13 @@ pub(crate) async fn tls_and_logins_work(
     events[2..].iter_mut().for_each(|event| drop(event.as_object_mut().unwrap().remove("data")));
     rig.append("tls", &events).await;
     let url = |user: &str| format!("{}s://{user}{}", rig.scheme, rig.addresses()[1]);
-    let tls = "--broker-ca ca.pem --broker-cert leaf.pem --broker-key leaf.pem";
-    let _out = rig.bridge_to(&url(out_user), "out", "tls", &format!("{tls} {out_flags} --mode binary"));
-    let _in = rig.bridge_to(&url(in_user), "in", "tls", &format!("{tls} {in_flags}"));
+    let _out = rig.bridge_to(&url(out_user), "out", "tls", &format!("{TLS} {out_flags} --mode binary"));
+    let _in = rig.bridge_to(&url(in_user), "in", "tls", &format!("{TLS} {in_flags}"));
     assert_eq!(rig.stored("tls", 4).await, events);
-    rig.bridge_to(&url("user:secret2@"), "out", "tls", tls).exits(2, "ogin").await;
+    rig.bridge_to(&url("user:secret2@"), "out", "tls", TLS).exits(2, "ogin").await;
     rig.bridge_to(&url("user:secret@"), "out", "tls", "").exits(2, "TLS failed").await;
     for direction in ["out", "in"] {
-        rig.bridge_to(&url("user:secret@"), direction, "missing", tls).exits(2, "'missing'").await;
+        rig.bridge_to(&url("user:secret@"), direction, "missing", TLS).exits(2, "'missing'").await;
     }
 }
 

@@ -2,12 +2,13 @@
 
 use evener::{Criteria, cloudevent};
 use serde_json::{Value, json};
+use tokio::net::TcpListener;
 
 use crate::brokers::{
     common::{self, binary},
     pki::write_private,
     process::{Process, until},
-    rig::{Rig, event, java},
+    rig::{Rig, TLS, event, java},
 };
 
 /// `[1]`, compressed.
@@ -29,10 +30,12 @@ async fn bridges_exchange_events_with_kafka() {
     bytes_come_back_exactly(rig).await;
     unusual_messages_are_stored_and_rejected_ones_later(rig).await;
     an_oauth_login_is_renewed_and_the_group_has_the_offsets(rig).await;
+    the_manuals_oauth_login_works(rig).await;
     compressed_batches_are_read_up_to_a_limit(rig).await;
     only_committed_transactions_are_stored(rig).await;
     gaps_of_compaction_are_passed(rig).await;
     changes_of_the_topic_are_noticed(rig).await;
+    common::running_bridges_use_renewed_files(rig, &mut broker, "kafka.properties").await;
     rig.create("outage", json!({"partitions": "3"})).await;
     common::an_outage_costs_no_attempt(rig, &mut broker).await;
     common::kills_lose_repeat_and_reorder_nothing(rig, &mut broker, json!({"partitions": "3"})).await;
@@ -148,6 +151,25 @@ async fn an_oauth_login_is_renewed_and_the_group_has_the_offsets(rig: &mut Rig) 
     bridge.stop().await;
 }
 
+async fn the_manuals_oauth_login_works(rig: &mut Rig) {
+    // An unsigned token of `user`, which expires in 2100.
+    let token = "eyJhbGciOiJub25lIn0.eyJzdWIiOiJ1c2VyIiwiZXhwIjo0MTAyNDQ0ODAwfQ.";
+    let issue =
+        async move |_: String| ([("content-type", "application/json")], json!({"access_token": token}).to_string());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("sasl.oauthbearer.token.endpoint.url=http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(issue)).into_future());
+    let mut blocks = include_str!("../../../docs/reference/bridges.md").split("```");
+    let example = blocks.find_map(|block| block.strip_prefix("text").filter(|block| block.contains("oidc")));
+    write_private(&rig.cluster, "oidc.properties", example.unwrap());
+    rig.create("oidc", Value::Null).await;
+    rig.append("oidc", &[event(1)]).await;
+    let flags = format!("{TLS} --kafka-properties oidc.properties --kafka-property {endpoint}");
+    let url = format!("kafkas://{}", rig.addresses()[1]);
+    let _bridges = ["out", "in"].map(|direction| rig.bridge_to(&url, direction, "oidc", &flags));
+    rig.expect("oidc", json!([1])).await;
+}
+
 async fn compressed_batches_are_read_up_to_a_limit(rig: &mut Rig) {
     rig.create("packed", Value::Null).await;
     let codecs = ["gzip", "snappy", "lz4", "zstd"];
@@ -212,7 +234,7 @@ async fn changes_of_the_topic_are_noticed(rig: &mut Rig) {
 }
 
 async fn start(rig: &Rig) -> Process {
-    let ([plain, secure, controller, _], folder) = (rig.addresses(), rig.cluster.folder().display());
+    let ([plain, secure, controller, ..], folder) = (rig.addresses(), rig.cluster.folder().display());
     let (listener, module) = ("listener.name.sasl_ssl", "sasl.jaas.config=org.apache.kafka.common.security");
     let unsigned = "unsecuredLoginStringClaim_sub=\"broker\"";
     let settings = format!(
@@ -239,7 +261,7 @@ async fn start(rig: &Rig) -> Process {
         {listener}.oauthbearer.connections.max.reauth.ms=3000
         {listener}.oauthbearer.{module}.oauthbearer.OAuthBearerLoginModule required {unsigned};
         {listener}.ssl.client.auth=required
-        {listener}.plain.{module}.plain.PlainLoginModule required user_user=\"secret\";
+        {listener}.plain.{module}.plain.PlainLoginModule required user_user=\"secret\" user_renewed=\"first-secret\";
         {listener}.scram-sha-256.{module}.scram.ScramLoginModule required;
         {listener}.scram-sha-512.{module}.scram.ScramLoginModule required;"
     );

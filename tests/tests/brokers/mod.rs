@@ -6,6 +6,7 @@ mod pki;
 mod rig;
 
 mod common;
+mod streams;
 
 mod arguments;
 mod kafka;

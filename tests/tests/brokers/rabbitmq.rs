@@ -8,7 +8,8 @@ use crate::brokers::{
     common::{self, binary},
     pki::write_private,
     process::{Process, until},
-    rig::{Rig, event},
+    rig::{Rig, event, port},
+    streams,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,6 +28,10 @@ async fn bridges_exchange_events_with_rabbitmq() {
     a_bridge_that_cannot_append_takes_no_message_and_is_reported(rig).await;
     only_a_message_with_garbled_properties_is_rejected(rig).await;
     a_stream_is_read_from_its_tracked_offset(rig).await;
+    streams::compressed_batches_are_never_passed_silently(rig).await;
+    streams::only_the_stream_protocol_explains_the_brokers_own_records(rig).await;
+    streams::retention_is_noticed_with_and_without_the_stream_protocol(rig).await;
+    common::running_bridges_use_renewed_files(rig, &mut broker, "definitions.json").await;
     common::an_outage_costs_no_attempt(rig, &mut broker).await;
     common::kills_lose_repeat_and_reorder_nothing(rig, &mut broker, json!({"x-queue-type": "quorum"})).await;
 }
@@ -51,10 +56,14 @@ async fn only_unroutable_events_are_set_aside(rig: &mut Rig) {
 async fn a_full_queue_is_an_outage(rig: &mut Rig) {
     rig.create("full", json!({"x-max-length": 1, "x-overflow": "reject-publish"})).await;
     rig.append("full", &[0, 7, 14].map(event)).await;
-    let outbound = rig.bridge("out", "full", "");
-    outbound.logs("a queue may be full").await;
-    assert!(rig.cluster.dead_letters("full-out").await.is_empty());
-    let _inbound = rig.bridge("in", "full", "");
+    // Stopping a bridge during the outage fails no event either.
+    for _ in 0..2 {
+        let outbound = rig.bridge("out", "full", "");
+        outbound.logs("a queue may be full").await;
+        assert!(rig.cluster.dead_letters("full-out").await.is_empty());
+        outbound.stop().await;
+    }
+    let _bridges = (rig.bridge("out", "full", ""), rig.bridge("in", "full", ""));
     rig.expect("full", json!([0, 7, 14])).await;
 }
 
@@ -144,18 +153,22 @@ async fn a_stream_is_read_from_its_tracked_offset(rig: &mut Rig) {
 }
 
 async fn start(rig: &Rig) -> (Process, Process) {
-    let ([plain, secure, distribution, mapper], folder) = (rig.addresses(), rig.cluster.folder().display());
+    let ([plain, secure, distribution, mapper, streams, secure_streams], folder) =
+        (rig.addresses(), rig.cluster.folder().display());
     // The second is the common name in the client certificate.
-    let users = ["user", "rcgen self signed cert"];
+    let users = [("user", "secret"), ("rcgen self signed cert", "secret"), ("renewed", "first-secret")];
+    let permit = |(user, _)| json!({"user": user, "vhost": "/", "configure": ".", "read": ".", "write": "."});
     let definitions = json!({
         "vhosts": [{"name": "/"}],
-        "users": users.map(|name| json!({"name": name, "password": "secret", "tags": ""})),
-        "permissions": users.map(|user| json!({"user": user, "vhost": "/", "configure": ".", "read": ".", "write": "."})),
+        "users": users.map(|(name, password)| json!({"name": name, "password": password, "tags": ""})),
+        "permissions": users.map(permit),
     });
     let definitions = write_private(&rig.cluster, "definitions.json", &definitions.to_string());
     let settings = format!(
         "listeners.tcp.1 = {plain}
         listeners.ssl.1 = {secure}
+        stream.listeners.tcp.1 = {streams}
+        stream.listeners.ssl.1 = {secure_streams}
         ssl_options.cacertfile = {folder}/ca.pem
         ssl_options.certfile = {folder}/leaf.pem
         ssl_options.keyfile = {folder}/leaf.pem
@@ -166,16 +179,16 @@ async fn start(rig: &Rig) -> (Process, Process) {
         load_definitions = {definitions}
         max_message_size = 100000\n"
     );
-    let port = |address: &str| address.rsplit(':').next().unwrap().to_owned();
+    let plugins = "[rabbitmq_auth_mechanism_ssl, rabbitmq_stream].";
     let variables = [
         ("HOME", folder.to_string()),
         ("ERL_EPMD_ADDRESS", "127.0.0.1".into()),
-        ("ERL_EPMD_PORT", port(&mapper)),
-        ("RABBITMQ_DIST_PORT", port(&distribution)),
+        ("ERL_EPMD_PORT", port(&mapper).to_string()),
+        ("RABBITMQ_DIST_PORT", port(&distribution).to_string()),
         ("RABBITMQ_NODENAME", "bridges@localhost".into()),
         ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}".into()),
         ("RABBITMQ_CONFIG_FILE", write_private(&rig.cluster, "rabbitmq.conf", &settings)),
-        ("RABBITMQ_ENABLED_PLUGINS_FILE", write_private(&rig.cluster, "plugins", "[rabbitmq_auth_mechanism_ssl].")),
+        ("RABBITMQ_ENABLED_PLUGINS_FILE", write_private(&rig.cluster, "plugins", plugins)),
         ("RABBITMQ_MNESIA_BASE", format!("{folder}/rabbitmq")),
         ("RABBITMQ_LOG_BASE", folder.to_string()),
         ("RABBITMQ_LOGS", "-".into()),
@@ -188,6 +201,6 @@ async fn start(rig: &Rig) -> (Process, Process) {
         command.envs(variables.clone()).env("PATH", &path).current_dir(rig.cluster.folder());
         Process::new(command)
     });
-    broker.logs("started TLS (SSL) listener").await;
+    broker.logs(&format!("started TLS (SSL) listener on {secure}")).await;
     (mapper, broker)
 }

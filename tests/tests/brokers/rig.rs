@@ -20,30 +20,30 @@ use crate::brokers::{
     process::{Process, until},
 };
 
+pub(crate) const TLS: &str = "--broker-ca ca.pem --broker-cert leaf.pem --broker-key leaf.pem";
+
 /// Each scenario has one name for its context, its bridges, and its topic or its exchange and queue.
 pub(crate) struct Rig {
     pub cluster: TestCluster,
     pub node: Node,
     pub scheme: &'static str,
-    /// The broker's port, its port with TLS, and two for its own use.
-    ports: [ReservedPort; 4],
+    /// The broker's port, its port with TLS, two for its own use, and the same first two for RabbitMQ's streams.
+    ports: [ReservedPort; 6],
     peer: Child,
 }
 
 impl Rig {
     pub(crate) async fn new(scheme: &'static str) -> Self {
-        let ports = [(); 4].map(|()| ReservedPort::new().unwrap());
+        let ports = [(); 6].map(|()| ReservedPort::new().unwrap());
         let mut peer = java(&[concat!(env!("CARGO_MANIFEST_DIR"), "/tests/brokers/Peer.java"), scheme]);
         peer.arg(ports[0].address()).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let (cluster, ca) = (TestCluster::three_nodes(EVENER, &[]).await, Pem::new_ca());
-        let leaf = ca.issue("127.0.0.1", 2100);
-        write_private(&cluster, "ca.pem", &ca.certificate);
-        write_private(&cluster, "leaf.pem", &(leaf.key + &leaf.certificate));
+        let cluster = TestCluster::three_nodes(EVENER, &[]).await;
+        issue_certificates(&cluster);
         write_private(&cluster, "password", "\u{feff}secret \r\n");
         Self { node: Node::connect(&cluster.urls()).unwrap(), cluster, scheme, ports, peer: peer.spawn().unwrap() }
     }
 
-    pub(crate) fn addresses(&self) -> [String; 4] {
+    pub(crate) fn addresses(&self) -> [String; 6] {
         self.ports.each_ref().map(ReservedPort::address)
     }
 
@@ -132,6 +132,18 @@ impl Drop for Rig {
     fn drop(&mut self) {
         let _ = self.peer.kill().and_then(|()| self.peer.wait());
     }
+}
+
+/// Writes a new CA, and the certificate that the broker and its clients share.
+pub(crate) fn issue_certificates(cluster: &TestCluster) {
+    let ca = Pem::new_ca();
+    let leaf = ca.issue("127.0.0.1", 2100);
+    write_private(cluster, "ca.pem", &ca.certificate);
+    write_private(cluster, "leaf.pem", &(leaf.key + &leaf.certificate));
+}
+
+pub(crate) fn port(address: &str) -> u16 {
+    address.rsplit(':').next().unwrap().parse().unwrap()
 }
 
 pub(crate) fn java(arguments: &[&str]) -> Command {

@@ -26,6 +26,14 @@ const HEARTBEAT_SECONDS: u16 = 10;
 const REFUSALS: [u16; 4] = [403, 404, PRECONDITION_FAILED, 530];
 const PRECONDITION_FAILED: u16 = 406;
 
+pub(super) type Socket = Either<TcpStream, TlsStream<TcpStream>>;
+
+pub(super) enum Login {
+    Plain(AMQPUserInfo),
+    /// The client certificate names the user.
+    External,
+}
+
 /// Returns a connection, and the flaws of its deliveries.
 pub(super) async fn connect(broker: &Broker) -> Result<(Connection, Flaws)> {
     broker.first(|host| within(CONNECT_TIMEOUT, connect_to(broker, host))).await
@@ -34,13 +42,11 @@ pub(super) async fn connect(broker: &Broker) -> Result<(Connection, Flaws)> {
 async fn connect_to(broker: &Broker, host: Host) -> Result<(Connection, Flaws)> {
     let mut uri = AMQPUri { vhost: short("virtual host", &broker.vhost)?.into(), ..AMQPUri::default() };
     uri.query.heartbeat = Some(HEARTBEAT_SECONDS);
-    if let Some((username, password)) = broker.login.clone() {
-        uri.authority.userinfo = AMQPUserInfo { username, password };
-    } else if broker.tls.as_ref().is_some_and(|tls| tls.client_auth_cert_resolver.has_certs()) {
-        uri.query.auth_mechanism = Some(SASLMechanism::External);
+    let ((socket, login), (near, far)) = (open(broker, host).await?, duplex(BUFFER_BYTES));
+    match login {
+        Login::Plain(user) => uri.authority.userinfo = user,
+        Login::External => uri.query.auth_mechanism = Some(SASLMechanism::External),
     }
-    let (socket, (near, far)) =
-        (open(broker, host).await.map_err(|error| Failure::of_io(&error))?, duplex(BUFFER_BYTES));
     let (frames, failure) = (Frames::default(), Arc::new(Mutex::new(None)));
     let (flaws, reported, near) = (frames.flaws.clone(), failure.clone(), Mutex::new(Some(near.compat())));
     tokio::spawn(relay(socket, far, frames, move |error| *reported.lock() = Some(Failure::of_io(&error))));
@@ -56,12 +62,19 @@ async fn connect_to(broker: &Broker, host: Host) -> Result<(Connection, Flaws)> 
     }
 }
 
-async fn open(broker: &Broker, host: Host) -> io::Result<Either<TcpStream, TlsStream<TcpStream>>> {
+/// Opens a socket with the present certificates, and returns it with the login for it.
+pub(super) async fn open(broker: &Broker, host: Host) -> Result<(Socket, Login)> {
     let stream = TcpStream::connect((host.name.as_str(), host.port)).await?;
     stream.set_nodelay(true)?;
-    let Some(tls) = &broker.tls else { return Ok(Either::Left(stream)) };
+    let tls = broker.tls.as_ref().map(|tls| tls.current().config);
+    let login = match &broker.login {
+        Some((user, password)) => Login::Plain(AMQPUserInfo { username: user.clone(), password: password.current() }),
+        None if tls.as_ref().is_some_and(|tls| tls.client_auth_cert_resolver.has_certs()) => Login::External,
+        None => Login::Plain(AMQPUserInfo::default()),
+    };
+    let Some(tls) = tls else { return Ok((Either::Left(stream), login)) };
     let name = host.name.try_into().map_err(io::Error::other)?;
-    Ok(Either::Right(TlsConnector::from(tls.clone()).connect(name, stream).await?))
+    Ok((Either::Right(TlsConnector::from(tls).connect(name, stream).await?), login))
 }
 
 /// Returns whether the broker has refused the arguments of a request. RabbitMQ uses the same code for a stream whose

@@ -10,14 +10,15 @@ use lapin::{
 use serde_json::{Value, json};
 use tokio::{
     sync::Mutex,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 use uuid::Uuid;
 
 use super::{
     connection::{connect, short},
     frames::Flaws,
-    stream::{self, Stream},
+    probes,
+    stream::Stream,
 };
 use crate::{
     binding::{CONTENT_ENCODING, Message, Mode},
@@ -31,7 +32,7 @@ use crate::{
 const PREFETCH: u16 = 512;
 const BATCH_MESSAGES: usize = PREFETCH as usize / 2;
 /// Headers that change when a message is delivered again, which would make it another event with the same id.
-const DELIVERY_HEADERS: [&str; 3] = ["x-delivery-count", "x-acquired-count", stream::OFFSET];
+const DELIVERY_HEADERS: [&str; 3] = ["x-delivery-count", "x-acquired-count", probes::OFFSET];
 
 struct Consumer<'a> {
     source: &'a Source<'a>,
@@ -45,7 +46,7 @@ struct Consumer<'a> {
 /// Stores messages until the connection fails.
 pub(crate) async fn consume(source: &Source<'_>, busy: &Mutex<()>, may_be_stream: &mut bool) -> Result {
     let queue = short("queue", source.name)?;
-    let is_stream = *may_be_stream && stream::accepts_offset(source, &queue).await?;
+    let is_stream = *may_be_stream && probes::accepts_offset(source, &queue).await?;
     let (connection, flaws) = connect(source.broker).await?;
     let consumer = Consumer { source, queue, channel: connection.create_channel().await?, flaws, busy };
     consumer.channel.basic_qos(PREFETCH, BasicQosOptions::default()).await?;
@@ -102,20 +103,17 @@ impl Consumer<'_> {
         let attached = Instant::now();
         self.source.connected();
         loop {
-            let Ok(delivered) = timeout(REPORT_INTERVAL, next_batch(&mut batches)).await else {
-                retry.progress.block(stream.silence());
-                retry.progress.estimate(false);
-                if stream.silence().is_some() && attached.elapsed() > stream::ANCHOR_WAIT {
-                    return Ok(true);
-                }
-                continue;
+            let delivered = tokio::select! {
+                biased;
+                delivered = next_batch(&mut batches) => delivered,
+                () = stream.idle(attached) => return Ok(true),
             };
             let ((deliveries, last), from, mut batch, mut failure) = (delivered?, stream.next, Vec::new(), None);
             retry.progress.estimate(deliveries.len() == BATCH_MESSAGES);
             for delivery in deliveries {
-                let Some(offset) = stream::offset(&delivery) else { return Ok(false) };
+                let Some(offset) = probes::offset(&delivery) else { return Ok(false) };
                 let received = self.received(delivery, Some(offset));
-                match stream.take(&received) {
+                match stream.take(&received).await {
                     Ok(is_new) => batch.extend(is_new.then_some(received)),
                     Err(error) => {
                         failure = Some(error);

@@ -17,7 +17,9 @@ use tokio::task::spawn_blocking;
 
 use crate::{
     broker::Broker,
-    failure::{CONNECT_TIMEOUT, Failure, Result, usage},
+    failure::{CONNECT_TIMEOUT, Failure, Result},
+    properties::Properties,
+    renewable::Renewable,
     security::Sasl,
 };
 
@@ -30,7 +32,8 @@ const NO_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 pub(super) fn config(broker: &Broker, own: &[(&str, &str)]) -> ClientConfig {
     // Otherwise OpenSSL frees its state when the process exits, while librdkafka's threads may still use it.
     openssl_sys::init();
-    let has_sasl = broker.login.is_some() || broker.properties.contains_key("sasl.mechanism");
+    let given: Properties = broker.properties.iter().flat_map(Renewable::current).collect();
+    let has_sasl = broker.login.is_some() || given.contains_key("sasl.mechanism");
     let protocol = ["plaintext", "ssl", "sasl_plaintext", "sasl_ssl"];
     let mut config = ClientConfig::new();
     config
@@ -50,23 +53,26 @@ pub(super) fn config(broker: &Broker, own: &[(&str, &str)]) -> ClientConfig {
             Sasl::ScramSha256 => "SCRAM-SHA-256",
             Sasl::ScramSha512 => "SCRAM-SHA-512",
         };
-        config.set("sasl.mechanism", mechanism).set("sasl.username", user).set("sasl.password", password);
+        config.set("sasl.mechanism", mechanism).set("sasl.username", user).set("sasl.password", password.current());
     }
-    let given = broker.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    for (name, pem) in broker.tls.iter().flat_map(|tls| tls.current().properties) {
+        config.set(name, pem);
+    }
+    let given = given.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     for (name, value) in own.iter().copied().chain(given) {
         config.set(name, value);
     }
     config
 }
 
-/// Returns the failure for settings that librdkafka refuses.
+/// Returns the failure for settings that librdkafka refuses. They may name a file that is just being replaced.
 pub(super) fn not_created(error: KafkaError) -> Failure {
     let why = match error {
         // Its other fields may have a secret.
         KafkaError::ClientConfig(_, why, ..) | KafkaError::ClientCreation(why) => why,
         other => other.to_string(),
     };
-    Failure::Fatal(usage(format!("failed to create a Kafka client: {why}"), "check the Kafka properties and the login"))
+    Failure::Refused(format!("failed to create a Kafka client: {why}; check the Kafka properties"))
 }
 
 /// Runs a blocking call of librdkafka.

@@ -20,6 +20,9 @@ use crate::{
 
 /// The partitions whose messages are appended at the same time.
 const PARTITIONS_AT_ONCE: usize = 16;
+/// The measurements in a row that a leader may leave unanswered before the client is replaced. A client keeps its first
+/// certificate, and once that has expired, only the brokers to which it is still connected answer.
+const UNANSWERED_MAX: u32 = 6;
 
 struct Consumer<'a> {
     source: &'a Source<'a>,
@@ -123,10 +126,10 @@ impl Consumer<'_> {
         is_in_step
     }
 
-    /// Measures the lag and publishes the offsets, until the partitions change or no broker answers.
+    /// Measures the lag and publishes the offsets, until the partitions change or a broker stops answering.
     async fn watch(&self) -> Result {
-        let (progress, mut committed) = (&self.source.retry.progress, Offsets::new());
-        loop {
+        let (progress, mut committed, mut unanswered) = (&self.source.retry.progress, Offsets::new(), 0);
+        while unanswered < UNANSWERED_MAX {
             let (partitions, offline) = first_answer(&self.reader.events, || self.reader.partitions()).await?;
             if partitions != self.partitions {
                 return Ok(());
@@ -136,8 +139,10 @@ impl Consumer<'_> {
             } else if let Ok(ends) = self.reader.ends(partitions, Offset::End).await {
                 let stored = self.stored();
                 progress.measure(ends.iter().map(|(partition, end)| end.saturating_sub(stored[partition])).sum());
+                unanswered = 0;
                 None
             } else {
+                unanswered += 1;
                 Some("the leader of a partition does not answer; check the brokers' advertised.listeners".into())
             });
             if self.stored() != committed {
@@ -146,14 +151,12 @@ impl Consumer<'_> {
             }
             sleep(REPORT_INTERVAL).await;
         }
+        Ok(())
     }
 
     /// Decides how to continue after an error of the consumer.
     async fn after(&self, code: Code) -> Result {
-        let failure = match self.reader.events.failure() {
-            Failure::Unavailable(why) | Failure::Refused(why) => why,
-            Failure::Fatal(error) => error.message,
-        };
+        let failure = self.reader.events.failure().to_string();
         match code {
             Code::AutoOffsetReset | Code::OffsetOutOfRange | Code::LogTruncation => self.after_loss().await?,
             Code::BadMessage | Code::BadCompression | Code::NotImplemented | Code::UnsupportedFeature => {

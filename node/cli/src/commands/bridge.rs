@@ -132,6 +132,12 @@ pub(super) struct In {
     /// Continue with a warning if the topic or stream has deleted messages before they were stored
     #[arg(long)]
     skip_lost: bool,
+    /// Continue with a warning past offsets of a stream that AMQP does not deliver, such as compressed batches
+    #[arg(long, conflicts_with = "topic")]
+    skip_unreadable: bool,
+    /// Port of RabbitMQ's stream protocol, to check undelivered offsets [default: 5552 beside 5672, 5551 beside 5671]
+    #[arg(long, value_name = "PORT", conflicts_with = "topic", value_parser = clap::value_parser!(u16).range(1..))]
+    stream_port: Option<u16>,
 }
 
 #[derive(Debug, Args)]

@@ -76,6 +76,7 @@ impl In {
         (inbound.context, inbound.source, inbound.kind) = (self.bridge.context(), self.source, self.kind);
         inbound.context_name = self.bridge.context;
         (inbound.only_new, inbound.skip_lost) = (self.only_new, self.skip_lost);
+        (inbound.skip_unreadable, inbound.stream_port) = (self.skip_unreadable, self.stream_port);
         inbound.run(&node, stop_signal()).await
     }
 }
