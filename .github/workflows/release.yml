@@ -44,7 +44,7 @@ jobs:
           # The checkout belongs to the runner's user, and the container runs as root.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-          apt-get install -y --no-install-recommends jq man-db python3-venv systemd
+          apt-get install -y --no-install-recommends jq libcurl4-openssl-dev man-db python3-venv systemd
           cargo install --locked cargo-deb@3.8.0
           python3 -m venv "$RUNNER_TEMP/python"
           "$RUNNER_TEMP/python/bin/pip" install -r deploy/release/requirements.txt
@@ -69,6 +69,9 @@ jobs:
           version=${GITHUB_REF_NAME#v} commit=$(git rev-parse HEAD)
           docker build -f deploy/Dockerfile --build-arg EVENER_COMMIT="$commit" -t "evener:$version" .
           test "$(docker run --rm "evener:$version" --version)" = "evener $version+${commit:0:8}"
+          # The image has its own build of the binary.
+          docker cp "$(docker create "evener:$version"):/usr/local/bin/evener" "$RUNNER_TEMP/evener"
+          BINARY=$RUNNER_TEMP/evener pipx run pytest deploy/release/test_capabilities.py
           mkdir -p target/image
           cd target/image
           docker save "evener:$version" | gzip >"evener-image-$version.tar.gz"
