@@ -4,8 +4,9 @@
 #   docker compose -f deploy/compose.yaml cp node-1:/credentials/admin.token .
 #   evener cluster status --server https://127.0.0.1:4750 --ca ca.pem --token-file admin.token
 x-node: &node
-  build: { context: .., dockerfile: deploy/Dockerfile }
+  # The service `credentials` builds it.
   image: evener
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
   command: [serve, --config, /credentials/evener.toml]
@@ -23,6 +24,8 @@ services:
   # Creates the CA and the admin token of a new cluster. One that already exists without them stays as it is.
   credentials:
     build: { context: .., dockerfile: deploy/Dockerfile }
+    image: evener
+    pull_policy: build
     user: root
     working_dir: /credentials
     volumes: ["credentials:/credentials", "node-1:/nodes/1:ro", "node-2:/nodes/2:ro", "node-3:/nodes/3:ro"]

@@ -1,5 +1,8 @@
 # An odd number: voters are promoted in pairs.
 replicas: 3
+# Whether the first pod creates a cluster if every pod answers that it has none. Set it to false once the cluster exists,
+# so that even a release that has lost all volumes does not start empty.
+bootstrap: true
 image:
   repository: evener
   tag: "0.3.0"
@@ -39,6 +42,7 @@ extraVolumes: []
 extraVolumeMounts: []
 # Relative paths in `processor create --exec` are resolved here.
 workingDir: /var/lib/evener
+# The filters of the index get half of the memory limit, up to 2GiB, unless extraEnv sets EVENER_STORE__FILTER_BYTES.
 resources:
   requests:
     cpu: 500m
@@ -54,6 +58,10 @@ imagePullSecrets: []
 nodeSelector: {}
 tolerations: []
 podLabels: {}
+# On OpenShift, which assigns the ids, set both to null. Do not change the user of existing volumes.
+podSecurityContext:
+  runAsUser: 4750
+  fsGroup: 4750
 # A bridge, `backup` and `restore` can override these with podAnnotations of their own.
 podAnnotations: {}
 # The service account of all pods.
@@ -106,6 +114,8 @@ backup:
   url: ""
   schedule: "0 * * * *"
   keep: 48
+  # After the cluster itself has moved to other volumes or another namespace, set this to its namespace for one backup.
+  movedTo: ""
   # In a secure release, a secret with a token (token) that has the role backup.
   tokenSecret: ""
   resources: {}

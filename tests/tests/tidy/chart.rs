@@ -1,6 +1,8 @@
 //! Renders the chart with the values in `chart/cases.yaml`, and checks its objects and their command lines.
 
-use std::{collections::BTreeMap, fs, path::Path, process::Command};
+mod lost_volumes;
+
+use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
 use evener_tests::manual::read;
 use serde::Deserialize;
@@ -70,6 +72,27 @@ fn a_client_trusts_ca_crt_if_the_secret_has_it() {
     for (content, expected) in [("", "/tls.crt"), ("a certificate", "/ca.crt")] {
         fs::write(mount.path().join("ca.crt"), content).unwrap();
         assert_eq!(trusted(), expected);
+    }
+}
+
+#[test]
+#[ignore = "needs Helm"]
+fn a_node_adapts_to_its_pod() {
+    let script = r#"echo "$* filters=$EVENER_STORE__FILTER_BYTES site=$EVENER_SITE""#;
+    let own_budget = "{extraEnv: [{name: EVENER_STORE__FILTER_BYTES, value: 1MiB}]}";
+    for (values, field, expected) in [
+        ("{}", ("status.podIPs", "10.0.0.1"), "--listen 0.0.0.0:4750 --peer-listen 0.0.0.0:4751"),
+        ("{}", ("status.podIPs", "fd00::1"), "--listen [::]:4750 --peer-listen [::]:4751"),
+        ("{axon: {enabled: true}}", ("status.podIPs", "10.0.0.1,fd00::1"), "--axon-listen [::]:8124"),
+        ("{}", ("limits.memory", "2048"), "filters=1024MiB "),
+        ("{}", ("limits.memory", "4096"), "filters= "),
+        (own_budget, ("limits.memory", "2048"), "filters=1MiB "),
+        ("{}", ("metadata.namespace", "staging"), "site=staging"),
+        ("{replicas: 1}", ("dns", "a\n"), "--join log-0.log-peers:4751 "),
+        ("{replicas: 1}", ("dns", "a\nb\nc\n"), ",log-1.log-peers:4751,log-2.log-peers:4751 "),
+    ] {
+        let printed = start_with(&nodes(values), script, &[field]);
+        assert!(printed.contains(expected), "{values} with {field:?}: {printed}");
     }
 }
 
@@ -155,6 +178,12 @@ fn fits(pattern: &Value, actual: &Value) -> bool {
     }
 }
 
+/// Renders the `StatefulSet` with these values.
+fn nodes(values: &str) -> Value {
+    let case = Case { values: serde_yaml_ng::from_str(values).unwrap(), ..Case::default() };
+    object(&case.render().unwrap(), "StatefulSet/log")
+}
+
 fn object(text: &str, id: &str) -> Value {
     let (kind, name) = id.split_once('/').unwrap();
     let mut objects = deploy::documents(text).unwrap().into_iter().map(|object| json!(object));
@@ -164,19 +193,32 @@ fn object(text: &str, id: &str) -> Value {
 
 /// Runs the container of an object as the pod `log-0`, with a shell script in place of `evener`. Returns its output.
 fn start(object: &Value, script: &str) -> String {
+    start_with(object, script, &[])
+}
+
+/// Does what [`start`] does, with other values for the pod's fields and resources. `dns` is what `getent` prints.
+fn start_with(object: &Value, script: &str, fields: &[(&str, &str)]) -> String {
+    let usual = [("metadata.name", "log-0"), ("metadata.namespace", "shop"), ("limits.memory", "2048")];
+    let field = |name: &str| fields.iter().chain(&usual).find(|it| it.0 == name).map_or("", |it| it.1);
     let spec = object.pointer("/spec/jobTemplate/spec").unwrap_or(&object["spec"]);
     let container = &spec["template"]["spec"]["containers"][0];
     let list = |field: &str| container[field].as_array().cloned().unwrap_or_default();
     let mut variables = BTreeMap::new();
     for variable in list("env") {
-        let value = expand(variable["value"].as_str().unwrap_or("log-0"), &variables);
+        let from = &variable["valueFrom"];
+        let source = from["fieldRef"]["fieldPath"].as_str().or(from["resourceFieldRef"]["resource"].as_str());
+        let value = expand(source.map(field).or(variable["value"].as_str()).unwrap(), &variables);
         variables.insert(variable["name"].as_str().unwrap().to_owned(), value);
     }
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(file.path(), script).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let (file, getent) = (folder.path().join("script"), folder.path().join("getent"));
+    fs::write(&file, script).unwrap();
+    fs::write(&getent, format!("#!/bin/sh\nprintf '{}'\n", field("dns"))).unwrap();
+    fs::set_permissions(getent, fs::Permissions::from_mode(0o755)).unwrap();
+    variables.insert("PATH".into(), format!("{}:{}", folder.path().display(), std::env::var("PATH").unwrap()));
     let words = [list("command"), list("args")].concat();
     let words: Vec<_> = words.iter().map(|word| expand(word.as_str().unwrap(), &variables)).collect();
-    run(with_script(&words, file.path()).envs(&variables)).unwrap()
+    run(with_script(&words, &file).envs(&variables)).unwrap()
 }
 
 /// Returns the command of a container, in which a script replaces the program.

@@ -117,14 +117,16 @@ fn settings_named_in_deploy_exist() {
 fn the_compose_file_runs_three_nodes_of_one_cluster() {
     let mut compose: serde_yaml_ng::Value = serde_yaml_ng::from_str(&read("deploy/compose.yaml")).unwrap();
     compose.apply_merge().unwrap();
-    compose["services"].as_mapping_mut().unwrap().remove("credentials").unwrap();
+    let builder = compose["services"].as_mapping_mut().unwrap().remove("credentials").unwrap();
+    assert_eq!(builder["build"]["dockerfile"], "deploy/Dockerfile");
     let services = compose["services"].as_mapping().unwrap();
     assert_eq!(services.len(), 3);
     let founders = services.values().filter(|node| node["environment"].get("EVENER_CLUSTER__BOOTSTRAP").is_some());
     assert_eq!(founders.count(), 1);
     for (name, node) in services {
         assert_eq!(node["environment"]["EVENER_NODE__NAME"], *name);
-        assert_eq!(node["build"]["dockerfile"], "deploy/Dockerfile");
+        // Parallel builds of one tag conflict, and the registry's image of that name is not ours.
+        assert!(node["build"].is_null() && node["image"] == builder["image"] && node["pull_policy"] == "never");
         for port in node["ports"].as_sequence().unwrap() {
             assert!(port.as_str().unwrap().starts_with("127.0.0.1:"), "{name:?} publishes {port:?}");
         }
@@ -145,6 +147,10 @@ fn the_unit_drains_and_is_confined() {
     holds("Service", "TimeoutStartSec", "infinity");
     holds("Service", "WorkingDirectory", "%S/evener");
     holds("Service", "ExecPaths", "-%S/private/evener");
+    holds("Unit", "StartLimitIntervalSec", "0");
+    holds("Service", "OOMPolicy", "continue");
+    holds("Service", "EnvironmentFile", "-/run/evener.once");
+    holds("Service", "ExecStartPost", "+/bin/rm -f /run/evener.once");
     assert!(!unit.iter().any(|(_, key, _)| key == "MemoryDenyWriteExecute"));
     assert!(deploy::unit("a=b").is_err());
 }
@@ -171,6 +177,7 @@ fn the_sample_has_every_setting_and_each_can_be_used() {
         Sources { file: Some(("evener.toml".into(), text)), ..Sources::default() }.load_with_security().unwrap()
     });
     assert!(plain.security.secure);
+    assert!(!plain.settings.bootstrap && !full.settings.bootstrap, "a lost disk would create a second cluster");
     // The ways to get certificates exclude each other.
     for settings in [plain.settings, full.settings] {
         settings.check_with(&plain.security).unwrap();

@@ -10,12 +10,15 @@ annotations: {{ include "evener.strings" (list $values.podAnnotations (last .)) 
 {{/* The fields that all pods have in common. Takes the root, and the pod's own service account if it has one. */}}
 {{- define "evener.pod" -}}
 {{- $root := first . -}}
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 4750
-  fsGroup: 4750
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: { type: RuntimeDefault }
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- /* The reused values of an earlier release lack the key. */ -}}
+{{- $ids := dict "runAsUser" 4750 "fsGroup" 4750 -}}
+{{- range $field, $value := hasKey $root.Values "podSecurityContext" | ternary $root.Values.podSecurityContext $ids -}}
+  {{- if not (kindIs "invalid" $value) }}{{ $_ := set $context $field $value }}{{ end -}}
+{{- end -}}
+securityContext: {{ toJson $context }}
+# The variables for a service named evener-… could be taken for settings.
+enableServiceLinks: false
 {{- with last . | default (include "evener.serviceAccount" $root) }}
 serviceAccountName: {{ quote . }}
 {{- end }}
@@ -63,6 +66,21 @@ securityContext:
 accessModes: [ReadWriteOnce]
 storageClassName: {{ .Values.storageClass | toJson }}
 resources: { requests: { storage: {{ .Values.storage }} } }
+{{- end -}}
+
+{{/*
+The number of pods that may hold the cluster: `replicas`, or more if a scale-down has left their volumes. If `replicas`
+is 0 or null, something else scales the pods, and the default counts.
+*/}}
+{{- define "evener.members" -}}
+{{- $count := int .Values.replicas | default 3 -}}
+{{- $prefix := printf "data-%s-" .Release.Name -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+  {{- if regexMatch (printf "^%s[0-9]{1,3}$" (regexQuoteMeta $prefix)) .metadata.name -}}
+    {{- $count = trimPrefix $prefix .metadata.name | atoi | add1 | max $count -}}
+  {{- end -}}
+{{- end -}}
+{{- $count -}}
 {{- end -}}
 
 {{/* Every DNS name of the two services and of a pod, whose name Kubernetes puts in place of $(NAME). */}}

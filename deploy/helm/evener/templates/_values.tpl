@@ -25,7 +25,8 @@
 {{- $top := omit .Values "global" "enabled" "replicas" "image" "storage" "storageClass" "spreadOver" "zoneLabel"
   "clusterDomain" "allowedHosts" "security" "allowExec" "initContainers" "extraVolumes" "extraVolumeMounts" "workingDir"
   "resources" "extraEnv" "extraEnvFrom" "imagePullSecrets" "nodeSelector" "tolerations" "serviceAccount" "podAnnotations"
-  "podLabels" "archive" "s3" "axon" "bridges" "networkPolicy" "serviceMonitor" "backup" "restore" -}}
+  "podLabels" "archive" "s3" "axon" "bridges" "networkPolicy" "serviceMonitor" "backup" "restore" "bootstrap"
+  "podSecurityContext" -}}
 {{- $keys := keys $top -}}
 {{- range omit .Values.image "repository" "tag" "pullPolicy" | keys -}}
   {{- $keys = append $keys (print "image." .) -}}

@@ -36,6 +36,9 @@ spec:
                 - {{ include "evener.literal" ($backup.url | default (print "/backups/" $name)) }}
                 - --keep
                 - "{{ $backup.keep | default 48 | int }}"
+                {{- if eq ($backup.movedTo | default "") .Release.Namespace }}
+                - --moved
+                {{- end }}
               env:
                 {{- include "evener.client.env" . | nindent 16 }}
                 {{- if $backup.url }}

@@ -8,6 +8,8 @@
 {{- $unknown := eq (include "evener.security" .) "unknown" }}
 {{- /* The image of 0.1.0 refuses to start with the variable of the zone. */}}
 {{- $zoneLabel := eq (include "evener.text" .Values.image.tag) "0.1.0" | ternary "" .Values.zoneLabel }}
+{{- /* Images before 0.3.0 refuse the variable that gives the filters half of the memory. */}}
+{{- $limitsFilters := not (regexMatch `^0\.[12]\.` (include "evener.text" .Values.image.tag)) }}
 {{- /* The manifests of 0.1.0 named no namespace, so those who render them may not have told Helm the right one. */}}
 {{- $host := print "$NAME.$PEERS" (ternary "" (printf ".%s.svc" .Release.Namespace) $unknown) }}
 {{- /* `helm template` does not show the notes. */}}
@@ -59,20 +61,33 @@ spec:
         - name: evener
           {{- include "evener.container" . | nindent 10 }}
           command: [/bin/sh, -c]
-          # The first pod creates the cluster once the second one has answered that there is none, or if it is alone.
+          # The first pod creates a cluster only if every other one has answered that there is none. DNS also knows the
+          # pods that `kubectl scale` has added.
           args:
             - |
+              {{- if ne (toString .Values.bootstrap) "false" }}
               [ "$NAME" = "{{ .Release.Name }}-0" ] && export EVENER_CLUSTER__BOOTSTRAP=true
+              {{- end }}
               {{- if $zoneLabel }}
               [ -z "$POD_ZONE" ] || export EVENER_NODE__ZONE="${EVENER_NODE__ZONE:-$POD_ZONE}"
               {{- end }}
-              join="{{ .Release.Name }}-0.$PEERS:4751"
-              {{ eq (int .Values.replicas) 1 }} || join="$join,{{ .Release.Name }}-1.$PEERS:4751"
+              {{- if $limitsFilters }}
+              [ "$MEMORY_MIB" -lt 4096 ] &&
+                export EVENER_STORE__FILTER_BYTES="${EVENER_STORE__FILTER_BYTES:-$((MEMORY_MIB / 2))MiB}"
+              {{- end }}
+              case "$POD_IPS" in *:*) any="[::]" ;; *) any=0.0.0.0 ;; esac
+              {{- $members := include "evener.members" . | int }}
+              join="{{ range until $members }}{{ if . }},{{ end }}{{ $.Release.Name }}-{{ . }}.$PEERS:4751{{ end }}"
+              next={{ $members }} pods=$(timeout 5 getent hosts "$PEERS" | wc -l)
+              while [ "$next" -lt "$pods" ]; do
+                join="$join,{{ .Release.Name }}-$next.$PEERS:4751"
+                next=$((next + 1))
+              done
               exec /usr/local/bin/evener serve --name "$NAME" \
-                --listen 0.0.0.0:4750 --peer-listen 0.0.0.0:4751 {{ if $open }}--insecure-listen {{ end }}\
+                --listen "$any:4750" --peer-listen "$any:4751" {{ if $open }}--insecure-listen {{ end }}\
                 --advertise "{{ $host }}:4750" --peer-advertise "$NAME.$PEERS:4751" \
                 {{- with $axon }}
-                --axon-listen 0.0.0.0:{{ . }} --axon-advertise "${EVENER_AXON__ADVERTISE:-{{ $host }}:{{ . }}}" \
+                --axon-listen "$any:{{ . }}" --axon-advertise "${EVENER_AXON__ADVERTISE:-{{ $host }}:{{ . }}}" \
                 {{- end }}
                 --join "$join"
           env:
@@ -80,6 +95,15 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: PEERS, value: {{ .Release.Name }}-peers }
             - { name: EVENER_NODE__DATA, value: /var/lib/evener }
+            # Backups refuse a copy of the release that runs in another namespace.
+            - name: EVENER_SITE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - name: POD_IPS
+              valueFrom: { fieldRef: { fieldPath: status.podIPs } }
+            {{- if $limitsFilters }}
+            - name: MEMORY_MIB
+              valueFrom: { resourceFieldRef: { resource: limits.memory, divisor: 1Mi } }
+            {{- end }}
             {{- with $zoneLabel }}
             - name: POD_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['{{ . }}']" } }

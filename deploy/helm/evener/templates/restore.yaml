@@ -37,6 +37,7 @@ spec:
         - { name: source, persistentVolumeClaim: { claimName: {{ quote . }} } }
         {{- end }}
         - { name: data, persistentVolumeClaim: { claimName: data-{{ .Release.Name }}-0 } }
+        - { name: tmp, emptyDir: {} }
       containers:
         - name: restore
           {{- include "evener.container" . | nindent 10 }}
@@ -69,4 +70,5 @@ spec:
             - { name: source, mountPath: /source }
             {{- end }}
             - { name: data, mountPath: /var/lib/evener }
+            - { name: tmp, mountPath: /tmp }
 {{- end }}

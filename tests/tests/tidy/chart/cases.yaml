@@ -5,7 +5,7 @@
 - name: the values of c54c571 render as before, with a warning
   flags: [--values, values-c54c571.yaml]
   has: ["# WARNING: this release is not secure", set security.enabled]
-  lacks: [HTTPS, EVENER_SECURITY__, "kind: Secret", serviceAccountName, ZONE]
+  lacks: [HTTPS, EVENER_SECURITY__, "kind: Secret", serviceAccountName, ZONE, FILTER_BYTES]
   objects:
     StatefulSet/log:
       /metadata/annotations: { evener/warning: … }
@@ -15,7 +15,7 @@
     StatefulSet/log: &open-node
       [serve, --name, log-0, --listen, "0.0.0.0:4750", --peer-listen, "0.0.0.0:4751", --insecure-listen,
        --advertise, "log-0.log-peers:4750", --peer-advertise, "log-0.log-peers:4751",
-       --join, "log-0.log-peers:4751,log-1.log-peers:4751"]
+       --join, "log-0.log-peers:4751,log-1.log-peers:4751,log-2.log-peers:4751"]
 
 - name: the image of c54c571 gets zones once it is upgraded
   flags: [--values, values-c54c571.yaml]
@@ -132,6 +132,39 @@
   values: { serviceAccount: { name: mine, annotations: { a: b } } }
   fails: serviceAccount.create
 
+- name: pods have the image's user and no service links, also with reused values
+  reuses: 5052b04
+  flags: [--is-upgrade]
+  values: { backup: { claim: saved }, bridges: [{ name: a, direction: in, url: "kafka://k", topic: t }] }
+  objects:
+    StatefulSet/log:
+      /spec/template/spec: &confined
+        enableServiceLinks: false
+        securityContext: { runAsNonRoot: true, runAsUser: 4750, fsGroup: 4750 }
+    Deployment/log-bridge-a: { /spec/template/spec: *confined }
+    CronJob/log-backup: { /spec/jobTemplate/spec/template/spec: *confined }
+
+- name: a restore can write temporary files
+  values: { restore: { claim: saved } }
+  objects:
+    Job/log-restore:
+      /spec/template/spec: *confined
+      /spec/template/spec/volumes: […, { name: tmp, emptyDir: {} }]
+      /spec/template/spec/containers/0/volumeMounts: […, { name: tmp, mountPath: /tmp }]
+
+- name: OpenShift assigns the ids
+  values: { security: { enabled: true }, podSecurityContext: { runAsUser: null, fsGroup: null } }
+  has: [runAsNonRoot, RuntimeDefault]
+  lacks: [runAsUser, '"fsGroup"']
+
+# Second clusters
+
+- { name: no pod creates a cluster, values: { security: { enabled: true }, bootstrap: false }, lacks: [BOOTSTRAP] }
+- name: a release that has moved takes over its backups
+  values: { backup: { claim: saved, movedTo: shop } }
+  commands: { CronJob/log-backup: [backup, /backups/log, --keep, "48", --moved] }
+- { name: a copy of its values does not, values: { backup: { claim: saved, movedTo: other } }, lacks: [--moved] }
+
 # The archive
 
 - name: nodes and backups get the bucket and its credentials
@@ -197,7 +230,7 @@
       [serve, --name, log-0, --listen, "0.0.0.0:4750", --peer-listen, "0.0.0.0:4751",
        --advertise, "log-0.log-peers.shop.svc:4750", --peer-advertise, "log-0.log-peers:4751",
        --axon-listen, "0.0.0.0:9124", --axon-advertise, "log-0.log-peers.shop.svc:9124",
-       --join, "log-0.log-peers:4751,log-1.log-peers:4751"]
+       --join, "log-0.log-peers:4751,log-1.log-peers:4751,log-2.log-peers:4751"]
 
 - name: without clients the Axon port gets no rule, which would admit everyone
   values: { security: { enabled: true }, axon: { enabled: true }, networkPolicy: { enabled: true, clients: [] } }
