@@ -32,9 +32,9 @@ pub(super) fn sha256(bytes: &[u8]) -> Sha256 {
     sha2::Sha256::digest(bytes).into()
 }
 
-/// Generates a key of rcgen's default curve, P-384.
+/// Generates a P-256 key. Clients with Envoy's default curves refuse rcgen's default, P-384.
 pub(super) fn new_key() -> Result<KeyPair, String> {
-    KeyPair::generate().map_err(not_issued)
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(not_issued)
 }
 
 /// Returns the certificate of a new CA, in PEM.

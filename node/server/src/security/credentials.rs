@@ -19,6 +19,9 @@ use super::{certificate, files, tls::Chain};
 #[derive(Debug)]
 pub(super) struct Credentials {
     pub own: Arc<CertifiedKey>,
+    /// What the client port presents. It differs if an earlier release has generated a P-384 key, which peers have
+    /// pinned but some clients refuse.
+    pub for_clients: Arc<CertifiedKey>,
     pub key: Sha256,
     /// All certificates in the file of CAs.
     pub cas: Chain,
@@ -53,6 +56,7 @@ impl Source {
     pub(super) fn load(&self) -> Result<Credentials, String> {
         let (cas, loaded) = (files::read_certificates(&self.ca)?, SystemTime::now());
         let unusable = |file: &Path, why: String| format!("cannot use {}: {why}", file.display());
+        let mut for_clients = None;
         let (own, issuer, file) = match &self.certificate {
             CertificateSource::File(file) => {
                 let own = certificate::with_key(
@@ -63,8 +67,12 @@ impl Source {
             }
             CertificateSource::Issued { ca_key, name, hosts, lifetime } => {
                 let ca = with_ca_key(&cas, &files::read_key(ca_key)?).map_err(|why| unusable(&self.ca, why))?;
-                let own = certificate::issue(&ca, &node_key(&self.key)?, name, hosts, loaded + *lifetime);
-                (own, Some(ca.cert[0].clone()), &self.ca)
+                let issue = |key: &KeyPair| certificate::issue(&ca, key, name, hosts, loaded + *lifetime);
+                let key = node_key(&self.key)?;
+                if key.is_compatible(&rcgen::PKCS_ECDSA_P384_SHA384) {
+                    for_clients = Some(issue(&certificate::new_key()?).map_err(|why| unusable(&self.ca, why))?);
+                }
+                (issue(&key), Some(ca.cert[0].clone()), &self.ca)
             }
         };
         let own = own.and_then(|own| certificate::verify(&own.cert, &cas).map(|()| own));
@@ -80,6 +88,7 @@ impl Source {
             ca_expires: (!above.is_empty()).then(|| certificate::expiry(&above)),
             admitting: issuer.clone().map_or_else(|| lowest(&cas, &own.cert), |issuer| vec![issuer]),
             issuer: issuer.map(|issuer| certificate::sha256(&issuer)),
+            for_clients: for_clients.unwrap_or_else(|| own.clone()),
             own,
             cas,
             loaded,

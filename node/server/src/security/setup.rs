@@ -53,7 +53,7 @@ struct Resolver(OnceLock<Arc<Peers>>);
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.get()?.credentials().own.clone())
+        Some(self.0.get()?.credentials().for_clients.clone())
     }
 }
 
