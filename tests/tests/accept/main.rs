@@ -16,6 +16,7 @@ mod conditions;
 mod conformance;
 mod contexts;
 mod contract;
+mod curves;
 mod damage;
 mod databases;
 mod deadlines;
@@ -26,6 +27,8 @@ mod emit;
 mod erasure;
 mod exact;
 mod findings;
+#[cfg(target_os = "linux")]
+mod first_process;
 mod follower;
 mod frozen;
 mod full_disks;

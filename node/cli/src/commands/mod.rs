@@ -3,6 +3,7 @@
 
 mod args;
 mod bucket;
+mod init;
 mod leaderless;
 mod output;
 mod usage;
@@ -162,8 +163,9 @@ pub fn main() -> ExitCode {
         Err(error) => return usage::print_usage_error(error, std::env::args()),
     };
     let cli = Cli::from_arg_matches(&matches).expect("the matches are of this command");
-    match cli.command.run() {
-        Ok(()) => ExitCode::SUCCESS,
+    let ended = if std::process::id() == 1 { init::run() } else { cli.command.run().map(|()| ExitCode::SUCCESS) };
+    match ended {
+        Ok(code) => code,
         Err(error) => {
             output::print_error(&error);
             ExitCode::from(error.exit_code())
