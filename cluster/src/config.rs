@@ -8,6 +8,7 @@ use evener_core::{
     limits::Limits,
 };
 use evener_store::index::{FILTER_BYTES_MAX, PART_EVENTS};
+use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
 use crate::net::handshake::Authenticator;
@@ -91,6 +92,8 @@ pub struct Storage {
     pub created: Option<evener_core::time::Timestamp>,
     /// How long a compaction waits for a member that is not ready.
     pub compaction_wait: Duration,
+    /// Where the leader asks whether backups are taken by a release that may read only full chunks.
+    pub older_backups: Option<mpsc::Sender<oneshot::Sender<bool>>>,
 }
 
 impl Default for Storage {
@@ -105,6 +108,7 @@ impl Default for Storage {
             directory: None,
             created: None,
             compaction_wait: Duration::from_secs(60),
+            older_backups: None,
         }
     }
 }

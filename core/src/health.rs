@@ -43,6 +43,8 @@ pub struct Facts {
     pub storage: StorageFacts,
     /// The age of the last backup.
     pub backup_age: Option<Duration>,
+    /// Whether a command line has been too old for the log since that backup.
+    pub is_backup_refused: bool,
     /// The age of the first event.
     pub log_age: Option<Duration>,
     /// The members that are down and have erased bytes.
@@ -168,6 +170,7 @@ codes! {
     AddedEvents "added-events" Warning;
     TimersHeld "timers-held" Warning;
     StubsKept "stubs-kept" Warning;
+    BackupRefused "backup-refused" Warning;
 }
 
 /// Something that needs attention.
@@ -244,6 +247,7 @@ pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
     all.extend(facts.undecided.iter().map(|name| processors::added_events(name)));
     all.extend(facts.storage.findings());
     all.extend(backup(facts, thresholds));
+    all.extend(facts.is_backup_refused.then(refused_backup));
     all.extend(erasures(facts));
     all.extend(time::findings(facts));
     all.extend(time::timers(facts, thresholds));
@@ -267,6 +271,12 @@ fn backup(facts: &Facts, thresholds: &Thresholds) -> Option<Finding> {
         None => format!("No backup is known, and the first event was stored {} ago.", span(age)),
     };
     Some(Finding::new(Code::Backup, "cluster", message, "evener backup evener-backup"))
+}
+
+fn refused_backup() -> Finding {
+    let message = "A backup has failed because its command line is too old for this log. Upgrade `evener` on the \
+                   machine that runs the backups, and back up again.";
+    Finding::new(Code::BackupRefused, "cluster", message, "evener backup evener-backup")
 }
 
 fn summary(facts: &Facts, findings: &[Finding]) -> String {

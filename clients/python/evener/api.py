@@ -706,6 +706,8 @@ class ClusterReport(TypedDict):
     bridges: NotRequired[list[Bridge]]
     #: Its id.
     cluster: str
+    #: An id of the data directory of each member that answers, by name. A copy of its files has another one.
+    directories: NotRequired[dict[str, str]]
     #: The position that the next event will get.
     head: int
     #: The name of the leader, if known.
@@ -716,6 +718,8 @@ class ClusterReport(TypedDict):
     may_lose: int
     #: The members: nodes that were admitted and have not left.
     members: list[Member]
+    #: The variable `EVENER_SITE` of the node that answers, such as its Kubernetes namespace.
+    site: NotRequired[str | None]
     #: Why nothing can be committed, as far as the queried node knows, and which nodes do not answer; null if a leader answers.
     trouble: NotRequired[str | None]
     #: Segments without an owner, with the reasons.

@@ -558,6 +558,8 @@ export interface ClusterReport {
   bridges?: Array<Bridge>;
   /** Its id. */
   cluster: string;
+  /** An id of the data directory of each member that answers, by name. A copy of its files has another one. */
+  directories?: Record<string, string>;
   /** The position that the next event will get. */
   head: number;
   /** The name of the leader, if known. */
@@ -568,6 +570,8 @@ export interface ClusterReport {
   may_lose: number;
   /** The members: nodes that were admitted and have not left. */
   members: Array<Member>;
+  /** The variable `EVENER_SITE` of the node that answers, such as its Kubernetes namespace. */
+  site?: string | null;
   /** Why nothing can be committed, as far as the queried node knows, and which nodes do not answer; null if a leader answers. */
   trouble?: string | null;
   /** Segments without an owner, with the reasons. */

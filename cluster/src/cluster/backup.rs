@@ -63,6 +63,12 @@ impl Cluster {
         self.journal.chunks()
     }
 
+    /// Returns whether a chunk is known to have ended before it was full, which releases before 0.3.0 take for damage.
+    #[must_use]
+    pub fn has_short_chunk(&self) -> bool {
+        self.chunks().iter().any(|chunk| chunk.hash.is_some() && chunk.bytes < self.chunk_bytes())
+    }
+
     /// Returns the bytes of this node's index files, which are neither backed up nor archived.
     #[must_use]
     pub fn index_bytes(&self) -> u64 {

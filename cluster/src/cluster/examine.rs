@@ -10,7 +10,7 @@ use evener_core::{
     id::{FeatureLevel, LogIndex},
 };
 use evener_store::{ChunkInfo, chunk::is_full};
-use tokio::time::sleep;
+use tokio::{sync::oneshot, time::sleep};
 
 use super::Cluster;
 use crate::unique_id::{IdPurpose, unique_id};
@@ -76,17 +76,25 @@ impl Cluster {
 
     async fn end_chunk(&self, first: LogIndex) {
         let is_open = |it: &ChunkInfo| it.first == first && it.hash.is_none() && !is_full(it.bytes, self.chunk_bytes());
+        let pads = self.backups_need_full_chunks().await;
         while let Some(chunk) = self.journal.chunks().pop().filter(|chunk| self.leads_storage() && is_open(chunk)) {
-            if self.check_level(FeatureLevel::SAFEGUARDS).is_ok() {
+            if !pads && self.check_level(FeatureLevel::SAFEGUARDS).is_ok() {
                 return drop(self.seal_chunk().await);
             }
-            // Older members end a chunk only when it is full.
+            // For older members and command lines, a chunk ends only when it is full.
             let bytes = PAD_BYTES.min(self.chunk_bytes() - chunk.bytes);
             if !self.report(StorageChange::Pad("\0".repeat(bytes as usize))).await {
                 break;
             }
             self.pace(bytes).await;
         }
+    }
+
+    /// Returns whether the first short chunk of the log could break scheduled backups.
+    async fn backups_need_full_chunks(&self) -> bool {
+        let Some(questions) = &self.config.storage.older_backups else { return false };
+        let (question, answer) = oneshot::channel();
+        !self.has_short_chunk() && questions.send(question).await.is_ok() && answer.await.unwrap_or(true)
     }
 
     /// Returns `None` if it has to be done again.

@@ -9,12 +9,14 @@ mod s3_server;
 mod archive;
 #[cfg(feature = "s3")]
 mod canary;
+mod clones;
 mod erased_backups;
 #[cfg(feature = "s3")]
 mod erasure_cost;
 mod large_events;
 #[cfg(feature = "s3")]
 mod last_copy;
+mod older_clients;
 #[cfg(feature = "s3")]
 mod older_release;
 mod restores;

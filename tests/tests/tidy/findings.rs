@@ -124,6 +124,11 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
         "The last backup, or without one the first event, is older than {health.backup_age_max}.",
     ),
     (
+        Code::BackupRefused,
+        "reference/backups.md#older-command-lines",
+        "A backup has failed because its command line is too old for the log, and none has succeeded since.",
+    ),
+    (
         Code::Uploads,
         "operate/archive.md#settings",
         "A sealed chunk has waited for its upload for longer than {health.storage_lag_max}.",

@@ -30,6 +30,12 @@ pub trait Answers: Send + Sync + 'static {
     fn limits(&self) -> Limits {
         Limits::SMALL
     }
+
+    /// Returns the service behind it, which also has what the released requests and replies lack.
+    #[doc(hidden)]
+    fn as_service(&self) -> Option<&dyn Service> {
+        None
+    }
 }
 
 impl<S: Service + 'static> Answers for S {
@@ -44,6 +50,10 @@ impl<S: Service + 'static> Answers for S {
     fn limits(&self) -> Limits {
         Service::limits_in_force(self)
     }
+
+    fn as_service(&self) -> Option<&dyn Service> {
+        Some(self)
+    }
 }
 
 async fn call(service: &(impl Service + ?Sized), request: Request) -> Result<Reply, ApiError> {
@@ -55,6 +65,10 @@ pub struct Adapter<P>(pub P);
 
 impl<P: std::ops::Deref<Target: Answers> + Send + Sync> Service for Adapter<P> {
     fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
+        // The released functions for backups take `Answers`, but need newer fields of these two.
+        if let (AnyRequest::Backup(_) | AnyRequest::ClusterStatus(_), Some(service)) = (request, self.0.as_service()) {
+            return service.serve(request);
+        }
         Box::pin(async move {
             Ok(match (request, self.0.call(request.clone().into_released()?).await?) {
                 (AnyRequest::Change(_), Reply::Operation(operation)) => AnyReply::Change(operation),
@@ -122,8 +136,9 @@ macro_rules! conversions {
                     Reply::Page(page) => Self::Read(page.pack()),
                     Reply::Status(status) => Self::Status(Box::new(StatusReport { status: *status, security: None })),
                     Reply::Cluster(status) => {
-                        let (versions, zones, workers, bridges) = Default::default();
-                        let report = ClusterReport { status: *status, versions, zones, workers, bridges };
+                        let (versions, zones, workers, bridges, directories, site) = Default::default();
+                        let status = *status;
+                        let report = ClusterReport { status, versions, zones, workers, bridges, directories, site };
                         Self::ClusterStatus(Box::new(report))
                     }
                     Reply::Backup(part) => Self::Backup(part),
@@ -214,7 +229,7 @@ impl From<BackupRequest> for BackupStep {
             BackupRequest::REWRITES => (BackupPurpose::Rewrites, 0),
             offset => (BackupPurpose::Copy, offset),
         };
-        Self { purpose, part: BackupRequest { offset, ..part } }
+        Self { purpose, part: BackupRequest { offset, ..part }, level: None }
     }
 }
 

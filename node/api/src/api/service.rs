@@ -79,6 +79,8 @@ pub struct BackupStep {
     pub purpose: BackupPurpose,
     /// The part of the log that it concerns.
     pub part: BackupRequest,
+    /// The feature level of the client. Releases up to 0.3.0 neither send nor accept it.
+    pub level: Option<u64>,
 }
 
 /// What a [`BackupStep`] asks for.

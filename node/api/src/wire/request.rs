@@ -80,8 +80,10 @@ macro_rules! requests {
                     Verb::ReadBy => AnyRequest::Read(read::parse_body(context()?, body)?),
                     Verb::Backup => {
                         let request: BackupRequest = super::json(body)?;
-                        Query::parse(&self.query)?.finish()?;
-                        AnyRequest::Backup(request.into())
+                        let mut query = Query::parse(&self.query)?;
+                        let level = query.number("level")?;
+                        query.finish()?;
+                        AnyRequest::Backup(crate::api::BackupStep { level, ..request.into() })
                     }
                     _ => AnyRequest::Change(change::parse_request(verb, self)?),
                 })
@@ -98,7 +100,10 @@ macro_rules! requests {
                     }
                     AnyRequest::Read(it) if it.is_tail => Self { query: read::to_query(&it.read), ..Self::default() },
                     AnyRequest::Read(it) => Self::of_body(read::to_body(&it.read)),
-                    AnyRequest::Backup(step) => Self::of_body(backup::write(&step.into_released())),
+                    AnyRequest::Backup(step) => Self {
+                        query: step.level.map(|level| format!("level={level}")).unwrap_or_default(),
+                        ..Self::of_body(backup::write(&step.into_released()))
+                    },
                     AnyRequest::Change(request) => change::write_request(request),
                 }
             }
@@ -155,14 +160,14 @@ mod tests {
     #[test]
     fn a_request_arrives_as_it_was_sent() {
         let reason = Some("leaked & 100% gone".to_owned());
-        let backup = |purpose| AnyRequest::Backup(BackupStep { purpose, part: BackupRequest::default() });
+        let backup = |purpose, level| AnyRequest::Backup(BackupStep { purpose, part: BackupRequest::default(), level });
         let (at, plain) = (ResetRequest::to(ResetAt::Time("2026-01-31T08:00:00Z".into())), ResetOptions::default());
         for request in [
             AnyRequest::Tokens(ListTokens {}),
             AnyRequest::RevokeToken(RevokeToken { name: "7".into(), reason, dry_run: true }),
             AnyRequest::CreateToken(CreateToken { roles: vec![Role::Read], rate: Some(5), ..CreateToken::default() }),
-            backup(BackupPurpose::Rewrites),
-            backup(BackupPurpose::Completed),
+            backup(BackupPurpose::Rewrites, None),
+            backup(BackupPurpose::Completed, Some(21)),
             reset(at.clone(), plain.as_new().producer_time()),
             // The context is the user's, whatever it contains.
             reset(ResetRequest { context: Some(json!({"evener/as-new": 1})), ..at }, plain),

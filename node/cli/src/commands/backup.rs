@@ -46,7 +46,7 @@ pub(super) struct Args {
     /// Repeat the backup at this interval, such as 1h, until interrupted; a failed run does not end the schedule
     #[arg(long, value_name = "TIME", value_parser = measured_time)]
     schedule: Option<Duration>,
-    /// Accept a cluster that has none of the addresses that it had at the last backup; never use this for a clone
+    /// Accept a cluster whose addresses, disks or site have changed since the last backup; never use this for a clone
     #[arg(long)]
     moved: bool,
     /// Check the target, show what would be deleted or replaced in it, and write nothing

@@ -12,7 +12,7 @@ use std::{
     path::Path,
 };
 
-use evener_core::id::LogIndex;
+use evener_core::id::{FeatureLevel, LogIndex};
 use evener_store::{
     Disk, FileDisk,
     chunk::{CHUNK_DIR, chunk_file},
@@ -160,7 +160,10 @@ pub(super) async fn backup_in(
 /// Tells the cluster of a backup, for its verdict. The backup is good even if this fails.
 pub(super) async fn report_completed(service: &dyn Service, done: &Backup) {
     let part = BackupRequest { last: Some(done.cut.entry), ..Default::default() };
-    drop(BackupStep { purpose: BackupPurpose::Completed, part }.send(service).await);
+    let step = BackupStep { purpose: BackupPurpose::Completed, part, level: Some(FeatureLevel::CURRENT.0.into()) };
+    if step.send(service).await.is_err_and(|error| error.is(&codes::BAD_QUERY)) {
+        drop(BackupStep { level: None, ..step }.send(service).await);
+    }
 }
 
 async fn backup_to_tar(service: &dyn Service, tar: TarFile, rate: u64) -> Result<Backup, ApiError> {

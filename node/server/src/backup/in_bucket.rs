@@ -5,7 +5,7 @@
 //! backup.json                           the only backup; or, for each kept one:
 //! 2026-01-31T080000.123Z/backup.json
 //! runs/NUMBER…, writer                  what keeps overlapping backups apart
-//! .origin-CLUSTER                       the addresses of the cluster
+//! .origin-CLUSTER                       where the cluster runs
 //! ```
 //!
 //! The order that survives an interruption: upload chunks and read them back, write the manifest, delete old manifests,
@@ -22,8 +22,9 @@ use super::{
     bucket_disk::{BucketDisk, WRITER, run_of},
     create::{Copy, Medium, not_written, report_completed, unnamed},
     directory::is_name,
+    location::Location,
     manifest::{MANIFEST, Manifest},
-    origin::Origin,
+    origin::{self, ORIGIN, Origin},
     pruning::{self, Collection, new_name, prune, read_kept},
     restore::{Target, check_backup, check_empty, restore_as},
     runs::{Run, has_single, read_single},
@@ -103,10 +104,7 @@ async fn write(service: &dyn Service, root: &BucketDisk, options: &BackupOptions
     let known = own.last().map(|latest| &latest.manifest).or(single.as_ref());
     // A cluster that is refused must not stop a backup that is running.
     let copy = Copy::begin(source, &latest, known, Medium::Bucket).await?;
-    let origin = Origin::of(service, options, true).await?;
-    if let Some(origin) = &origin {
-        origin.check(&root.read_all(&origin.file).map_err(failed)?, &root.name())?;
-    }
+    let origin = check_origin(service, root, options, known.is_some()).await?;
     if options.dry_run {
         let mut done = BackupOutcome { dry_run: true, ..copy.outcome() };
         done.backup.directory = root.of(name.as_deref()).name();
@@ -117,7 +115,7 @@ async fn write(service: &dyn Service, root: &BucketDisk, options: &BackupOptions
     if kept(root) != names || read_single(root)? != single {
         return Err(failed(root.overlap()));
     }
-    origin.map_or(Ok(()), |origin| root.write_all(origin.file.clone(), origin.encode())).map_err(failed)?;
+    origin.map_or(Ok(()), |(file, content)| root.write_all(file, content)).map_err(failed)?;
     let (manifest, mut done) = copy.finish(run.condemned.clone()).await?;
     assert!(manifest.names().all(|file| !run.condemned.contains(&file)), "a late deletion would damage the backup");
     // Earlier releases do not announce their deletions.
@@ -152,6 +150,25 @@ async fn write(service: &dyn Service, root: &BucketDisk, options: &BackupOptions
     }
     unnamed(root, &needed).and_then(|chunks| run.clean_up(chunks)).map_err(failed)?;
     Ok(done)
+}
+
+/// Refuses a clone. Returns the file that records the cluster's location and its content, if it has to be written.
+async fn check_origin(
+    service: &dyn Service,
+    root: &BucketDisk,
+    options: &BackupOptions,
+    has_backup: bool,
+) -> Result<Option<(String, Vec<u8>)>, ApiError> {
+    let Some(origin) = Origin::of(service, options, true).await? else { return Ok(None) };
+    // The damaged upload of a first run protects nothing.
+    let recorded = read_origin(root, &origin.file)?.filter(|it| has_backup || Location::decode(it).is_some());
+    Ok(origin.check(recorded.as_deref(), &root.name())?.map(|content| (origin.file, content)))
+}
+
+fn read_origin(disk: &dyn Disk, file: &str) -> Result<Option<Vec<u8>>, ApiError> {
+    let read = |len| if len == 0 { Ok(Vec::new()) } else { disk.read(file, 0, len as usize) };
+    let failed = |error| ApiError::new(&codes::BUCKET, format!("failed to read {file} in {}: {error}", disk.name()));
+    disk.len(file).and_then(|len| len.map(read).transpose()).map_err(failed)
 }
 
 /// Returns the sorted names of the kept backups.
@@ -212,7 +229,10 @@ pub(super) fn read<T>(
 pub fn verify(bucket: Arc<dyn Bucket>, name: Option<&str>) -> Result<Report, ApiError> {
     read(bucket, name, |(disk, manifest)| {
         let is_copy = !Manifest::read(&*disk).is_ok_and(|found| found.as_ref() == Some(&manifest));
+        let file = format!("{ORIGIN}{}", manifest.cluster);
+        let recorded = read_origin(&*disk, &file)?;
         let mut report = verify_backup(disk, &manifest)?;
+        origin::verify(file, recorded.as_deref(), &mut report);
         let note = || format!("{MANIFEST} is outdated or damaged, so its copy was used; the next backup replaces it");
         report.notes.extend(is_copy.then(note));
         Ok(report)

@@ -12,6 +12,7 @@ mod files;
 pub(crate) mod fuzz;
 pub mod in_bucket;
 mod kept;
+mod location;
 mod manifest;
 #[cfg(feature = "testing")]
 #[doc(hidden)]

@@ -16,7 +16,7 @@ pub struct BackupOptions {
     pub keep: Option<NonZeroUsize>,
     /// The URLs of the cluster. With them, a cluster at entirely other addresses is refused as a clone.
     pub servers: Vec<String>,
-    /// Whether such a cluster is accepted, because it has moved.
+    /// Whether a cluster that looks like a clone is accepted, because it has moved.
     pub has_moved: bool,
     /// Whether to write nothing.
     pub dry_run: bool,

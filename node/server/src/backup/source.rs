@@ -48,8 +48,8 @@ pub(super) struct Source<'a> {
 
 /// Asks a node what the erasures up to entry `last`, or all of them, have rewritten.
 pub(super) async fn rewrites(service: &dyn Service, last: Option<u64>) -> Result<(BackupPart, Rewrites), ApiError> {
-    let step = BackupStep { purpose: BackupPurpose::Rewrites, part: BackupRequest { last, ..Default::default() } };
-    let part = step.send(service).await?;
+    let part = BackupRequest { last, ..Default::default() };
+    let part = BackupStep { purpose: BackupPurpose::Rewrites, part, level: None }.send(service).await?;
     let found = if part.bytes.is_empty() { Ok(Rewrites::default()) } else { serde_json::from_slice(&part.bytes) };
     Ok((part, found.map_err(|error| odd(&error.to_string()))?))
 }

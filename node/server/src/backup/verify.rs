@@ -7,10 +7,12 @@ use evener_store::{Disk, FileDisk, archive::Archive, chunk::chunk_file, verify::
 
 use super::{
     Report,
+    directory::is_name,
     files::log_of,
     kept::several_backups,
     manifest::{MANIFEST, Manifest, hex},
     not_read, open_backup,
+    origin::{self, ORIGIN},
     stopped_node::StoppedNode,
     without_archive,
 };
@@ -32,7 +34,16 @@ pub fn verify(directory: &Path) -> Result<Report, ApiError> {
 /// Those of [`verify`]; or nothing is damaged, but archived chunks cannot be read.
 pub fn verify_with(directory: &Path, archive: Archive) -> Result<Report, ApiError> {
     match open_backup(directory)? {
-        Some((disk, manifest)) => verify_backup(disk, &manifest),
+        Some((disk, manifest)) => {
+            let mut report = verify_backup(disk, &manifest)?;
+            // Kept backups share the file in their parent.
+            let is_kept =
+                directory.canonicalize().is_ok_and(|it| is_name(&it.file_name().unwrap_or_default().to_string_lossy()));
+            let file = format!("{}{ORIGIN}{}", if is_kept { "../" } else { "" }, manifest.cluster);
+            let recorded = origin::read(&directory.join(&file))?;
+            origin::verify(file, recorded.as_deref(), &mut report);
+            Ok(report)
+        }
         None => {
             let files = Arc::new(FileDisk::open_read_only(directory).map_err(not_read)?);
             let StoppedNode { report, replaced, .. } = StoppedNode::open(files.clone(), &archive)?;

@@ -33,6 +33,7 @@ mod letters;
 mod listing;
 mod monitor;
 mod node_status;
+mod older_clients;
 mod operations;
 mod overview;
 mod pace;
@@ -62,6 +63,7 @@ pub use crate::api::*;
 pub use appends::given_ids;
 #[doc(hidden)]
 pub use applications::{Applications, Host};
+pub(crate) use backup::report_older_backups;
 pub(crate) use caller::roles_of;
 pub(crate) use change::declarations::Declarations;
 #[doc(hidden)]

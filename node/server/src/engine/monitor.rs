@@ -10,7 +10,7 @@ use evener_core::{health::Thresholds, time::Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{bridge_reports::Bridges, last_backup::LastBackup, standstills::Standstills};
+use super::{bridge_reports::Bridges, last_backup::LastBackup, older_clients::OlderClients, standstills::Standstills};
 use crate::{
     api::{NodeStorage, Sample},
     runners::remote::RemotePrograms,
@@ -34,6 +34,10 @@ pub(crate) struct Monitor {
     pub(super) values: BTreeMap<String, String>,
     pub(super) remote: RemotePrograms,
     pub(super) last_backup: LastBackup,
+    pub(super) older_clients: OlderClients,
+    /// What tells this node from a copy of it: the id of its data directory, and `EVENER_SITE`.
+    pub(super) directory: Option<u64>,
+    pub(super) site: Option<String>,
     pub(super) standstills: Standstills,
     pub(super) bridges: Bridges,
     /// When the first event was stored.
@@ -53,6 +57,7 @@ impl Monitor {
     pub(crate) fn new(
         groups: (&Settings, &SecuritySettings, &OperatingSettings),
         is_real: bool,
+        directory: Option<u64>,
         remote: RemotePrograms,
     ) -> Self {
         let (Settings { data, .. }, _, settings) = groups;
@@ -66,6 +71,8 @@ impl Monitor {
             values: values(groups),
             remote,
             last_backup,
+            directory,
+            site: std::env::var("EVENER_SITE").ok().filter(|site| is_real && !site.is_empty()),
             ..Self::default()
         }
     }

@@ -82,7 +82,10 @@ pub(super) fn report(engine: &Engine) -> Report {
         vitals,
         is_full: engine.cluster().status().disk.low,
         data: monitor.data.clone(),
+        directory: monitor.directory,
         last_backup: monitor.last_backup.time(),
+        older_backup: monitor.last_backup.older(),
+        refused_backup: monitor.older_clients.refused(),
         workers,
         bridges: monitor.bridges.heard(),
         gateway: engine.gateway().report(),
@@ -223,7 +226,9 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
         unowned: unowned(&state),
         limits: state.limits,
     };
-    Literal::<ClusterReport> { status, versions, zones, workers, bridges: Vec::new() }.build()
+    let directory = |it: &Arc<Report>| Some((it.status.node.clone(), format!("{:x}", it.details.as_ref()?.directory?)));
+    let (directories, site) = (reported.values().filter_map(directory).collect(), engine.monitor().site.clone());
+    Literal::<ClusterReport> { status, versions, zones, workers, bridges: Vec::new(), directories, site }.build()
 }
 
 /// Lists the contexts by name.

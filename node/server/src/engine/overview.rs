@@ -1,6 +1,6 @@
 //! The verdict and the overview, from this node's state and the reports of the members. Neither needs a leader.
 
-use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
@@ -16,6 +16,7 @@ use super::{
     applications, bridges, facts, lag,
     local::{ANSWER_WAIT, Engine},
     node_status::{basic_vitals, cluster_of, reports},
+    peers::Report,
     sampler::own_contexts,
 };
 use crate::{
@@ -74,8 +75,7 @@ async fn overview(engine: &Engine) -> Overview {
     let owners = engine.reported_by_owners(None).await;
     let mut processors = lag::processors(engine, &owners).await;
     let (first_event, now) = (first_event(engine).await, engine.cluster().wall_time());
-    let reported = reports.values().filter_map(|report| report.details.as_ref()?.last_backup).collect();
-    let last_backup = monitor.last_backup.merge(reported, now).await;
+    let (last_backup, is_backup_refused) = backups(engine, &reports, now).await;
     let ClusterReport { status, zones, workers, .. } = cluster_of(engine, &reports);
     let bridges = bridges::list(engine, &reports).await;
     let (mut members, mut nodes) = (Vec::new(), Vec::new());
@@ -110,6 +110,7 @@ async fn overview(engine: &Engine) -> Overview {
         processors: processors.iter().map(|it| facts::of_processor(engine, it, &owners)).collect(),
         bridges: bridges.iter().map(bridges::facts).collect(),
         backup_age: last_backup.map(|time| now.since(Timestamp(time))),
+        is_backup_refused,
         log_age: first_event.map(|time| now.since(time)),
     };
     let mut assessment = health::assess(&facts, &monitor.thresholds());
@@ -135,6 +136,15 @@ async fn overview(engine: &Engine) -> Overview {
         samples: monitor.samples(),
     }
     .build()
+}
+
+/// Records what the members know of backups. Returns the time of the last one, and whether one was refused since.
+async fn backups(engine: &Engine, reports: &BTreeMap<NodeId, Arc<Report>>, now: Timestamp) -> (Option<u64>, bool) {
+    let details: Vec<_> = reports.values().filter_map(|report| report.details.as_ref()).collect();
+    let known = &engine.monitor().last_backup;
+    known.merge_older(details.iter().filter_map(|it| it.older_backup).max(), now).await;
+    let last = known.merge(details.iter().filter_map(|it| it.last_backup).collect(), now).await;
+    (last, details.iter().any(|it| it.refused_backup > last))
 }
 
 /// Returns the members that are down and whose files may have erased bytes.

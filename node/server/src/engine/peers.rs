@@ -61,7 +61,11 @@ pub(crate) struct Details {
     pub is_full: bool,
     /// The absolute path of its data directory.
     pub data: String,
+    pub directory: Option<u64>,
     pub last_backup: Option<u64>,
+    /// When an earlier release last took a backup, and when one was last refused as too old.
+    pub older_backup: Option<u64>,
+    pub refused_backup: Option<u64>,
     pub workers: Vec<Worker>,
     pub bridges: Vec<Heard>,
     pub gateway: GatewayReport,

@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{Cluster, Config, StartError, error::StartRefusal};
-use evener_core::processor::Definition;
 use futures::future::BoxFuture;
 use tokio::{task::JoinHandle, time::timeout};
 
@@ -18,8 +17,8 @@ use crate::{
     api::Security,
     codes,
     engine::{
-        Engine, EngineCell, Monitor, Permissions, audit_erasures, measure_paces, report_system_events, segments_wanted,
-        take_samples, watch_unowned,
+        Engine, EngineCell, Monitor, Permissions, audit_erasures, measure_paces, report_older_backups,
+        report_system_events, segments_wanted, take_samples, watch_unowned,
     },
     error::ApiError,
     handler::{Handlers, Runner},
@@ -106,14 +105,13 @@ async fn assemble(
     let (version, data, peer) = (crate::VERSION, settings.data.display(), &settings.peer_listen);
     crate::log::info!(version, node = settings.name, %data, http, %peer, secure = setup.is_some(), "starting");
     owns_threads.then(|| Layout::of(&settings, &operating).log());
-    let programs = embedded.iter().map(|(CreateRequest { definition, .. }, _)| {
-        let Definition { name, criteria, .. } = definition;
-        (name.clone(), criteria.program())
-    });
+    let programs = embedded.iter().map(|(it, _)| (it.definition.name.clone(), it.definition.criteria.program()));
     let mut config = config(&settings, &operating, standalone, http, environment.seed, programs);
     set_storage(&mut config, bucket, owns_threads.then_some(&settings.data));
     config.searches.is_inline = !owns_threads;
-    let random_id = config.random_id;
+    let (random_id, directory) = (config.random_id, config.storage.directory);
+    let (older_backups, questions) = tokio::sync::mpsc::channel(1);
+    config.storage.older_backups = owns_threads.then_some(older_backups);
 
     let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;
     if let Some(notice) = settings.chunk_bytes.and_then(|asked| chunk_size_notice(asked, cluster.chunk_bytes())) {
@@ -122,7 +120,7 @@ async fn assemble(
     let board = StatusBoard::default();
     let permissions = Permissions { exec: settings.allow_exec, webhook_hosts: settings.webhook_hosts.clone() };
     let engine = Engine::new(cluster.clone(), board.clone(), metrics.clone(), permissions);
-    engine.set_monitor(Monitor::new((&settings, &security, &operating), owns_threads, remote.clone()));
+    engine.set_monitor(Monitor::new((&settings, &security, &operating), owns_threads, directory, remote.clone()));
     engine.answer_members(node_threads.handle());
     let securing = start_security(&engine, duties, &settings, &security, node_threads).await?;
     cell.set(engine.clone());
@@ -132,6 +130,7 @@ async fn assemble(
         node_threads.spawn(watch_unowned(engine.clone())),
         node_threads.spawn(report_system_events(engine.clone())),
         node_threads.spawn(audit_erasures(engine.clone())),
+        node_threads.spawn(report_older_backups(engine.clone(), questions)),
         node_threads.spawn(measure_paces(engine.clone())),
     ];
     watching.extend(securing.into_iter().chain([node_threads.spawn(take_samples(engine.clone()))]));

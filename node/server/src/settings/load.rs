@@ -18,7 +18,7 @@ pub(super) const FILE: &str = "evener.toml";
 
 /// Variables with the prefix of settings that are not settings, or that are short for one.
 const OTHER_VARIABLES: &[&str] =
-    &["EVENER_SERVER", "EVENER_CONFIG", "EVENER_LOG", "EVENER_CA", "EVENER_TOKEN", "EVENER_TOKEN_FILE"];
+    &["EVENER_SERVER", "EVENER_CONFIG", "EVENER_LOG", "EVENER_CA", "EVENER_TOKEN", "EVENER_TOKEN_FILE", "EVENER_SITE"];
 
 /// The sources of settings, in order of precedence.
 #[derive(Clone, Debug, Default)]

@@ -28,6 +28,12 @@ pub struct ClusterReport {
     /// The bridges to brokers.
     #[serde(default)]
     pub bridges: Vec<crate::api::Bridge>,
+    /// An id of the data directory of each member that answers, by name. A copy of its files has another one.
+    #[serde(default)]
+    pub directories: BTreeMap<String, String>,
+    /// The variable `EVENER_SITE` of the node that answers, such as its Kubernetes namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
 }
 
 /// A program that handles the events of a remote processor, once for each node that it is connected to.
