@@ -41,8 +41,15 @@ const COMMANDS: &[(&str, &str)] = &[
 ];
 
 /// Returns a path in the source of the previous release.
-fn source(path: &str) -> PathBuf {
+pub(super) fn source(path: &str) -> PathBuf {
     PathBuf::from(env::var("EVENER_PREVIOUS_SOURCE").expect("tests/compat/run sets EVENER_PREVIOUS_SOURCE")).join(path)
+}
+
+/// Returns Node.js with the previous client. The next argument is the program.
+pub(super) fn node() -> Command {
+    let mut node = Command::new("node");
+    node.current_dir(source("clients/typescript")).args(["--input-type=module", "--eval"]);
+    node
 }
 
 async fn new_server() -> TestCluster {
@@ -124,11 +131,6 @@ client.close();
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_previous_typescript_client_works_with_a_new_server() {
-    let node = || {
-        let mut node = Command::new("node");
-        node.current_dir(source("clients/typescript")).args(["--input-type=module", "--eval"]);
-        node
-    };
     check_readme("typescript", "js", &mut node()).await;
     let cluster = new_server().await;
     let output = node().arg(CONDITIONS).env("EVENER_URI", cluster.urls()).output().await.unwrap();

@@ -7,6 +7,16 @@ mod archive;
 mod clients;
 mod erasure;
 mod rolling_upgrade;
+mod stored_data;
+
+#[allow(dead_code, reason = "these tests use only a part")]
+#[path = "../tests/storage"]
+mod storage {
+    pub(crate) mod events;
+    pub(crate) mod s3_server;
+
+    use super::EVENER;
+}
 
 /// The binary under test.
 const EVENER: &str = env!("CARGO_BIN_EXE_evener-under-test");
