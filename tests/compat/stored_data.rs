@@ -131,6 +131,20 @@ async fn check_clients(cluster: &TestCluster) {
 }
 
 #[tokio::test]
+async fn a_new_command_line_backs_up_the_previous_node() {
+    let mut cluster = TestCluster::new(&previous());
+    cluster.add_node("n1", &SHORT_CHUNKS).await;
+    append(&cluster, 0..25).await;
+    for command in SCHEDULED {
+        let done = output(&cluster, Command::new(EVENER).args(command.split(' ')).current_dir(cluster.folder())).await;
+        assert!(done.status.success(), "{done:?}");
+        // Release 0.1.0 has no verdict.
+        assert!(is_one_of(BEFORE_ERASURE) || cluster.folder().join("n1/last-backup").exists());
+        assert!(old(&cluster, command).await.status.success(), "{command}");
+    }
+}
+
+#[tokio::test]
 async fn after_timers_snapshots_and_contexts() {
     let cluster = upgraded().await;
     new(&cluster, "timer set later --in 1h --stream due --type due").await;

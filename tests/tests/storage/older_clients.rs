@@ -5,6 +5,7 @@ use evener::{
     engine::{BackupPart, BackupRequest, ask},
     error::ApiError,
 };
+use evener_core::id::FeatureLevel;
 use evener_tests::test_cluster::TestCluster;
 
 use crate::storage::{EVENER, events::*};
@@ -49,6 +50,14 @@ async fn a_client_that_keeps_rejecting_an_intact_chunk_is_told_to_upgrade() {
 
     let last = send(&cluster, "n1", BackupRequest::default()).await.unwrap().cut.map(|cut| cut.entry);
     let copy = BackupRequest { last, chunk: Some(0), ..BackupRequest::default() };
+    // A current client may reject it any number of times.
+    for _ in 0..5 {
+        send(&cluster, "n1", copy).await.unwrap();
+        let url = format!("{}/backup?level={}", cluster.url("n1"), FeatureLevel::CURRENT.0);
+        let verify =
+            evener_tests::http::builder().build().unwrap().post(url).json(&BackupRequest { verify: true, ..copy });
+        verify.send().await.unwrap().error_for_status().unwrap();
+    }
     for request in [copy, BackupRequest { verify: true, ..copy }].repeat(4) {
         send(&cluster, "n1", request).await.unwrap();
     }

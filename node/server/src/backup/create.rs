@@ -12,7 +12,7 @@ use std::{
     path::Path,
 };
 
-use evener_core::id::{FeatureLevel, LogIndex};
+use evener_core::id::LogIndex;
 use evener_store::{
     Disk, FileDisk,
     chunk::{CHUNK_DIR, chunk_file},
@@ -30,11 +30,11 @@ use super::{
     manifest::{FileEntry, MANIFEST, Manifest, PACKED, PLAIN, chunk_in, hex, version_file},
     not_read, open_backup,
     origin::{ORIGIN, Origin},
-    source::Source,
+    source::{Source, send_with_level},
     tar_file::{TarFile, check_new, is_tar},
 };
 use crate::{
-    api::{Adapter, Answers, Ask, BackupPurpose, BackupRequest, BackupStep, Cut, Service},
+    api::{Adapter, Answers, BackupPurpose, BackupRequest, Cut, Service},
     codes,
     error::ApiError,
 };
@@ -160,10 +160,7 @@ pub(super) async fn backup_in(
 /// Tells the cluster of a backup, for its verdict. The backup is good even if this fails.
 pub(super) async fn report_completed(service: &dyn Service, done: &Backup) {
     let part = BackupRequest { last: Some(done.cut.entry), ..Default::default() };
-    let step = BackupStep { purpose: BackupPurpose::Completed, part, level: Some(FeatureLevel::CURRENT.0.into()) };
-    if step.send(service).await.is_err_and(|error| error.is(&codes::BAD_QUERY)) {
-        drop(BackupStep { level: None, ..step }.send(service).await);
-    }
+    drop(send_with_level(service, BackupPurpose::Completed, part).await);
 }
 
 async fn backup_to_tar(service: &dyn Service, tar: TarFile, rate: u64) -> Result<Backup, ApiError> {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use evener_core::id::LogIndex;
+use evener_core::id::{FeatureLevel, LogIndex};
 use evener_store::{
     chunk::{chunk_file, chunk_file_bytes_max},
     verify::verify_chunk,
@@ -52,6 +52,19 @@ pub(super) async fn rewrites(service: &dyn Service, last: Option<u64>) -> Result
     let part = BackupStep { purpose: BackupPurpose::Rewrites, part, level: None }.send(service).await?;
     let found = if part.bytes.is_empty() { Ok(Rewrites::default()) } else { serde_json::from_slice(&part.bytes) };
     Ok((part, found.map_err(|error| odd(&error.to_string()))?))
+}
+
+/// Sends a request by which a node tells this release from earlier ones. A node of those gets it without the level.
+pub(super) async fn send_with_level(
+    service: &dyn Service,
+    purpose: BackupPurpose,
+    part: BackupRequest,
+) -> Result<BackupPart, ApiError> {
+    let step = BackupStep { purpose, part, level: Some(FeatureLevel::CURRENT.0.into()) };
+    match step.send(service).await {
+        Err(error) if error.is(&codes::BAD_QUERY) => BackupStep { level: None, ..step }.send(service).await,
+        answer => answer,
+    }
 }
 
 impl<'a> Source<'a> {
@@ -133,7 +146,8 @@ impl<'a> Source<'a> {
                 break;
             }
             // This also starts the repair.
-            let checked = ask::Backup(BackupRequest { verify: true, ..self.request(first) }).send(self.service).await;
+            let verify = BackupRequest { verify: true, ..self.request(first) };
+            let checked = send_with_level(self.service, BackupPurpose::Copy, verify).await;
             if !checked.is_ok_and(|part| part.verified.is_none_or(|it| it.damage.is_none())) {
                 sleep(REPAIR_WAIT).await;
             }

@@ -4,7 +4,7 @@
 use std::io;
 
 use evener_cluster::Cluster;
-use evener_core::id::LogIndex;
+use evener_core::id::{FeatureLevel, LogIndex};
 use evener_store::{archive::Unavailable, journal::ChunkPart};
 use tokio::sync::{mpsc, oneshot};
 
@@ -75,10 +75,13 @@ async fn observe(engine: &Engine, step: BackupStep, last: LogIndex, part: &Backu
     let (cluster, monitor) = (engine.cluster(), engine.monitor());
     let (now, is_first_release) = (cluster.wall_time(), begins_first_release(&step.part));
     let is_rewritten = cluster.state().storage.record(LogIndex(part.chunk)).is_some_and(|record| record.has_blanks);
+    // A client also rejects bytes that were damaged on their way, which an upgrade would not change.
+    let is_current = step.level >= Some(FeatureLevel::CURRENT.0.into());
+    let is_too_old = !is_current
+        && monitor.older_clients.is_stuck(last.0, &step.part, part, is_rewritten)
+        && (is_rewritten || cluster.has_later_format(LogIndex(part.chunk)).await);
     // Release 0.1.0 does not try again if it writes a tar file, and does not report that it is done.
-    if monitor.older_clients.is_stuck(last.0, &step.part, part, is_rewritten)
-        || is_first_release && cluster.has_short_chunk()
-    {
+    if is_too_old || is_first_release && cluster.has_short_chunk() {
         return Err(monitor.older_clients.refuse(now));
     }
     let is_completed = step.purpose == BackupPurpose::Completed;
