@@ -482,7 +482,9 @@ impl<'a> Copy<'a> {
         };
         let (entry, there) = (FileEntry { file: file.clone(), bytes: len, sealed, hash }, self.disk.len(&file)?);
         let mut ops = Vec::new();
-        if there != Some(len) || !is_intact(self.disk, &entry) {
+        // What an interrupted backup has left may be in the page cache only, after a failed sync.
+        let is_unconfirmed = self.medium == Medium::Directory && known != Some(&entry);
+        if is_unconfirmed || there != Some(len) || !is_intact(self.disk, &entry) {
             ops.push(Op::Create { file: file.clone(), preallocate: 0 });
             ops.push(Op::Write { file: file.clone(), offset, bytes: bytes.slice(offset as usize..) });
             ops.extend((there > Some(len)).then(|| Op::Truncate { file: file.clone(), len }));

@@ -1,8 +1,10 @@
 //! The sync of a chunk fails, and its bytes stay in the page cache. The node must stop. What it accepts at its restart
-//! must survive a power cut, which the check before each start finds out.
+//! must survive a power cut, which the check before each start finds out. The same holds for a backup.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
+use evener::storage::on_disks;
+use evener_store::disk::{DiskImage, FaultyDisk};
 use tokio::time::timeout;
 
 use super::{FaultInjector, voters::Voters};
@@ -35,6 +37,15 @@ impl FaultInjector {
         self.pause(0, 300).await;
         machine.cut_power();
         self.cluster.start(&machine);
+        until(|| Voters::if_healthy(&self.cluster).is_some()).await;
+
+        let (engine, backup) = (machine.process()?.engine, FaultyDisk::new(DiskImage::default(), Arc::new(|_| {})));
+        backup.fail_next_sync(".chunk");
+        Box::pin(on_disks::backup(&engine, &backup, 0)).await.err()?;
+        Box::pin(on_disks::backup(&engine, &backup, 0)).await.ok()?;
+        if backup.image().files() != backup.image().crash(0).files() {
+            self.report("P1", "a power cut changes a complete backup".into());
+        }
         Some(())
     }
 }
