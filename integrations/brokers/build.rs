@@ -12,11 +12,10 @@ fn main() {
     // A program may choose CMake, which leaves nothing out silently, or a librdkafka of its own.
     let Some(root) = env::var_os("DEP_RDKAFKA_ROOT") else { return };
     let Ok(config) = fs::read_to_string(Path::new(&root).join("config.h")) else { return };
-    let level = if env::var_os("CARGO_FEATURE_COMPLETE").is_some() { "error" } else { "warning" };
     for (name, capability, package) in OPTIONAL {
         if !config.contains(&format!("#define {name} 1")) {
             println!(
-                "cargo::{level}=librdkafka was built without {capability}: install {package} or its equivalent, run \
+                "cargo::warning=librdkafka was built without {capability}: install {package} or its equivalent, run \
                  `cargo clean -p rdkafka-sys` with this build's profile (--release for `cargo install`), and retry"
             );
         }
