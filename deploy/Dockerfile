@@ -16,7 +16,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
     && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 4750 --home-dir /var/lib/evener --create-home evener
 COPY --from=build /src/target/dist/evener /usr/local/bin/evener
-USER evener
+USER 4750
 WORKDIR /var/lib/evener
 # Inside of a container loopback is unreachable from outside, so it listens on every address. Without --secure,
 # publish the port on loopback only, or within a trusted network.
