@@ -112,7 +112,7 @@ impl Election {
     /// Takes part in the election if this node was just deposed, and knows no successor.
     fn contest_deposition(&mut self, node: &Cluster, RaftStatus { term, leader, .. }: &RaftStatus) {
         let led = mem::replace(&mut self.led, (*leader == Some(node.me())).then_some(*term));
-        if let Some(led) = led.filter(|led| led < term && leader.is_none() && !node.consensus.has_transferred(*led)) {
+        if let Some(led) = led.filter(|led| leader.is_none() && !node.consensus.has_transferred(*led)) {
             let node = node.clone();
             self.running = Some(tokio::spawn(async move {
                 node.stop.run_until_cancelled(regain_leadership(&node, led)).await;

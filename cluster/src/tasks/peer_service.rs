@@ -4,7 +4,7 @@ use std::{
     future::ready,
     io,
     pin::pin,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -183,7 +183,7 @@ impl Service for PeerService {
             let questions = questions.filter_map(|item| ready(item.ok())).boxed();
             let answers = node.consensus.serve_appends(questions);
             // Raft answers heartbeats without the disk, so a leader would count this node as part of a working majority.
-            let is_stalled = node.storage.is_stalled.load(std::sync::atomic::Ordering::Relaxed);
+            let is_stalled = node.storage.is_stalled.load(Relaxed);
             // The stream must not keep the node alive.
             drop(node);
             let mut answers = pin!(with_repeated_held(answers));

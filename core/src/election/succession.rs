@@ -99,8 +99,11 @@ impl Succession {
         let Some((latest, _)) = votes().max().filter(|(term, _)| *term > self.former.0) else { return false };
         votes().filter(|(term, _)| *term == latest).any(|vote @ (_, candidate)| match survey.get(&candidate) {
             Some(Some(its)) => {
-                let may_agree =
-                    |voter: &Standing| voter.vote == vote || (voter.vote.0 < latest && voter.end <= its.end);
+                // A voter with a better log has refused, even if it has taken over the vote to learn its term.
+                let may_agree = |voter: &Standing| {
+                    let follows = voter.end.is_some_and(|(term, _)| term == latest);
+                    (voter.vote == vote || voter.vote.0 < latest) && (voter.end <= its.end || follows)
+                };
                 its.vote == vote && has_quorum(its, survey, may_agree)
             }
             Some(None) => true,

@@ -121,7 +121,14 @@ async fn a_restart_of_the_whole_cluster_needs_only_a_majority() {
         for nth in majority {
             cluster.revive(nth).await;
         }
-        cluster.until("one of them leads", |cluster| cluster.leader().is_some()).await;
+        let begun = Instant::now();
+        let leader = || cluster.nodes[&count].status().leadership.deciding_leader();
+        cluster.until("the last one knows a new leader", |_| leader() > Some(NodeId(1))).await;
+        assert!(
+            is_silent || begun.elapsed() < Duration::from_millis(2_500),
+            "no lease delays it: {:?}",
+            begun.elapsed()
+        );
         assert_eq!(cluster.append(count, 1).await.unwrap(), Position(1));
     }
 }
