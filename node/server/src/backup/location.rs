@@ -97,6 +97,20 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_file_of_format_2_opens() {
+        let stored = concat!(
+            r#"["127.0.0.1:36573""#,
+            r#","127.0.0.1:42521""#,
+            r#","@directory 1 18f6d5e28bd304ce""#,
+            r#","@format 2""#,
+            r#","@hash ff17842042422d402133135701b9a073""#,
+            r#","@site shop"]"#,
+        );
+        let Location { addresses, directories, site } = Location::decode(stored.as_bytes()).unwrap();
+        assert_eq!((addresses.len(), directories.len(), site.as_deref()), (2, 1, Some("shop")));
+    }
+
+    #[test]
     fn a_cluster_is_a_copy_only_if_no_known_member_has_kept_its_directory() {
         let is_copy = |now| with_directories(now).is_copy_of(&with_directories(&[(1, "a"), (2, "b")]));
         assert!(is_copy(&[(1, "x"), (2, "y")]) && is_copy(&[(2, "y"), (3, "c")]));

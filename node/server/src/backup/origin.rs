@@ -70,6 +70,10 @@ impl Origin {
                 let message = format!("{target} has backups of the cluster {difference}");
                 return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint(hint));
             }
+            if !self.has_servers && !before.addresses.is_empty() {
+                // They were not checked, and may have the only address under which a schedule reaches the cluster.
+                now.addresses = before.addresses;
+            }
             // Members that are down or of an earlier release report neither.
             now.site = now.site.or(before.site);
             for (id, directory) in before.directories {
@@ -159,6 +163,14 @@ fn address(url: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_backup_without_servers_keeps_the_recorded_addresses() {
+        let at = |address: &str| Location { addresses: [address.into()].into(), ..Location::default() };
+        let (file, members) = Default::default();
+        let origin = Origin { file, location: at("127.0.0.1:4750"), members, has_servers: false, has_moved: false };
+        assert_eq!(origin.check(Some(&at("db:4750").encode()), "target").unwrap(), None);
+    }
 
     #[test]
     fn the_paths_of_a_proxy_are_different_addresses() {
