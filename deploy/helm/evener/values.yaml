@@ -58,10 +58,10 @@ imagePullSecrets: []
 nodeSelector: {}
 tolerations: []
 podLabels: {}
-# On OpenShift, which assigns the ids, set both to null. Do not change the user of existing volumes.
-podSecurityContext:
-  runAsUser: 4750
-  fsGroup: 4750
+# The user and the group of the volumes are 4750 by default. Do not change the user of existing volumes.
+podSecurityContext: {}
+# Leaves both ids to the platform, as OpenShift requires.
+platformIds: false
 # A bridge, `backup` and `restore` can override these with podAnnotations of their own.
 podAnnotations: {}
 # The service account of all pods.

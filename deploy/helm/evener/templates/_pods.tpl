@@ -11,9 +11,8 @@ annotations: {{ include "evener.strings" (list $values.podAnnotations (last .)) 
 {{- define "evener.pod" -}}
 {{- $root := first . -}}
 {{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
-{{- /* The reused values of an earlier release lack the key. */ -}}
-{{- $ids := dict "runAsUser" 4750 "fsGroup" 4750 -}}
-{{- range $field, $value := hasKey $root.Values "podSecurityContext" | ternary $root.Values.podSecurityContext $ids -}}
+{{- if not $root.Values.platformIds }}{{ $_ := merge $context (dict "runAsUser" 4750 "fsGroup" 4750) }}{{ end -}}
+{{- range $field, $value := $root.Values.podSecurityContext -}}
   {{- if not (kindIs "invalid" $value) }}{{ $_ := set $context $field $value }}{{ end -}}
 {{- end -}}
 securityContext: {{ toJson $context }}

@@ -153,7 +153,7 @@
       /spec/template/spec/containers/0/volumeMounts: […, { name: tmp, mountPath: /tmp }]
 
 - name: OpenShift assigns the ids
-  values: { security: { enabled: true }, podSecurityContext: { runAsUser: null, fsGroup: null } }
+  values: { security: { enabled: true }, platformIds: true }
   has: [runAsNonRoot, RuntimeDefault]
   lacks: [runAsUser, '"fsGroup"']
 
