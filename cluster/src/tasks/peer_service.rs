@@ -182,7 +182,7 @@ impl Service for PeerService {
             let questions = receiver.take_while(|item| ready(item.is_ok()));
             let questions = questions.filter_map(|item| ready(item.ok())).boxed();
             let answers = node.consensus.serve_appends(questions);
-            // Raft answers heartbeats without the disk, so a leader would count this node as part of a working majority.
+            // Raft answers heartbeats without the disk, so a leader would count this node toward a majority.
             let is_stalled = node.storage.is_stalled.load(Relaxed);
             // The stream must not keep the node alive.
             drop(node);

@@ -3,7 +3,7 @@
 //! Each unsynced sector, change of a file's length and change of a directory survives or is lost independently. That is
 //! stricter than any file system, so data that survives here survives on real disks.
 //!
-//! An append writes the same whole blocks as on the real disk. After a failed sync the sectors stay readable, as on ext4
+//! An append writes the same whole blocks as on the real disk. After a failed sync, sectors stay readable, as on ext4
 //! and XFS, but reach the device only if their block is written again.
 
 mod faults;

@@ -32,7 +32,7 @@ macro_rules! cases {
 cases! { p1_p2_p3_p4_p5_p7_p9_hold_and_runs_are_identical, run_twice: seed_1 seed_2 seed_3 }
 
 cases! { p1_p2_p3_p4_p5_p7_p9_hold, run_seed:
-    seed_4 seed_5 seed_6 seed_7 seed_8 seed_9 seed_10 seed_11 seed_12 seed_13 seed_14 seed_15 seed_16
+    seed_4 seed_5 seed_6 seed_7 seed_8 seed_9 seed_10 seed_11 seed_12 seed_13 seed_14 seed_15 seed_17
 }
 
 cases! { p4_p5_hold_in_scenario, run_scenario: short_freeze long_freeze stall upgrade hung_worker }

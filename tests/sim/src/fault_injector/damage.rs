@@ -94,7 +94,7 @@ impl FaultInjector {
         }
         let (nodes, disks) =
             ([pair[0].process()?.cluster, pair[1].process()?.cluster], pair.each_ref().map(|it| it.disk()));
-        let chunk = nodes[0].chunks()[0].clone();
+        let chunk = nodes[0].chunks()[0];
         let (file, offsets) = (chunk_file(chunk.first), [CHUNK_HEADER_BYTES as u64, nodes[0].chunk_bytes() - 1]);
         let bytes_on = |nth: usize| offsets.map(|offset| disks[nth].read(&file, offset, 1).ok());
         let intact = bytes_on(0);
