@@ -7,6 +7,8 @@ use std::{sync::Arc, time::Duration};
 use evener_cluster::{Cluster, Error, Loss, Selector, verify::verify_directory};
 use evener_core::{
     append::Request,
+    command::{Change, Command, Operate},
+    context,
     erasure::{Erase, Stage, StorageChange},
     event::{DataKind, Event},
     id::{ContextId, FeatureLevel, LogIndex},
@@ -126,10 +128,14 @@ async fn overtake(
     let (blocked, id, later) = (rng.uuid(), rng.uuid(), "unrelated");
     let (data, kind) = (format!("\"{}\"", canary(id)).into(), later.into());
     let event = Event { id, kind, stream: Some(later.into()), data_kind: DataKind::Json, data, ..Event::default() };
-    let request = Request { request: id, events: vec![event], ..Request::default() };
+    // An erasure also waits for a chunk that has refused appends of its context.
+    let change = Change::CreateContext(later.into());
+    let create = Command::Operate(Operate { operation: rng.uuid(), principal: None, reason: None, change });
+    ask(cluster, machines, rng, async |node| node.propose(create.clone()).await).await;
+    let request = Request { context: context::of(later), request: id, events: vec![event], ..Request::default() };
     ask(cluster, machines, rng, async |node| node.append(&request).await).await;
-    for (id, stream) in [(blocked, stream), (id, later)] {
-        let prepare = async |node: Cluster| node.prepare_erasure("default", Selector::Stream(stream.into())).await;
+    for (id, name, stream) in [(blocked, "default", stream), (id, later, later)] {
+        let prepare = async |node: Cluster| node.prepare_erasure(name, Selector::Stream(stream.into())).await;
         let erase = StorageChange::Erase(Erase { id, ..ask(cluster, machines, rng, prepare).await });
         ask(cluster, machines, rng, async |node| node.change_storage(erase.clone()).await).await;
         sleep(rng.time(Duration::ZERO, 5 * POLL)).await;
