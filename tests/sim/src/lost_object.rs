@@ -48,6 +48,7 @@ pub(super) async fn run(cluster: &SimCluster, mut rng: SimRng) -> Option<Violati
     if objects.is_empty() || state.level < FeatureLevel::PROCESSES || state.members.len() != members.len() {
         return None;
     }
+    archive_open_chunk(&members[0].1.cluster, rng.uuid()).await?;
     let (id, before) = (rng.pick(&objects), read_log(&members[0].1.cluster, ContextId::DEFAULT).ok()?);
     // The leader would repair it from an earlier version.
     for version in state.obsolete_objects().map(|(it, _)| it).filter(|it| it.chunk == id.chunk).chain([id]) {
@@ -64,6 +65,14 @@ pub(super) async fn run(cluster: &SimCluster, mut rng: SimRng) -> Option<Violati
         })
         .err()?;
     Some(Violation { promise: "P8", what: format!("after the loss of chunk {}: {what}", id.chunk) })
+}
+
+/// Later erasures would wait with the open chunk if it quoted the failure of a lost event.
+async fn archive_open_chunk(node: &Cluster, id: Uuid) -> Option<()> {
+    let (open, data) = (node.chunks().last()?.first, format!("\"{}\"", "x".repeat(node.chunk_bytes() as usize)).into());
+    let event = Event { id, kind: "filled".into(), data_kind: DataKind::Json, data, ..Event::default() };
+    node.append(&Request { request: id, events: vec![event], ..Request::default() }).await.ok()?;
+    timeout(TIMEOUT, poll(POLL, || node.state().storage.object(open).map(drop))).await.ok()
 }
 
 fn progress(node: &Cluster) -> String {
