@@ -26,7 +26,7 @@
   "clusterDomain" "allowedHosts" "security" "allowExec" "initContainers" "extraVolumes" "extraVolumeMounts" "workingDir"
   "resources" "extraEnv" "extraEnvFrom" "imagePullSecrets" "nodeSelector" "tolerations" "serviceAccount" "podAnnotations"
   "podLabels" "archive" "s3" "axon" "bridges" "networkPolicy" "serviceMonitor" "backup" "restore" "bootstrap"
-  "podSecurityContext" -}}
+  "podSecurityContext" "platformIds" -}}
 {{- $keys := keys $top -}}
 {{- range omit .Values.image "repository" "tag" "pullPolicy" | keys -}}
   {{- $keys = append $keys (print "image." .) -}}
