@@ -3,11 +3,14 @@
 //!
 //! Only invalid frames are overwritten, and only with valid ones, so an interrupted patch loses nothing.
 
+mod intent;
+
 use std::io;
 
 use bytes::Bytes;
 use evener_core::id::LogIndex;
 
+pub(crate) use self::intent::Intent;
 use crate::{
     chunk::{CHUNK_HEADER_BYTES, chunk_file, create, encode_header, is_full},
     disk::{Disk, Form, Op},
@@ -32,9 +35,10 @@ pub fn last_committed(disk: &dyn Disk) -> Option<LogIndex> {
 ///
 /// # Errors
 ///
-/// The disk fails.
+/// A write or a sync fails.
 pub fn patch_at_rest(disk: &dyn Disk, chunk: LogIndex, chunk_bytes: u64, last: LogIndex) -> io::Result<bool> {
-    let mut patch = Patch::find(disk, chunk, chunk_bytes, last, &[], |_| None)?;
+    // A chunk that cannot be read has to be replaced.
+    let Ok(mut patch) = Patch::find(disk, chunk, chunk_bytes, last, &[], |_| None) else { return Ok(false) };
     patch.writes.truncate(patch.before_intact);
     let repairs = !patch.writes.is_empty();
     disk.perform(patch.into_ops())?;
@@ -46,7 +50,8 @@ pub(crate) struct Patch {
     chunk: LogIndex,
     /// The space that the file needs: none if it ends with a footer, which must stay at its end.
     preallocate: u64,
-    writes: Vec<Op>,
+    /// The bytes with their offsets, in ascending order.
+    writes: Vec<(u64, Bytes)>,
     /// The number of writes that precede the last intact frame.
     before_intact: usize,
 }
@@ -74,7 +79,7 @@ impl Patch {
         let (mut writes, mut before_intact) = (Vec::new(), 0);
         let header = encode_header(chunk, chunk_bytes);
         if chunk <= last && disk.read(&file, 0, CHUNK_HEADER_BYTES.min(len as usize))? != header {
-            writes.push(Op::Write { file: file.clone(), offset: 0, bytes: Bytes::copy_from_slice(&header) });
+            writes.push((0, Bytes::copy_from_slice(&header)));
         }
         let (mut offset, mut index) = (CHUNK_HEADER_BYTES as u64, chunk);
         while index <= last && !is_full(offset, chunk_bytes) {
@@ -89,7 +94,8 @@ impl Patch {
                 };
                 let mut bytes = Vec::new();
                 frame.encode(FrameLocation { chunk, offset }, &mut bytes);
-                writes.push(Op::Write { file: file.clone(), offset, bytes: bytes.into() });
+                assert_eq!((frame.index, bytes.len()), (index, frame.bytes()), "a patch overwrites only its own frame");
+                writes.push((offset, bytes.into()));
                 frame
             };
             if frame.ends_chunk() {
@@ -104,11 +110,14 @@ impl Patch {
     /// Returns the operations that remove the copy and apply the patch.
     pub(crate) fn into_ops(self) -> Vec<Op> {
         let mut ops = vec![Op::Remove { file: copy_file(self.chunk) }];
-        if !self.writes.is_empty() {
+        if let Some(((start, _), (last, bytes))) = self.writes.first().zip(self.writes.last()) {
+            let intent = Intent { chunk: self.chunk, bytes: *start..last + bytes.len() as u64 };
+            let file = chunk_file(self.chunk);
+            ops.push(Op::Create { file: intent.file(), preallocate: 0 });
             // A truncated file gets its space back.
             ops.push(create(self.chunk, self.preallocate));
-            ops.extend(self.writes);
-            ops.push(Op::SyncData { file: chunk_file(self.chunk) });
+            ops.extend(self.writes.into_iter().map(|(offset, bytes)| Op::Write { file: file.clone(), offset, bytes }));
+            ops.extend([Op::SyncData { file }, Op::Remove { file: intent.file() }]);
         }
         ops
     }

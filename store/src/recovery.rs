@@ -105,12 +105,8 @@ pub(crate) fn recover(
         // First, since the repairs remove the evidence.
         recovery.repairs.splice(..0, LostTail::mark(disk, watermark.committed)?);
     }
-    if !boot::has_changed(disk) {
-        let rewrites = unconfirmed::rewrites(disk, &recovery.log, watermark, saved.as_ref());
-        recovery
-            .repairs
-            .extend(rewrites.map_err(OpenError::io(format!("read the end of the log in {}", disk.name())))?);
-    }
+    let rewrites = unconfirmed::rewrites(disk, &recovery.log, watermark, saved.as_ref());
+    recovery.repairs.extend(rewrites.map_err(OpenError::io(format!("read the end of the log in {}", disk.name())))?);
     let (found, watermark) = (watermark, recovery.sync()?);
     assert!(watermark.end >= found.end || vote_record.hidden.is_some(), "a start keeps all frames that were synced");
     remove_unfinished(disk).map_err(OpenError::io(format!("remove unfinished copies in {}", disk.name())))?;

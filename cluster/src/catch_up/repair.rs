@@ -196,7 +196,7 @@ impl StartingNode<'_> {
                 }
             }
             for at in &members {
-                if damage.file == chunk_file(from) && self.repair_committed(at, from, damage).await {
+                if damage.file == chunk_file(from) && self.repair_committed(at, from, damage).await? {
                     return Ok(Some(at.clone()));
                 }
             }
@@ -238,9 +238,9 @@ impl StartingNode<'_> {
 
     /// Repairs only entries that this node knows to be committed, and keeps all later ones. That needs no quorum, so a
     /// damaged majority is repaired from a single member. Returns whether anything was repaired.
-    async fn repair_committed(&self, at: &str, chunk: LogIndex, damage: &Damage) -> bool {
+    async fn repair_committed(&self, at: &str, chunk: LogIndex, damage: &Damage) -> Result<bool, OpenError> {
         let (disk, chunk_bytes, frame) = (&**self.disk, self.identity.chunk_bytes, damage.frame.unwrap_or(chunk));
-        let Some(committed) = patch::last_committed(disk).filter(|last| *last > frame) else { return false };
+        let Some(committed) = patch::last_committed(disk).filter(|last| *last > frame) else { return Ok(false) };
         let source = self.source(at);
         // Without a leader, the member may never learn that the newest of these entries are committed.
         for last in [committed, LogIndex(committed.0.midpoint(frame.0 + 1))] {
@@ -248,13 +248,15 @@ impl StartingNode<'_> {
             if copied.chunk != chunk
                 || !matches!(log_match::discard_if_different(disk, chunk, chunk_bytes, |_| true), Ok(None))
             {
-                return false;
+                return Ok(false);
             }
             let is_complete = copied.sealed && copied.next.is_some();
-            return (is_complete && repair::place_copy(disk, chunk, chunk_bytes).is_ok())
-                || patch::patch_at_rest(disk, chunk, chunk_bytes, last).unwrap_or(false);
+            if is_complete && repair::place_copy(disk, chunk, chunk_bytes).is_ok() {
+                return Ok(true);
+            }
+            return patch::patch_at_rest(disk, chunk, chunk_bytes, last).map_err(OpenError::io("repair a chunk"));
         }
-        false
+        Ok(false)
     }
 
     /// Returns the addresses of the other members, as far as this node knows them.

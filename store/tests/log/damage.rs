@@ -392,3 +392,25 @@ fn a_watermark_that_has_not_moved_is_not_synced_again() {
     journal.sync_watermark();
     assert!(!scheduler.step());
 }
+
+#[test]
+fn p8_a_patch_whose_sync_has_failed_survives_the_next_power_cut() {
+    let whole = directory();
+    for chunk in open(whole.clone()).unwrap().2.chunks() {
+        let (mut image, file) = (whole.clone(), evener_store::chunk::chunk_file(chunk.first));
+        image.flip(&file, 70, 0);
+        let disk = FaultyDisk::new(image.clone(), ManualScheduler::default().handle());
+        disk.record();
+        let (_, copy) = whole.files().into_iter().find(|it| it.0 == file).unwrap();
+        evener_store::repair::write_copy(&disk, chunk.first, 0, copy.into()).unwrap();
+        assert!(evener_store::patch::patch_at_rest(&disk, chunk.first, 4096, LogIndex(FRAMES - 1)).unwrap());
+        assert!(disk.image().files() == whole.files(), "{file}");
+
+        let is_before_sync = |op: &Op| !matches!(op, Op::SyncData { file: synced } if *synced == file);
+        disk.recorded().into_iter().take_while(is_before_sync).for_each(|op| image.perform(op).unwrap());
+        image.fail_sync(&file);
+        let restarted = open(image).unwrap().1.image();
+        assert_eq!(start_and_use(restarted.crash(0), &file), Observed::Served);
+        assert_eq!(restarted.files().len(), whole.files().len(), "{file}");
+    }
+}
