@@ -56,7 +56,11 @@ pub(crate) struct Tls {
 impl Security {
     pub(crate) fn password(&self) -> Result<Option<Renewable<String>>, ApiError> {
         let Some(path) = self.password_file.clone() else { return Ok(None) };
-        Renewable::new(&self.password_file, move |_| Ok(text(&path)?.trim_end().to_owned())).map(Some)
+        let read = move |previous: Option<&String>| match text(&path)?.trim_end() {
+            "" if previous.is_some_and(|it| !it.is_empty()) => Err(unusable(&path, "it is empty")),
+            password => Ok(password.to_owned()),
+        };
+        Renewable::new(&self.password_file, read).map(Some)
     }
 
     pub(crate) fn tls(&self) -> Result<Renewable<Tls>, ApiError> {
@@ -110,4 +114,16 @@ pub(crate) fn text(path: &Path) -> Result<String, ApiError> {
 fn unusable(path: &Path, why: impl Display) -> ApiError {
     let hint = "check the path and the content: a password, PEM or properties, saved as UTF-8";
     usage(format!("failed to use {}: {why}", path.display()), hint)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_password_stays_while_its_file_is_rewritten() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let security = super::Security { password_file: Some(file.path().into()), ..Default::default() };
+        let password = security.password().unwrap().unwrap();
+        let after = |text| std::fs::write(&file, text).map(|()| password.current()).unwrap();
+        assert_eq!(["old\n", "", "new"].map(after), ["old", "old", "new"]);
+    }
 }

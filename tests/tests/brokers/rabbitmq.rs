@@ -29,6 +29,7 @@ async fn bridges_exchange_events_with_rabbitmq() {
     only_a_message_with_garbled_properties_is_rejected(rig).await;
     a_stream_is_read_from_its_tracked_offset(rig).await;
     streams::compressed_batches_are_never_passed_silently(rig).await;
+    streams::a_busy_stream_does_not_hide_its_first_batch(rig).await;
     streams::only_the_stream_protocol_explains_the_brokers_own_records(rig).await;
     streams::retention_is_noticed_with_and_without_the_stream_protocol(rig).await;
     common::running_bridges_use_renewed_files(rig, &mut broker, "definitions.json").await;

@@ -41,6 +41,19 @@ pub(crate) async fn compressed_batches_are_never_passed_silently(rig: &mut Rig) 
     }
 }
 
+pub(crate) async fn a_busy_stream_does_not_hide_its_first_batch(rig: &mut Rig) {
+    rig.create("busy", json!({"x-queue-type": "stream"})).await;
+    write(rig, "busy", json!([["GZIP", 0, 2], 2]));
+    let _bridge = rig.bridge("in", "busy", "");
+    // This outlasts the bridge's probes.
+    for _ in 0..40 {
+        write(rig, "busy", json!([["NONE", 0, 5]]));
+        tokio::time::sleep(std::time::Duration::from_millis(400)).await;
+    }
+    assert_eq!(rig.node.context("busy-in").read(Criteria::ANY).await.unwrap().events.len(), 0);
+    waits_for(rig, "busy", "does not deliver offsets 0 to 1").await;
+}
+
 pub(crate) async fn only_the_stream_protocol_explains_the_brokers_own_records(rig: &mut Rig) {
     rig.create("tracked", json!({"x-queue-type": "stream"})).await;
     write(rig, "tracked", json!([0, "track", "track", ["NONE", 1, 10], "track"]));

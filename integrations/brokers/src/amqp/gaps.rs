@@ -68,7 +68,7 @@ impl<'a> Gaps<'a> {
             if source.skip_unreadable {
                 return unreadable(source, gap);
             }
-            if phase == Phase::Attached && begins_at(source, gap.end).await? {
+            if phase == Phase::Attached && is_deleted(source, &gap).await? {
                 return Ok(());
             }
             let what = format!("{place} does not deliver offsets {} to {}", gap.start, gap.end - 1);
@@ -135,10 +135,12 @@ pub(super) fn place(source: &Source<'_>) -> String {
     format!("stream '{}'", source.name)
 }
 
-/// Returns whether the broker counts no offsets before this one. It may overlook as many as are published meanwhile.
-async fn begins_at(source: &Source<'_>, offset: u64) -> Result<bool> {
-    let count = probes::count(source).await?;
-    Ok(count > 0 && offset + count <= probes::end(source).await?)
+/// Returns whether the broker's count shows that retention has reached a gap, and fits a stream that begins at its end.
+///
+/// The count is not taken together with the end, so a busy stream's first offset is known only within two bounds.
+async fn is_deleted(source: &Source<'_>, gap: &Range<u64>) -> Result<bool> {
+    let (before, count, after) = (probes::end(source).await?, probes::count(source).await?, probes::end(source).await?);
+    Ok(count > 0 && gap.start + count < before && gap.end + count <= after)
 }
 
 /// Returns whether the broker counts more offsets than lie between its oldest message and `next`.
