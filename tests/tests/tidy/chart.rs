@@ -90,6 +90,7 @@ fn a_node_adapts_to_its_pod() {
         ("{}", ("metadata.namespace", "staging"), "site=staging"),
         ("{replicas: 1}", ("dns", "a\n"), "--join log-0.log-peers:4751 "),
         ("{replicas: 1}", ("dns", "a\nb\nc\n"), ",log-1.log-peers:4751,log-2.log-peers:4751 "),
+        ("{replicas: 1}", ("dns later", "a\nb\n"), ",log-1.log-peers:4751 "),
     ] {
         let printed = start_with(&nodes(values), script, &[field]);
         assert!(printed.contains(expected), "{values} with {field:?}: {printed}");
@@ -196,9 +197,11 @@ fn start(object: &Value, script: &str) -> String {
     start_with(object, script, &[])
 }
 
-/// Does what [`start`] does, with other values for the pod's fields and resources. `dns` is what `getent` prints.
+/// Does what [`start`] does, with other values for the pod's fields and resources. `dns` is what `getent` prints,
+/// and `dns later` what it prints after a failed lookup.
 fn start_with(object: &Value, script: &str, fields: &[(&str, &str)]) -> String {
-    let usual = [("metadata.name", "log-0"), ("metadata.namespace", "shop"), ("limits.memory", "2048")];
+    let usual =
+        [("metadata.name", "log-0"), ("metadata.namespace", "shop"), ("limits.memory", "2048"), ("dns later", "a\n")];
     let field = |name: &str| fields.iter().chain(&usual).find(|it| it.0 == name).map_or("", |it| it.1);
     let spec = object.pointer("/spec/jobTemplate/spec").unwrap_or(&object["spec"]);
     let container = &spec["template"]["spec"]["containers"][0];
@@ -213,7 +216,9 @@ fn start_with(object: &Value, script: &str, fields: &[(&str, &str)]) -> String {
     let folder = tempfile::tempdir().unwrap();
     let (file, getent) = (folder.path().join("script"), folder.path().join("getent"));
     fs::write(&file, script).unwrap();
-    fs::write(&getent, format!("#!/bin/sh\nprintf '{}'\n", field("dns"))).unwrap();
+    let (first, later) = (field("dns"), field("dns later"));
+    fs::write(&getent, format!("#!/bin/sh\nmkdir \"$0.ran\" && printf '{first}' || printf '{later}'\n")).unwrap();
+    variables.insert("KUBERNETES_SERVICE_HOST".into(), "unused".into());
     fs::set_permissions(getent, fs::Permissions::from_mode(0o755)).unwrap();
     variables.insert("PATH".into(), format!("{}:{}", folder.path().display(), std::env::var("PATH").unwrap()));
     let words = [list("command"), list("args")].concat();

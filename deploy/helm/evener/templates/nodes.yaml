@@ -79,6 +79,14 @@ spec:
               {{- $members := include "evener.members" . | int }}
               join="{{ range until $members }}{{ if . }},{{ end }}{{ $.Release.Name }}-{{ . }}.$PEERS:4751{{ end }}"
               next={{ $members }} pods=$(timeout 5 getent hosts "$PEERS" | wc -l)
+              # A failed lookup would hide those pods, so the one that could create a cluster waits for DNS.
+              trap 'exit 1' TERM
+              while [ "$pods" -eq 0 ] && [ "$EVENER_CLUSTER__BOOTSTRAP" = true ] && [ -n "$KUBERNETES_SERVICE_HOST" ] &&
+                [ ! -e "$EVENER_NODE__DATA/identity" ] && command -v getent >/dev/null; do
+                echo "waiting for DNS to list the pods of $PEERS" >&2
+                sleep 1
+                pods=$(timeout 5 getent hosts "$PEERS" | wc -l)
+              done
               while [ "$next" -lt "$pods" ]; do
                 join="$join,{{ .Release.Name }}-$next.$PEERS:4751"
                 next=$((next + 1))
@@ -140,6 +148,8 @@ spec:
             {{- with $axon }}
             - { name: axon, containerPort: {{ . }} }
             {{- end }}
+          # DNS may remember for half a minute that a name did not exist.
+          startupProbe: { httpGet: { path: /livez, port: http, scheme: {{ $scheme }} }, periodSeconds: 1, failureThreshold: 90 }
           livenessProbe: { httpGet: { path: /livez, port: http, scheme: {{ $scheme }} }, periodSeconds: 5 }
           readinessProbe: { httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }, periodSeconds: 2 }
           resources: {{ include "evener.resources" . }}
