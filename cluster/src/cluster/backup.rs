@@ -66,6 +66,12 @@ impl Cluster {
         self.journal.chunks()
     }
 
+    /// Returns the id of the data directory, which tells this node from a copy of its files.
+    #[must_use]
+    pub fn directory_id(&self) -> Option<u64> {
+        self.config.storage.directory
+    }
+
     /// Returns whether a chunk is known to have ended before it was full, which releases before 0.3.0 take for damage.
     #[must_use]
     pub fn has_short_chunk(&self) -> bool {

@@ -77,6 +77,9 @@ impl Cluster {
     async fn end_chunk(&self, first: LogIndex) {
         let is_open = |it: &ChunkInfo| it.first == first && it.hash.is_none() && !is_full(it.bytes, self.chunk_bytes());
         let pads = self.backups_need_full_chunks().await;
+        if pads {
+            tracing::info!(chunk = first.0, "filling the open chunk, because an earlier release takes backups");
+        }
         while let Some(chunk) = self.journal.chunks().pop().filter(|chunk| self.leads_storage() && is_open(chunk)) {
             if !pads && self.check_level(FeatureLevel::SAFEGUARDS).is_ok() {
                 return drop(self.seal_chunk().await);

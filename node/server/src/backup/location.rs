@@ -46,14 +46,15 @@ impl Location {
         items.extend(self.directories.iter().map(|(member, id)| format!("@directory {member} {id}")));
         items.extend(self.site.iter().map(|site| format!("@site {site}")));
         items.insert("@format 2".into());
-        items.insert(format!("@hash {}", hex(hash(&json(&items)))));
-        json(&items)
+        with_hash(items)
     }
 
     /// Returns `None` if the file is damaged.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut location = Self::default();
-        for item in serde_json::from_slice::<Vec<String>>(bytes).ok()? {
+        let mut items: BTreeSet<String> = serde_json::from_slice(bytes).ok()?;
+        items.retain(|item| !item.starts_with("@hash "));
+        for item in items.clone() {
             if let Some((member, id)) = item.strip_prefix("@directory ").and_then(|rest| rest.split_once(' ')) {
                 location.directories.insert(member.parse().ok()?, id.into());
             } else if let Some(site) = item.strip_prefix("@site ") {
@@ -62,8 +63,13 @@ impl Location {
                 location.addresses.insert(item);
             }
         }
-        (location.encode() == bytes || json(&location.addresses) == bytes).then_some(location)
+        (with_hash(items) == bytes || json(&location.addresses) == bytes).then_some(location)
     }
+}
+
+fn with_hash(mut items: BTreeSet<String>) -> Vec<u8> {
+    items.insert(format!("@hash {}", hex(hash(&json(&items)))));
+    json(&items)
 }
 
 fn json(items: &BTreeSet<String>) -> Vec<u8> {
@@ -108,6 +114,12 @@ mod tests {
         );
         let Location { addresses, directories, site } = Location::decode(stored.as_bytes()).unwrap();
         assert_eq!((addresses.len(), directories.len(), site.as_deref()), (2, 1, Some("shop")));
+    }
+
+    #[test]
+    fn the_items_of_a_later_release_are_no_damage() {
+        let later = with_hash(["@format 3", "@region north", "@site shop"].map(String::from).into());
+        assert_eq!(Location::decode(&later).unwrap().site.unwrap(), "shop");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     local::Engine,
     node_status::reports,
-    older_clients::{begins_first_release, is_expected},
+    older_clients::{begins_first_release, is_expected, refusal},
 };
 use crate::{
     api::{BackupPart, BackupPurpose, BackupRequest, BackupStep, Cut, Rewrites, VerifiedChunk, VerifiedFiles},
@@ -82,7 +82,8 @@ async fn observe(engine: &Engine, step: BackupStep, last: LogIndex, part: &Backu
         && (is_rewritten || cluster.has_later_format(LogIndex(part.chunk)).await);
     // Release 0.1.0 does not try again if it writes a tar file, and does not report that it is done.
     if is_too_old || is_first_release && cluster.has_short_chunk() {
-        return Err(monitor.older_clients.refuse(now));
+        monitor.last_backup.refuse(now).await;
+        return Err(refusal());
     }
     let is_completed = step.purpose == BackupPurpose::Completed;
     if is_first_release || is_completed && step.level.is_none() {
@@ -95,7 +96,7 @@ async fn observe(engine: &Engine, step: BackupStep, last: LogIndex, part: &Backu
 }
 
 /// Tells the leader's erasures whether any member expects a backup by an earlier release.
-pub(crate) async fn report_older_backups(engine: Engine, mut questions: mpsc::Receiver<oneshot::Sender<bool>>) {
+pub async fn report_older_backups(engine: Engine, mut questions: mpsc::Receiver<oneshot::Sender<bool>>) {
     while let Some(question) = questions.recv().await {
         let last = reports(&engine).await.values().filter_map(|report| report.details.as_ref()?.older_backup).max();
         let _ = question.send(is_expected(last, engine.cluster().wall_time()));

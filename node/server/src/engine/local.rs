@@ -133,7 +133,7 @@ impl Engine {
     #[doc(hidden)]
     pub fn set_operating(&self, settings: &OperatingSettings) {
         let groups = (&Settings::default(), &SecuritySettings::default(), settings);
-        self.set_monitor(Monitor::new(groups, false, None, Default::default()));
+        self.set_monitor(Monitor::new(groups, false, Default::default()));
     }
 
     /// Sets the cluster's own CA, as far as this node has it.

@@ -63,7 +63,8 @@ pub use crate::api::*;
 pub use appends::given_ids;
 #[doc(hidden)]
 pub use applications::{Applications, Host};
-pub(crate) use backup::report_older_backups;
+#[doc(hidden)]
+pub use backup::report_older_backups;
 pub(crate) use caller::roles_of;
 pub(crate) use change::declarations::Declarations;
 #[doc(hidden)]

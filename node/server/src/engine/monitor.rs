@@ -35,8 +35,7 @@ pub(crate) struct Monitor {
     pub(super) remote: RemotePrograms,
     pub(super) last_backup: LastBackup,
     pub(super) older_clients: OlderClients,
-    /// What tells this node from a copy of it: the id of its data directory, and `EVENER_SITE`.
-    pub(super) directory: Option<u64>,
+    /// What tells this node from a copy of its disk: `EVENER_SITE`.
     pub(super) site: Option<String>,
     pub(super) standstills: Standstills,
     pub(super) bridges: Bridges,
@@ -57,7 +56,6 @@ impl Monitor {
     pub(crate) fn new(
         groups: (&Settings, &SecuritySettings, &OperatingSettings),
         is_real: bool,
-        directory: Option<u64>,
         remote: RemotePrograms,
     ) -> Self {
         let (Settings { data, .. }, _, settings) = groups;
@@ -71,7 +69,6 @@ impl Monitor {
             values: values(groups),
             remote,
             last_backup,
-            directory,
             site: std::env::var("EVENER_SITE").ok().filter(|site| is_real && !site.is_empty()),
             ..Self::default()
         }

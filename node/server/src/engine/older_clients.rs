@@ -37,7 +37,6 @@ pub(super) fn begins_first_release(request: &BackupRequest) -> bool {
 #[derive(Default)]
 pub(super) struct OlderClients {
     runs: Mutex<BTreeMap<u64, Run>>,
-    refused: Mutex<Option<u64>>,
 }
 
 #[derive(Default)]
@@ -71,22 +70,16 @@ impl OlderClients {
         // That release would now report that the cluster has lost the entries of its earlier backup.
         is_rejected && run.is_first_release && is_rewritten
     }
+}
 
-    /// Records a refusal for the verdict, and returns its error.
-    pub(super) fn refuse(&self, now: Timestamp) -> ApiError {
-        *self.refused.lock() = Some(now.0);
-        crate::log::warn!("refused a backup; its command line is too old for this log");
-        let message = format!(
-            "this command line is too old to back up the log of evener {}: it cannot read a chunk that is intact",
-            crate::VERSION
-        );
-        ApiError::new(&codes::OLD_CLIENT, message)
-    }
-
-    /// Returns when a backup was last refused.
-    pub(super) fn refused(&self) -> Option<u64> {
-        *self.refused.lock()
-    }
+/// Logs a refusal, and returns its error.
+pub(super) fn refusal() -> ApiError {
+    crate::log::warn!("refused a backup; its command line is too old for this log");
+    let message = format!(
+        "this command line is too old to back up the log of evener {}: it cannot read a chunk that is intact",
+        crate::VERSION
+    );
+    ApiError::new(&codes::OLD_CLIENT, message)
 }
 
 #[cfg(test)]

@@ -109,7 +109,7 @@ async fn assemble(
     let mut config = config(&settings, &operating, standalone, http, environment.seed, programs);
     set_storage(&mut config, bucket, owns_threads.then_some(&settings.data));
     config.searches.is_inline = !owns_threads;
-    let (random_id, directory) = (config.random_id, config.storage.directory);
+    let random_id = config.random_id;
     let (older_backups, questions) = tokio::sync::mpsc::channel(1);
     config.storage.older_backups = owns_threads.then_some(older_backups);
 
@@ -120,7 +120,7 @@ async fn assemble(
     let board = StatusBoard::default();
     let permissions = Permissions { exec: settings.allow_exec, webhook_hosts: settings.webhook_hosts.clone() };
     let engine = Engine::new(cluster.clone(), board.clone(), metrics.clone(), permissions);
-    engine.set_monitor(Monitor::new((&settings, &security, &operating), owns_threads, directory, remote.clone()));
+    engine.set_monitor(Monitor::new((&settings, &security, &operating), owns_threads, remote.clone()));
     engine.answer_members(node_threads.handle());
     let securing = start_security(&engine, duties, &settings, &security, node_threads).await?;
     cell.set(engine.clone());
