@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener::{
     codes,
-    engine::{Answers, Cut, Reply, Request},
+    engine::{Answers, AnyReply, AnyRequest, Ask, Cut, Pending, Reply, Request, Service, ask},
     error::ApiError,
     storage::on_disks,
 };
@@ -14,15 +14,16 @@ use evener_cluster::{
     sim_wire::{Settings, SimNet},
 };
 use evener_core::{
+    append::{self, Appended},
     command::Change,
     context,
     id::{ClusterId, ContextId, Incarnation, Position},
+    limits::Limits,
 };
 use evener_store::{
     Disk,
     disk::{DiskImage, MemoryDisk},
 };
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -180,8 +181,20 @@ impl Backups {
 }
 
 /// Each request of a backup goes to a random node: any of them has the same files.
-impl Answers for Backups {
-    fn call(&self, request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
+impl Service for Backups {
+    fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
+        Box::pin(ask::Append(request.clone()).send(self))
+    }
+
+    fn check_current(&self) -> Result<(), ApiError> {
+        Ok(())
+    }
+
+    fn limits_in_force(&self) -> Limits {
+        Limits::SMALL
+    }
+
+    fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
         Box::pin(async move {
             let mut last = ApiError::new(&codes::NO_SERVER, "no node answered");
             let machines = &self.run.machines;
@@ -191,7 +204,7 @@ impl Answers for Backups {
                     None => self.rng.lock().pick(machines),
                 };
                 if let Some(process) = machine.process() {
-                    let answer = timeout(ANSWER_WAIT, process.engine.call(request.clone()));
+                    let answer = timeout(ANSWER_WAIT, process.engine.serve(request));
                     match process.killed.run_until_cancelled(answer).await {
                         Some(Ok(Err(error))) if error.may_repeat() => last = error,
                         Some(Ok(answer)) => return answer,
@@ -202,6 +215,15 @@ impl Answers for Backups {
             }
             Err(last)
         })
+    }
+}
+
+/// The same nodes, which get the requests of release 0.3.0.
+pub(super) struct Released(pub Backups);
+
+impl Answers for Released {
+    fn call(&self, request: Request) -> Pending<'_, Reply> {
+        self.0.call(request)
     }
 }
 

@@ -257,4 +257,6 @@ pub enum Recovery {
     FormerSource,
     /// A repeated erasure has taken the event of a restored timer.
     RestoredTimer,
+    /// All erasures of a run have filled their chunks, so that earlier releases can back them up.
+    Padded,
 }

@@ -1,7 +1,8 @@
 //! A staging cluster that runs on snapshots of all disks, with the same archive, and erases every event.
 
-use std::{sync::Arc, time::Duration};
+use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
+use evener::{codes, error::ApiError, storage::in_bucket};
 use evener_cluster::{
     Cluster,
     sim_wire::{Settings, SimNet},
@@ -11,6 +12,7 @@ use evener_core::{
     id::LogIndex,
     time::Timestamp,
 };
+use evener_store::archive::MemoryBucket;
 use tokio::{
     sync::OwnedMutexGuard,
     time::{sleep, timeout},
@@ -32,6 +34,9 @@ const NOTICE_WAIT: Duration = Duration::from_secs(30);
 
 /// The time limit of an operator's request.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
+
+/// The time limit of a backup.
+const BACKUP_WAIT: Duration = Duration::from_secs(10);
 
 impl FaultInjector {
     pub(super) async fn cloned_cluster(&mut self, voters: &Voters, exclusive: OwnedMutexGuard<()>) -> Option<()> {
@@ -62,16 +67,25 @@ impl FaultInjector {
         self.pause(2_000, 3_000).await;
         let leader = voters.leader.process()?.cluster;
         leader.state().storage.has_objects().then_some(())?;
+        let vault = Arc::new(MemoryBucket::default());
+        back_up(&voters.leader, &vault).await?.ok()?;
+        let backup = vault.objects.lock().clone();
         let (cluster, clones) = (self.cluster.clone(), self.start_clones(Some(u64::MAX)));
         cluster.machines.iter().for_each(|machine| _ = machine.kill());
+        // Before the erasure, for which a backup would wait.
+        self.pause(3_000, 4_000).await;
+        let refusal = back_up(&clones[0], &vault).await.and_then(Result::err);
         let erasing = tokio::spawn(erase_all(clones.clone()));
         sleep(cluster.config.storage.grace * 4).await;
         if missing(&cluster, &leader) > 0 {
             self.report("P1", "a copy has deleted objects of the original".into());
         }
+        if *vault.objects.lock() != backup {
+            self.report("P1", "a copy has changed the backups of the original".into());
+        }
         clones.iter().for_each(|clone| _ = clone.kill());
         cluster.machines.iter().for_each(|machine| cluster.start(machine));
-        erasing.is_finished().then_some(())
+        (erasing.is_finished() && refusal?.is(&codes::OTHER_BACKUP)).then_some(())
     }
 
     fn start_clones(&mut self, directory: Option<u64>) -> Vec<Arc<Machine>> {
@@ -90,6 +104,13 @@ impl FaultInjector {
         };
         self.cluster.members().into_iter().map(start).collect()
     }
+}
+
+/// Takes a backup that replaces all others; returns `None` if the node does not answer.
+async fn back_up(machine: &Machine, vault: &Arc<MemoryBucket>) -> Option<Result<(), ApiError>> {
+    let engine = machine.process()?.engine;
+    let backup = Box::pin(in_bucket::backup(&engine, vault.clone(), 0, Some(NonZeroUsize::MIN)));
+    Some(timeout(BACKUP_WAIT, backup).await.ok()?.map(drop))
 }
 
 fn nodes(machines: &[Arc<Machine>]) -> Vec<Cluster> {
