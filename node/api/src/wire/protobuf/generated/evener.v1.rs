@@ -130,6 +130,10 @@ pub struct AppendRequest {
     pub context: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "5")]
     pub tracking: ::core::option::Option<Tracking>,
+    /// The `basis` of the read that the conditions are from. The append fails with EV0210 if events were erased since
+    /// then, or the cluster was restored. Not allowed with timers.
+    #[prost(string, optional, tag = "6")]
+    pub basis: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Sets a timer, which appends an event later, exactly once; or cancels one.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -289,6 +293,13 @@ pub struct ReadRequest {
     /// What to do at an erased event: `fail` with EV0111, which is the default, `skip` it, or return `stubs`.
     #[prost(string, optional, tag = "16")]
     pub erased: ::core::option::Option<::prost::alloc::string::String>,
+    /// Lets the node answer without asking a majority. If it does, the answer has a `basis`, and may be out of date.
+    #[prost(bool, tag = "17")]
+    pub for_decision: bool,
+    /// Fails with EV0210 if this `basis` is out of date. A linearizable read with it that finds no event from the marker on
+    /// confirms the earlier read.
+    #[prost(string, optional, tag = "18")]
+    pub basis: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResponse {
@@ -312,6 +323,10 @@ pub struct ReadResponse {
     /// The node has applied `time_since` or `time_until`. One of an earlier version ignores them.
     #[prost(bool, tag = "7")]
     pub by_time: bool,
+    /// The read is unconfirmed. Before anyone sees a result of it, pass this to a conditional append that stores new
+    /// events, or to a read that confirms it.
+    #[prost(string, optional, tag = "8")]
+    pub basis: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// What was derived from the events of a stream, up to one of them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -799,6 +814,10 @@ pub struct Offer {
     /// The program reads only the part of an `own_stream` from `own_from` to `own_to`.
     #[prost(bool, tag = "17")]
     pub own_ranges: bool,
+    /// With `checkpoint`: deliveries may have `following` events even without `batches`. The program then calls its handler
+    /// for each, in one transaction. If that fails, the node sends those events again one at a time.
+    #[prost(bool, tag = "18")]
+    pub shares_transactions: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -1372,6 +1391,52 @@ pub mod events_client {
             req.extensions_mut().insert(GrpcMethod::new("evener.v1.Events", "Read"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Returns the first message of `Read`, at less cost. If that has no marker, continue from `next` with `Read`.
+        pub async fn read_page(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReadResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::wire::protobuf::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/evener.v1.Events/ReadPage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("evener.v1.Events", "ReadPage"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Answers each request as `ReadPage` does, one after the other. A request that fails ends the call.
+        pub async fn read_pages(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ReadRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ReadResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::wire::protobuf::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/evener.v1.Events/ReadPages",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("evener.v1.Events", "ReadPages"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Reads existing events and then new ones as they are stored, until the client cancels the call.
         pub async fn tail(
             &mut self,
@@ -1582,6 +1647,22 @@ pub mod events_server {
             &self,
             request: tonic::Request<super::ReadRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadStream>, tonic::Status>;
+        /// Returns the first message of `Read`, at less cost. If that has no marker, continue from `next` with `Read`.
+        async fn read_page(
+            &self,
+            request: tonic::Request<super::ReadRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReadResponse>, tonic::Status>;
+        /// Server streaming response type for the ReadPages method.
+        type ReadPagesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ReadResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Answers each request as `ReadPage` does, one after the other. A request that fails ends the call.
+        async fn read_pages(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ReadRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::ReadPagesStream>, tonic::Status>;
         /// Server streaming response type for the Tail method.
         type TailStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::TailResponse, tonic::Status>,
@@ -1887,6 +1968,93 @@ pub mod events_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/evener.v1.Events/ReadPage" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadPageSvc<T: Events>(pub Arc<T>);
+                    impl<T: Events> tonic::server::UnaryService<super::ReadRequest>
+                    for ReadPageSvc<T> {
+                        type Response = super::ReadResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Events>::read_page(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadPageSvc(inner);
+                        let codec = crate::wire::protobuf::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/evener.v1.Events/ReadPages" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadPagesSvc<T: Events>(pub Arc<T>);
+                    impl<T: Events> tonic::server::StreamingService<super::ReadRequest>
+                    for ReadPagesSvc<T> {
+                        type Response = super::ReadResponse;
+                        type ResponseStream = T::ReadPagesStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::ReadRequest>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Events>::read_pages(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadPagesSvc(inner);
+                        let codec = crate::wire::protobuf::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
