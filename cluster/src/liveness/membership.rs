@@ -96,7 +96,9 @@ fn eligible<'s>(me: NodeId, raft_status: &RaftStatus, state: &'s State, dead: &[
         (true, false) => Some(if dead.contains(node) { Rank::Dead } else { Rank::Absent }),
     };
     let member = |node: &NodeId| Some(Eligible { node: *node, rank: rank(node)?, zone: state.zone_of(*node) });
-    state.members.keys().filter_map(member).collect()
+    // A lost member and its successor are one machine. As two voters they could complete a pair, and both would stay.
+    let has_successor = |node: &NodeId| state.replacements.get(node).and_then(rank).is_some();
+    state.members.keys().filter(|node| !has_successor(node)).filter_map(member).collect()
 }
 
 /// Returns whether a node has the log, but for a few entries.
@@ -325,6 +327,18 @@ mod tests {
     fn the_voters_do_not_shrink_before_the_progress_of_a_live_learner_is_known() {
         let voters = |known: &[u64]| settle_with(&[1, 2, 3], &[1, 2, 3, 4], known, &[1, 2, 4], &[1, 4]).0;
         assert_eq!([voters(&[1]), voters(&[1, 4])], [[1, 2, 3], [1, 2, 4]]);
+    }
+
+    #[test]
+    fn a_successor_takes_the_place_of_a_lost_voter_although_a_learner_waits_for_a_pair() {
+        let sessions = [1, 2, 4, 5].map(|node| (NodeId(node), session(node))).into();
+        let replacements = [(NodeId(3), NodeId(5))].into();
+        let state = State { members: members(&[1, 2, 3, 4, 5]), sessions, replacements, ..State::default() };
+        for voters in [3, 5] {
+            let matched = state.sessions.keys().map(|node| (*node, Some(LogIndex(9)))).collect();
+            let status = RaftStatus { voters: (1..=voters).map(NodeId).collect(), matched, ..RaftStatus::default() };
+            assert_eq!(choose(eligible(NodeId(1), &status, &state, &[]), 5), [1, 2, 4].map(NodeId));
+        }
     }
 
     #[test]
