@@ -28,7 +28,8 @@ pub fn check(plan: &Plan, cluster: &SimCluster) {
         }
     }
     if let Some(first) = replicas.first() {
-        let history = cluster.handler_context.history.lock();
+        let mut history = cluster.handler_context.history.lock();
+        history.loans = cluster.monitor.loans();
         violations.extend(oracle::check_appends_and_reads(&history, &first.log));
         violations.extend(oracle::owner::check(&history));
         violations.extend(check_handlings(

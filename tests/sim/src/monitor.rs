@@ -1,10 +1,16 @@
 //! Checks the logs and states of the nodes during a run. The first violation ends the run, so that the trace ends near
 //! its cause.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use evener_cluster::Cluster;
-use evener_core::id::LogIndex;
+use evener_core::{
+    id::{Epoch, LogIndex, NodeId},
+    state::State,
+};
 use evener_store::{
     ChunkDisk, Disk,
     archive::{Archive, MemoryBucket},
@@ -39,6 +45,7 @@ struct Inner {
     /// The end of the committed entries that were checked, by node.
     cursors: BTreeMap<String, LogCursor>,
     violations: Vec<Violation>,
+    loans: BTreeSet<(Epoch, NodeId)>,
     disabled: bool,
 }
 
@@ -54,6 +61,7 @@ impl Monitor {
         self.check_all(&node, &disk);
         let mut applied = node.applied();
         while applied.changed().await.is_ok() {
+            self.inner.lock().loans.extend(loans(&node.state()));
             if applied.borrow().index.0.is_multiple_of(CHECK_INTERVAL_ENTRIES) {
                 self.check_new(&node, &disk);
             }
@@ -99,6 +107,12 @@ impl Monitor {
         }
     }
 
+    /// Returns the epochs of the claims that were seen to lend a sequence, each with its borrower.
+    #[must_use]
+    pub fn loans(&self) -> Vec<(Epoch, NodeId)> {
+        self.inner.lock().loans.iter().copied().collect()
+    }
+
     /// Waits for the first violation.
     pub async fn broken(&self) {
         self.broken.cancelled().await;
@@ -135,6 +149,13 @@ impl Inner {
             node.with_state(|state, applied| (applied, xxh3_64(&codec::encode_image(&state.without_erasable()))));
         self.states.check(node.name(), applied, hash)
     }
+}
+
+fn loans(state: &State) -> impl Iterator<Item = (Epoch, NodeId)> {
+    state.processors.values().flat_map(|processor| {
+        let lent = processor.set_aside.iter().filter_map(|(sequence, it)| Some((sequence, it.loan?.node)));
+        lent.filter_map(|(sequence, node)| Some((processor.share_of(sequence.hash())?.1.claim.epoch, node)))
+    })
 }
 
 /// Returns the last entry that a node has both synced and seen committed. Beyond the synced entries, its files may

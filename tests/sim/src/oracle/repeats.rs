@@ -44,7 +44,9 @@ pub fn check(history: &History, processor: &str, lends: bool, report_time_max: D
             };
             let borrower = || {
                 unused.iter().position(|(node, at)| {
-                    is_renewed && (recently.contains(at) || (*node != first.node && is_away(*node, *at)))
+                    // The renewed claim may move on before its owner handles anything.
+                    (is_renewed || (again.epoch > first.epoch && history.loans.contains(&(first.epoch, *node))))
+                        && (recently.contains(at) || (*node != first.node && is_away(*node, *at)))
                 })
             };
             // A former owner that wakes up may begin a call before it notices that its session has ended.
@@ -110,6 +112,18 @@ mod tests {
         assert_eq!(check(&history, "p", true, Duration::from_secs(5)), []);
         history.handlings.push(Handling { node: NodeId(2), ..handling_during(1, 9..9) });
         assert_eq!(check(&history, "p", true, Duration::from_secs(5)).len(), 1);
+    }
+
+    #[test]
+    fn the_next_owner_repeats_an_event_only_if_the_interrupted_node_was_a_borrower() {
+        for (borrower, expected) in [(2, 0), (4, 1)] {
+            let mut history = History::default();
+            let on = |node| Handling { epoch: Epoch(node), node: NodeId(node), ..handling_during(0, node..node) };
+            history.handlings.extend([1, 3].map(on));
+            history.interruptions.push((NodeId(2), Duration::from_secs(2)));
+            history.loans.push((Epoch(1), NodeId(borrower)));
+            assert_eq!(check(&history, "p", true, Duration::from_secs(5)).len(), expected);
+        }
     }
 
     #[test]
