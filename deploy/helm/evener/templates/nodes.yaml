@@ -79,6 +79,7 @@ spec:
               {{- $members := include "evener.members" . | int }}
               join="{{ range until $members }}{{ if . }},{{ end }}{{ $.Release.Name }}-{{ . }}.$PEERS:4751{{ end }}"
               next={{ $members }} pods=$(timeout 5 getent hosts "$PEERS" | wc -l)
+              {{- if ne (toString .Values.bootstrap) "false" }}
               # A failed lookup would hide those pods, so the one that could create a cluster waits for DNS.
               trap 'exit 1' TERM
               while [ "$pods" -eq 0 ] && [ "$EVENER_CLUSTER__BOOTSTRAP" = true ] && [ -n "$KUBERNETES_SERVICE_HOST" ] &&
@@ -87,6 +88,7 @@ spec:
                 sleep 1
                 pods=$(timeout 5 getent hosts "$PEERS" | wc -l)
               done
+              {{- end }}
               while [ "$next" -lt "$pods" ]; do
                 join="$join,{{ .Release.Name }}-$next.$PEERS:4751"
                 next=$((next + 1))
