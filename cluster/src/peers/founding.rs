@@ -125,8 +125,8 @@ impl Founding {
             if awaited.iter().any(|at| !warned.contains(*at)) {
                 tracing::warn!(
                     ?awaited,
-                    "waiting for these nodes, which may belong to a cluster or create one; if one of them does not \
-                     exist, start this node again without its address; without --join a cluster is created at once"
+                    "waiting for these nodes, which may belong to a cluster or create one; start them; remove an \
+                     address from --join only if that node never had data, or this one may create a second cluster"
                 );
                 warned.extend(awaited.into_iter().map(str::to_owned));
             }

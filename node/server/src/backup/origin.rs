@@ -66,7 +66,7 @@ impl Origin {
             };
             if let Some(difference) = self.difference(&before) {
                 let hint = "give a copy of a cluster its own directory or prefix; if the cluster itself has \
-                            moved, add --moved, or set BackupOptions::has_moved";
+                            moved, add --moved";
                 let message = format!("{target} has backups of the cluster {difference}");
                 return Err(ApiError::new(&codes::OTHER_BACKUP, message).hint(hint));
             }
