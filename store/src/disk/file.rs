@@ -1,9 +1,9 @@
 //! The real disk: a directory, a lock on it, and one thread that performs the operations in order.
 
 use std::{
-    collections::HashMap,
     fs::{self, File, OpenOptions},
     io,
+    num::NonZeroUsize,
     os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::{
@@ -15,6 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use lru::LruCache;
 use rustix::{buffer::spare_capacity, fs::FlockOperation, io::Errno};
 
 use super::{Disk, Done, Op, Space, direct::DirectFile, job_queue::JobQueue, names::sync_name, platform};
@@ -24,8 +25,8 @@ use crate::error::{Damage, OpenError};
 const UNCHECKED_READ_BYTES: usize = 64 << 10;
 /// Appends of fewer bytes are probably those of a single writer, who waits for each before the next.
 const SHORT_APPEND_BYTES: usize = 1 << 10;
-/// Files kept open. Only few are being written; old chunks are opened while they are read.
-const OPEN_FILES_MAX: usize = 128;
+/// Files kept open. One more closes the least recently used.
+const OPEN_FILES_MAX: NonZeroUsize = NonZeroUsize::new(128).expect("it is not zero");
 /// The mode of the data directory: only the owner may list and enter it.
 const DIRECTORY_MODE: u32 = 0o700;
 /// The mode of its files: only the owner may read and write them.
@@ -47,7 +48,7 @@ struct Directory {
     path: PathBuf,
     /// Whether operations are performed: a directory that is only verified must not change.
     writable: bool,
-    open: Mutex<HashMap<String, Arc<File>>>,
+    open: Mutex<LruCache<String, Arc<File>>>,
     /// The file of the last append, as long as nothing else has changed it.
     direct: Mutex<Option<DirectFile>>,
     /// Whether the file system has refused direct writes.
@@ -109,7 +110,7 @@ impl FileDisk {
     }
 
     fn directory(path: PathBuf, writable: bool, lock: Option<File>) -> Arc<Directory> {
-        let (open, direct, needs_cache) = Default::default();
+        let (open, (direct, needs_cache)) = (LruCache::new(OPEN_FILES_MAX).into(), Default::default());
         Arc::new(Directory { path, writable, open, direct, needs_cache, _lock: lock })
     }
 
@@ -368,7 +369,7 @@ impl Directory {
         if created.metadata()?.len() < preallocate {
             platform::preallocate(&created, preallocate)?;
         }
-        cache_file(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner), file, Arc::new(created));
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).put(file.into(), Arc::new(created));
         Ok(())
     }
 
@@ -386,13 +387,13 @@ impl Directory {
             }
             opened => opened?,
         });
-        cache_file(&mut cached, file, opened.clone());
+        cached.put(file.into(), opened.clone());
         Ok(opened)
     }
 
     /// Closes a file if another program has given its name to another one, which has this metadata.
     fn close_if_replaced(&self, file: &str, named: &fs::Metadata) {
-        let opened = self.open.lock().unwrap_or_else(PoisonError::into_inner).get(file).cloned();
+        let opened = self.open.lock().unwrap_or_else(PoisonError::into_inner).peek(file).cloned();
         if opened.is_some_and(|opened| opened.metadata().is_ok_and(|known| known.ino() != named.ino())) {
             self.close_file(file);
         }
@@ -400,7 +401,7 @@ impl Directory {
 
     fn close_file(&self, file: &str) {
         self.direct().take_if(|direct| direct.name == file);
-        let closed = self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(file);
+        let closed = self.open.lock().unwrap_or_else(PoisonError::into_inner).pop(file);
         // Without the lock, which the writer of the log needs: closing a removed file frees its blocks.
         drop(closed);
     }
@@ -408,13 +409,6 @@ impl Directory {
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         File::open(self.path.join(dir))?.sync_all()
     }
-}
-
-fn cache_file(cached: &mut HashMap<String, Arc<File>>, file: &str, opened: Arc<File>) {
-    if cached.len() >= OPEN_FILES_MAX {
-        cached.clear();
-    }
-    cached.insert(file.to_owned(), opened);
 }
 
 /// Returns bytes that the disk or the file system cannot read any more as damage, so that they are repaired like bytes
@@ -455,6 +449,19 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use super::*;
+
+    #[test]
+    fn one_file_too_many_closes_only_the_least_recently_used() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(folder.path()).unwrap();
+        for file in (0..=OPEN_FILES_MAX.get()).map(|nth| nth.to_string()) {
+            disk.perform(vec![Op::Create { file: file.clone(), preallocate: 1 }]).unwrap();
+            // From now on it can be read only while it stays open.
+            fs::remove_file(folder.path().join(file)).unwrap();
+            disk.read("0", 0, 1).unwrap();
+        }
+        assert!((0..=OPEN_FILES_MAX.get()).filter(|nth| disk.read(&nth.to_string(), 0, 1).is_err()).eq([1]));
+    }
 
     #[test]
     fn a_directory_is_locked_by_one_process() {

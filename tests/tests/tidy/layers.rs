@@ -56,6 +56,7 @@ pub(crate) const LAYERS: &[Layer] = &[
             "bytes",
             "crc32c",
             "hashbrown",
+            "lru",
             "parking_lot",
             "prefetch-index",
             "rustix",
