@@ -11,6 +11,8 @@ pub const CONFLICTS_TIME_MAX: Duration = Duration::from_secs(10);
 const COSTLY: Duration = Duration::from_millis(500);
 /// Batches double after this many times the duration of the last conflict, within these bounds.
 const CALM: (u32, Duration, Duration) = (20, Duration::from_secs(1), Duration::from_secs(30));
+/// How long single events share no transaction after a conflict, and after a costly one.
+const UNSHARED: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
 /// Contention lasts while there are this many conflicts with no longer gap between them than this.
 const LASTING: (u32, Duration) = (3, Duration::from_secs(45));
 
@@ -41,12 +43,14 @@ pub struct Contention {
     latest: Moment,
     /// The largest batch after the latest conflict, and the time after which it doubles.
     limit: Option<(usize, Duration)>,
+    shares_from: Moment,
 }
 
 impl Contention {
     /// Records that a transaction with so many events has ended in a conflict after this time.
     pub fn add(&mut self, now: Moment, events: usize, took: Duration) {
         let events_max = if took >= COSTLY { 1 } else { (events / 2).clamp(1, self.batch_events_max(now)) };
+        self.shares_from = self.shares_from.max(now.after(if took >= COSTLY { UNSHARED.1 } else { UNSHARED.0 }));
         self.conflicts = if now.since(self.latest) > LASTING.1 { 1 } else { self.conflicts.saturating_add(1) };
         (self.latest, self.limit) = (now, Some((events_max, (took * CALM.0).clamp(CALM.1, CALM.2))));
     }
@@ -56,6 +60,12 @@ impl Contention {
     pub fn batch_events_max(&self, now: Moment) -> usize {
         let Some((events_max, calm)) = self.limit else { return usize::MAX };
         events_max << (now.since(self.latest).as_millis() / calm.as_millis()).min(16)
+    }
+
+    /// Returns whether the events of a handler without batches may share transactions.
+    #[must_use]
+    pub fn allows_sharing(&self, now: Moment) -> bool {
+        now >= self.shares_from
     }
 
     /// Returns whether conflicts keep occurring.

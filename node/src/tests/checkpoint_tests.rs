@@ -234,3 +234,48 @@ async fn p5_a_handler_without_replays_takes_effect_once_through_resets_without_a
     let expected = (1..=10).flat_map(|account| (0..10).map(move |cents| (account, cents)));
     assert_eq!(entries(&pool).await[1..], expected.collect::<Vec<_>>());
 }
+
+#[tokio::test]
+async fn p6_waiting_events_share_a_transaction_and_a_failure_sets_only_its_own_sequence_aside() {
+    /// Stores the committed progress, which is the same for the events of one transaction.
+    async fn note(event: Credited, mut database: Checkpoint<Sqlite>) -> Result {
+        let cents = sqlx::query_scalar("SELECT max(next) FROM evener_checkpoints").fetch_one(&mut *database).await?;
+        insert(&Credited { cents, ..event }, &mut database).await?;
+        if event.account == 10 { Err(Error::set_aside("planned")) } else { Ok(()) }
+    }
+    let processor = || Processor::new("accounts").segments(1).on(note);
+    for (processor, expected) in [(processor(), 5..100), (processor().transaction_per_event(), 299..300)] {
+        let pool = database().await;
+        let node = start(processor.with_state(pool.clone()), 300).await;
+        node.caught_up("accounts").await.unwrap();
+        let (accounts, mut transactions): (Vec<_>, Vec<_>) = entries(&pool).await.into_iter().unzip();
+        transactions.dedup();
+        assert!(
+            accounts.into_iter().eq((0..10).chain(11..300)) && expected.contains(&transactions.len()),
+            "{transactions:?}"
+        );
+        assert_eq!(node.dead_letters("accounts").list().await.unwrap().len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn p6_a_shared_transaction_that_becomes_slow_is_repeated_event_by_event() {
+    static CALLS: parking_lot::Mutex<Vec<u64>> = parking_lot::Mutex::new(Vec::new());
+    async fn slow_once(event: Credited, mut database: Checkpoint<Sqlite>) -> Result {
+        let saved: i64 =
+            sqlx::query_scalar("SELECT max(next) FROM evener_checkpoints").fetch_one(&mut *database).await?;
+        let is_shared = saved.cast_unsigned() < event.account;
+        if is_shared && CALLS.lock().is_empty() {
+            tokio::time::sleep(2_100.millis()).await;
+        }
+        if is_shared || !CALLS.lock().is_empty() {
+            CALLS.lock().push(event.account);
+        }
+        insert(&event, &mut database).await
+    }
+    let pool = database().await;
+    let node = start(Processor::new("accounts").segments(1).on(slow_once).with_state(pool.clone()), 100).await;
+    node.caught_up("accounts").await.unwrap();
+    let calls = CALLS.lock().clone();
+    assert_eq!((calls[1], calls[2], entries(&pool).await.len()), (calls[0] - 1, calls[0], 100));
+}

@@ -10,8 +10,8 @@ use evener_axon::{
         meta_data_value::Data,
         streams::{
             CreateResult, CreateStreamRequest, DeleteStreamRequest, InitializationProperties, ListStreamsRequest, Open,
-            ProgressAcknowledgement, Requests, ResetStreamConfiguration, ResetStreamRequest, SequencingPolicy,
-            StreamRequest, StreamSignal, StreamStatus, UpdateStreamRequest,
+            ProgressAcknowledgement, Requests, ResetStreamConfiguration, ResetStreamRequest, SegmentError,
+            SequencingPolicy, StreamRequest, StreamSignal, StreamStatus, UpdateStreamRequest,
             persistent_stream_service_client::PersistentStreamServiceClient as Streams,
             reset_stream_configuration::Type as To, stream_request::Request, stream_signal::Type,
         },
@@ -172,6 +172,35 @@ async fn p5_an_event_that_is_not_acknowledged_blocks_its_segment_and_is_reported
     a.open.clear();
     a.acknowledge(0, CLOSED);
     assert_eq!(a.tokens(2).await, [0, 1]);
+}
+
+#[tokio::test]
+async fn p6_events_come_in_batches_and_a_stall_names_the_one_that_fails() {
+    const FAILING: i64 = 300;
+    let (nodes, channel) = Nodes::with_channel().await;
+    nodes.client("n1", "").append((0..400).map(|n| event("a", n))).await.unwrap();
+    let mut a = Consumer::open(&channel, "a", one_segment()).await;
+    let mut batches = Vec::new();
+    while batches.last() != Some(&vec![FAILING]) {
+        let mut batch = vec![a.next().await.token];
+        while let Ok(next) = tokio::time::timeout(std::time::Duration::from_millis(10), a.next()).await {
+            batch.push(next.token);
+        }
+        if batch.contains(&FAILING) {
+            a.send(Request::Error(SegmentError { segment: 0, error: "it fails".into() }));
+            while a.step().await.is_some() {}
+        } else {
+            a.acknowledge(0, batch[batch.len() - 1]);
+        }
+        batches.push(batch);
+    }
+    assert!(batches.iter().position(|batch| batch.contains(&FAILING)) < Some(100), "{batches:?}");
+    assert!(batches.into_iter().filter(|batch| !batch.contains(&FAILING)).flatten().eq(0..FAILING));
+    let names_it = |it: &evener::engine::Processor| {
+        it.segments[0].token == 300
+            && it.segments[0].reason.as_ref().is_some_and(|why| why.contains("it fails") && !why.contains("one of"))
+    };
+    nodes.cluster.wait_for(NAME, "a stall at the failing event", names_it).await;
 }
 
 #[tokio::test]

@@ -152,6 +152,21 @@ pub trait Runner: Send + Sync + 'static {
         1
     }
 
+    /// Returns whether a batch makes it handle one event after the other, in one transaction.
+    fn shares_transactions(&self) -> bool {
+        false
+    }
+
+    /// Returns the time for one attempt, if the program limits it.
+    fn deadline(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Returns whether it handles nothing of a pipeline after a failure, and does not tell which event has failed.
+    fn row_fails_whole(&self) -> bool {
+        false
+    }
+
     /// Returns how many events it takes in one call.
     fn batch_events_max(&self) -> usize {
         1

@@ -15,6 +15,7 @@ use evener_core::{
     sequence::PAYLOAD_NAME_BYTES_MAX,
 };
 use futures::{FutureExt, future::BoxFuture};
+use tokio::time::Instant;
 
 use super::{
     BATCH_EVENTS_MAX, Deadline, Delivery, Error, MissingComponent, Reset, Result, Runner, Verdict,
@@ -23,8 +24,14 @@ use super::{
     missed,
     own_stream::{Loader, Reader},
     reset::Hooks,
+    stubs,
 };
 use crate::event::LogEvent;
+
+/// After this time, a shared transaction calls no further handler, and releases its locks.
+const SHARED_CALLS_TIME_MAX: Duration = Duration::from_secs(2);
+const EMITS_WITH_CHECKPOINT: &str = "a handler with a `Checkpoint` cannot emit events, since the log and its database \
+                                     do not commit together: emit them from another processor";
 
 /// The call of a handler with an event and the state of the processor. An event that was stored as one may be several
 /// now: then it is called with the number of each, and returns whether more follow.
@@ -63,6 +70,8 @@ pub(super) struct FunctionRunner {
     hooks: Hooks<()>,
     /// The database in which the processor stores its progress, if its handlers take a `Checkpoint`.
     store: Option<Arc<dyn Store>>,
+    /// Whether waiting events share a transaction there.
+    shares: bool,
     emits_in_replay: bool,
     /// Names the sequences of events, if the processor's policy is a function.
     sequence: Option<SequenceFunction>,
@@ -111,6 +120,7 @@ impl FunctionRunner {
             hooks,
             store,
             emits_in_replay,
+            shares: false,
             sequence: None,
             decide: None,
             concurrency: 1,
@@ -178,6 +188,42 @@ impl FunctionRunner {
         })
     }
 
+    /// Sets whether waiting events share a transaction.
+    pub(super) fn sharing(self, shares: bool) -> Self {
+        Self { shares, ..self }
+    }
+
+    fn calls_for(&self, delivery: &Delivery) -> Arc<[OptionalCall]> {
+        self.by_type.get(delivery.stored.kind()).unwrap_or(&self.others).clone()
+    }
+
+    /// Calls the handlers of one event after the other.
+    fn run_in_transaction(&self, store: Arc<dyn Store>, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
+        let calls: BTreeMap<_, _> = deliveries.iter().map(|it| (it.stored.position, self.calls_for(it))).collect();
+        // Events that fail together are repeated alone.
+        let decide = self.decide.clone().filter(|_| deliveries.len() == 1);
+        let progress = deliveries[0].checkpoint.clone();
+        let call = move |deliveries: Vec<Delivery>| -> BoxFuture<'static, Result> {
+            Box::pin(async move {
+                let begun = Instant::now();
+                for (nth, delivery) in deliveries.iter().enumerate() {
+                    if nth > 0 && (begun.elapsed() > SHARED_CALLS_TIME_MAX || stubs::is_outdated(delivery)) {
+                        return Err(Error::retry("a shared transaction has taken too long, or has an erased event"));
+                    }
+                    let position = delivery.stored.position;
+                    caught("handler", call_all(&calls[&position], delivery))
+                        .await
+                        .map_err(decided(&decide, delivery))?;
+                    if delivery.emitted.verdict(position) != Verdict::Handled {
+                        return Err(Error::set_aside(EMITS_WITH_CHECKPOINT));
+                    }
+                }
+                Ok(())
+            })
+        };
+        Box::pin(async move { progress.handle(&*store, deliveries, call).await })
+    }
+
     /// Sets the runners of its components.
     pub(super) fn with_components(self, components: BTreeMap<String, Arc<Self>>) -> Self {
         Self { components, ..self }
@@ -195,31 +241,24 @@ impl Runner for FunctionRunner {
         if !self.components.is_empty() {
             return MissingComponent.run(delivery);
         }
-        let calls = self.by_type.get(delivery.stored.kind()).unwrap_or(&self.others).clone();
-        let decide = self.decide.clone();
-        let Some(store) = self.store.clone() else {
-            return Box::pin(async move {
-                let called = caught("handler", call_all(&calls, &delivery)).await;
-                called
-                    .map_err(decided(&decide, &delivery))
-                    .map_or_else(Verdict::from, |()| delivery.emitted.verdict(delivery.stored.position))
-            });
-        };
-        let progress = delivery.checkpoint.clone();
-        let call = move |mut deliveries: Vec<Delivery>| -> BoxFuture<'static, Result> {
-            Box::pin(async move {
-                let delivery = deliveries.swap_remove(0);
-                caught("handler", call_all(&calls, &delivery)).await.map_err(decided(&decide, &delivery))?;
-                match delivery.emitted.verdict(delivery.stored.position) {
-                    Verdict::Handled => Ok(()),
-                    _ => Err(Error::set_aside(
-                        "a handler with a `Checkpoint` cannot emit events, since the log and its database do not \
-                         commit together: emit them from another processor",
-                    )),
-                }
-            })
-        };
-        Box::pin(async move { progress.handle(&*store, vec![delivery], call).await })
+        if let Some(store) = self.store.clone() {
+            return self.run_in_transaction(store, vec![delivery]);
+        }
+        let (calls, decide) = (self.calls_for(&delivery), self.decide.clone());
+        Box::pin(async move {
+            let called = caught("handler", call_all(&calls, &delivery)).await;
+            called
+                .map_err(decided(&decide, &delivery))
+                .map_or_else(Verdict::from, |()| delivery.emitted.verdict(delivery.stored.position))
+        })
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        self.deadline
+    }
+
+    fn shares_transactions(&self) -> bool {
+        self.shares && self.store.is_some()
     }
 
     fn component(&self, name: &str) -> Option<Arc<dyn Runner>> {
@@ -274,13 +313,16 @@ impl Runner for FunctionRunner {
         if let Some(allowed) = self.limit(&deliveries) {
             return self.run_within(allowed, deliveries);
         }
-        let Some(BoundBatch { call, no_replay, .. }) = &self.batch else {
-            debug_assert_eq!(deliveries.len(), 1, "it takes one event at a time");
-            return self.run(deliveries.swap_remove(0));
-        };
         if let Some(unknown) = deliveries.iter().find(|delivery| !self.knows(&delivery.stored)) {
             return not_known(unknown);
         }
+        let Some(BoundBatch { call, no_replay, .. }) = &self.batch else {
+            if let Some(store) = self.store.clone().filter(|_| self.components.is_empty()) {
+                return self.run_in_transaction(store, deliveries);
+            }
+            debug_assert!(deliveries.len() == 1 || !self.components.is_empty(), "it takes one event at a time");
+            return self.run(deliveries.swap_remove(0));
+        };
         let progress = deliveries.first().map(|first| first.checkpoint.clone()).unwrap_or_default();
         deliveries.retain(|delivery| !(*no_replay && delivery.replaying));
         // A node expects a connected program to commit the progress that it was given, even without a call.

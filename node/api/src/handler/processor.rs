@@ -91,6 +91,7 @@ pub struct Processor<S = ()> {
     /// Decides about events that fail, if the program does.
     decide: Option<FailurePolicy>,
     concurrency: usize,
+    shares_transactions: bool,
     deadline: Option<Duration>,
     /// Its components, each as a processor of this name. Then it has no handlers of its own.
     components: Vec<Self>,
@@ -144,6 +145,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             stubs: false,
             sequence: None,
             decide: None,
+            shares_transactions: true,
             concurrency: 1,
             deadline: None,
             components: Vec::new(),

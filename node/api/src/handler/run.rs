@@ -1,5 +1,7 @@
 //! A run: the events that a worker passes to its handler at once, handled in one task.
 
+mod shared;
+
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     future::Future,
@@ -167,12 +169,15 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         if self.runner.batch_events_max() > 1 {
             return self.handle_batches(timer, works, attempt, emitted).await;
         }
+        if self.runner.shares_transactions() {
+            return self.handle_shared(timer, &works, attempt, emitted).await;
+        }
         // An event that fails may block the segment, so that no later one may be handled beside it.
         let stops_at_failures = self.on_error == OnError::Stop;
         if self.runner.concurrency() > 1 && !stops_at_failures {
             return self.handle_concurrently(timer, &works, attempt, emitted).await;
         }
-        if self.runner.row_max() > 1 && !stops_at_failures {
+        if self.runner.row_max() > 1 && (!stops_at_failures || self.runner.row_fails_whole()) {
             return self.handle_rows(timer, &works, attempt, emitted).await;
         }
         let (begun, mut handled, mut checked) = (Instant::now(), 0, None);
@@ -301,7 +306,9 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         while handled < works.len() && !self.is_over() && (handled == 0 || self.continues(begun.elapsed())) {
             let size = self.row_length.load(Relaxed).clamp(row_min, self.runner.row_max().max(row_min));
             // An event that is tried again is alone, since the others are not.
-            let row = self.row(&works[handled..], if attempt > 1 { 1 } else { size });
+            let fails_whole = self.runner.row_fails_whole();
+            let is_alone = attempt > 1 || (fails_whole && self.checkpoint.is_suspect(works[handled].position));
+            let row = self.row(&works[handled..], if is_alone { 1 } else { size });
             let Row { verdicts, took } = self.handle_row(timer, row, attempt).await;
             let accept = |(work, verdict): (&Work<Arc<LogEvent>>, Verdict)| {
                 let verdict = unless_unwanted(&self.host, &work.event, verdict);
@@ -310,6 +317,13 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
             let faults: Vec<Option<Fault>> = row.iter().zip(verdicts).map(accept).collect();
             if let Some(failed) = faults.iter().position(Option::is_some) {
                 let mut rest = faults.into_iter().skip(failed);
+                if fails_whole && let unhandled @ [_, _, ..] = &row[failed..] {
+                    self.checkpoint.suspect(unhandled);
+                    return Ran::until(
+                        handled + failed,
+                        rest.next().flatten().map(|it| shared::of_one_among(unhandled, it)),
+                    );
+                }
                 return Ran { handled: handled + failed, fault: rest.next().flatten(), later: rest.collect() };
             }
             let next = if faults.len() < row.len() {

@@ -344,6 +344,14 @@ impl Runner for RemoteRunner {
         self.remote.pool.programs.borrow().iter().map(|it| it.abilities.has_own_streams(&self.component)).max()
     }
 
+    fn shares_transactions(&self) -> bool {
+        self.remote.pool.programs.borrow().iter().map(|it| it.abilities.shares(&self.component)).min() == Some(true)
+    }
+
+    fn row_fails_whole(&self) -> bool {
+        self.remote.pool.programs.borrow().iter().map(|it| it.abilities.hides_failures).min() == Some(true)
+    }
+
     fn row_repeats(&self) -> bool {
         self.remote.pool.programs.borrow().iter().all(|program| program.abilities.checks_after)
     }

@@ -278,6 +278,22 @@ impl SegmentCheckpoint {
         self.database.with_contention(|contention, now| contention.batch_events_max(now))
     }
 
+    /// Returns whether single events may share a transaction now.
+    pub(in super::super) fn allows_sharing(&self) -> bool {
+        self.database.with_contention(|contention, now| contention.allows_sharing(now))
+    }
+
+    /// Records that one of these events has failed. The next claim of the segment on this node knows that too.
+    pub(in super::super) fn suspect<E>(&self, events: &[evener_core::worker::Work<E>]) {
+        let segment = self.known.lock().checkpoint.segment().name();
+        self.database.suspects.lock().add(segment, events[0].position..=events[events.len() - 1].position);
+    }
+
+    pub(in super::super) fn is_suspect(&self, event: Position) -> bool {
+        let segment = self.known.lock().checkpoint.segment().name();
+        self.database.suspects.lock().contains(segment, event)
+    }
+
     /// Returns the number of conflicts in a row, once, if the last transaction had one and is to be repeated soon.
     pub(crate) fn take_conflict(&self) -> Option<u32> {
         let mut known = self.known.lock();

@@ -99,10 +99,11 @@ impl Processor {
         }
         let request = start.create(definition).map_err(|error| Incomplete::Start(name, error.message))?;
         let (emits_in_replay, stubs) = (self.emits_in_replay, self.stubs);
+        let shares = self.shares_transactions && components.iter().all(|part| part.shares_transactions);
         let (decide, concurrency, deadline) = (self.decide.clone(), self.concurrency, self.deadline);
         let runner = |part: Self| {
             let runner = part.runner(store.clone(), emits_in_replay).of_program(criteria.clone());
-            runner.deciding(decide.clone()).concurrent(concurrency).limited(deadline)
+            runner.deciding(decide.clone()).concurrent(concurrency).limited(deadline).sharing(shares)
         };
         let runner_of = |part: Self| (part.definition.name.clone(), Arc::new(runner(part)));
         let runners = components.into_iter().map(runner_of).collect();
@@ -191,4 +192,14 @@ fn criteria(
     types.dedup();
     let item = Criterion { types: if all { Vec::new() } else { types }, tags };
     if item.is_any() { Criteria::ANY } else { Criteria(vec![item]) }
+}
+
+impl<S> Processor<S> {
+    /// Gives each event a transaction of its own. By default, waiting events of a segment share that of their
+    /// `Checkpoint`, and a failure repeats the calls for the others.
+    #[must_use]
+    pub fn transaction_per_event(mut self) -> Self {
+        self.shares_transactions = false;
+        self
+    }
 }

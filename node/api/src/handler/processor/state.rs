@@ -54,6 +54,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             stubs: self.stubs,
             sequence: self.sequence,
             decide: self.decide,
+            shares_transactions: self.shares_transactions,
             concurrency: self.concurrency,
             deadline: self.deadline,
             components: self.components.into_iter().map(|component| component.with_state(state.clone())).collect(),

@@ -230,3 +230,60 @@ async fn an_event_blocks_the_segment_only_if_no_later_one_is_done() {
     assert_eq!(kinds(&[0, 2]).await, [Some(FaultKind::Deferred), None, Some(FaultKind::Unable)]);
     assert_eq!(kinds(&[0, 1, 2]).await, [Some(FaultKind::Unable); 3]);
 }
+
+/// Handles events together, in a transaction or else in a row, and fails all of them because of the one at position 3.
+struct Together {
+    shares: bool,
+    failure: Verdict,
+    calls: Mutex<Vec<usize>>,
+}
+
+impl Together {
+    fn verdict(&self, deliveries: &[Delivery]) -> Verdict {
+        self.calls.lock().push(deliveries.len());
+        if deliveries.iter().any(|it| it.stored.position == Position(3)) {
+            self.failure.clone()
+        } else {
+            Verdict::Handled
+        }
+    }
+}
+
+impl Runner for Together {
+    fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
+        self.run_batch(vec![delivery])
+    }
+
+    fn run_batch(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
+        Box::pin(ready(self.verdict(&deliveries)))
+    }
+
+    fn run_row(&self, row: Vec<Delivery>) -> BoxFuture<'static, Row> {
+        Box::pin(ready(Row { verdicts: vec![self.verdict(&row); row.len()], took: Duration::ZERO }))
+    }
+
+    fn shares_transactions(&self) -> bool {
+        self.shares
+    }
+
+    fn row_max(&self) -> usize {
+        8
+    }
+
+    fn row_fails_whole(&self) -> bool {
+        true
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p6_events_that_fail_together_are_repeated_alone() {
+    let later = Verdict::Retry { cause: "later".into(), after: Some(Duration::from_secs(9)) };
+    for (failure, kind) in [(later, FaultKind::Retry), (Verdict::Skip { cause: "no".into() }, FaultKind::Skip)] {
+        let runner = Arc::new(Together { shares: true, failure, calls: Mutex::default() });
+        let ran = run_by(runner.clone(), 8).await;
+        assert_eq!((&runner.calls.lock()[..], ran.handled, ran.fault.unwrap().kind), (&[1, 4, 1, 1, 1][..], 3, kind));
+    }
+    let ran =
+        run_by(Arc::new(Together { shares: false, failure: Verdict::retry("no"), calls: Mutex::default() }), 8).await;
+    assert_eq!((ran.handled, ran.fault.unwrap().kind, ran.later), (1, FaultKind::Unable, vec![]), "it uses no attempt");
+}

@@ -47,6 +47,8 @@ pub(crate) struct Abilities {
     pub functions: BTreeMap<String, String>,
     /// The most events of a batch, for each component that takes batches.
     pub batches: BTreeMap<String, u32>,
+    /// Without batches, it handles several events in one transaction.
+    pub shares_transactions: bool,
     /// It can be told that a task is cancelled.
     pub cancels: bool,
     /// It has a process manager.
@@ -74,6 +76,11 @@ impl Abilities {
     /// Returns how many events a component of the program handles together.
     pub(super) fn batch_events_max(&self, component: &str) -> usize {
         self.batches.get(component).map_or(1, |events| (*events as usize).clamp(1, BATCH_EVENTS_MAX))
+    }
+
+    /// Returns whether a component of the program takes events that share a transaction.
+    pub(super) fn shares(&self, component: &str) -> bool {
+        self.shares_transactions && !self.batches.contains_key(component)
     }
 
     /// Returns whether a component of the program may have a process manager.
@@ -106,6 +113,7 @@ impl Abilities {
             {
                 Err("connected programs differ in whether they have a process manager")
             }
+            Task::Batch { component, .. } if self.shares(component) => Ok(()),
             Task::Batch { following, component, .. } if following.len() >= self.batch_events_max(component) => {
                 Err("connected programs differ in the size of their batches")
             }

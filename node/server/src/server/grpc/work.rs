@@ -119,6 +119,7 @@ async fn connect(
         cancels,
         own_streams: offer.own_streams,
         own_ranges: offer.own_ranges,
+        shares_transactions: checkpoint && offer.shares_transactions,
         hides_failures: false,
         types,
         name,

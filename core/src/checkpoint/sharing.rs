@@ -1,0 +1,63 @@
+//! Events that succeed or fail together, although their handler takes one at a time: they share a transaction, or one
+//! acknowledgement. After a failure they are handled alone, so that only the event at fault uses an attempt.
+
+use alloc::collections::BTreeMap;
+use core::{ops::RangeInclusive, time::Duration};
+
+use crate::id::{Position, SegmentId};
+
+/// The most events that share a transaction. PostgreSQL slows down beyond this many savepoints in one.
+pub const SHARED_EVENTS_MAX: usize = 64;
+/// How long such a transaction should take at most, including its wait for a worker and a connection.
+const SHARED_TIME_MAX: Duration = Duration::from_millis(500);
+/// It should also take at most one part in this many of the deadline of one event.
+const DEADLINE_PARTS: u32 = 8;
+
+/// Returns how many events the next transaction may have, after one with so many has taken this time.
+#[must_use]
+pub fn next_shared(events: usize, took: Duration, deadline: Option<Duration>) -> usize {
+    let time_max = deadline.map_or(SHARED_TIME_MAX, |deadline| SHARED_TIME_MAX.min(deadline / DEADLINE_PARTS));
+    let in_time = time_max.as_micros() * events as u128 / took.as_micros().max(1);
+    in_time.clamp(1, (4 * events).min(SHARED_EVENTS_MAX) as u128) as usize
+}
+
+/// The events of each segment that have last failed together.
+#[derive(Clone, Debug, Default)]
+pub struct Suspects(BTreeMap<SegmentId, RangeInclusive<Position>>);
+
+impl Suspects {
+    /// Records that one of these events has failed.
+    pub fn add(&mut self, segment: SegmentId, events: RangeInclusive<Position>) {
+        self.0.insert(segment, events);
+    }
+
+    /// Returns whether an event has to be handled alone.
+    #[must_use]
+    pub fn contains(&self, segment: SegmentId, event: Position) -> bool {
+        self.0.get(&segment).is_some_and(|events| events.contains(&event))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{checkpoint::Contention, time::Moment};
+
+    #[test]
+    fn a_transaction_is_bounded_in_events_and_in_time() {
+        let next = |(events, ms)| next_shared(events, Duration::from_millis(ms), None);
+        assert_eq!([(1, 0), (64, 1), (10, 1_000), (1, 9_000)].map(next), [4, SHARED_EVENTS_MAX, 5, 1]);
+        assert_eq!(next_shared(10, Duration::from_millis(50), Some(Duration::from_millis(80))), 2);
+    }
+
+    #[test]
+    fn a_conflict_ends_sharing_for_a_time_that_follows_its_cost() {
+        let at = |seconds| Moment(0).after(Duration::from_secs(seconds));
+        for (ms, pause) in [(1, 10), (1_000, 600), (9_000, 600)] {
+            let mut contention = Contention::default();
+            assert!(contention.allows_sharing(at(0)));
+            [ms, 1].into_iter().for_each(|ms| contention.add(at(0), 2, Duration::from_millis(ms)));
+            assert_eq!([pause - 1, pause].map(|seconds| contention.allows_sharing(at(seconds))), [false, true]);
+        }
+    }
+}
