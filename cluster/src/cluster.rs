@@ -5,6 +5,7 @@ mod append_batches;
 mod awaited;
 mod backup;
 mod barrier;
+mod basis;
 mod emit;
 mod erase;
 pub(crate) mod examine;

@@ -216,11 +216,19 @@ pub struct Checkpoint {
     pub index_events: usize,
     /// The memory for the filters of those files.
     pub index_filter_bytes: u64,
+    /// The memory for the cache of loads.
+    pub cache_bytes: u64,
 }
 
 impl Default for Checkpoint {
     fn default() -> Self {
-        Self { entries: 50_000, bytes: 64 << 20, index_events: PART_EVENTS, index_filter_bytes: FILTER_BYTES_MAX }
+        Self {
+            entries: 50_000,
+            bytes: 64 << 20,
+            index_events: PART_EVENTS,
+            index_filter_bytes: FILTER_BYTES_MAX,
+            cache_bytes: evener_store::load_cache::CACHE_BYTES,
+        }
     }
 }
 

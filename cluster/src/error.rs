@@ -52,6 +52,8 @@ pub enum ErrorReason {
     OlderMember,
     /// No majority of the voters agrees on the time.
     Clocks,
+    /// The load that a decision is based on is out of date.
+    Outdated,
 }
 
 /// Why a request to the cluster failed, or why its outcome is unknown.

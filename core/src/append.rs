@@ -17,7 +17,7 @@ use self::effect::Effect;
 use crate::{
     criteria::{Criteria, Criterion},
     event::{Event, EventContent},
-    id::{ContextId, Position, Revision},
+    id::{ContextId, LogIndex, Position, Revision},
     limits::{LimitExceeded, LimitName, Limits, Measured},
     tail::Tail,
     tracking::{self, Tracking},
@@ -136,6 +136,8 @@ pub struct Append<E = Event> {
     pub tracking: Option<Tracking>,
     /// What it does to timers if it is stored.
     pub timers: Option<Box<Effect>>,
+    /// The entry of its [basis](crate::basis), if it confirms a load.
+    pub loaded: Option<LogIndex>,
 }
 
 /// The positions of an append's events.
@@ -223,7 +225,7 @@ impl Append {
     pub fn new(request: Request, stamp: Stamp) -> Self {
         let Request { request, conditions, expect, events, tracking, .. } = request;
         let expect = expect.into_iter().zip(stamp.heads).collect();
-        Self { request, checked_to: stamp.checked_to, conditions, expect, events, tracking, timers: None }
+        Self { request, checked_to: stamp.checked_to, conditions, expect, events, tracking, ..Self::default() }
     }
 }
 

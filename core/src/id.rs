@@ -150,7 +150,8 @@ impl FeatureLevel {
     /// From this level on the log knows what the databases of processors have committed, what their programs have
     /// declared, and which events their versions add.
     pub const RECEIPTS: Self = Self(20);
-    /// From this level on retention spares live processes, timers can recur, and lost objects can be given up.
+    /// From this level on retention spares live processes, timers can recur, lost objects can be given up, and appends
+    /// confirm their loads.
     pub const PROCESSES: Self = Self(21);
     /// The level of this build.
     pub const CURRENT: Self = Self::PROCESSES;

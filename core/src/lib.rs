@@ -28,6 +28,7 @@ pub mod event;
 pub mod criteria;
 
 pub mod append;
+pub mod basis;
 pub mod tail;
 
 pub mod context;

@@ -44,6 +44,7 @@ use serde::{Deserialize, Serialize};
 mod access;
 mod added;
 mod advance;
+mod basis;
 mod bounds;
 mod contexts;
 mod databases;

@@ -10,6 +10,7 @@
 
 mod archived;
 mod blocks;
+mod cached;
 mod dropped;
 mod last_entries;
 mod log_event;
@@ -40,11 +41,13 @@ use crate::{
     codec::{DecodeError, take_event},
     index::{EventLocation, Index, IndexView, PROBES_MAX, Wanted},
     journal::Journal,
+    load_cache,
     payload::Payload,
 };
 
 pub use self::{
     blocks::{BLOCK_BYTES_MAX, BLOCK_EVENTS_MAX, BLOCKS_BYTES_MAX, Block, BlockEvent},
+    cached::MEMORY_EVENTS_MAX,
     log_event::LogEvent,
     packed::PackedEvents,
 };
@@ -283,7 +286,7 @@ impl EventReader {
                 low = reached;
             }
         }
-        page.assign_revisions(&self.index, query.context)?;
+        page.assign_revisions(&self.index, query.context, query.stream.is_some() && query.criteria.is_any())?;
         let (next, marker) = if query.backwards { (high, to) } else { (low, low.min(head)) };
         Ok(Page { events: page.finish(), next, marker, head, more: low < high })
     }
@@ -352,7 +355,7 @@ impl EventReader {
         }
         let mut page = Packer::default();
         self.pack(&locations, &mut page, PAGE_BYTES_MAX)?;
-        page.assign_revisions(&self.index, context)?;
+        page.assign_revisions(&self.index, context, false)?;
         Ok(page.finish().unpack()?.pop())
     }
 
@@ -466,9 +469,13 @@ impl EventReader {
         bytes_max: usize,
         mut take: impl FnMut(&EventLocation, ContextId, &[u8]) -> Result<bool, DecodeError>,
     ) -> Result<usize, ReadError> {
-        self.fetch_stored(locations, bytes_max, |location, context, event| {
+        let take = |location: &EventLocation, context, event: &[u8]| {
             take(location, context, self.index.stub(context, location.index, event).as_deref().unwrap_or(event))
-        })
+        };
+        if load_cache::is_loading() {
+            return self.fetch_cached(locations, bytes_max, take);
+        }
+        self.fetch_stored(locations, bytes_max, take)
     }
 
     /// Passes the events at `locations` to `take`, each with the context of its entry, until `take` returns that it has
@@ -533,7 +540,7 @@ impl EventReader {
 
     /// Reads the events of the first location's entry one by one, if they are a small part of it.
     fn read_few(&self, locations: &[EventLocation]) -> Option<(ContextId, Vec<Bytes>)> {
-        let index = locations.first()?.index;
+        let index = locations.first().filter(|_| !load_cache::is_from_memory())?.index;
         let wanted = locations.iter().take_while(|location| location.index == index);
         let mut entry = LongEntry::open(&self.journal, &self.index, index, wanted.clone().count())?;
         entry.context().zip(wanted.map(|location| entry.event(location)).collect())
@@ -546,7 +553,16 @@ impl EventReader {
         bytes_max: usize,
     ) -> Result<Vec<(LogIndex, Bytes)>, ReadError> {
         let Some(first) = locations.first() else { return Ok(Vec::new()) };
-        if let Some(entry) = self.last_entries.take(first.index) {
+        if load_cache::is_from_memory()
+            && let Some(frame) = self.journal.get_recent(first.index)
+        {
+            return Ok(vec![(frame.index, frame.payload)]);
+        }
+        load_cache::may_block()?;
+        // These entries may be older than a rewrite, so they must not enter the cache.
+        if !load_cache::is_loading()
+            && let Some(entry) = self.last_entries.take(first.index)
+        {
             return Ok(vec![entry]);
         }
         let mut last = first.index;

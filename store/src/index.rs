@@ -28,6 +28,7 @@ use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
 use crate::{
     codec::{DecodeError, EncodedEvent},
+    load_cache::{self, Key, LoadCache},
     payload::Payload,
 };
 
@@ -95,6 +96,8 @@ mod tests;
 
 /// The levels of files that are merged: together they have more events than a log ever will.
 const LEVELS: usize = 12;
+/// A longer append is taken for an import, and does not enter the cache.
+const DECIDED_EVENTS_MAX: usize = 16;
 
 /// The index of all contexts. Clones refer to the same index.
 #[derive(Clone, Default)]
@@ -117,6 +120,7 @@ struct Shared {
     /// Where readers of merged contexts have ended.
     cursors: Mutex<VecDeque<Cursor>>,
     hidden: hidden::Hidden,
+    cache: Arc<LoadCache>,
     /// Held while parts in memory are written.
     writing: Mutex<()>,
     /// One for each level of files: held while such files are merged or built again, which may take minutes.
@@ -242,6 +246,9 @@ impl Index {
             {
                 debug_assert_eq!(at.next.0 - first.0, append.events.len() as u64, "an append is all or nothing");
                 stored.push(IndexedAppend { first, command, events: &append.events });
+                if !append.conditions.is_empty() || !append.expect.is_empty() {
+                    self.0.cache.load(|| cache_events(index, payload, command));
+                }
             }
         }
         self.add(index, recorded, entry.context, payload, &stored)
@@ -313,6 +320,12 @@ impl Index {
             parts.heads.insert(context, Position(last.first.0 + last.events.len() as u64));
         }
         Ok(())
+    }
+
+    /// Returns the cache of loads.
+    #[must_use]
+    pub fn cache(&self) -> &Arc<LoadCache> {
+        &self.0.cache
     }
 
     /// Returns the head of a context: the position of its next event.
@@ -467,6 +480,19 @@ impl Index {
             query(older.find(|part| part.first() <= at && at < part.head()).ok_or_else(dropped)?)
         })
     }
+}
+
+/// Caches the events of a conditional append, which the next decision will load, unless they are too many for one.
+fn cache_events(entry: LogIndex, payload: &[u8], command: u32) -> Option<()> {
+    let payload = Payload::parse(payload).ok()?;
+    let events = payload.events(command as usize).ok()?.filter(|events| events.len() <= DECIDED_EVENTS_MAX)?;
+    for nth in 0..events.len() {
+        load_cache::put(
+            Key::Event(entry, command, nth as u32),
+            &[&payload.context.0.to_le_bytes(), events.bytes(nth).ok()?],
+        );
+    }
+    Some(())
 }
 
 /// Returns the number of events of a stream before the end of `within` in these parts, which begin with the oldest one.

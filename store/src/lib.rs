@@ -35,6 +35,7 @@ pub mod garbled_tail;
 pub mod heads;
 mod hollow;
 pub mod journal;
+pub mod load_cache;
 mod log;
 pub mod log_match;
 mod offsets;

@@ -19,6 +19,7 @@ use crate::{
     chunk::{CHUNK_HEADER_BYTES, chunk_file, read_written},
     disk::Disk,
     footer::{INCONSISTENT, take_frame_bytes},
+    load_cache::{self, Key},
     log::FrameOffsets,
     sealed::SealedChunk,
 };
@@ -99,10 +100,13 @@ impl SealedOffsets {
         let cached = self.directories.lock().get(chunk.hash);
         let directory = cached.map_or_else(|| self.load_directory(disk, chunk), Ok)?;
         let place = &directory[number as usize];
-        let rows = read_written(disk, chunk.first, chunk.end + u64::from(place.rows.start), place.rows.len())?;
-        if crc32c::crc32c(&rows) != place.checksum {
-            return Err(chunk.damaged_footer("the checksum of its footer does not match"));
-        }
+        let rows = load_cache::get_or_read(Key::Offsets(chunk.first, place.checksum, number as u32), || {
+            let rows = read_written(disk, chunk.first, chunk.end + u64::from(place.rows.start), place.rows.len())?;
+            if crc32c::crc32c(&rows) != place.checksum {
+                return Err(chunk.damaged_footer("the checksum of its footer does not match"));
+            }
+            Ok(rows)
+        })?;
         let (mut rest, mut end, mut bounds) = (&rows[..], place.start, vec![place.start]);
         while !rest.is_empty() {
             end = next_end(end, &mut rest).ok_or_else(|| chunk.damaged_footer(INCONSISTENT))?;

@@ -19,7 +19,7 @@ use evener_core::{
     append::{Append, Condition, Expect, Request, Stamp},
     command::{Command, Entry},
     event::{Event, EventContent},
-    id::{ContextId, Position, Revision},
+    id::{ContextId, LogIndex, Position, Revision},
     time::Timestamp,
 };
 use prefetch_index::prefetch_index;
@@ -149,12 +149,19 @@ impl EncodedCommand {
     /// Encodes the append of a checked request without copying it.
     #[must_use]
     pub fn append(request: &Request<impl EventContent>, stamp: &Stamp) -> Self {
+        Self::append_after(None, request, stamp)
+    }
+
+    /// Encodes an append that confirms a load which began after this entry.
+    #[must_use]
+    pub fn append_after(loaded: Option<LogIndex>, request: &Request<impl EventContent>, stamp: &Stamp) -> Self {
         let Request { request, conditions, expect, events, tracking, .. } = request;
         let expect: Vec<_> = expect.iter().zip(stamp.heads.iter().copied()).collect();
         let mut body = Vec::new();
         put_append(&mut body, *request, stamp.checked_to, conditions, &expect, events);
         let mut fields = Fields::default();
         put_tracking(&mut fields, tracking.as_ref());
+        versioned::put_loaded(&mut fields, loaded);
         let kind = put_fields(&mut body, 0, &fields, KIND_APPEND, 0);
         let is_own_events = conditions.is_empty() && expect.is_empty() && fields.is_empty();
         Self { kind, body: body.into(), is_own_events }
@@ -463,8 +470,8 @@ fn take_append<'p, E: From<EncodedEvent<'p>>>(body: &'p [u8], fields: &[u8]) -> 
         events.prefetch(nth + PREFETCHED_EVENTS);
         read.push(E::from(events.read(nth)?));
     }
-    let (tracking, timers) = take_append_fields(fields)?;
-    Ok(Append { request, checked_to, conditions, expect, events: read, tracking, timers })
+    let (tracking, timers, loaded) = take_append_fields(fields)?;
+    Ok(Append { request, checked_to, conditions, expect, events: read, tracking, timers, loaded })
 }
 
 /// Checks that [`take_append`] can read `body`, without keeping its events, of which there may be many.

@@ -97,6 +97,7 @@ impl AppliedState {
         };
         let index = Index::open_for(&disk, cluster, &journal, &view.state(), settings.index_filter_bytes);
         let index = index.map_err(OpenError::io("index the events of the log"))?;
+        index.cache().set_budget(settings.cache_bytes);
         let pace = Pace {
             settings,
             entries: AtomicU64::new(0),

@@ -1,9 +1,13 @@
 //! Appends: checked against the state applied here, then proposed to the log.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{
+    borrow::Cow,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use evener_core::{
     append::{self, Appended, Checked, Refusal, Request, Stamp},
+    basis::Basis,
     command::{Outcome, RefusalReason},
     context,
     event::{Event, EventContent},
@@ -17,7 +21,7 @@ use evener_store::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::{Cluster, propose::RETRY_DELAY};
+use super::{Cluster, basis::outdated, propose::RETRY_DELAY};
 use crate::{
     error::{Class, Error, ErrorReason},
     liveness::disk_reserve,
@@ -44,6 +48,19 @@ impl Cluster {
     /// After an error of [`Class::Unknown`] the events may have been stored: retry with the same ids. After any other
     /// error they were not.
     pub async fn append(&self, request: &Request<impl EventContent + Clone>) -> Result<Appended, Error> {
+        self.append_on(None, request).await
+    }
+
+    /// Appends the events of a decision, unless its [basis](Self::basis) is out of date at their place in the log.
+    ///
+    /// # Errors
+    ///
+    /// That, or those of [`append`](Self::append).
+    pub async fn append_on(
+        &self,
+        basis: Option<&Basis>,
+        request: &Request<impl EventContent + Clone>,
+    ) -> Result<Appended, Error> {
         self.check_running()?;
         let deadline = Instant::now() + self.config.proposer.deadline;
         // Rare waits are boxed: an append's future is moved several times on its way to a task, and would be
@@ -52,6 +69,11 @@ impl Cluster {
             Some(level) => level,
             None => Box::pin(self.wait_for_context(request.context, deadline)).await?,
         };
+        if basis.is_some() && level < FeatureLevel::PROCESSES {
+            // The node of the load has applied the raise of the level, unless it belongs to another cluster.
+            Box::pin(self.barrier()).await?;
+            self.check_level(FeatureLevel::PROCESSES).map_err(|_| outdated())?;
+        }
         if request.tracking.is_some() {
             self.check_level(FeatureLevel::VERSIONS)?;
         }
@@ -63,11 +85,11 @@ impl Cluster {
         if level < FeatureLevel::SOURCE_IDS {
             let bare = Box::pin(async move {
                 let events = request.events.iter().map(EventContent::to_event).map(Event::into_bare).collect();
-                self.check_and_propose(&Request { events, ..request.owned() }, deadline, None).await
+                self.check_and_propose(&Request { events, ..request.owned() }, basis, deadline, None).await
             });
             return bare.await;
         }
-        self.check_and_propose(request, deadline, None).await
+        self.check_and_propose(request, basis, deadline, None).await
     }
 
     /// Checks and proposes an append until the log has decided on it. `retry` is the entry in which the log has
@@ -75,6 +97,7 @@ impl Cluster {
     pub(super) async fn check_and_propose(
         &self,
         request: &Request<impl EventContent + Clone>,
+        basis: Option<&Basis>,
         deadline: Instant,
         mut retry: Option<LogIndex>,
     ) -> Result<Appended, Error> {
@@ -90,15 +113,20 @@ impl Cluster {
             // at its place in the log too, because history only grows.
             let is_repeated = retry.is_some();
             let unknown = |error: Error| if is_repeated { Error::unknown(error.message) } else { error };
+            // Before the check, which then finds any earlier attempt that was stored while the basis held.
+            let is_outdated = basis.is_some_and(|basis| self.state().outdates(*basis));
             let stamp = match self.check(&request, deadline).await.map_err(unknown)? {
                 Checked::Answered(appended) => return Ok(appended),
+                Checked::Passed(_) | Checked::Refused(Refusal::Ahead { .. }) if is_outdated => return Err(outdated()),
                 Checked::Refused(refusal) => return Err(refusal.into()),
                 Checked::Passed(_) if is_repeated && Instant::now() >= deadline => return Err(Refusal::Retry.into()),
                 Checked::Passed(stamp) => stamp,
             };
             // A repeated append that is already stored was answered above.
             self.check_disk()?;
-            let (index, outcomes) = self.proposer.propose(Group::append(&request, &stamp)).await?;
+            let (index, outcomes) =
+                self.proposer.propose(Group::append_after(basis.map(|it| it.applied), &request, &stamp)).await?;
+            self.barriers.answered.fetch_max(index.0, Relaxed);
             if let Some(answer) = answer_of(outcomes.into_iter().next()) {
                 return answer;
             }
@@ -167,7 +195,9 @@ impl Cluster {
     pub(crate) fn check_briefly(&self, request: &Request<impl EventContent>, limits: &Limits) -> Option<Checked> {
         // After an error, the longer check repairs the index, or fails as well.
         let past = HistorySearch::of(request.context, &self.quick_events, SHORT_CHECK_PROBES_MAX);
-        check_in(&past, limits, request).ok().flatten()
+        let check = || check_in(&past, limits, request).ok().flatten();
+        // The load of a decision has just read the same pages of the index.
+        if request.is_guarded() { self.events.cache().load(check) } else { check() }
     }
 
     /// Checks an append among the short reads, among the long ones if it takes as long as a few pages, and otherwise in

@@ -93,7 +93,7 @@ impl Cluster {
         match &append.progress {
             Progress::Unchecked => self.append(&append.request).await,
             Progress::Proposed => Err(Error::unknown("this node stopped while the proposal was under way")),
-            Progress::Retry(index) => self.check_and_propose(&append.request, deadline, Some(*index)).await,
+            Progress::Retry(index) => self.check_and_propose(&append.request, None, deadline, Some(*index)).await,
             Progress::Answered(answer) => answer.clone().map_err(|error| *error),
         }
     }

@@ -1,6 +1,9 @@
 //! Linearizable reads. Those that arrive together share one confirmation by the quorum.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use evener_core::id::LogIndex;
@@ -28,11 +31,20 @@ pub(crate) struct Barriers {
     /// The confirmation that has not begun yet, and the runtime of its task and of all its readers.
     next: Mutex<Option<(runtime::Id, Confirmation)>>,
     in_flight: Semaphore,
+    /// How many have begun.
+    count: AtomicU64,
+    /// The last entry with an append that this node has answered.
+    pub(super) answered: AtomicU64,
 }
 
 impl Default for Barriers {
     fn default() -> Self {
-        Self { next: Mutex::default(), in_flight: Semaphore::new(CONFIRMATIONS_MAX) }
+        Self {
+            next: Mutex::default(),
+            in_flight: Semaphore::new(CONFIRMATIONS_MAX),
+            count: 0.into(),
+            answered: 0.into(),
+        }
     }
 }
 
@@ -44,6 +56,9 @@ impl Cluster {
     /// No leader, or no quorum.
     pub async fn barrier(&self) -> Result<LogIndex, Error> {
         self.check_running()?;
+        if let Some(index) = self.applied_alone() {
+            return Ok(index);
+        }
         let wait = self.config.proposer.deadline;
         let deadline = Instant::now() + wait;
         let asked = async {
@@ -61,6 +76,22 @@ impl Cluster {
             }
         };
         timeout_at(deadline, asked).await.unwrap_or_else(|_| Err(Error::no_leader(wait)))
+    }
+
+    /// Returns how often this node has asked the quorum to confirm reads.
+    #[must_use]
+    pub fn read_confirmations(&self) -> u64 {
+        self.barriers.count.load(Relaxed)
+    }
+
+    /// Returns the applied mark if this node is the only member, and has applied an entry of its own term. Nobody can
+    /// have seen more then: a new member gets the log only after its admission was applied here, and each start
+    /// begins a new term.
+    fn applied_alone(&self) -> Option<LogIndex> {
+        let (mark, leadership) = (*self.applied_state.view.applied().borrow(), self.leadership.borrow().clone());
+        let leads = leadership.deciding_leader() == Some(self.me()) && leadership.term == mark.term;
+        let is_alone = || self.with_state(|state, _| self.is_own(state) && state.members.keys().eq([&self.me()]));
+        (leads && is_alone() && self.consensus.is_alone()).then_some(mark.index)
     }
 
     /// Returns a confirmation that begins after this call. An earlier one could miss an acknowledged append.
@@ -85,6 +116,7 @@ impl Cluster {
 
     async fn read_index(&self) -> Option<LogIndex> {
         let leader = self.leadership.borrow().leader?;
+        self.barriers.count.fetch_add(1, Relaxed);
         if leader == self.me() {
             return self.consensus.read_index().await.ok();
         }

@@ -47,8 +47,13 @@ impl Group {
 
     /// Returns the group of one append.
     pub(crate) fn append(request: &Request<impl EventContent>, stamp: &Stamp) -> Self {
+        Self::append_after(None, request, stamp)
+    }
+
+    /// Returns the group of an append that confirms a load which began after this entry.
+    pub(crate) fn append_after(loaded: Option<LogIndex>, request: &Request<impl EventContent>, stamp: &Stamp) -> Self {
         let events = u32::try_from(request.events.len()).unwrap_or(u32::MAX);
-        let commands = vec![EncodedCommand::append(request, stamp)];
+        let commands = vec![EncodedCommand::append_after(loaded, request, stamp)];
         // A repetition is recognized by the ids of its events.
         Self { context: request.context, events, repeatable: events > 0, commands }
     }

@@ -332,6 +332,11 @@ impl Consensus {
         }
     }
 
+    /// Returns whether its latest membership has no other node, not even one that is being removed.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.raft.metrics().borrow_watched().membership_config.membership().nodes().count() == 1
+    }
+
     /// Returns the current status.
     pub(crate) fn status(&self) -> RaftStatus {
         raft_status(&self.raft.metrics().borrow_watched())

@@ -19,7 +19,13 @@ const DROP_FAILURES_MAX: u32 = 3;
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: Cluster) {
-    let mut sweeper = Sweeper { node: &node, checkpointed: LogIndex(0), rewritten: BTreeMap::new(), settled: None };
+    let mut sweeper = Sweeper {
+        node: &node,
+        checkpointed: LogIndex(0),
+        rewritten: BTreeMap::new(),
+        blanked: Vec::new(),
+        settled: None,
+    };
     loop {
         let result = sweeper.sweep().await;
         node.rest(Duty::Sweep, result).await;
@@ -41,6 +47,8 @@ struct Sweeper<'n> {
     checkpointed: LogIndex,
     /// The round and the hash of rewritten chunks that are ahead of their records.
     rewritten: BTreeMap<LogIndex, (LogIndex, u128)>,
+    /// The own and the recorded hashes of the chunks with blanks, when the cache was last emptied.
+    blanked: Vec<(Option<u128>, u128)>,
     /// The last due entry and the sealed chunks for which nothing was left to do.
     settled: Option<(LogIndex, Vec<ChunkInfo>)>,
 }
@@ -68,6 +76,7 @@ impl Sweeper<'_> {
             let swept = self.chunks(seen.1.clone()).await;
             let (_one, disk) = (node.storage.copying.lock().await, node.disk.clone());
             node.applied_state.background.run(move || remove_unfinished(&*disk)).await?;
+            self.clear_cache().await?;
             renewed.and(swept)?;
             self.settled = Some(seen);
         }
@@ -77,6 +86,23 @@ impl Sweeper<'_> {
         });
         if is_news {
             node.report(StorageChange::Swept(node.me(), due)).await;
+        }
+        Ok(())
+    }
+
+    /// Empties the cache of loads if a chunk with blanks has changed, or its record has. An upload changes neither.
+    async fn clear_cache(&mut self) -> io::Result<()> {
+        let chunks = self.node.journal.chunks();
+        let blanked = self.node.with_state(|state, _| {
+            let version = |chunk: &ChunkInfo| {
+                Some((chunk.hash, state.storage.record(chunk.first).filter(|it| it.has_blanks)?.hash))
+            };
+            chunks.iter().filter_map(version).collect()
+        });
+        if self.blanked != blanked {
+            let cache = self.node.events.cache().clone();
+            blocking::start(move || cache.clear()).await.map_err(io::Error::other)?;
+            self.blanked = blanked;
         }
         Ok(())
     }

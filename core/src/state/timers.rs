@@ -34,6 +34,9 @@ impl State {
                 .entry(context)
                 .or_insert_with(|| Context { name: record::CONTEXT.into(), ..Context::default() });
         }
+        if append.loaded.is_some_and(|loaded| loaded < self.rewritten_at()) {
+            return Outcome::AppendRefused(Refusal::Retry);
+        }
         match append.timers.as_deref() {
             None => self.append_events(index, context, append),
             Some(Effect::Change { context: own, guard, steps }) => {

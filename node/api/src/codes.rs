@@ -179,6 +179,9 @@ codes! {
         "An aggregate is derived from all events of its types, including old ones. The payload of one of them does not \
          match the type in this program. If the meaning of an event changes, give it a new name, such as \
          `account.credited.v2`, and keep the previous variant.";
+    OUTDATED_BASIS = "EV0210" Conflict 409 "the read that a decision is based on is out of date",
+        "read from the beginning again, without `for_decision`, and decide again; `decide` does so automatically",
+        "Events were erased or dropped since that read, or the cluster was restored. Nothing is stored.";
 
     UNKNOWN_PROCESSOR = "EV0300" Invalid 404 "there is no such processor",
         "`evener processor list` (GET /processors) lists the existing ones",
@@ -355,11 +358,12 @@ codes! {
          removed member cannot be used any more; the cluster keeps all acknowledged data, and the name can be used \
          again.";
     BACKUP_DAMAGED = "EV0515" Refused 422 "a backup is damaged",
-        "use another backup; or delete the file that the message names, and back up into the same directory again",
+        "use another backup; or delete the chunk that the message names, and back up into the same directory again",
         "The bytes of a file differ from those that the backup's manifest (`backup.json`) describes, or the file is \
          missing. `evener verify DIR` lists all damage. Nothing was restored. The next backup into the directory \
          copies missing files again. A tar file is read only if it is exactly as `evener backup FILE.tar` wrote it; \
-         the directory that you extract from it is a backup, too.";
+         the directory that you extract from it is a backup, too. Never delete an `.origin` file, which keeps clones \
+         from replacing the backups: a backup of the original cluster with `--moved` repairs it.";
     NO_BACKUP = "EV0516" Refused 422 "the directory contains no usable backup",
         "use the directory that you passed to `evener backup`, or run that command again to complete the backup",
         "A backup is a directory with the manifest `backup.json`. The manifest is missing, the first backup was \
@@ -368,7 +372,8 @@ codes! {
         "use a new directory, or one that holds an earlier backup of this cluster",
         "A backup is written into a new or an empty directory, or into one with an earlier backup of the same cluster, \
          which it brings up to date. This keeps a backup from overwriting an unrelated backup or a node's data \
-         directory.";
+         directory. A clone of the cluster is refused too, and needs a directory of its own. If the cluster itself has \
+         moved, back up once with `--moved`, or with `BackupOptions::has_moved` in Rust.";
     NOT_EMPTY = "EV0518" Conflict 409 "the directory to restore into is not empty",
         "use a new or empty directory; clear this one only if an interrupted restore has filled it",
         "A backup is restored into an empty directory only, so that no data is overwritten or mixed. Nothing was \

@@ -94,6 +94,11 @@ pub struct Metrics {
     pub refused: Counter,
     /// The time from the arrival of an append to its answer.
     pub append_time: Histogram,
+    /// Loads that the cache has answered on the thread of their request, and all other loads.
+    pub(crate) cache_hits: Counter,
+    pub(crate) cache_misses: Counter,
+    pub(crate) cache_bytes: Gauge,
+    pub(crate) read_confirmations: Counter,
     /// The position of the next event.
     pub head: Gauge,
     /// The last Raft index applied here.
@@ -229,6 +234,10 @@ impl Default for Metrics {
             appended: Counter::default(),
             refused: Counter::default(),
             append_time: short_histogram(),
+            cache_hits: Counter::default(),
+            cache_misses: Counter::default(),
+            cache_bytes: Gauge::default(),
+            read_confirmations: Counter::default(),
             head: Gauge::default(),
             applied: Gauge::default(),
             durable: Gauge::default(),
@@ -280,6 +289,11 @@ impl Metrics {
         all.register("appends_refused", "appends that were refused", self.refused.clone());
         let time = "time from the arrival of an append to its answer";
         all.register_with_unit("append", time, Unit::Seconds, self.append_time.clone());
+        all.register("cache_hits", "reads of a stream or of tags that needed no file", self.cache_hits.clone());
+        all.register("cache_misses", "such reads that needed a file, or were long", self.cache_misses.clone());
+        all.register_with_unit("cache", "memory in use of store.cache_bytes", Unit::Bytes, self.cache_bytes.clone());
+        let confirmations = "times that this node has asked the quorum to confirm reads";
+        all.register("read_confirmations", confirmations, self.read_confirmations.clone());
         all.register("head", "position of the next event", self.head.clone());
         all.register("applied_index", "last Raft index applied on this node", self.applied.clone());
         all.register("durable_index", "last Raft index synced to this node's disk", self.durable.clone());

@@ -52,6 +52,7 @@ impl<E: EventContent> Append<E> {
             events: self.events.iter().map(EventContent::to_event).collect(),
             tracking: self.tracking.clone(),
             timers: None,
+            loaded: None,
         }
     }
 }

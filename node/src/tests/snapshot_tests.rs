@@ -242,6 +242,8 @@ async fn p8_a_corrupt_snapshot_is_not_used_and_all_events_are_read() {
     }
     account.save("other.v1", Position(8), &"another one").await.unwrap();
     corrupt(&disk, b"the text of the snapshot");
+    assert_eq!(account.read("text.v1").await.unwrap().events.len(), 2, "the cache has an intact copy");
+    node.running().unwrap().cluster.events().cache().clear();
     assert_eq!(found(&account.read("text.v1").await.unwrap()), (None, 10));
     assert_eq!(account.read("other.v1").await.unwrap().events.len(), 1, "an intact one is used");
 }

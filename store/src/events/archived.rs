@@ -15,6 +15,7 @@ use super::{
 use crate::{
     archive::DOWNLOADS_MAX,
     index::{EventLocation, PROBES_MAX, Selected, Wanted},
+    load_cache,
 };
 
 /// The bytes of entries after which a window ends.
@@ -36,7 +37,10 @@ impl Downloads {
         let is_consecutive = locations.is_sorted_by(|one, next| {
             one.position.next() == next.position && one.index.0.abs_diff(next.index.0) <= FETCH_GAP_MAX
         });
-        Self { later: if is_consecutive { 0 } else { locations.len() }, is_archived: false }
+        Self {
+            later: if is_consecutive || load_cache::is_from_memory() { 0 } else { locations.len() },
+            is_archived: false,
+        }
     }
 
     /// Begins the next window if `rest` has reached it. Returns the locations whose entries may be read together with

@@ -13,6 +13,7 @@ use crate::{
         checksums::{BLOCK_BYTES, LONG_PAYLOAD_BYTES},
     },
     journal::Journal,
+    load_cache::{self, Key},
     payload::locate_event,
 };
 
@@ -22,6 +23,7 @@ pub(super) const HEAD_BYTES: usize = 2 * BLOCK_BYTES;
 /// An entry, and the parts of it that were read.
 pub(super) struct LongEntry<'j> {
     journal: &'j Journal,
+    entry: LogIndex,
     /// Where its payload begins, and its length.
     start: FrameLocation,
     len: usize,
@@ -37,7 +39,7 @@ impl<'j> LongEntry<'j> {
     pub(super) fn open(journal: &'j Journal, index: &Index, entry: LogIndex, events: usize) -> Option<Self> {
         let (start, len) = journal.payload_on_disk(entry).filter(|(_, len)| len / LONG_PAYLOAD_BYTES >= events)?;
         let checksums = index.checksums(entry).ok().filter(|found| found.len() == len.div_ceil(BLOCK_BYTES))?;
-        Some(Self { journal, start, len, checksums, parts: Vec::new(), requested: Vec::new() })
+        Some(Self { journal, entry, start, len, checksums, parts: Vec::new(), requested: Vec::new() })
     }
 
     /// Returns its context, which follows its time.
@@ -48,6 +50,12 @@ impl<'j> LongEntry<'j> {
     /// Returns the bytes of an event. After `None`, a read of the whole entry tells what is wrong.
     pub(super) fn event(&mut self, location: &EventLocation) -> Option<Bytes> {
         let event = locate_event(|range| self.read(range), location.command as usize, location.nth as usize)?;
+        // With these blocks, another event of the entry takes one read. Those of the event itself would save none.
+        for (from, part) in
+            self.parts.iter().filter(|(from, part)| *from < HEAD_BYTES || from + part.len() <= event.start)
+        {
+            load_cache::put(Key::Blocks(self.entry, *from as u32, (from + part.len()) as u32), &[part]);
+        }
         self.read(event)
     }
 
@@ -83,14 +91,17 @@ impl<'j> LongEntry<'j> {
         if let Some((from, part)) = self.parts.iter().find(|(from, part)| *from <= start && end <= from + part.len()) {
             return Some(part.slice(start - from..end - from));
         }
-        let location = FrameLocation { offset: self.start.offset + from as u64, ..self.start };
-        let part = Bytes::from(self.journal.read_unchecked(location, to - from).ok()?);
-        let mut blocks = part.chunks(BLOCK_BYTES).zip(&self.checksums[from / BLOCK_BYTES..]);
-        if blocks.any(|(block, checksum)| crc32c::crc32c(block) != *checksum) {
-            return None;
-        }
+        let part =
+            load_cache::get(Key::Blocks(self.entry, from as u32, to as u32)).or_else(|| self.read_blocks(from..to))?;
         self.parts.push((from, part.clone()));
         Some(part.slice(start - from..end - from))
+    }
+
+    fn read_blocks(&self, blocks: Range<usize>) -> Option<Bytes> {
+        let location = FrameLocation { offset: self.start.offset + blocks.start as u64, ..self.start };
+        let part = self.journal.read_unchecked(location, blocks.len()).ok()?;
+        let mut checked = part.chunks(BLOCK_BYTES).zip(&self.checksums[blocks.start / BLOCK_BYTES..]);
+        checked.all(|(block, checksum)| crc32c::crc32c(block) == *checksum).then(|| part.into())
     }
 }
 

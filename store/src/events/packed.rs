@@ -179,10 +179,25 @@ impl Packer {
         self.bytes.extend_from_slice(stored.event);
     }
 
-    /// Sets the revision of each event to what the index has.
-    pub(super) fn assign_revisions(&mut self, index: &Index, context: ContextId) -> io::Result<()> {
-        let named = records(&self.bytes).map(|record| Some((stream_of(record.event)?, record.position)));
-        for (start, revision) in self.starts.iter().zip(index.revisions(context, named)?) {
+    /// Sets the revision of each event to what the index has. If they follow each other in one stream, those between the
+    /// first and the last are counted.
+    pub(super) fn assign_revisions(
+        &mut self,
+        index: &Index,
+        context: ContextId,
+        is_one_stream: bool,
+    ) -> io::Result<()> {
+        let named = || records(&self.bytes).map(|record| Some((stream_of(record.event)?, record.position)));
+        let revisions = if is_one_stream
+            && self.len() > 2
+            && let [Some(first), Some(last)] = index.revisions(context, named().step_by(self.len() - 1))?[..]
+            && first.0 + self.len() as u64 == last.0 + 1
+        {
+            (first.0..=last.0).map(|revision| Some(Revision(revision))).collect()
+        } else {
+            index.revisions(context, named())?
+        };
+        for (start, revision) in self.starts.iter().zip(revisions) {
             self.bytes[start + 8..][..8].copy_from_slice(&revision_bytes(revision));
         }
         Ok(())

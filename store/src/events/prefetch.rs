@@ -15,8 +15,12 @@ impl EventReader {
     /// Starts to load those of these events that are far from each other, unless they seem to be cached. Of long
     /// events it loads only the first ones, until they have `bytes_max`.
     pub(super) fn prefetch(&self, context: ContextId, locations: &[EventLocation], bytes_max: usize) {
+        if crate::load_cache::is_from_memory() {
+            return;
+        }
         let near = locations.chunk_by(|one, next| one.index.0.abs_diff(next.index.0) <= FETCH_GAP_MAX);
-        let alone: Vec<_> = near.filter_map(|near| (near.len() == 1).then_some(&near[0])).collect();
+        let alone: Vec<_> =
+            near.filter_map(|near| (near.len() == 1 && !Self::is_cached(&near[0])).then_some(&near[0])).collect();
         if alone.len() < PREFETCH_READS_MIN || self.journal.is_cached(alone[alone.len() / 2].index) {
             return;
         }
@@ -44,7 +48,7 @@ impl EventReader {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::{collections::HashMap, io, ops::Range, sync::Arc};
 
     use evener_core::{
@@ -64,7 +68,9 @@ mod tests {
 
     /// A disk that loads any number of pages in one step.
     #[derive(Default)]
-    struct ParallelDisk {
+    pub(in crate::events) struct ParallelDisk {
+        pub reads: Mutex<usize>,
+        pub hints: Mutex<usize>,
         disk: MemoryDisk,
         cache: Mutex<Cache>,
     }
@@ -95,17 +101,20 @@ mod tests {
         }
 
         fn read(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+            *self.reads.lock() += 1;
             let mut cache = self.cache.lock();
             cache.steps = cache.load(file, offset..offset + len as u64).max(cache.steps);
             self.disk.read(file, offset, len)
         }
 
         fn is_cached(&self, file: &str, offset: u64) -> bool {
+            *self.hints.lock() += 1;
             let cache = self.cache.lock();
             cache.loaded.get(&(file.into(), offset / 4_096)).is_some_and(|step| *step <= cache.steps)
         }
 
         fn prefetch(&self, file: &str, offset: u64, len: u64) {
+            *self.hints.lock() += 1;
             self.cache.lock().load(file, offset..offset + len);
         }
 

@@ -8,15 +8,18 @@ use std::{
     sync::{
         Arc,
         atomic::{
-            AtomicBool,
+            AtomicBool, AtomicU64,
             Ordering::{Relaxed, SeqCst},
         },
     },
 };
 
+use bytes::Bytes;
+
 use crate::{
     disk::{Disk, Op},
     error::Damage,
+    load_cache::{self, Key},
 };
 
 /// The directory of index files.
@@ -140,17 +143,31 @@ pub(super) struct PageFile {
     pub pages: u64,
     /// Whether another file may have taken its name.
     pub is_retired: AtomicBool,
+    /// Identifies it in the cache. Its name may be that of an earlier file.
+    number: u64,
 }
 
 impl PageFile {
     /// Opens a file, without reading it.
     pub(super) fn open(disk: Arc<dyn Disk>, file: String) -> io::Result<Self> {
+        static OPENED: AtomicU64 = AtomicU64::new(0);
         let len = disk.len(&file)?.ok_or(io::ErrorKind::NotFound)?;
         let pages = len / PAGE_BYTES as u64;
         if pages == 0 || len % PAGE_BYTES as u64 != 0 {
             return Err(Damage::new(&file, len, NOT_WHOLE).into());
         }
-        Ok(Self { disk, file, pages, is_retired: AtomicBool::new(false) })
+        Ok(Self { disk, file, pages, is_retired: AtomicBool::new(false), number: OPENED.fetch_add(1, Relaxed) })
+    }
+
+    /// Reads as [`read`](Self::read) does, through the cache if this is part of a load.
+    pub(super) fn look_up(&self, offset: u64, len: usize) -> io::Result<Bytes> {
+        load_cache::get_or_read(Key::Index(self.number, offset, len as u32), || self.read(offset, len))
+    }
+
+    /// Returns whether the page at an offset of the file is in the cache of this load, or in that of the system.
+    pub(super) fn is_cached(&self, offset: u64) -> bool {
+        let key = Key::Index(self.number, offset / PAGE_BYTES as u64 * CONTENT_BYTES as u64, CONTENT_BYTES as u32);
+        load_cache::get(key).is_some() || self.disk.is_cached(&self.file, offset)
     }
 
     /// Reads `len` bytes at an offset and checks every page that they are in.

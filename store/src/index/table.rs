@@ -9,6 +9,7 @@ mod fences;
 
 use std::{io, marker::PhantomData, mem, sync::Arc};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use self::fences::{Fence, Fences, Search};
@@ -255,7 +256,7 @@ impl<R: Record> Table<R> {
             first: from,
             len: to - from,
             step: 1,
-            window: Vec::new(),
+            window: Bytes::new(),
             loaded: 0,
             block: Block::default(),
         }
@@ -278,6 +279,9 @@ impl<R: Record> Table<R> {
 
     /// Starts to load the blocks in which searches for these keys begin, unless they are few or seem to be cached.
     pub(super) fn prefetch_scattered(&self, keys: impl Iterator<Item = u64>) {
+        if crate::load_cache::is_from_memory() {
+            return;
+        }
         let (mut fences, mut blocks, mut keys_of_last) = (self.fences(), Vec::new(), 0..0);
         for key in keys {
             if !keys_of_last.contains(&key) {
@@ -288,7 +292,7 @@ impl<R: Record> Table<R> {
                 blocks.push(after);
             }
         }
-        let is_cached = |after: usize| self.file.disk.is_cached(&self.file.file, self.offset_before(after));
+        let is_cached = |after: usize| self.file.is_cached(self.offset_before(after));
         if blocks.len() >= PREFETCH_READS_MIN && !is_cached(blocks[blocks.len() / 2]) {
             blocks.into_iter().for_each(|after| self.prefetch_block(after));
         }
@@ -326,7 +330,7 @@ pub(super) struct List<'t, R> {
     /// The blocks that are read at a time.
     step: usize,
     /// Their bytes.
-    window: Vec<u8>,
+    window: Bytes,
     /// The number of the first block in the window.
     loaded: usize,
     block: Block,
@@ -438,7 +442,7 @@ impl<R: Record> List<'_, R> {
         if !(self.loaded..self.loaded + held).contains(&nth) {
             let from = (nth * CONTENT_BYTES) as u64;
             let len = place.bytes.saturating_sub(from).min((self.step * CONTENT_BYTES) as u64) as usize;
-            self.window = file.read(place.offset + from, len)?;
+            self.window = file.look_up(place.offset + from, len)?;
             self.loaded = nth;
         }
         let at = (nth - self.loaded) * CONTENT_BYTES;

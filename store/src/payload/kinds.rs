@@ -60,7 +60,8 @@ use evener_core::{
 use super::{
     KIND_APPEND, KIND_EMIT, check_append, kind_of, put_append, split_emit, take_append, version_of,
     versioned::{
-        emit_fields, put_bootstrap, put_operate, put_timers, put_tracking, take_bootstrap, take_operate, unknown_field,
+        emit_fields, put_bootstrap, put_loaded, put_operate, put_timers, put_tracking, take_bootstrap, take_operate,
+        unknown_field,
     },
 };
 use crate::{
@@ -115,6 +116,7 @@ pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
         Command::Unreadable { body, .. } => out.extend_from_slice(body),
     }
     put_timers(&mut fields, command.append().and_then(|append| append.timers.as_deref()));
+    put_loaded(&mut fields, command.append().and_then(|append| append.loaded));
     put_fields(out, from, &fields, kind, version_needed(command))
 }
 

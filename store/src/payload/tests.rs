@@ -277,6 +277,7 @@ fn full_append() -> Append {
         events: vec![full, Event::default(), binary],
         tracking: None,
         timers: None,
+        loaded: None,
     }
 }
 

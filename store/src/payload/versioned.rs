@@ -9,6 +9,7 @@
 //! | `Bootstrap` | 1 | limits after the first 26, each as its number and its value, two varints |
 //! | `Append` | 1 | the position of a source to record, a varint, and the source, UTF-8 |
 //! | `Append`, `Emit` | 2 | the effect on timers, encoded by [`codec`](crate::codec) |
+//! | `Append` | 3 | the entry of its basis, a varint |
 //! | `Operate` | 1 | the principal, UTF-8 |
 //! | | 2 | limits of `SetLimits`, as above |
 //! | | 3 | how many events of a segment are handled at the same time, a varint: of `Create` if it is not 1, of `Edit` |
@@ -17,7 +18,7 @@ use evener_core::{
     backoff::Backoff,
     command::{Admit, Bootstrap, Change, LetterChange, Operate, Selection},
     criteria::Criteria,
-    id::{ClusterId, ContextId, NodeId, Position, SegmentId, Term},
+    id::{ClusterId, ContextId, LogIndex, NodeId, Position, SegmentId, Term},
     letter::LetterEdit,
     limits::Limits,
     principal::Principal,
@@ -46,6 +47,7 @@ const APPEND: &str = "an append";
 const BOOTSTRAP_LIMITS: u32 = 1;
 const APPEND_TRACKING: u32 = 1;
 const APPEND_TIMERS: u32 = 2;
+const APPEND_LOADED: u32 = 3;
 const OPERATE_PRINCIPAL: u32 = 1;
 const OPERATE_LIMITS: u32 = 2;
 const OPERATE_CONCURRENCY: u32 = 3;
@@ -201,6 +203,15 @@ pub(super) fn put_timers(fields: &mut Fields, effect: Option<&Effect>) {
     }
 }
 
+/// Adds the entry of its basis to the fields of an append.
+pub(super) fn put_loaded(fields: &mut Fields, loaded: Option<LogIndex>) {
+    if let Some(loaded) = loaded {
+        let mut bytes = Vec::new();
+        varint::encode(loaded.0, &mut bytes);
+        fields.put(APPEND_LOADED, &bytes);
+    }
+}
+
 /// Returns the fields of emitted events, which have none of those of an append but the effect on timers.
 pub(super) fn emit_fields(fields: &[u8]) -> Result<&[u8], DecodeError> {
     for field in fields_of(APPEND, fields) {
@@ -212,10 +223,12 @@ pub(super) fn emit_fields(fields: &[u8]) -> Result<&[u8], DecodeError> {
     Ok(fields)
 }
 
-/// Reads the position of a source and the effect on timers from the fields of an append.
-pub(super) fn take_append_fields(fields: &[u8]) -> Result<(Option<Tracking>, Option<Box<Effect>>), DecodeError> {
+type AppendFields = (Option<Tracking>, Option<Box<Effect>>, Option<LogIndex>);
+
+/// Reads the fields of an append.
+pub(super) fn take_append_fields(fields: &[u8]) -> Result<AppendFields, DecodeError> {
     let broken = || DecodeError::Invalid { what: APPEND, cause: "the position of its source is malformed".into() };
-    let (mut tracking, mut timers) = (None, None);
+    let (mut tracking, mut timers, mut loaded) = (None, None, None);
     for field in fields_of(APPEND, fields) {
         match field? {
             (APPEND_TRACKING, mut bytes) => {
@@ -223,11 +236,16 @@ pub(super) fn take_append_fields(fields: &[u8]) -> Result<(Option<Tracking>, Opt
                 let source = std::str::from_utf8(bytes).map_err(|_| broken())?.to_owned();
                 tracking = Some(Tracking { source, position });
             }
+            (APPEND_LOADED, mut bytes) => {
+                let malformed = || DecodeError::Invalid { what: APPEND, cause: "its basis is malformed".into() };
+                loaded =
+                    Some(LogIndex(varint::decode(&mut bytes).ok().filter(|_| bytes.is_empty()).ok_or_else(malformed)?));
+            }
             (APPEND_TIMERS, bytes) => timers = Some(Box::new(crate::codec::take("the timers of an append", bytes)?)),
             (tag, _) => return Err(unknown_field(APPEND, tag)),
         }
     }
-    Ok((tracking, timers))
+    Ok((tracking, timers, loaded))
 }
 
 /// Writes the body of an operator's change, and the fields that version 0 does not have.

@@ -34,7 +34,8 @@ pub(crate) fn commands() -> Vec<Command> {
         LiveChange::Plain(ProcessorId(3)),
     ];
     let storage = live.map(StorageChange::Live).into_iter().chain(of_losses()).map(Command::Storage);
-    appends.into_iter().chain(storage).chain([Command::RaiseLevel(FeatureLevel::PROCESSES)]).collect()
+    let decided = Command::Append(Append { loaded: Some(LogIndex(7)), ..Append::default() });
+    appends.into_iter().chain(storage).chain([Command::RaiseLevel(FeatureLevel::PROCESSES), decided]).collect()
 }
 
 fn of_losses() -> impl Iterator<Item = StorageChange> {

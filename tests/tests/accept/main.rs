@@ -20,6 +20,7 @@ mod curves;
 mod damage;
 mod databases;
 mod deadlines;
+mod decisions;
 mod demo;
 mod directories;
 mod edits;

@@ -35,7 +35,8 @@ async fn p10_a_condition_beyond_the_budget_is_refused_until_it_has_a_later_marke
 async fn p3_an_append_whose_second_check_fails_has_an_unknown_outcome() {
     let cluster = tagged(|config| config.searches.condition_probes_max = 50_000).await;
     let (node, request) = (&cluster.nodes[&1], guarded(5_000, 100, 0));
-    let answer = node.check_and_propose(&request, Instant::now() + TEST_TIMEOUT, Some(node.status().applied)).await;
+    let answer =
+        node.check_and_propose(&request, None, Instant::now() + TEST_TIMEOUT, Some(node.status().applied)).await;
     assert_eq!(answer.unwrap_err().class, Class::Unknown, "the first attempt may be stored");
 }
 

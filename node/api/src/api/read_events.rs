@@ -1,5 +1,7 @@
 //! A read or a tail with all its options.
 
+use evener_core::basis::Basis;
+
 use super::{Erased, Page, PageSize, Read, TimeRange, history::History};
 use crate::{error::ApiError, event::PackedEvents};
 
@@ -21,6 +23,10 @@ pub struct ReadEvents {
     pub history: Option<History>,
     /// The most that a page has.
     pub size: PageSize,
+    /// Whether the node may skip the quorum, and return a basis instead.
+    pub for_decision: bool,
+    /// The basis of an earlier read, which must still hold.
+    pub confirms: Option<Basis>,
 }
 
 impl ReadEvents {
@@ -34,6 +40,8 @@ impl ReadEvents {
             erased: Erased::Fail,
             history: None,
             size: PageSize::SMALL,
+            for_decision: false,
+            confirms: None,
         }
     }
 
@@ -71,7 +79,7 @@ impl ReadEvents {
     #[must_use]
     pub fn to_fetch(&self) -> Self {
         let read = self.erased.to_fetch(&self.read, self.times);
-        Self { is_tail: self.is_tail, size: self.size, ..Self::read(read).with_stubs() }
+        Self { is_tail: self.is_tail, size: self.size, confirms: self.confirms, ..Self::read(read).with_stubs() }
     }
 
     /// Returns the events of a page that the reader wants.

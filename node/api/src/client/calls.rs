@@ -49,9 +49,10 @@ impl Client {
         server: &str,
         until: Option<Instant>,
         request: &ReadEvents,
+        may_be_short: bool,
     ) -> Result<(Connection, PageStream), ApiError> {
         let mut connection = self.connection(server, until).await?;
-        let begun = timeout(ATTEMPT_TIMEOUT, connection.read(request));
+        let begun = timeout(ATTEMPT_TIMEOUT, connection.read(request, may_be_short));
         let pages = self.call_begun(server, self.answer_until(server, until, Verb::Read, begun).await).await?;
         self.servers.mark_answered(server);
         Ok((connection, pages))

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use evener_core::{append::Appended, id::Position};
+use evener_core::{append::Appended, basis::Basis, id::Position};
 use futures::{FutureExt, StreamExt, channel::mpsc};
 use http_body_util::{Full, StreamBody};
 use hyper::{
@@ -66,8 +66,15 @@ pub(crate) struct Connection {
     bearer: Option<HeaderValue>,
     sender: SendRequest<Body>,
     /// The call `AppendStream`, which stays open between batches.
-    appends: Option<(mpsc::UnboundedSender<Bytes>, Streaming<AppendStreamResponse>)>,
+    appends: Option<OpenCall<AppendStreamResponse>>,
+    /// The call `ReadPages`, which stays open between reads.
+    reads: Option<OpenCall<ReadResponse>>,
+    /// Whether the server has refused that call, as earlier versions do.
+    lacks_read_pages: bool,
 }
+
+/// The requests and the answers of a call.
+type OpenCall<M> = (mpsc::UnboundedSender<Bytes>, Streaming<M>);
 
 impl Connection {
     /// Connects to the server with this URL.
@@ -87,6 +94,8 @@ impl Connection {
             bearer,
             sender,
             appends: None,
+            reads: None,
+            lacks_read_pages: false,
         })
     }
 
@@ -98,17 +107,22 @@ impl Connection {
     /// Returns whether the server is not known to have closed it since its last use.
     pub(crate) fn is_open(&mut self) -> bool {
         let has_ended = self.appends.as_mut().is_some_and(|(_, answers)| answers.next().now_or_never().is_some());
+        self.reads.take_if(|(_, answers)| answers.next().now_or_never().is_some());
         !has_ended && !self.sender.is_closed()
     }
 
     /// Starts the stream of appends, unless it is open. A failure has no effect on the log.
     pub(crate) async fn begin_appends(&mut self) -> Result<(), CallError> {
         if self.appends.is_none() {
-            let (batches, sent) = mpsc::unbounded();
-            let body = StreamBody::new(sent.map(|batch| Ok::<_, Infallible>(Frame::data(batch))));
-            self.appends = Some((batches, Box::pin(self.call("AppendStream", Body::new(body))).await?));
+            self.appends = Some(Box::pin(self.open_call("AppendStream")).await?);
         }
         Ok(())
+    }
+
+    async fn open_call<M: Message + Default + 'static>(&mut self, method: &str) -> Result<OpenCall<M>, CallError> {
+        let (requests, sent) = mpsc::unbounded();
+        let body = StreamBody::new(sent.map(|messages| Ok::<_, Infallible>(Frame::data(messages))));
+        Ok((requests, self.call(method, Body::new(body)).await?))
     }
 
     /// Sends `count` [encoded appends](requests::append), and returns the answer to each.
@@ -142,12 +156,28 @@ impl Connection {
         Ok(answers)
     }
 
-    /// Starts a read, or a tail.
-    pub(crate) async fn read(&mut self, request: &ReadEvents) -> Result<PageStream, CallError> {
+    /// Starts a read, or a tail. One that `may_be_short` ends after its first page, which saves a call.
+    pub(crate) async fn read(&mut self, request: &ReadEvents, may_be_short: bool) -> Result<PageStream, CallError> {
         let ReadEvents { is_tail, times, history, .. } = *request;
-        let (request, history) = (Body::new(Full::new(requests::read(request))), history.unwrap_or_default());
-        let pages = self.call(if is_tail { "Tail" } else { "Read" }, request).await?;
-        Ok(PageStream { pages, is_tail, by_time: times.is_bounded(), history })
+        let (request, history) = (requests::read(request), history.unwrap_or_default());
+        let only = if may_be_short { self.read_page(request.clone()).await? } else { None };
+        let pages = match only {
+            Some(_) => None,
+            None => Some(self.call(if is_tail { "Tail" } else { "Read" }, Body::new(Full::new(request))).await?),
+        };
+        Ok(PageStream { pages, only, is_tail, by_time: times.is_bounded(), history, basis: None })
+    }
+
+    /// Returns the first page of a read, unless the server does not take it this way.
+    async fn read_page(&mut self, request: Bytes) -> Result<Option<ReadResponse>, CallError> {
+        if self.reads.is_none() && !self.lacks_read_pages {
+            self.reads = Box::pin(self.open_call("ReadPages")).await.ok();
+            self.lacks_read_pages = self.reads.is_none();
+        }
+        let Some((requests, answers)) = &mut self.reads else { return Ok(None) };
+        // If the call has ended, its answers say why.
+        let _ = requests.unbounded_send(request);
+        Ok(answers.message().await?)
     }
 
     /// Calls a method of `Events`, and waits until its answer begins.
@@ -177,19 +207,33 @@ impl Connection {
 /// The answer to a read or a tail.
 pub(crate) struct PageStream {
     /// A `TailResponse` has fields of a `ReadResponse`, with the same numbers.
-    pages: Streaming<ReadResponse>,
+    pages: Option<Streaming<ReadResponse>>,
+    /// The page of an answer that has no call of its own.
+    only: Option<ReadResponse>,
     is_tail: bool,
     /// Whether the request selects by producers' times, which earlier versions ignore.
     by_time: bool,
     /// The history of the last page. Earlier versions send none.
     pub history: History,
+    /// The basis of the last page, if it is unconfirmed.
+    pub basis: Option<Basis>,
 }
 
 impl PageStream {
+    /// Returns whether it has only the first page of its read.
+    pub(crate) const fn is_short(&self) -> bool {
+        self.pages.is_none()
+    }
+
     /// Returns the next page; `None` if the call has ended. Each page of a tail counts as an end.
     pub(crate) async fn next(&mut self) -> Result<Option<Page<PackedEvents>>, CallError> {
-        let Some(page) = self.pages.message().await? else { return Ok(None) };
-        let ReadResponse { events, next, marker, snapshot, packed_events, history, by_time } = page;
+        let page = match &mut self.pages {
+            Some(pages) => pages.message().await?,
+            None => self.only.take(),
+        };
+        let Some(page) = page else { return Ok(None) };
+        let ReadResponse { events, next, marker, snapshot, packed_events, history, by_time, basis } = page;
+        self.basis = values::basis(basis.as_deref()).map_err(CallError::Refused)?;
         if self.by_time && !by_time {
             let error = ApiError::new(&codes::NOT_YET, "the server cannot select events by their time");
             return Err(CallError::Refused(error.hint("upgrade it")));

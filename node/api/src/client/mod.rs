@@ -32,6 +32,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use evener_core::{
     append::{self, Appended},
+    basis::Basis,
     id::{ContextId, Position},
     limits::Limits,
 };
@@ -161,7 +162,17 @@ impl Client {
     /// Appends, and retries as long as that may help. An append without conditions is sent in a batch with the other
     /// waiting ones of this client; one with conditions is sent alone, since checking them may take long.
     pub fn append(&self, request: &append::Request) -> impl Future<Output = Result<Appended, ApiError>> + use<'_> {
-        self.append_encoded(requests::append(request), !request.conditions.is_empty())
+        self.append_on(None, request)
+    }
+
+    /// Appends the events of a decision.
+    #[doc(hidden)]
+    pub fn append_on(
+        &self,
+        basis: Option<Basis>,
+        request: &append::Request,
+    ) -> impl Future<Output = Result<Appended, ApiError>> + use<'_> {
+        self.append_encoded(requests::append_on(basis, request), !request.conditions.is_empty())
     }
 
     async fn append_encoded(&self, message: Bytes, has_conditions: bool) -> Result<Appended, ApiError> {

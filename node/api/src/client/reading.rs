@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use evener_core::id::Position;
+use evener_core::{basis::Basis, id::Position};
 use tokio::time::timeout;
 
 use super::{
@@ -49,6 +49,9 @@ pub struct Reading {
     is_finished: bool,
     /// The lines of the last page that were not returned yet.
     lines: VecDeque<Line>,
+    /// Whether the next page is the first one of a load, and probably the only one.
+    may_be_short: bool,
+    basis: Option<Basis>,
 }
 
 impl Reading {
@@ -65,6 +68,8 @@ impl Reading {
             newest_end: Position(0),
             is_finished: false,
             lines,
+            may_be_short: false,
+            basis: None,
         }
     }
 
@@ -87,6 +92,20 @@ impl Reading {
     pub fn erased(mut self, erased: Erased) -> Self {
         self.request.erased = erased;
         self
+    }
+
+    /// Makes it a load. If that has more than one page, it may include events that were appended meanwhile.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn short(self, may_be_short: bool) -> Self {
+        Self { may_be_short, ..self }
+    }
+
+    /// Returns the basis of the first page, if that is unconfirmed.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn basis(&self) -> Option<Basis> {
+        self.basis
     }
 
     /// Returns the history that the positions so far belong to.
@@ -125,6 +144,9 @@ impl Reading {
                     }
                     self.retries = None;
                     self.advance_past(&mut page);
+                    if let Some((connection, _)) = self.stream.take_if(|(_, pages)| pages.is_short()) {
+                        self.client.pool.put(connection);
+                    }
                     return Ok(Some(page));
                 }
                 Ok(None) if self.request.is_tail => self.disconnected("the stream of events ended"),
@@ -155,7 +177,7 @@ impl Reading {
 
     /// Returns the next page of the open stream; `None` if it has ended.
     async fn next_page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
-        let Self { client, request, server, stream, retries, .. } = self;
+        let Self { client, request, server, stream, retries, may_be_short, basis, .. } = self;
         let (read, tail) = (&request.read, request.is_tail);
         if tail && (read.backwards || read.until.is_some() || read.snapshot.is_some()) {
             let why = "a tail has no `until` and no `snapshot`, and is not `backwards`: read the events instead";
@@ -170,7 +192,7 @@ impl Reading {
             Some(open) => open,
             None => {
                 *server = client.servers.current();
-                stream.insert(Box::pin(client.read_from(server, until, request)).await?)
+                stream.insert(Box::pin(client.read_from(server, until, request, *may_be_short)).await?)
             }
         };
         let page = timeout(ATTEMPT_TIMEOUT, pages.next());
@@ -178,7 +200,7 @@ impl Reading {
             Some(_) => client.answer_until(server, until, Verb::Read, page).await,
             None => client.answer_of(server, if tail { TAIL_CHECK_AFTER } else { CHECK_AFTER }, page).await,
         };
-        request.history = Some(pages.history);
+        (request.history, *basis) = (Some(pages.history), basis.or(pages.basis));
         client.result_of(server, Verb::Read, waited)
     }
 
@@ -196,6 +218,8 @@ impl Reading {
 
     /// Records a page that was seen: another server continues after it.
     fn advance_past(&mut self, page: &mut Page<PackedEvents>) {
+        // Another call may reach a node that is behind the basis, so the rest is linearizable.
+        (self.may_be_short, self.request.for_decision) = (false, false);
         let read = &mut self.request.read;
         if read.backwards {
             read.to = Some(page.next);

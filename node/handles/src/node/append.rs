@@ -4,6 +4,7 @@ use std::future::IntoFuture;
 
 use evener_core::{
     append::{Appended, Condition, Expect, Expected, Request},
+    basis::Basis,
     criteria::Criteria,
     id::{ContextId, Position, Revision},
     timer::TimerChange,
@@ -31,6 +32,8 @@ pub struct Append {
     stream: Option<String>,
     request: Request,
     timers: Vec<TimerChange>,
+    /// The load that it confirms.
+    pub(super) basis: Option<Basis>,
     error: Option<ApiError>,
 }
 
@@ -93,7 +96,14 @@ impl Append {
     }
 
     pub(super) fn raw(node: Node, events: Vec<RawEvent>) -> Self {
-        Self { node, stream: None, request: Request { events, ..Request::default() }, timers: Vec::new(), error: None }
+        Self {
+            node,
+            stream: None,
+            request: Request { events, ..Request::default() },
+            timers: Vec::new(),
+            basis: None,
+            error: None,
+        }
     }
 
     /// Fails with `EV0201` unless the stream is at this revision. The default is [`Any`].
@@ -199,8 +209,9 @@ impl IntoFuture for Append {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { node, request, timers, error, .. } = self;
+        let Self { node, request, timers, basis, error, .. } = self;
         if !timers.is_empty() {
+            debug_assert!(basis.is_none(), "an append with timers confirms no load");
             let request = error.map_or_else(|| TimedAppend { append: request, timers }.prepared(), Err);
             return Box::pin(async move { node.get(request?).await.map(Into::into) });
         }
@@ -210,12 +221,12 @@ impl IntoFuture for Append {
             let (inner, begun) = (&*node.0, Instant::now());
             // Other stores would refuse a retry that has another trace context.
             if trace::is_on() && (node.is_client() || node.is_embedded()) {
-                return Box::pin(node.append_traced(request, begun)).await;
+                return Box::pin(node.append_traced(request, basis, begun)).await;
             }
             // Only inline handlers need the events once they are encoded.
             let is_needed = !inner.inline.is_empty();
             if let Some(client) = inner.client.as_ref().filter(|_| !is_needed) {
-                let sent = Box::pin(client.append(&request));
+                let sent = Box::pin(client.append_on(basis, &request));
                 drop(request);
                 return sent.await;
             }
@@ -227,20 +238,25 @@ impl IntoFuture for Append {
                 drop(request);
                 return match started.await {
                     Ok(appended) => Ok(appended),
-                    Err(failed) => Box::pin(node.append_prepared(&failed.0, begun, Some(&failed.1))).await,
+                    Err(failed) => Box::pin(node.append_prepared(&failed.0, None, begun, Some(&failed.1))).await,
                 };
             }
             cloudevent::identify_append(&mut request);
-            Box::pin(node.append_prepared(&request, begun, None)).await
+            Box::pin(node.append_prepared(&request, basis, begun, None)).await
         })
     }
 }
 
 impl Node {
-    async fn append_traced(&self, mut request: Request, begun: Instant) -> Result<Appended, ApiError> {
+    async fn append_traced(
+        &self,
+        mut request: Request,
+        basis: Option<Basis>,
+        begun: Instant,
+    ) -> Result<Appended, ApiError> {
         cloudevent::identify_append(&mut request);
         let span = AppendSpan::begin(None, &mut request, &self.0.service.limits_in_force());
-        let answer = self.append_prepared(&request, begun, None).await;
+        let answer = self.append_prepared(&request, basis, begun, None).await;
         span.end(&answer);
         answer
     }
@@ -249,11 +265,17 @@ impl Node {
     pub(super) async fn append_prepared(
         &self,
         request: &Request,
+        basis: Option<Basis>,
         begun: Instant,
         failed: Option<&ApiError>,
     ) -> Result<Appended, ApiError> {
         let mut failed = failed.map(|error| future::err(error.clone()).boxed());
-        let attempt = || failed.take().unwrap_or_else(|| self.0.service.append(request));
+        let send = || match (basis, &self.0.client, &self.0.running) {
+            (Some(_), Some(client), _) => client.append_on(basis, request).boxed(),
+            (Some(basis), _, Some(running)) => running.append_on(basis, request),
+            _ => self.0.service.append(request),
+        };
+        let attempt = || failed.take().unwrap_or_else(send);
         self.0.inline.wait(request, self.retrying_since(begun, attempt).await?).await
     }
 }

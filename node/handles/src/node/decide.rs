@@ -1,17 +1,22 @@
 //! Decisions: the node reads the events that a decision is based on, calls the function that decides, and appends the
 //! resulting events on the condition that no others were added to the basis. If some were, it reads them and decides
 //! again.
+//!
+//! The first read does not ask the quorum, because the append confirms it. Any other outcome is confirmed by a read.
 
 mod of_stream;
 mod of_tags;
 mod turns;
 
-use std::future::{Future, IntoFuture};
+use std::{
+    future::{Future, IntoFuture},
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
-use evener_core::{append::Appended, id::Position};
+use evener_core::{append::Appended, basis::Basis as Unconfirmed, id::Position};
 use futures::future::join;
 
-use super::{Append, Node};
+use super::{Append, Node, read::Confirmed};
 use crate::{
     aggregate::{Decision, DecisionError, Timed},
     codes,
@@ -29,10 +34,19 @@ pub(super) use turns::Turns;
 /// is practically never needed.
 pub const DECISION_ATTEMPTS_MAX: u32 = 32;
 
+/// The result of reading new events.
+pub(super) struct Update {
+    has_changed: bool,
+    unconfirmed: Option<Unconfirmed>,
+}
+
 /// What a decision is based on, as far as it is read.
 pub(super) trait Basis: Send {
     /// Reads the events that were appended since the last call.
-    fn update(&mut self, node: &Node) -> impl Future<Output = Result<(), ApiError>> + Send;
+    fn update(&mut self, node: &Node, confirmed: Confirmed) -> impl Future<Output = Result<Update, ApiError>> + Send;
+
+    /// Forgets all that was read.
+    fn clear(&mut self);
 
     /// Returns the position up to which everything is read.
     fn marker(&self) -> Position;
@@ -54,15 +68,24 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
     decide: impl Fn(&B) -> D,
 ) -> Result<Appended, DecisionError<D::Refusal>> {
     let (mut attempts, mut turn) = (0, None);
+    let mut unconfirmed = load(node, &mut basis).await?;
     loop {
-        basis.update(node).await?;
-        let Timed { events, timers, .. } = decide(&basis).into_timed().map_err(DecisionError::Refused)?;
+        // A refusal need not be `Send`, so it cannot wait for the confirmation. It is made again after that.
+        let decided = match unconfirmed {
+            None => Some(decide(&basis).into_timed().map_err(DecisionError::Refused)?),
+            Some(_) => catch_unwind(AssertUnwindSafe(|| decide(&basis).into_timed().ok())).ok().flatten(),
+        };
+        let confirms = decided.as_ref().is_some_and(|it| !it.events.is_empty() && it.timers.is_empty());
+        let has_changed = unconfirmed.is_some() && !confirms && catch_up(node, &mut basis, unconfirmed.take()).await?;
+        let Some(Timed { events, timers, .. }) = decided.filter(|_| !has_changed) else { continue };
         if events.is_empty() && timers.is_empty() {
             let marker = basis.marker();
             return Ok(Appended { first: marker, next: marker, repeated: false });
         }
-        let append = timers.into_iter().fold(basis.append(node, events)?, Append::timer);
-        let (appended, ()) = join(append.into_future(), basis.save_snapshot(node)).await;
+        let appended = match basis.append(node, events) {
+            Ok(append) => store(node, &mut basis, unconfirmed, timers.into_iter().fold(append, Append::timer)).await,
+            Err(error) => Err(error),
+        };
         attempts += 1;
         match appended {
             Err(conflict) if is_conflict(&conflict) && attempts < DECISION_ATTEMPTS_MAX => {
@@ -70,17 +93,74 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
                 if turn.is_none() && !inline::runs() {
                     turn = Some(node.0.turns.wait(basis.contended(&conflict)).await);
                 }
+                catch_up(node, &mut basis, unconfirmed.take()).await?;
             }
             Err(conflict) if is_conflict(&conflict) => {
                 let tried = format!("decided {attempts} times, and others appended first each time");
                 return Err(conflict.doing(tried).into());
+            }
+            // Only an outdated state may have led to events that cannot be stored.
+            Err(error) if unconfirmed.is_some() && is_about_events(&error) => {
+                if !catch_up(node, &mut basis, unconfirmed.take()).await? {
+                    return Err(error.into());
+                }
             }
             appended => return Ok(appended?),
         }
     }
 }
 
+/// Reads all events, if possible without the quorum.
+async fn load(node: &Node, basis: &mut impl Basis) -> Result<Option<Unconfirmed>, ApiError> {
+    // A panic about an outdated state could not be taken back.
+    let confirmed = if cfg!(panic = "abort") { Confirmed::Now(None) } else { Confirmed::Later };
+    match basis.update(node, confirmed).await {
+        // The node may only be behind, and lack the context or a snapshot.
+        Err(error) if !error.may_repeat() && (node.is_client() || node.is_embedded()) => {
+            reload(node, basis).await.map(|()| None)
+        }
+        loaded => Ok(loaded?.unconfirmed),
+    }
+}
+
+/// Reads the new events and confirms the earlier ones. Returns whether the state may have changed.
+async fn catch_up(node: &Node, basis: &mut impl Basis, unconfirmed: Option<Unconfirmed>) -> Result<bool, ApiError> {
+    match basis.update(node, Confirmed::Now(unconfirmed)).await {
+        Err(error) if unconfirmed.is_some() && !error.may_repeat() => reload(node, basis).await.map(|()| true),
+        updated => Ok(updated?.has_changed),
+    }
+}
+
+async fn reload(node: &Node, basis: &mut impl Basis) -> Result<(), ApiError> {
+    basis.clear();
+    basis.update(node, Confirmed::Now(None)).await.map(drop)
+}
+
+/// Appends, and saves a snapshot if one is due.
+async fn store(
+    node: &Node,
+    basis: &mut impl Basis,
+    unconfirmed: Option<Unconfirmed>,
+    mut append: Append,
+) -> Result<Appended, ApiError> {
+    append.basis = unconfirmed;
+    if unconfirmed.is_none() {
+        return join(append.into_future(), basis.save_snapshot(node)).await.0;
+    }
+    // Until it is confirmed, the state may be derived from erased events.
+    let appended = append.await?;
+    basis.save_snapshot(node).await;
+    Ok(appended)
+}
+
+/// Returns whether no attempt can have stored the events of an append.
+fn is_about_events(error: &ApiError) -> bool {
+    [&codes::BAD_EVENT, &codes::INVALID_APPEND, &codes::LIMIT, &codes::BODY_TOO_LARGE]
+        .into_iter()
+        .any(|code| error.is(code))
+}
+
 /// Returns whether the basis of a decision has changed.
 fn is_conflict(error: &ApiError) -> bool {
-    error.is(&codes::REVISION) || error.is(&codes::CONDITION)
+    error.is(&codes::REVISION) || error.is(&codes::CONDITION) || error.is(&codes::OUTDATED_BASIS)
 }

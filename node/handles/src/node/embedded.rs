@@ -4,6 +4,7 @@ use std::{ops::Deref, path::Path, sync::Arc};
 
 use evener_core::{
     append::{Appended, Request},
+    basis::Basis,
     id::Position,
     interest::Interest,
 };
@@ -16,7 +17,11 @@ use evener_server::{
 use tokio::{sync::Notify, time::Instant};
 
 use super::{Inner, Node};
-use crate::{api::retry::RETRY_TIME, cloudevent::Identified, error::ApiError};
+use crate::{
+    api::{Pending, retry::RETRY_TIME},
+    cloudevent::Identified,
+    error::ApiError,
+};
 
 pub(super) struct Embedded {
     node: RunningNode,
@@ -42,6 +47,14 @@ impl Embedded {
     ) -> Option<impl Sized + use<>> {
         let id = self.cluster.state().id_of(processor)?;
         Some(self.cluster.watch(Interest::in_progress(id, goal), waker))
+    }
+
+    pub(super) async fn basis(&self) -> Option<Basis> {
+        self.cluster.basis().await
+    }
+
+    pub(super) fn append_on<'r>(&'r self, basis: Basis, request: &'r Request) -> Pending<'r, Appended> {
+        Box::pin(self.engine.append_on(Some(basis), request))
     }
 
     /// Starts an append that does not need its request any more, if possible. A failure returns the request.

@@ -4,11 +4,12 @@ use std::{future::Ready, sync::Arc};
 
 use evener_core::{
     append::{Appended, Request},
+    basis::Basis,
     id::Position,
 };
 use tokio::{sync::Notify, time::Instant};
 
-use crate::error::ApiError;
+use crate::{api::Pending, error::ApiError};
 
 type Started = Ready<Result<Appended, Box<(Request, ApiError)>>>;
 
@@ -16,6 +17,14 @@ pub(super) enum Embedded {}
 
 impl Embedded {
     pub(super) fn watch_progress(&self, _: &str, _: Position, _: Arc<Notify>) -> Option<()> {
+        match *self {}
+    }
+
+    pub(super) fn basis(&self) -> Ready<Option<Basis>> {
+        match *self {}
+    }
+
+    pub(super) fn append_on(&self, _: Basis, _: &Request) -> Pending<'_, Appended> {
         match *self {}
     }
 

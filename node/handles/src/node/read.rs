@@ -3,6 +3,7 @@
 use std::{future::IntoFuture, time::SystemTime};
 
 use evener_core::{
+    basis::Basis,
     criteria::Criteria,
     id::{ContextId, Position},
 };
@@ -38,6 +39,17 @@ pub struct Reading {
     /// The error of a page that could not be decoded: to continue would omit its events.
     undecodable: Option<ApiError>,
     is_finished: bool,
+    is_load: bool,
+    basis: Option<Basis>,
+}
+
+/// Who confirms that a load is up to date.
+#[derive(Clone, Copy)]
+pub(super) enum Confirmed {
+    /// The quorum does, before the load. It also confirms the earlier load with this basis.
+    Now(Option<Basis>),
+    /// The append of a decision does, unless the load returns no basis.
+    Later,
 }
 
 impl Reading {
@@ -50,6 +62,8 @@ impl Reading {
             ahead: None,
             undecodable: None,
             is_finished: false,
+            is_load: false,
+            basis: None,
         }
     }
 
@@ -146,6 +160,20 @@ impl Reading {
         self.remote.as_ref().map(client::Reading::history).or(self.request.history).unwrap_or_default()
     }
 
+    /// Makes it the load of an aggregate.
+    pub(super) fn load(mut self, confirmed: Confirmed) -> Self {
+        match confirmed {
+            Confirmed::Now(basis) => self.request.confirms = basis,
+            Confirmed::Later => self.request.for_decision = true,
+        }
+        Self { is_load: true, ..self }
+    }
+
+    /// Returns the basis of its first page, if that is unconfirmed.
+    pub(super) fn basis(&self) -> Option<Basis> {
+        self.remote.as_ref().map_or(self.basis, client::Reading::basis)
+    }
+
     pub(super) fn in_context(mut self, context: ContextId) -> Self {
         self.request.read.context = context;
         self
@@ -190,8 +218,14 @@ impl Reading {
             return Ok(None);
         }
         if let Some(client) = &self.node.0.client {
-            let read = || client::Reading::new(client.clone(), self.request.clone());
+            let read = || client::Reading::new(client.clone(), self.request.clone()).short(self.is_load);
             return self.remote.get_or_insert_with(read).page().await;
+        }
+        if std::mem::take(&mut self.request.for_decision)
+            && let Some(running) = &self.node.0.running
+            && let Some(basis) = running.basis().await
+        {
+            (self.basis, self.request.read.consistency) = (Some(basis), Consistency::Local);
         }
         let ahead = self.ahead.take().filter(|((read, of), _)| (read, *of) == (&self.request.read, size));
         let page = match OptionFuture::from(ahead.map(|(_, task)| task)).await {

@@ -40,7 +40,7 @@ impl Service for Retrying<'_> {
     }
 
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
-        Box::pin(self.0.append_prepared(request, Instant::now(), None))
+        Box::pin(self.0.append_prepared(request, None, Instant::now(), None))
     }
 
     fn check_current(&self) -> Result<(), ApiError> {

@@ -55,11 +55,6 @@ impl Engine {
         self.serve(&request.into()).await?.into_released()
     }
 
-    /// Records the position of a source under conditions, without events. Only UmaDB's protocol allows that.
-    pub(crate) async fn track(&self, request: &append::Request) -> Result<Appended, ApiError> {
-        self.cluster().append(request).await.map_err(|error| self.api_error(error))
-    }
-
     /// Returns whether readers are given a history. During an upgrade they are not, because the node on which they
     /// resume might refuse it.
     pub(crate) fn has_histories(&self) -> bool {
@@ -136,8 +131,9 @@ impl Answer<ask::AppendMany> for Engine {
 
 impl Answer<ReadEvents> for Engine {
     async fn answer(&self, request: &ReadEvents) -> Result<Page<PackedEvents>, ApiError> {
-        let ReadEvents { ref read, is_tail, erased, size, .. } = *request;
+        let ReadEvents { ref read, is_tail, erased, size, confirms, .. } = *request;
         let page = if is_tail { read::tail(self, read, size).await? } else { read::read(self, read, size).await? };
+        confirms.map_or(Ok(()), |basis| self.cluster().check_basis(basis)).map_err(|error| self.api_error(error))?;
         if erased == Erased::Stubs { Ok(page) } else { request.select(page) }
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use evener_core::{
     append::{Appended, Request},
+    basis::Basis,
     event::EventContent,
     id::{ContextId, FeatureLevel},
 };
@@ -23,16 +24,44 @@ use crate::{
 
 type Answer = Result<Appended, ApiError>;
 
+/// The options of an append that its request has no field for.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct AppendOptions {
+    /// The load that it confirms.
+    pub basis: Option<Basis>,
+    /// Whether it may have no events, and only record the position of a source. Only UmaDB's protocol allows that.
+    pub may_be_empty: bool,
+}
+
+/// What a valid append needs before the cluster gets it.
+#[derive(Default, PartialEq, Eq)]
+struct Needs {
+    /// It has stubs, which some members may still take for events.
+    erasure_level: bool,
+    /// Its events may be stored under a former source.
+    stored_source: bool,
+}
+
 impl Engine {
     /// Answers an append, whose events get their ids here if they have none.
     pub(super) async fn append(&self, request: &Request) -> Answer {
-        if request.events.iter().all(|event| event.given_id.is_some()) {
-            return self.append_identified(request).await;
+        self.append_on(None, request).await
+    }
+
+    /// Answers the append of a decision.
+    #[doc(hidden)]
+    pub async fn append_on(&self, basis: Option<Basis>, request: &Request) -> Answer {
+        self.append_with(request, &AppendOptions { basis, ..AppendOptions::default() }).await
+    }
+
+    async fn append_with(&self, request: &Request<impl EventContent + Clone>, options: &AppendOptions) -> Answer {
+        if request.events.iter().all(|event| event.given_id().is_some()) {
+            return self.append_identified(request, options).await;
         }
         let identified = Box::pin(async {
-            let mut request = request.clone();
+            let mut request = request.owned();
             request.events.iter_mut().for_each(cloudevent::identify);
-            self.append_identified(&request).await
+            self.append_identified(&request, options).await
         });
         identified.await
     }
@@ -42,20 +71,36 @@ impl Engine {
         self.answer_append(Instant::now(), request, self.cluster().append(request).await)
     }
 
-    /// Returns whether an append needs none of the checks that [`Self::start_append`] leaves out.
+    /// Returns whether an append passes all checks as it is, so that [`Self::start_append`] may take it.
     #[doc(hidden)]
     pub fn can_start_append(&self, request: &Request) -> bool {
-        !is_reserved(request.context) && !self.may_have_former_source(request) && !self.has_early_stubs(request)
+        self.check(request, &AppendOptions::default()).is_ok_and(|needs| needs == Needs::default())
     }
 
-    /// Returns whether an append has stubs, which some members may still take for events.
-    fn has_early_stubs(&self, request: &Request<impl EventContent>) -> bool {
-        request.events.iter().any(EventContent::is_erased) && self.cluster().state().level < FeatureLevel::ERASURE
+    /// Makes all checks that precede those of the cluster.
+    fn check(&self, request: &Request<impl EventContent>, options: &AppendOptions) -> Result<Needs, ApiError> {
+        check_context(request.context)?;
+        if !options.may_be_empty {
+            cloudevent::check_has_events(request)?;
+        }
+        let has_stubs = request.events.iter().any(EventContent::is_erased);
+        Ok(Needs {
+            erasure_level: has_stubs && self.cluster().state().level < FeatureLevel::ERASURE,
+            stored_source: self.may_have_former_source(request),
+        })
     }
 
-    /// Answers appends that have arrived together, and whose events have their ids.
-    pub(crate) async fn append_all(&self, requests: &[Request<impl EventContent + Clone>]) -> Vec<Answer> {
-        self.cluster().together(join_all(requests.iter().map(|request| self.append_identified(request)))).await
+    /// Answers appends that have arrived together.
+    pub(crate) async fn append_all(
+        &self,
+        appends: &[(Request<impl EventContent + Clone>, AppendOptions)],
+    ) -> Vec<Answer> {
+        if let [(only, options)] = appends {
+            return vec![self.append_with(only, options).await];
+        }
+        self.cluster()
+            .together(join_all(appends.iter().map(|(request, options)| self.append_with(request, options))))
+            .await
     }
 
     /// Answers an append that began at `begun`, and whose events have their ids, without keeping it meanwhile. A copy
@@ -82,36 +127,36 @@ impl Engine {
         }
     }
 
-    async fn append_identified(&self, request: &Request<impl EventContent + Clone>) -> Answer {
-        self.check_appendable(request.context)?;
-        cloudevent::check_has_events(request)?;
-        if self.has_early_stubs(request) {
+    async fn append_identified(&self, request: &Request<impl EventContent + Clone>, options: &AppendOptions) -> Answer {
+        let (needs, basis) =
+            (self.check(request, options).inspect_err(|_| _ = self.metrics().refused.inc())?, options.basis.as_ref());
+        if needs.erasure_level {
             Box::pin(self.check_can_erase()).await?;
         }
         let begun = Instant::now();
-        if self.may_have_former_source(request) {
+        if needs.stored_source {
             return Box::pin(async move {
                 match self.with_stored_source(request.owned()).await {
-                    Ok(request) => self.append_checked(begun, &request).await,
+                    Ok(request) => self.append_checked(begun, basis, &request).await,
                     Err(error) => self.answer_append(begun, request, Err(error)),
                 }
             })
             .await;
         }
-        self.append_checked(begun, request).await
+        self.append_checked(begun, basis, request).await
     }
 
     pub(super) fn check_appendable(&self, context: ContextId) -> Result<(), ApiError> {
-        if !is_reserved(context) {
-            return Ok(());
-        }
-        self.metrics().refused.inc();
-        let name = if context == ContextId::SYSTEM { "system" } else { evener_core::timer::record::CONTEXT };
-        Err(ApiError::new(&codes::SYSTEM_CONTEXT, format!("only Evener appends to the context `{name}`")))
+        check_context(context).inspect_err(|_| _ = self.metrics().refused.inc())
     }
 
-    async fn append_checked(&self, begun: Instant, request: &Request<impl EventContent + Clone>) -> Answer {
-        let answer = match self.cluster().append(request).await {
+    async fn append_checked(
+        &self,
+        begun: Instant,
+        basis: Option<&Basis>,
+        request: &Request<impl EventContent + Clone>,
+    ) -> Answer {
+        let answer = match self.cluster().append_on(basis, request).await {
             Ok(appended) => Ok(appended),
             Err(error) => Box::pin(self.unless_other_trace(request, error)).await,
         };
@@ -141,8 +186,13 @@ impl Engine {
     }
 }
 
-const fn is_reserved(context: ContextId) -> bool {
-    matches!(context, ContextId::SYSTEM | ContextId::TIMERS)
+fn check_context(context: ContextId) -> Result<(), ApiError> {
+    let name = match context {
+        ContextId::SYSTEM => "system",
+        ContextId::TIMERS => evener_core::timer::record::CONTEXT,
+        _ => return Ok(()),
+    };
+    Err(ApiError::new(&codes::SYSTEM_CONTEXT, format!("only Evener appends to the context `{name}`")))
 }
 
 /// Returns the source and id that the sender gave to each event.

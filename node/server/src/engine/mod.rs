@@ -59,6 +59,7 @@ mod why;
 pub(crate) mod tests;
 
 pub use crate::api::*;
+pub(crate) use appends::AppendOptions;
 #[doc(hidden)]
 pub use appends::given_ids;
 #[doc(hidden)]

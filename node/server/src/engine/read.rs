@@ -3,7 +3,10 @@
 mod first_at;
 pub(super) mod snapshot;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use evener_cluster::{Error, SearchPhase, Watcher};
 use evener_core::{
@@ -45,7 +48,18 @@ pub(super) async fn read(engine: &Engine, read: &Read, size: PageSize) -> Result
     if read.consistency == Consistency::Linearizable {
         fresh(engine).await?;
     }
-    page(engine, &within_times(engine, read).await?, size).await
+    if read.since.is_none() && read.until.is_none() {
+        return page(engine, read, size, is_load(read)).await;
+    }
+    page(engine, &within_times(engine, read).await?, size, false).await
+}
+
+/// Returns whether a read is likely to be repeated: it begins a stream or the events with some tags, or is of one
+/// position. All others are scans, which would only evict those from the cache.
+fn is_load(read: &Read) -> bool {
+    let has_tags = !read.criteria.is_any() && read.criteria.0.iter().all(|item| !item.tags.is_empty());
+    (!read.continues && (read.stream.is_some() || has_tags))
+        || read.to.is_some_and(|to| to.0.abs_diff(read.from.0) == 1)
 }
 
 /// Returns the read with the positions for its times, if it has any. A read that continues has the end already, and the
@@ -99,7 +113,7 @@ pub(super) async fn tail(engine: &Engine, read: &Read, size: PageSize) -> Result
     let waiting = async {
         loop {
             check_same_context(engine, &read)?;
-            let page = page(engine, &read, size).await?;
+            let page = page(engine, &read, size, false).await?;
             if !page.events.is_empty() || reached(&read, &page) {
                 return Ok(page);
             }
@@ -125,7 +139,7 @@ pub(super) async fn tail(engine: &Engine, read: &Read, size: PageSize) -> Result
         Err(_) => {
             watcher.inspect(|watcher| skip(&mut read, watcher));
             check_same_context(engine, &read)?;
-            page(engine, &read, size).await
+            page(engine, &read, size, false).await
         }
     }
     .map(|page| Page { end: reached(&read, &page), ..page })
@@ -149,6 +163,15 @@ pub(super) fn check_follows_log(engine: &Engine) -> Result<(), ApiError> {
     Err(ApiError::new(&codes::NO_LEADER, message).hint("continue on another node; see `evener cluster status`"))
 }
 
+impl Engine {
+    /// Updates the metrics of reads that the cluster counts.
+    pub(crate) fn measure_reads(&self) {
+        let (metrics, cluster) = (self.metrics(), self.cluster());
+        metrics.cache_bytes.set(i64::try_from(cluster.events().cache().bytes()).unwrap_or(i64::MAX));
+        metrics.read_confirmations.inner().fetch_max(cluster.read_confirmations(), Relaxed);
+    }
+}
+
 /// Returns whether all members can check the history of a reader.
 pub(super) fn has_histories(engine: &Engine) -> bool {
     engine.cluster().state().level >= FeatureLevel::DRAINS
@@ -159,9 +182,9 @@ fn reached(read: &Read, page: &Page<PackedEvents>) -> bool {
     read.to.is_some_and(|to| page.next >= to) || read.limit == Some(0)
 }
 
-/// Reads a page of existing events. A few of the latest ones are read immediately; any other read may take long and
-/// runs as a search, first as a short one if that may suffice.
-async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<PackedEvents>, ApiError> {
+/// Reads a page of existing events. A few of the latest ones are read immediately, and so is a short load that the cache
+/// answers. Any other read may take long and runs as a search, first as a short one if that may suffice.
+async fn page(engine: &Engine, read: &Read, size: PageSize, is_load: bool) -> Result<Page<PackedEvents>, ApiError> {
     let (limits, is_indexed) = {
         let state = engine.cluster().state();
         let context =
@@ -174,7 +197,15 @@ async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<Packe
     let events = engine.cluster().quick_events();
     let head = events.head(read.context);
     let near = read.snapshot.is_none() && read.from.0.saturating_add(NEAR_EVENTS) >= head.0;
-    let quick = (near && read.to.is_none_or(|to| to >= head)).then(|| look(events, &TimeResets::default(), read, size));
+    let (is_load, near) = (is_load && is_indexed, near && read.to.is_none_or(|to| to >= head));
+    let cached = if is_load { from_memory(engine, read, size) } else { None };
+    if is_load && !read.continues {
+        let metrics = engine.metrics();
+        if cached.is_some() { &metrics.cache_hits } else { &metrics.cache_misses }.inc();
+    }
+    let quick = cached.or_else(|| near.then(|| look_with(is_load, events, &TimeResets::default(), read, size)));
+    // A caller whose reads never wait would keep the thread from others.
+    tokio::task::consume_budget().await;
     let page = match quick {
         Some(Ok(page)) => Ok(page),
         _ => {
@@ -182,7 +213,7 @@ async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<Packe
             let is_direct = read.criteria.is_any() && (read.stream.is_some() || read.limit.is_some_and(|it| it <= 1));
             let is_narrow = read.to.unwrap_or(head).min(head).0.saturating_sub(read.from.0) <= size.events;
             let may_be_short = is_narrow || (is_indexed && (is_direct || !read.continues));
-            search(engine, read, size, may_be_short).await.map_err(|error| engine.api_error(error))?
+            search(engine, read, size, may_be_short, is_load).await.map_err(|error| engine.api_error(error))?
         }
     };
     let (snapshot, page) = page.map_err(unread)?;
@@ -193,12 +224,26 @@ async fn page(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<Packe
 /// A page, and the snapshot that precedes it.
 type Found = Result<(Option<Snapshot>, events::Page<PackedEvents>), ReadError>;
 
+/// Reads a whole load on this thread, if that needs no file and little time.
+fn from_memory(engine: &Engine, read: &Read, size: PageSize) -> Option<Found> {
+    let events = engine.cluster().quick_events().with_brief_searches();
+    let resets = read.snapshot.as_ref().map(|_| engine.cluster().time_resets()).unwrap_or_default();
+    let (snapshot, page) = events.cache().load_from_memory(|| look(&events, &resets, read, size))?.ok()?;
+    (!page.more || read.limit == Some(page.events.len() as u64)).then_some(Ok((snapshot, page)))
+}
+
 /// Reads a page on another thread.
-async fn search(engine: &Engine, read: &Read, size: PageSize, may_be_short: bool) -> Result<Found, Error> {
+async fn search(
+    engine: &Engine,
+    read: &Read,
+    size: PageSize,
+    may_be_short: bool,
+    is_load: bool,
+) -> Result<Found, Error> {
     let (cluster, turn) = (engine.cluster(), if read.continues { SearchPhase::Continue } else { SearchPhase::Start });
     let search = || {
         let (read, resets) = (read.clone(), cluster.time_resets());
-        move |events: &EventReader| look(events, &resets, &read, size)
+        move |events: &EventReader| look_with(is_load, events, &resets, &read, size)
     };
     if may_be_short {
         let found = cluster.short_search(turn, search()).await?;
@@ -207,6 +252,10 @@ async fn search(engine: &Engine, read: &Read, size: PageSize, may_be_short: bool
         }
     }
     cluster.search(turn, search()).await
+}
+
+fn look_with(is_load: bool, events: &EventReader, resets: &TimeResets, read: &Read, size: PageSize) -> Found {
+    if is_load { events.cache().load(|| look(events, resets, read, size)) } else { look(events, resets, read, size) }
 }
 
 fn look(events: &EventReader, resets: &TimeResets, read: &Read, size: PageSize) -> Found {

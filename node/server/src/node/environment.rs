@@ -111,6 +111,7 @@ pub(super) fn config(
     config.copy_bytes_per_second = settings.copy_rate.0;
     config.searches.running_max = Layout::of(settings, operating).searches;
     config.checkpoint.index_filter_bytes = operating.filter_bytes.0;
+    config.checkpoint.cache_bytes = operating.cache_bytes.0;
     config.storage.grace = operating.archive_grace;
     config.storage.local_bytes = operating.archive_local_bytes.0;
     config.storage.cache_bytes = operating.archive_cache_bytes.0.try_into().unwrap_or(usize::MAX);

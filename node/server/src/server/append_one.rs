@@ -19,7 +19,7 @@ use crate::{
 pub(super) async fn answer(caller: &Caller, headers: &HeaderMap, call: &Call) -> Result<Response, ApiError> {
     let AnyRequest::Append(ask::Append(append)) = call.to_request(Verb::Append)? else { return Err(mismatch()) };
     let warnings = cloudevent::likely_mistakes(&append.events);
-    let answer = AnyReply::Append(traces::append(caller, headers, append).await?);
+    let answer = AnyReply::Append(traces::append(caller, headers, (append, Default::default())).await?);
     if warnings.is_empty() {
         return Ok(reply(Verb::Append, &answer));
     }

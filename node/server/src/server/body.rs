@@ -38,7 +38,7 @@ pub(super) const ROOM_WAIT: Duration = Duration::from_secs(10);
 pub(super) const STREAMS_MAX: usize = 1_024;
 /// Maximum number of tails on the ports of other protocols, whose clients may open one for each segment.
 const PROTOCOL_TAILS_MAX: usize = 16_384;
-/// Maximum number of open streams of appends: one for each connection.
+/// Maximum number of open streams of appends, and of short reads: one of each for each connection.
 const APPEND_STREAMS_MAX: usize = 2_048;
 /// The longest pause within a body: a few retransmissions of a bad network.
 pub(super) const BODY_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -54,7 +54,7 @@ pub(crate) struct Budget {
     bytes: Arc<Semaphore>,
     answers: Arc<Semaphore>,
     /// One pool for each kind of stream.
-    streams: [Pool; 4],
+    streams: [Pool; 5],
     /// Maximum number of tails: half of the connections, because a client may open one for each, and at least as many
     /// as other streams.
     tails_max: usize,
@@ -65,6 +65,7 @@ pub(crate) struct Budget {
 pub(super) enum StreamKind {
     Other,
     Appends,
+    Loads,
     Tail,
     /// A tail on the port of another protocol.
     ProtocolTail,
@@ -167,6 +168,7 @@ impl Budget {
         let (max, streams) = match kind {
             StreamKind::Other => (STREAMS_MAX, "streams"),
             StreamKind::Appends => (APPEND_STREAMS_MAX, "streams of appends"),
+            StreamKind::Loads => (APPEND_STREAMS_MAX, "streams of reads"),
             StreamKind::Tail => (self.tails_max, "tails"),
             StreamKind::ProtocolTail => (PROTOCOL_TAILS_MAX, "event streams"),
         };

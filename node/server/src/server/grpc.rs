@@ -10,6 +10,7 @@ mod events;
 mod health;
 pub(super) mod messages;
 mod oversized;
+mod read_pages;
 mod reflection;
 mod work;
 
@@ -41,7 +42,7 @@ pub(super) const METADATA_BYTES_MAX: usize = 16 << 10;
 const APPENDING: [&str; 4] = ["/Append", "/AppendStream", "/SaveSnapshot", "/Work"];
 
 /// Methods whose requests are streams of messages.
-const STREAMING: [&str; 3] = ["/AppendStream", "/Work", "/ServerReflectionInfo"];
+const STREAMING: [&str; 4] = ["/AppendStream", "/ReadPages", "/Work", "/ServerReflectionInfo"];
 
 /// Returns the routes of all services.
 pub(super) fn routes() -> Router {
@@ -97,5 +98,14 @@ async fn checked(Extension(caller): Extension<Caller>, request: Request, next: N
     let response = next.run(Request::from_parts(parts, body)).await;
     // A request with one message counts until it is answered.
     drop(received.take());
-    response
+    // An answer with one page counts until the client has taken it.
+    let Some(share) = response.extensions().get::<std::sync::Arc<super::body::Share>>().cloned() else {
+        return response;
+    };
+    response.map(|body| {
+        axum::body::Body::new(http_body_util::BodyExt::map_frame(body, move |frame| {
+            let _held = &share;
+            frame
+        }))
+    })
 }

@@ -48,12 +48,14 @@ pub(super) async fn append_many(caller: &Caller, headers: &HeaderMap, call: &Cal
         let message = format!("a batch may have at most {max} appends, but this one has {count}");
         return Err(ApiError::new(&codes::BODY_TOO_LARGE, message));
     }
+    caller.charge(count)?;
     let appends: Vec<_> = append::lines(&call.body).map(|line| append::parse_in(context, line)).collect();
     let warnings: Vec<_> = appends
         .iter()
         .map(|append| append.as_ref().map_or_else(|_| Vec::new(), |it| likely_mistakes(&it.events)))
         .collect();
-    let answers = super::traces::append_each(caller, headers, appends).await?;
+    let appends = appends.into_iter().map(|append| Ok((append?, Default::default()))).collect();
+    let answers = super::traces::append_all(caller, headers, appends).await?;
     let lines = answers.iter().zip(warnings).map(|(answer, warnings)| {
         let line = appended_line(answer);
         match line.strip_suffix("}\n").filter(|_| answer.is_ok() && !warnings.is_empty()) {

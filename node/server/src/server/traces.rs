@@ -7,7 +7,8 @@ use evener_core::append::{Appended, Request};
 
 use super::Caller;
 use crate::{
-    api::Service,
+    api::{Service, mismatch},
+    engine::AppendOptions,
     error::ApiError,
     trace::{self, AppendSpan, TraceContext},
 };
@@ -15,24 +16,20 @@ use crate::{
 type Answer<T> = Result<T, ApiError>;
 
 /// Answers an append, in a span if it is traced.
-pub(super) async fn append(caller: &Caller, headers: &HeaderMap, mut request: Request) -> Answer<Appended> {
-    let span = begin(caller, headers, &mut request);
-    let answer = caller.append(&request).await;
-    if let Some(span) = span {
-        span.end(&answer);
-    }
-    answer
+pub(super) async fn append(caller: &Caller, headers: &HeaderMap, append: (Request, AppendOptions)) -> Answer<Appended> {
+    append_all(caller, headers, vec![Ok(append)]).await?.pop().ok_or_else(mismatch)?
 }
 
-/// Answers as [`Caller::append_each`] does, with a span for each valid append if it is traced.
-pub(super) async fn append_each(
+/// Answers as [`Caller::append_all`] does, with a span for each valid append if it is traced.
+pub(super) async fn append_all(
     caller: &Caller,
     headers: &HeaderMap,
-    mut parsed: Vec<Answer<Request>>,
+    mut parsed: Vec<Answer<(Request, AppendOptions)>>,
 ) -> Answer<Vec<Answer<Appended>>> {
     let all = parsed.iter_mut().enumerate();
-    let spans: Vec<_> = all.filter_map(|(nth, it)| Some((nth, begin(caller, headers, it.as_mut().ok()?)?))).collect();
-    let answers = caller.append_each(parsed).await;
+    let spans: Vec<_> =
+        all.filter_map(|(nth, it)| Some((nth, begin(caller, headers, &mut it.as_mut().ok()?.0)?))).collect();
+    let answers = caller.append_all(parsed).await;
     for (nth, span) in spans {
         span.end(&answers.as_ref().map_or_else(|error| Err(error.clone()), |answers| answers[nth].clone()));
     }

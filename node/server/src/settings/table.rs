@@ -68,6 +68,7 @@ const fn first_version(name: &str, group: usize) -> &'static str {
         | b"node.search_threads"
         | b"store.archive_grace"
         | b"store.filter_bytes" => "0.3",
+        b"store.cache_bytes" => "0.4",
         _ if group == 0 => "0.1",
         _ => "0.2",
     }
@@ -296,6 +297,9 @@ settings! {
         "Shortest interval between this node's progress reports, while they cover fewer than 32 events of a processor \
          and no client waits for them; at most 2s",
         "at low rates, a report for every event would triple the writes; a crash repeats the unreported events";
+    "store.cache_bytes" cache_bytes: Size = "128MiB", "cache-bytes",
+        "Memory for the events and index pages that reads of a stream or of tags have used last",
+        "enough for about 300,000 short events";
     "store.filter_bytes" filter_bytes: Size = "2GiB", "filter-bytes",
         "Memory for the filters of the index. Beyond it, each append reads the index files of the oldest events",
         "enough for about a billion events";

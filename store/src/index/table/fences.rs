@@ -51,7 +51,7 @@ impl Fences {
     /// Reads up to `count` fences.
     fn read(&self, file: &PageFile, first: usize, count: usize) -> io::Result<Vec<Fence>> {
         let bytes =
-            file.read(self.offset + (first * FENCE_BYTES) as u64, count.min(self.count - first) * FENCE_BYTES)?;
+            file.look_up(self.offset + (first * FENCE_BYTES) as u64, count.min(self.count - first) * FENCE_BYTES)?;
         let fence = |fence: &[u8]| Fence { nth: number(&fence[..8]), key: number(&fence[8..]) };
         Ok(bytes.chunks_exact(FENCE_BYTES).map(fence).collect())
     }

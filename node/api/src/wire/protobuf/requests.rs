@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use evener_core::{
     append::{Expected, Request},
+    basis::Basis,
     criteria::Criteria,
     event::{DataKind, Event},
     id::ContextId,
@@ -27,15 +28,20 @@ const PREFIX_BYTES: usize = 5;
 
 /// Encodes an append.
 pub fn append(request: &Request) -> Bytes {
+    append_on(None, request)
+}
+
+/// Encodes the append of a decision.
+pub(crate) fn append_on(basis: Option<Basis>, request: &Request) -> Bytes {
     message(request.events.iter().map(|event| event.size() + 64).sum(), |out| {
         request.events.iter().for_each(|event| put_event(event, out));
         // Parts of a message that follow each other are one message.
-        rest(request).encode_raw(out);
+        rest(request, basis).encode_raw(out);
     })
 }
 
 /// Encodes a read, or a tail.
-pub fn read(ReadEvents { read, is_tail, times, erased, history, .. }: &ReadEvents) -> Bytes {
+pub fn read(ReadEvents { read, is_tail, times, erased, history, for_decision, confirms, .. }: &ReadEvents) -> Bytes {
     let consistency = match read.consistency {
         Consistency::Linearizable => evener::Consistency::Linearizable,
         Consistency::Local => evener::Consistency::Local,
@@ -58,6 +64,8 @@ pub fn read(ReadEvents { read, is_tail, times, erased, history, .. }: &ReadEvent
         time_since,
         time_until,
         erased: Some(erased.word().into()),
+        for_decision: *for_decision,
+        basis: confirms.map(|basis| basis.to_string()),
     };
     if !is_tail {
         return message(0, |out| request.encode_raw(out));
@@ -88,7 +96,7 @@ fn context(context: ContextId) -> String {
 }
 
 /// Returns everything of an append but its events.
-fn rest(request: &Request) -> evener::AppendRequest {
+fn rest(request: &Request, basis: Option<Basis>) -> evener::AppendRequest {
     let Request { conditions, expect, tracking, .. } = request;
     let expectations = expect.iter().map(|expect| evener::Expectation {
         stream: expect.stream.clone(),
@@ -103,6 +111,7 @@ fn rest(request: &Request) -> evener::AppendRequest {
         .map(|condition| evener::Condition { criteria: criteria(&condition.criteria), marker: condition.marker.0 });
     evener::AppendRequest {
         events: Vec::new(),
+        basis: basis.map(|basis| basis.to_string()),
         conditions: conditions.collect(),
         expectations: expectations.collect(),
         context: context(request.context),

@@ -23,6 +23,9 @@ use crate::{api::TimedAppend, codes, error::ApiError};
 /// Returns the append that is requested.
 pub fn timed_append(request: evener::AppendWithTimersRequest) -> Result<TimedAppend, ApiError> {
     let wrong = |why| ApiError::new(&codes::BAD_BODY, why);
+    if request.append.as_ref().is_some_and(|append| append.basis.is_some()) {
+        return Err(wrong("an append with timers takes no `basis`: confirm that with a read first".into()));
+    }
     let mut append = values::append(&request.append.unwrap_or_default())?;
     if !request.request_id.is_empty() {
         let not_uuid = |_| wrong(format!("`request_id` is {:?}: it must be a UUID", request.request_id));

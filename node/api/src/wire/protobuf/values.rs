@@ -35,6 +35,11 @@ pub fn context(name: &str) -> ContextId {
     if name.is_empty() { ContextId::DEFAULT } else { context::of(name) }
 }
 
+/// Parses the basis of a decision.
+pub fn basis(text: Option<&str>) -> Result<Option<evener_core::basis::Basis>, ApiError> {
+    text.map(str::parse).transpose().map_err(|why| ApiError::new(&codes::BAD_BODY, why))
+}
+
 /// Returns the append that is requested.
 pub fn append(request: &evener::AppendRequest) -> Result<append::Request, ApiError> {
     let events = request.events.iter().enumerate().map(|(n, event)| {
@@ -62,7 +67,7 @@ fn with_events<E: EventContent>(
     request: &evener::AppendRequest,
     events: Vec<E>,
 ) -> Result<append::Request<E>, ApiError> {
-    let evener::AppendRequest { events: _, conditions, expectations, context: name, tracking } = request;
+    let evener::AppendRequest { events: _, conditions, expectations, context: name, tracking, basis: _ } = request;
     Ok(append::Request {
         context: context(name),
         request: cloudevent::request_id(&events),
@@ -229,7 +234,7 @@ pub fn read_response(mut page: Page<PackedEvents>, last: bool, packed: bool) -> 
     let snapshot = page.snapshot.take().map(Into::into);
     let evener::TailResponse { events, next, marker, packed_events, history } = tail_response(page, packed)?;
     let marker = last.then_some(marker);
-    Ok(evener::ReadResponse { events, next, marker, snapshot, packed_events, history, by_time: false })
+    Ok(evener::ReadResponse { events, next, marker, snapshot, packed_events, history, by_time: false, basis: None })
 }
 
 /// Returns a page of a tail as a message.

@@ -2,11 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener::{Credentials, Criteria, Position, RawEvent, client::Client, codes, engine::Read, error::ApiError};
+use evener::{
+    Credentials, Criteria, Position, RawEvent,
+    client::{Client, Reading},
+    codes,
+    engine::{Read, ReadEvents},
+    error::ApiError,
+};
 use evener_core::{
     append::{Expect, Expected, Request},
+    basis::Basis,
     event::DataKind,
-    id::ContextId,
+    id::{ContextId, Revision},
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -26,6 +33,8 @@ use crate::{
 const HANDLES: usize = 24;
 const STREAM_EVENTS: usize = 20;
 const PAYLOAD_BYTES: usize = 200;
+/// A prime. Streams that follow each other have neighbouring events, which would flatter the caches.
+const STRIDE: usize = 7_919;
 /// The events of one scan.
 const SCAN_EVENTS: u64 = 5_000;
 /// The most time under load before a measurement.
@@ -88,6 +97,12 @@ impl Clients {
         appends.buffered(4).try_collect::<()>().await.map(|()| streams).map_err(failed)
     }
 
+    /// Reads each stream once through each handle.
+    pub(super) async fn warm(&self, streams: usize) -> Result<(), String> {
+        let all = self.handles.iter().flat_map(|client| (0..streams).map(move |nth| load(client, nth, true)));
+        stream::iter(all).buffer_unordered(8).map_ok(drop).try_collect().await.map_err(failed)
+    }
+
     /// Opens the tail of a stream without events. The future follows it until it fails.
     pub(super) async fn idle_tail(&self, nth: usize) -> Result<impl Future<Output = ApiError> + use<>, String> {
         let mut tail = self.handles[nth % self.handles.len()]
@@ -143,18 +158,18 @@ impl Clients {
 
 impl Work {
     async fn once(&self, client: &Client, nth: usize) -> Result<(), ApiError> {
-        let load = |nth| client.read(Read { stream: event(nth).stream, ..Read::default() }).all();
         match self {
             Self::Append(contexts) => {
                 let (context, events) = (contexts[nth % contexts.len()], vec![event(nth % 1_000)]);
                 client.append(&Request { context, events, ..Request::default() }).await.map(drop)
             }
-            Self::Load(streams) => load(nth % streams).await.map(drop),
+            Self::Load(streams) => load(client, nth * STRIDE % streams, false).await.map(drop),
             Self::Command(streams) => {
-                let (last, event) = (load(nth % streams).await?.events.pop(), event(nth % streams));
-                let at = last.and_then(|last| last.revision).map_or(Expected::NoStream, Expected::At);
+                let ((revision, basis), event) =
+                    (load(client, nth * STRIDE % streams, true).await?, event(nth * STRIDE % streams));
+                let at = revision.map_or(Expected::NoStream, Expected::At);
                 let expect = vec![Expect { stream: event.stream.clone().unwrap_or_default(), at }];
-                match client.append(&Request { expect, events: vec![event], ..Request::default() }).await {
+                match client.append_on(basis, &Request { expect, events: vec![event], ..Request::default() }).await {
                     Err(error) if error.is(&codes::REVISION) => Ok(()),
                     appended => appended.map(drop),
                 }
@@ -169,12 +184,31 @@ impl Work {
     }
 }
 
+/// Reads and decodes a stream as `load` and `decide` do. Returns its revision, and the basis if there is one.
+async fn load(
+    client: &Client,
+    stream: usize,
+    for_decision: bool,
+) -> Result<(Option<Revision>, Option<Basis>), ApiError> {
+    let request = ReadEvents::read(Read { stream: Some(name(stream)), ..Read::default() });
+    let (mut reading, mut revision) =
+        (Reading::new(client.clone(), ReadEvents { for_decision, ..request }).short(true), None);
+    while let Some(page) = reading.page().await? {
+        revision = page.unpack()?.events.last().map_or(revision, |last| last.revision);
+    }
+    Ok((revision, reading.basis()))
+}
+
+fn name(stream: usize) -> String {
+    format!("account-{stream}")
+}
+
 fn event(stream: usize) -> RawEvent {
     RawEvent {
         id: Uuid::new_v4(),
         source: "/evener/bench".into(),
         kind: "bench.shape.v1".into(),
-        stream: Some(format!("account-{stream}")),
+        stream: Some(name(stream)),
         data_kind: DataKind::Binary,
         data: vec![0; PAYLOAD_BYTES],
         ..RawEvent::default()

@@ -32,6 +32,7 @@ pub(crate) async fn run_commands(
     with_command(program, nodes, vec!["serve".into()], async |nodes| {
         let (connect, mut rows) = (|handles| Clients::with_handles(nodes, &Credentials::new(), handles), Vec::new());
         connect(1)?.fill(streams).await?;
+        connect(nodes.each_url().len())?.warm(streams).await?;
         for &clients in counts {
             let all = connect(clients)?;
             let loads = all.run(&Work::Load(streams), clients, time).await;

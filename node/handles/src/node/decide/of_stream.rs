@@ -10,7 +10,7 @@ use evener_core::{
 };
 use tokio::time::Instant;
 
-use super::Basis;
+use super::{Basis, Confirmed, Update};
 use crate::{
     aggregate::{self, Aggregate, Format, Unsaved},
     api::{Ask, SaveSnapshot, ask},
@@ -76,15 +76,22 @@ impl<A: Aggregate> OfStream<A> {
 
     /// Reads the aggregate without deciding on it.
     pub(in super::super) async fn load(mut self, node: &Node) -> Result<Loaded<A>, ApiError> {
-        self.update(node).await?;
+        self.update(node, Confirmed::Now(None)).await?;
         self.save_snapshot(node).await;
         Ok(self.loaded)
     }
 
     /// Reads the events from the marker on. If a format is given, begins with the newest snapshot, if there is one.
-    /// Returns `false` if that snapshot cannot be decoded.
-    async fn read(&mut self, node: &Node, format: Option<&Format<A>>) -> Result<bool, ApiError> {
-        let mut reading = node.read(Criteria::ANY).stream(&self.stream).in_context(self.context).from(self.marker);
+    /// Returns `None` if that snapshot cannot be decoded.
+    async fn read(
+        &mut self,
+        node: &Node,
+        format: Option<&Format<A>>,
+        confirmed: Confirmed,
+    ) -> Result<Option<Update>, ApiError> {
+        let before = self.last;
+        let mut reading =
+            node.read(Criteria::ANY).stream(&self.stream).in_context(self.context).from(self.marker).load(confirmed);
         if let Some(to) = self.as_of.to {
             reading = reading.to(to);
         }
@@ -98,7 +105,7 @@ impl<A: Aggregate> OfStream<A> {
                     Err(error) => {
                         let (stream, name) = (&self.stream, format.name);
                         crate::log::warn!(stream, name, %error, "a snapshot cannot be decoded; reading all events");
-                        return Ok(false);
+                        return Ok(None);
                     }
                 }
                 (self.loaded.revision, self.last) = (Some(snapshot.revision), Some(snapshot.position));
@@ -115,19 +122,24 @@ impl<A: Aggregate> OfStream<A> {
             }
             self.marker = page.next;
         }
-        Ok(true)
+        Ok(Some(Update { has_changed: self.last != before, unconfirmed: reading.basis() }))
     }
 }
 
 impl<A: Aggregate> Basis for OfStream<A> {
-    async fn update(&mut self, node: &Node) -> Result<(), ApiError> {
+    async fn update(&mut self, node: &Node, confirmed: Confirmed) -> Result<Update, ApiError> {
         let begun = Instant::now();
-        let format = A::SNAPSHOTS.format.filter(|_| self.marker == self.as_of.from);
-        if !self.read(node, format.as_ref()).await? {
-            self.read(node, None).await?;
+        let mut format = A::SNAPSHOTS.format.filter(|_| self.marker == self.as_of.from);
+        loop {
+            if let Some(update) = self.read(node, format.take().as_ref(), confirmed).await? {
+                self.unsaved.loading += begun.elapsed();
+                return Ok(update);
+            }
         }
-        self.unsaved.loading += begun.elapsed();
-        Ok(())
+    }
+
+    fn clear(&mut self) {
+        *self = Self::new(self.context, std::mem::take(&mut self.stream)).within(self.as_of);
     }
 
     fn marker(&self) -> Position {

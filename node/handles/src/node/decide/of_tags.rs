@@ -9,7 +9,7 @@ use evener_core::{
 };
 use uuid::Uuid;
 
-use super::Basis;
+use super::{Basis, Confirmed, Update};
 use crate::{
     aggregate::States,
     codes,
@@ -64,9 +64,10 @@ impl<S: States<N>, const N: usize> OfTags<S, N> {
 }
 
 impl<S: States<N>, const N: usize> Basis for OfTags<S, N> {
-    async fn update(&mut self, node: &Node) -> Result<(), ApiError> {
+    async fn update(&mut self, node: &Node, confirmed: Confirmed) -> Result<Update, ApiError> {
+        let mut has_changed = false;
         let criteria = Criteria(self.criteria.to_vec());
-        let mut reading = node.read(criteria).in_context(self.context).from(self.marker);
+        let mut reading = node.read(criteria).in_context(self.context).from(self.marker).load(confirmed);
         while let Some(page) = reading.next_page().await? {
             for stored in &page.events {
                 self.states.apply(&self.criteria, stored)?;
@@ -74,10 +75,15 @@ impl<S: States<N>, const N: usize> Basis for OfTags<S, N> {
                     names.take_if(|_| item.matches(&stored.event.kind, &stored.event.tags));
                 }
             }
+            has_changed |= !page.events.is_empty();
             self.marker = page.next;
         }
         self.warn_of_unknown_tags();
-        Ok(())
+        Ok(Update { has_changed, unconfirmed: reading.basis() })
+    }
+
+    fn clear(&mut self) {
+        (self.states, self.marker) = (S::default(), Position(0));
     }
 
     fn marker(&self) -> Position {

@@ -21,7 +21,9 @@ pub(super) fn best(events: &EventReader, resets: &TimeResets, read: &Read, name:
         ready(first(events, &read).map(|found| found.map(ordered)))
     };
     let searched = search(find, read, name, &mut best).now_or_never();
-    if let Err(error) = searched.expect("all of its reads are ready") {
+    if let Err(error) = searched.expect("all of its reads are ready")
+        && !evener_store::load_cache::has_given_up()
+    {
         let error = unread(error);
         crate::log::warn!(stream, name, %error, "a snapshot cannot be read; reading its events");
     }

@@ -9,12 +9,11 @@ use std::{
     time::Duration,
 };
 
-use evener_cluster::{
-    resends,
-    tenant::{Place, work_for},
-};
+use evener_cluster::tenant::{Place, work_for};
 use evener_core::{
     append::{self, Appended},
+    basis::Basis,
+    event::EventContent,
     fairness::Tenant,
     id::{ContextId, Position},
     limits::Limits,
@@ -28,11 +27,11 @@ use tokio_util::sync::CancellationToken;
 use super::{Gate, audit, guard::Pass, needs::Rights, visible};
 use crate::{
     api::{
-        AnyReply, AnyRequest, Ask, BorrowedEvent, Consistency, MakeChange, Pending, Processor, Read, Role, Service,
-        Verb, ask, mismatch,
+        AnyReply, AnyRequest, Ask, Consistency, MakeChange, Pending, Processor, Read, Role, Service, Verb, ask,
+        mismatch,
     },
     codes,
-    engine::{Declarations, Engine},
+    engine::{AppendOptions, Declarations, Engine},
     error::ApiError,
     metrics::Metrics,
     process::health::Check,
@@ -59,7 +58,7 @@ struct Inner {
     gate: Arc<Gate>,
     identity: Identity,
     address: Option<IpAddr>,
-    /// Whether the next append is the one that the request itself was counted for.
+    /// Whether the next message is the one that the request itself was counted for.
     is_prepaid: AtomicBool,
 }
 
@@ -76,54 +75,50 @@ impl Caller {
     }
 
     /// Runs the valid and permitted ones of these appends together, and returns the answer to each.
-    pub(crate) async fn append_each(&self, mut parsed: Vec<Answer<append::Request>>) -> Answer<Vec<Answer<Appended>>> {
-        self.permit(Role::Append, |rights| rights.need(&[Role::Append], Scope::Anything)).await?;
-        self.charge(parsed.len())?;
-        for append in &mut parsed {
-            if let Ok(valid) = append
-                && let Err(error) = self.check(Role::Append, |rights| rights.append(valid))
-            {
-                *append = Err(self.denied(error));
+    pub(crate) async fn append_all<E: EventContent + Clone>(
+        &self,
+        mut parsed: Vec<Answer<(append::Request<E>, AppendOptions)>>,
+    ) -> Answer<Vec<Answer<Appended>>> {
+        let all = |rights: &Rights<'_>| parsed.iter().flatten().try_for_each(|(request, _)| rights.append(request));
+        if !parsed.iter().any(Result::is_ok) || self.check(Role::Append, all).is_err() {
+            // An error that names the context says more.
+            let any = |rights: &Rights<'_>| {
+                rights.need(&[Role::Append], Scope::Anything).or_else(|error| all(rights).and(Err(error)))
+            };
+            self.permit(Role::Append, any).await?;
+            for append in &mut parsed {
+                if let Ok((request, _)) = append
+                    && let Err(error) = self.check(Role::Append, |rights| rights.append(request))
+                {
+                    *append = Err(self.denied(error));
+                }
             }
         }
-        let invalid: Vec<_> = parsed.iter().map(|append| append.as_ref().err().cloned()).collect();
-        let answers = ask::AppendMany(parsed.into_iter().flatten().collect()).send(self.node());
-        let mut answers = work_for(self.tenant(), answers).await?.into_iter();
-        invalid.into_iter().map(|error| error.map(Err).or_else(|| answers.next()).ok_or_else(mismatch)).collect()
-    }
-
-    /// Does what [`append_each`](Self::append_each) does, without copying the events if all appends are permitted.
-    pub(crate) async fn append_borrowed(
-        &self,
-        requests: &[append::Request<BorrowedEvent<'_>>],
-    ) -> Answer<Vec<Answer<Appended>>> {
-        let permitted =
-            self.check(Role::Append, |rights| requests.iter().try_for_each(|request| rights.append(request)));
-        let Some(engine) = self.engine().filter(|_| permitted.is_ok()) else {
-            return Box::pin(self.append_each(requests.iter().map(|request| Ok(request.owned())).collect())).await;
+        let refused: Vec<_> = parsed.iter().map(|append| append.as_ref().err().cloned().map(Box::new)).collect();
+        let appends: Vec<_> = parsed.into_iter().flatten().collect();
+        let answers = match (self.engine(), &appends[..]) {
+            (Some(engine), _) => work_for(self.tenant(), Box::pin(engine.append_all(&appends))).await,
+            (None, _) if appends.iter().any(|(_, options)| options.basis.is_some()) => {
+                return Err(ApiError::new(&codes::NOT_READY, "this node is starting"));
+            }
+            (None, [(only, _)]) => vec![Ok(self.node().append(&only.owned()).await?)],
+            (None, all) => ask::AppendMany(all.iter().map(|(it, _)| it.owned()).collect()).send(self.node()).await?,
         };
-        self.charge(requests.len())?;
-        Ok(work_for(self.tenant(), Box::pin(engine.append_all(requests))).await)
+        let mut answers = answers.into_iter();
+        refused
+            .into_iter()
+            .map(|error| error.map(|it| Err(*it)).or_else(|| answers.next()).ok_or_else(mismatch))
+            .collect()
     }
 
-    /// Records the position of a source under conditions, without events.
-    pub(crate) async fn track(&self, request: &append::Request) -> Answer<Appended> {
-        let Some(engine) = self.engine() else { return self.append(request).await };
-        self.permit(Role::Append, |rights| rights.append(request)).await?;
-        work_for(self.tenant(), Box::pin(engine.track(request))).await
+    /// Returns the basis of a local read that begins after this call, unless that has to be linearizable.
+    pub(crate) async fn basis(&self) -> Option<Basis> {
+        self.engine()?.cluster().basis().await
     }
 
     /// Returns the head of a context as far as this node has applied the log, if it may append there.
     pub(crate) fn applied_head(&self, context: ContextId) -> Option<Position> {
         self.head(context).filter(|_| self.has(Role::Append, Scope::Context(context)))
-    }
-
-    /// Appends events. If they may have been sent twice, or may yet be stored, it also returns the earliest position
-    /// that this call can have given them. The head alone does not tell, because this node may be behind.
-    pub(crate) async fn append_traceably(&self, request: &append::Request) -> (Answer<Appended>, Option<Position>) {
-        let head = self.head(request.context);
-        let (answer, is_unsure) = resends::noting(self.append(request)).await;
-        (answer, head.filter(|_| is_unsure))
     }
 
     /// Does work for a long read among the searches, and not on a thread that serves requests.
@@ -262,6 +257,7 @@ impl Caller {
     /// Returns the metrics, which cover all contexts.
     pub(crate) fn metrics(&self) -> Answer<&Metrics> {
         let checked = self.check(Role::Observe, |rights| rights.need(&[Role::Observe], Scope::Cluster));
+        self.engine().into_iter().for_each(Engine::measure_reads);
         checked.map(|()| &self.0.gate.metrics).map_err(|error| self.denied(error))
     }
 
@@ -336,10 +332,11 @@ impl Caller {
         }
     }
 
-    fn charge(&self, appends: usize) -> Answer<()> {
+    /// Counts the messages of a batch or stream against the rate of its token. The request has paid for the first.
+    pub(in crate::server) fn charge(&self, messages: usize) -> Answer<()> {
         let Some(pass) = self.pass() else { return Ok(()) };
-        let unpaid = (appends as u32).saturating_sub(self.0.is_prepaid.swap(false, Relaxed).into());
-        pass.charge(unpaid, unpaid < appends as u32)
+        let unpaid = (messages as u32).saturating_sub(self.0.is_prepaid.swap(false, Relaxed).into());
+        pass.charge(unpaid, unpaid < messages as u32)
     }
 
     /// Returns whether this node's state is recent enough to show texts that may quote events.
@@ -466,8 +463,7 @@ impl Service for Caller {
 
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
         Box::pin(async move {
-            self.permit(Role::Append, |rights| rights.append(request)).await?;
-            work_for(self.tenant(), self.node().append(request)).await
+            self.append_all(vec![Ok((request.clone(), AppendOptions::default()))]).await?.pop().ok_or_else(mismatch)?
         })
     }
 

@@ -38,6 +38,7 @@ use crate::{
     api::{Page, Read, ReadEvents, Role, Service as _, ask},
     cloudevent::{self, derived_id, unique_tags},
     codes,
+    engine::AppendOptions,
     error::{ApiError, Class},
     event::Stored,
     server::{
@@ -150,7 +151,8 @@ impl Session {
     /// Checks the condition of an append without events, and records its tracking.
     async fn append_nothing(&self, request: &AppendRequest) -> Result<(), ApiError> {
         if request.tracking_info.is_some() {
-            return self.0.track(&converted(request, false)?).await.map(drop);
+            let append = (converted(request, false)?, AppendOptions { may_be_empty: true, ..AppendOptions::default() });
+            return self.0.append_all(vec![Ok(append)]).await?.into_iter().try_for_each(|answer| answer.map(drop));
         }
         let Some((position, _)) = self.conflicts(request, 1).await?.pop() else { return Ok(()) };
         Err(ApiError::new(&codes::CONDITION, format!("the event at position {position} matches the condition")))
@@ -159,12 +161,14 @@ impl Session {
     /// Stores events if their condition and tracking allow it, even if their ids exist.
     async fn store(&self, request: &AppendRequest) -> Result<Appended, ApiError> {
         let is_guarded = request.condition.is_some() || request.tracking_info.is_some();
-        let (answer, own_from) = self.0.append_traceably(&converted(request, false)?).await;
+        let append = converted(request, false)?;
+        let head = self.0.applied_head(append.context).unwrap_or_default();
+        let (answer, is_unsure) = evener_cluster::resends::noting(self.0.append(&append)).await;
         match answer {
             Ok(appended) if !appended.repeated || !is_guarded => return Ok(appended),
             // After a change of leader, the cluster resends the append and may find its own first attempt. Events that
             // arrived during this call, while the condition held, must be neither refused nor stored again.
-            Ok(appended) if own_from.is_some_and(|from| from <= appended.first) => {
+            Ok(appended) if is_unsure && head <= appended.first => {
                 let conflicts = self.conflicts(request, 1).await;
                 let conflicts = conflicts.map_err(|error| ApiError::new(&codes::OUTCOME_UNKNOWN, error.message))?;
                 if conflicts.iter().all(|(position, _)| *position > appended.first.0) {

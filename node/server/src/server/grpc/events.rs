@@ -2,17 +2,18 @@
 
 use std::{sync::Arc, task::Poll};
 
-use evener_core::append::Appended;
+use evener_core::append::{self, Appended};
 use futures::{FutureExt, Stream, StreamExt, stream, stream::BoxStream};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{caller, messages::Received};
+use super::{caller, messages::Received, read_pages};
 use crate::server::body::StreamKind;
 use crate::{
     api::{Page, Read, ReadEvents, Role, ask, history::History, mismatch},
     codes,
+    engine::AppendOptions,
     error::ApiError,
     event::PackedEvents,
     literal::Literal,
@@ -52,12 +53,13 @@ pub(super) struct Service;
 impl Events for Service {
     type AppendStreamStream = BoxStream<'static, Result<AppendStreamResponse, Status>>;
     type ReadStream = BoxStream<'static, Result<ReadResponse, Status>>;
+    type ReadPagesStream = Self::ReadStream;
     type TailStream = BoxStream<'static, Result<TailResponse, Status>>;
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
         let caller = caller(&request);
         let answer = if trace::is_on() {
-            let append = values::append(request.get_ref()).map_err(|error| status(&error))?;
+            let append = owned(request.get_ref()).map_err(|error| status(&error))?;
             traces::append(&caller, request.metadata().as_ref(), append).await
         } else {
             append_all(&caller, vec![request.into_inner()]).await.pop().unwrap_or_else(|| Err(mismatch()))
@@ -107,16 +109,30 @@ impl Events for Service {
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        let caller = caller(&request);
-        let ReadRequest { packed, ref history, ref time_since, ref time_until, ref erased, .. } = *request.get_ref();
-        let times = [time_since.as_deref(), time_until.as_deref()];
-        let options = ReadEvents::read(Read::default()).with_texts(history.as_deref(), times, erased.as_deref());
-        let mut pages = pages(&caller, options, values::read(request.into_inner())).map_err(|error| status(&error))?;
-        pages.is_packed = packed;
-        let by_time = pages.request.times.is_bounded();
-        Ok(Response::new(messages_with_history(pages, Wait::Not, move |page, last, history| {
-            Ok(ReadResponse { history, by_time, ..values::read_response(page, last, packed)? })
-        })))
+        let (pages, write) =
+            read_pages::begin(&caller(&request), request.into_inner()).await.map_err(|error| status(&error))?;
+        Ok(Response::new(messages_with_history(pages, Wait::Not, write)))
+    }
+
+    async fn read_page(&self, request: Request<ReadRequest>) -> Result<Response<ReadResponse>, Status> {
+        let Written { page, share, .. } =
+            read_pages::first(&caller(&request), request.into_inner()).await.map_err(|error| status(&error))?;
+        let mut response = Response::new(page);
+        response.extensions_mut().insert(Arc::new(share));
+        Ok(response)
+    }
+
+    async fn read_pages(
+        &self,
+        request: Request<Streaming<ReadRequest>>,
+    ) -> Result<Response<Self::ReadPagesStream>, Status> {
+        let (caller, received) =
+            (caller(&request), request.extensions().get::<Received>().cloned().unwrap_or_default());
+        let place = caller
+            .require(Role::Read)
+            .and_then(|()| caller.stream(StreamKind::Loads))
+            .map_err(|error| status(&error))?;
+        Ok(Response::new(with(place, read_pages::each(caller, received, request.into_inner())).boxed()))
     }
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<Self::TailStream>, Status> {
@@ -194,12 +210,24 @@ fn pages(
     Pages::new(caller, ReadEvents { read: read?, ..options? })
 }
 
+fn owned(request: &AppendRequest) -> Result<(append::Request, AppendOptions), ApiError> {
+    with_options(values::append(request)?, request)
+}
+
+fn with_options<A>(append: A, request: &AppendRequest) -> Result<(A, AppendOptions), ApiError> {
+    Ok((append, AppendOptions { basis: values::basis(request.basis.as_deref())?, ..AppendOptions::default() }))
+}
+
 /// Returns the answer to each of these appends.
 async fn append_all(caller: &Caller, requests: Vec<AppendRequest>) -> Vec<Result<Appended, ApiError>> {
     let count = requests.len();
-    let answers = match requests.iter().map(values::borrowed_append).collect::<Option<Vec<_>>>() {
-        Some(borrowed) => caller.append_borrowed(&borrowed).await,
-        None => caller.append_each(requests.iter().map(values::append).collect()).await,
+    if let Err(error) = caller.charge(count) {
+        return vec![Err(error); count];
+    }
+    let borrow = |request| Some(with_options(values::borrowed_append(request)?, request));
+    let answers = match requests.iter().map(borrow).collect() {
+        Some(borrowed) => caller.append_all(borrowed).await,
+        None => caller.append_all(requests.iter().map(owned).collect()).await,
     };
     answers.unwrap_or_else(|error| vec![Err(error); count])
 }

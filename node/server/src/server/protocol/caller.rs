@@ -73,8 +73,9 @@ impl Caller {
     pub async fn append_traceably(&self, request: &append::Request) -> (Result<Appended, ApiError>, Option<Position>) {
         let earliest = OnceLock::new();
         let attempt = || async {
-            let (answer, own_from) = self.gated.append_traceably(request).await;
-            own_from.inspect(|from| _ = earliest.set(*from));
+            let head = self.gated.applied_head(request.context).unwrap_or_default();
+            let (answer, is_unsure) = evener_cluster::resends::noting(self.gated.append(request)).await;
+            is_unsure.then_some(head).inspect(|from| _ = earliest.set(*from));
             answer
         };
         (self.retry().run(attempt).await, earliest.get().copied())

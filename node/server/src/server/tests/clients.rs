@@ -340,7 +340,7 @@ async fn p10_appends_with_conditions_take_a_limited_number_of_connections() {
                 count(&mut self.0.lock());
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 self.0.lock().0 -= 1;
-                Ok(Reply::Many(vec![Ok(Appended { first: Position(0), next: Position(1), repeated: false })]))
+                Ok(Reply::Appended(Appended { first: Position(0), next: Position(1), repeated: false }))
             })
         }
     }

@@ -104,6 +104,8 @@ GRPC /evener.v1.Events/AppendWithTimers     | append
 GRPC /evener.v1.Events/ListStreams          | read
 GRPC /evener.v1.Events/ListTypes            | read
 GRPC /evener.v1.Events/Read                 | read
+GRPC /evener.v1.Events/ReadPage             | read
+GRPC /evener.v1.Events/ReadPages            | read
 GRPC /evener.v1.Events/Tail                 | read
 GRPC /evener.v1.Events/SaveSnapshot         |
 GRPC /evener.v1.Events/Erase                |

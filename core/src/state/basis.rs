@@ -1,0 +1,19 @@
+//! When the [basis](crate::basis) of a decision is out of date.
+
+use super::State;
+use crate::{basis::Basis, id::LogIndex};
+
+impl State {
+    /// Returns whether the events that a load has seen may have changed since.
+    #[must_use]
+    pub fn outdates(&self, basis: Basis) -> bool {
+        basis.cluster != self.cluster || self.rewritten_at() > basis.applied
+    }
+
+    /// Returns the last entry that has erased or dropped events. It covers all contexts, because such entries are rare.
+    #[must_use]
+    pub fn rewritten_at(&self) -> LogIndex {
+        let erased = self.storage.erasures.last().map(|erasure| erasure.index).unwrap_or_default();
+        erased.max(self.safeguards.orders.unlisted).max(self.storage.round).max(self.safeguards.compaction.dropped_at)
+    }
+}
