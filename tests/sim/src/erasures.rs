@@ -4,6 +4,7 @@
 mod appends;
 mod books;
 mod bursts;
+mod decisions;
 mod sources;
 
 use std::{
@@ -147,6 +148,7 @@ impl Erasures {
                     let event = personal(rng, format!("s{nth}"), "t=0".into());
                     self.append_new(rng, name, vec![event]).await;
                 }
+                Box::pin(self.decide(rng)).await;
                 self.erase(rng, nth).await;
             }
         }
@@ -154,6 +156,9 @@ impl Erasures {
             for _ in 0..rng.between(5, 25) {
                 self.append(rng).await;
                 sleep(rng.time(Duration::ZERO, Duration::from_millis(60))).await;
+            }
+            for _ in 0..rng.between(0, 3) {
+                Box::pin(self.decide(rng)).await;
             }
             self.meddle(rng).await;
             match rng.between(0, 5) {
@@ -273,6 +278,10 @@ impl Erasures {
     /// Proposes an erasure, and waits until its copies are hidden.
     async fn order(&self, rng: &mut SimRng, request: &Erase) {
         self.change(rng, StorageChange::Erase(request.clone())).await;
+        self.until_hidden(rng, request).await;
+    }
+
+    async fn until_hidden(&self, rng: &mut SimRng, request: &Erase) {
         self.ordered.lock().insert(request.id);
         let is_hidden =
             |node: &Cluster| node.state().storage.erasure(request.id).is_some_and(|it| it.stage != Stage::Hiding);
@@ -327,11 +336,13 @@ impl Erasures {
         }
         let is_padded = !erased.is_empty() && !nodes[0].1.has_short_chunk();
         self.cluster.recoveries.lock().add(Recovery::Padded, is_padded.into());
+        found.extend(nodes.iter().filter_map(|(_, node)| decisions::check_cache(node)));
         found.extend(self.check_audit(&nodes[0].1));
         let mut images = Vec::new();
         match self.backups.last().await {
             Ok((backup, machine, node)) => {
                 images.push(("the backup".to_owned(), backup));
+                found.extend(decisions::check_restored(&nodes[0].1, &node).await);
                 nodes.push((machine, node));
             }
             Err(why) => found.push(violation(why)),

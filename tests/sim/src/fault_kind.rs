@@ -259,4 +259,8 @@ pub enum Recovery {
     RestoredTimer,
     /// All erasures of a run have filled their chunks, so that earlier releases can back them up.
     Padded,
+    /// A load without the quorum was confirmed.
+    Decided,
+    /// Such a load was not confirmed.
+    StaleLoad,
 }
