@@ -87,7 +87,12 @@ class AsyncClient(Reader[AsyncReading]):
         decision = Decision(basis, attempts)
         while True:
             await self._update(basis)
-            call = decision.append(await resolved(decide(basis.copy())))
+            if decision.is_due():
+                with decision.attempt():
+                    decision.decided(await resolved(decide(basis.copy())))
+            if decision.needs_read():
+                continue
+            call = decision.outcome()
             try:
                 appended = decision.unchanged() if call is None else await self._call(call, None)
             except EvenerError as error:
@@ -208,9 +213,13 @@ class AsyncClient(Reader[AsyncReading]):
 
     async def _update(self, basis: Basis) -> None:
         while True:
-            reading = basis.read(self)
-            if basis.update(await reading.all(), reading):
-                return
+            cursor = basis.cursor(self._servers)
+            try:
+                if basis.update([page async for page in self._pages(cursor)], cursor):
+                    return
+            except Exception as error:
+                if not basis.start_over(error, cursor):
+                    raise
 
     async def _save_snapshot(self, basis: Basis) -> None:
         if (call := basis.snapshot()) is not None:
@@ -230,15 +239,20 @@ class AsyncClient(Reader[AsyncReading]):
     async def _pages(self, cursor: Cursor) -> AsyncGenerator[Any, None]:
         while not cursor.is_finished:
             server, timeout = cursor.begin()
-            call = self._channels.method(server, cursor.access, cursor.method)(cursor.request, timeout=timeout)
+            method, call = self._channels.method(server, cursor.access, cursor.method), None
             try:
+                if cursor.method == "ReadPage":
+                    yield cursor.advance(server, await method(cursor.request, timeout=timeout))
+                    continue
+                call = method(cursor.request, timeout=timeout)
                 async for page in call:
                     yield cursor.advance(server, page)
                 pause = cursor.ended(server)
             except grpc.RpcError as failed:
                 pause = cursor.ended(server, failed)
             finally:
-                call.cancel()
+                if call is not None:
+                    call.cancel()
             await asyncio.sleep(pause)
 
     async def _call(self, call: calls.Call[T], timeout: float | None) -> T:

@@ -11,10 +11,13 @@ from uuid import UUID
 from . import calls
 from .aggregates import PROCESS_ENDED, AggregateType, Loaded
 from .decoding import decode
+from .error import EvenerError
 from .event import Event
-from .reading import Erased, Progress, R, Reader, Snapshot
+from .reading import Erased, LoadCursor, Progress, Snapshot
+from .servers import Servers
 from .tags import TagCheck
 from .typed import Classes, Types
+from .v1 import evener_pb2 as pb
 from .values import text, to_json
 
 log = logging.getLogger("evener")
@@ -56,36 +59,47 @@ class Basis:
             self._types = {name for item in self.criteria for name in item["types"]}
         self.tags = TagCheck(self.criteria, self._classes)
         self._is_list = aggregate is None
-        self._state: Any = [] if aggregate is None else aggregate()
+        self._initial: type = list if aggregate is None else aggregate
         # A snapshot has all types of its aggregate, and belongs to a stream.
         self._snapshot = self._aggregate.snapshot if stream is not None and not self.criteria else None
+        self._start, self._end = start, end
+        self._clear()
+
+    def _clear(self) -> None:
+        self._state: Any = self._initial()
         self._wants_snapshot, self._unsaved = True, 0
         self._last: Event | None = None
         self._history: str | None = None
         self.revision: int | None = None
-        self.marker, self._end = start, end
+        self.marker = self._start
+        #: Whether the next read may be answered without a majority.
+        self.allows_stale = False
+        #: Set while the state may be stale: the `basis` with which an append or the next read confirms it.
+        self.unconfirmed: str | None = None
+        #: Whether the state may differ from the last `copy`.
+        self.has_changed = True
 
-    def read(self, client: Reader[R]) -> R:
-        """Reads the events that are new."""
+    def cursor(self, servers: Servers) -> LoadCursor:
+        """Returns the read of the events that are new."""
         # The revision of a stream is that of its last event, even if that is erased or of another type.
         is_stream = self.stream is not None
-        reading = client.read(
+        request = pb.ReadRequest(
             stream=self.stream,
             criteria=None if is_stream else self.criteria,
             snapshot=self._snapshot if self._wants_snapshot else None,
-            start=self.marker,
-            end=self._end,
+            to=self._end,
             erased="stubs" if is_stream and self._erased == "skip" else self._erased,
-            history=self._history,
             context=self.context,
-            timeout=self._timeout,
+            for_decision=self.allows_stale,
+            basis=self.unconfirmed,
         )
-        reading._classes = self._classes
-        return reading
+        return LoadCursor(servers, request, self.marker, self._history, self._timeout)
 
-    def update(self, events: list[Event], reading: Progress) -> bool:
+    def update(self, pages: list[Any], cursor: LoadCursor) -> bool:
         """Applies the new events. Returns False if they must be read again, because their snapshot is unusable."""
-        self._wants_snapshot = False
+        reading = Progress(cursor.request.history)
+        reading._classes, self._wants_snapshot = self._classes, False
+        events = [event for page in pages for event in reading._events_of(page)]
         # A snapshot from before the first position is that of a process that has ended.
         snapshot = reading.snapshot
         if snapshot is not None and snapshot.position >= self.marker and not self._restore(snapshot):
@@ -97,10 +111,21 @@ class Basis:
                 self._last, self.revision = event, event.revision
         self._unsaved += len(events)
         self.marker, self._history = reading.marker or 0, reading.history
+        self.allows_stale, self.unconfirmed = False, cursor.unconfirmed
+        self.has_changed |= bool(events)
+        return True
+
+    def start_over(self, error: Exception, cursor: LoadCursor) -> bool:
+        """Forgets all events if a stale node may have caused the error of a read. Returns whether it did."""
+        may_be_stale = cursor.request.for_decision or self.unconfirmed is not None
+        if not may_be_stale or (isinstance(error, EvenerError) and error.is_temporary):
+            return False
+        self._clear()
         return True
 
     def copy(self) -> Any:
         """Returns the state for a function that decides. Its changes reach neither a later attempt nor a snapshot."""
+        self.has_changed = False
         return list(self._state) if self._is_list else deepcopy(self._state)
 
     def loaded(self) -> Loaded[Any]:

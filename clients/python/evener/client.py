@@ -107,7 +107,12 @@ class Client(Reader[Reading]):
         decision = Decision(basis, attempts)
         while True:
             self._update(basis)
-            call = decision.append(decide(basis.copy()))
+            if decision.is_due():
+                with decision.attempt():
+                    decision.decided(decide(basis.copy()))
+            if decision.needs_read():
+                continue
+            call = decision.outcome()
             try:
                 appended = decision.unchanged() if call is None else self._call(call, None)
             except EvenerError as error:
@@ -244,9 +249,13 @@ class Client(Reader[Reading]):
 
     def _update(self, basis: Basis) -> None:
         while True:
-            reading = basis.read(self)
-            if basis.update(list(reading), reading):
-                return
+            cursor = basis.cursor(self._servers)
+            try:
+                if basis.update(list(self._pages(cursor)), cursor):
+                    return
+            except Exception as error:
+                if not basis.start_over(error, cursor):
+                    raise
 
     def _save_snapshot(self, basis: Basis) -> None:
         if (call := basis.snapshot()) is not None:
@@ -266,15 +275,20 @@ class Client(Reader[Reading]):
         """Yields the pages of a read. It begins when the first one is wanted, at the first server that answers."""
         while not cursor.is_finished:
             server, timeout = cursor.begin()
-            call = self._servers.channels.method(server, cursor.access, cursor.method)(cursor.request, timeout=timeout)
+            method, call = self._servers.channels.method(server, cursor.access, cursor.method), None
             try:
+                if cursor.method == "ReadPage":
+                    yield cursor.advance(server, method(cursor.request, timeout=timeout))
+                    continue
+                call = method(cursor.request, timeout=timeout)
                 for page in call:
                     yield cursor.advance(server, page)
                 pause = cursor.ended(server)
             except grpc.RpcError as failed:
                 pause = cursor.ended(server, failed)
             finally:
-                call.cancel()
+                if call is not None:
+                    call.cancel()
             time.sleep(pause)
 
     def _call(self, call: calls.Call[calls.T], timeout: float | None) -> calls.T:

@@ -1,8 +1,13 @@
-"""A decision: reading, deciding, and appending on the condition that no such event was added."""
+"""A decision: reading, deciding, and appending on the condition that no such event was added.
+
+The first read may be stale, because the append confirms it. Any other outcome is kept until a read has confirmed it.
+"""
 
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 
 from typing_extensions import TypeVar
@@ -10,13 +15,15 @@ from typing_extensions import TypeVar
 from . import calls
 from .basis import Basis
 from .error import EvenerError
-from .event import Event
+from .event import Event, NewIds
 from .once import warn_once
 
 #: How often a decision is made if others append first.
 DECISION_ATTEMPTS_MAX = 32
-#: The codes of a condition and of an expected revision that do not hold.
-CONFLICTS = ("EV0200", "EV0201")
+#: The codes of a condition and of an expected revision that do not hold, and of an outdated basis.
+CONFLICTS = ("EV0200", "EV0201", "EV0210")
+#: The codes of events that a node does not accept.
+INVALID_EVENTS = ("EV0102", "EV0105", "EV0106", "EV0205")
 
 #: What a decision is based on: an aggregate, or else the events.
 State = TypeVar("State", default=list[Event])
@@ -29,8 +36,59 @@ class Decision:
 
     def __init__(self, basis: Basis, attempts: int):
         self._basis, self._attempts, self._failures = basis, attempts, 0
+        # A stale state could use up the only attempt.
+        basis.allows_stale = attempts > 1
+        self._outcome: calls.Call[calls.Appended] | Exception | None = None
+        self._has_outcome = self._confirms = False
 
-    def append(self, decided: Decided) -> calls.Call[calls.Appended] | None:
+    def is_due(self) -> bool:
+        """Returns whether the function has to be called."""
+        return self._basis.has_changed or not self._has_outcome
+
+    @contextmanager
+    def attempt(self) -> Iterator[None]:
+        """Surrounds the call of the function and `decided`, and keeps their exception as the outcome."""
+        self._new, self._has_outcome, self._confirms = NewIds(), True, False
+        try:
+            with self._new:
+                yield
+        except Exception as error:
+            self._outcome = error
+
+    def decided(self, decided: Decided) -> None:
+        """Takes the result of the function."""
+        self._outcome = call = self._append(decided)
+        if self._basis.unconfirmed is None or call is None or call.method != "Append":
+            return
+        # A node answers a repeated append without checking its condition, so only new ids confirm the state.
+        if all(event.id in self._new.ids for event in call.request.events):
+            self._confirms, call.request.basis = True, self._basis.unconfirmed
+
+    def needs_read(self) -> bool:
+        """Returns whether a read has to confirm the outcome."""
+        return self._basis.unconfirmed is not None and not self._confirms
+
+    def outcome(self) -> calls.Call[calls.Appended] | None:
+        """Returns the append, if there is one, or raises the exception of the attempt."""
+        if isinstance(self._outcome, Exception):
+            raise self._outcome
+        return self._outcome
+
+    def unchanged(self) -> calls.Appended:
+        """Returns the result of a decision without events."""
+        return calls.Appended(self._basis.marker, self._basis.marker, False)
+
+    def failed(self, error: EvenerError) -> float:
+        """Returns the pause before the next read, or raises the error. It is random, so that rivals take turns."""
+        if self._confirms and error.code in INVALID_EVENTS and not error._follows_unknown:
+            self._outcome, self._confirms = error, False
+            return 0
+        self._failures, self._has_outcome = self._failures + 1, False
+        if error.code not in CONFLICTS or self._failures >= self._attempts:
+            raise error
+        return random.uniform(0, 0.002 * (1 << min(self._failures, 8)))
+
+    def _append(self, decided: Decided) -> calls.Call[calls.Appended] | None:
         """Returns the conditional append; None if there are neither events nor timers."""
         basis = self._basis
         events, timers = calls.listed(decided or ())
@@ -49,17 +107,6 @@ class Decision:
             )
         return calls.append([*events, *timers], None, None, {basis.stream: basis.revision}, None, basis.context)
 
-    def unchanged(self) -> calls.Appended:
-        """Returns the result of a decision without events."""
-        return calls.Appended(self._basis.marker, self._basis.marker, False)
-
-    def failed(self, error: EvenerError) -> float:
-        """Returns the pause before the next attempt, or raises the error. It is random, so that rivals take turns."""
-        self._failures += 1
-        if error.code not in CONFLICTS or self._failures >= self._attempts:
-            raise error
-        return random.uniform(0, 0.002 * (1 << min(self._failures, 8)))
-
 
 def _in_stream(event: Event, stream: str) -> Event:
-    return replace(event, subject=event.subject or stream)
+    return event if event.subject else replace(event, subject=stream)

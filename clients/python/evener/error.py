@@ -8,6 +8,9 @@ from .v1 import evener_pb2 as pb
 class EvenerError(Exception):
     """An error of the server, or of the connection to it: `code` is explained by `evener explain CODE`."""
 
+    #: Whether an earlier attempt at the call may have taken effect.
+    _follows_unknown = False
+
     def __init__(self, error: pb.Error):
         super().__init__(f"{error.message} ({error.code}); {error.hint}")
         self.code = error.code

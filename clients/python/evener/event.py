@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
@@ -17,6 +18,32 @@ from .values import from_json, payload, text, texts, to_json
 _TEXTS = ("subject", "key", "time", "data_content_type", "data_schema")
 
 
+class NewIds:
+    """Collects the ids that events get by default within its `with` block."""
+
+    def __init__(self) -> None:
+        self.ids: set[str] = set()
+        # A task that is started in the block keeps the context after its end.
+        self.is_open = True
+
+    def __enter__(self) -> None:
+        self._token = _collecting.set(self)
+
+    def __exit__(self, *_: object) -> None:
+        self.is_open = False
+        _collecting.reset(self._token)
+
+
+_collecting: ContextVar[NewIds | None] = ContextVar("evener.new_ids", default=None)
+
+
+def _new_id() -> str:
+    new = str(uuid4())
+    if (collecting := _collecting.get()) is not None and collecting.is_open:
+        collecting.ids.add(new)
+    return new
+
+
 @dataclass
 class Event:
     """An event. `data` is any JSON value, or bytes. Times and UUIDs are stored, and read back, as strings.
@@ -27,7 +54,7 @@ class Event:
     type: str
     data: Any = None
     subject: str | UUID | None = None
-    id: str | UUID = field(default_factory=lambda: str(uuid4()))
+    id: str | UUID = field(default_factory=_new_id)
     source: str = "python"
     key: str | UUID | None = None
     tags: list[str] = field(default_factory=list)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from abc import ABC, abstractmethod
 from asyncio import CancelledError
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterable, Iterator
@@ -32,6 +33,8 @@ EMPTY_HISTORY = "0"
 
 #: The longest that a tail waits for a page, in seconds.
 PAGE_TIMEOUT_MAX = 16 * ANSWER_TIMEOUT
+#: How long loads use `Read` after a server has not known `ReadPage`, in seconds. It may be upgraded meanwhile.
+FALLBACK_TIME = 60.0
 
 
 class Reader(ABC, Generic[R]):
@@ -180,6 +183,33 @@ class Cursor:
         return self._attempts.failed(server, failed or server.unanswered("the call ended early", was_sent=True))
 
 
+class LoadCursor(Cursor):
+    """A read that usually has one page, and so begins with a unary call."""
+
+    has_page = False
+    #: The `basis` of the first page, if that is unconfirmed.
+    unconfirmed: str | None = None
+
+    def begin(self) -> tuple[Server, float | None]:
+        server, timeout = super().begin()
+        self.method = "Read" if self.has_page or time.monotonic() < server.lacks_pages_until else "ReadPage"
+        return server, timeout
+
+    def advance(self, server: Server, page: Any) -> Any:
+        if not self.has_page:
+            self.has_page, self.request.for_decision = True, page.HasField("basis")
+            if self.request.for_decision:
+                # The rest may come from a node that is further behind, and lacks an erasure that this basis includes.
+                self.unconfirmed = self.request.basis = page.basis
+        return super().advance(server, page)
+
+    def ended(self, server: Server, failed: grpc.RpcError | None = None) -> float:
+        if self.method == "ReadPage" and failed is not None and failed.code() == grpc.StatusCode.UNIMPLEMENTED:
+            server.lacks_pages_until = time.monotonic() + FALLBACK_TIME
+            return 0
+        return super().ended(server, failed)
+
+
 @dataclass(frozen=True)
 class Snapshot:
     """What was derived from a stream, up to its event with this position and revision."""
@@ -210,7 +240,8 @@ class Progress:
         if not is_tail and page.HasField("snapshot"):
             found = page.snapshot
             self.snapshot = Snapshot(found.name, data_of(found), found.position, found.revision)
-        yield from (Event._of(stored, self._classes) for stored in page.events)
+        for stored in page.events:
+            yield Event._of(stored, self._classes)
         self.next_position = page.next
         if is_tail or page.HasField("marker"):
             self.marker = page.marker

@@ -97,6 +97,8 @@ class Server:
         self.handshake_failed = False
         #: Whether there ever was a connection.
         self.was_reached = False
+        #: The monotonic time until which it is assumed not to know `ReadPage`.
+        self.lacks_pages_until = 0.0
 
     def headers(self, access: Access) -> dict[str, str]:
         """Returns the header with the token, unless it would be sent in plaintext."""
@@ -197,6 +199,8 @@ class Attempts:
         error = server.error(failed) if isinstance(failed, grpc.RpcError) else failed
         if self._servers.has_replaced(self.access, error):
             return 0
+        if isinstance(error, EvenerError):
+            error._follows_unknown = self._unknown is not None
         if not isinstance(error, EvenerError) or not (error.is_temporary or error.code in HANDSHAKE_CODES):
             raise error from None
         # After an attempt that may have taken effect, no later one proves that the call had none.

@@ -6,11 +6,13 @@ import type { Appended, Client } from "./client.js";
 import type { Codec } from "./codec.js";
 import { type Criteria, items } from "./criteria.js";
 import { type Basis, decide, type Decided } from "./decide.js";
+import { EvenerError } from "./error.js";
 import { type NewEvent, PROCESS_ENDED, type StoredEvent, type Untyped } from "./event.js";
 import { parseExactly, stringify } from "./json.js";
 import { type EndingManager, handlerOf } from "./manager.js";
+import type * as pb from "./messages.js";
 import { refuseUnknown, warnOnce } from "./options.js";
-import type { Snapshot } from "./reading.js";
+import { EMPTY_HISTORY, type Snapshot, snapshotOf } from "./reading.js";
 import type { Timer } from "./timer.js";
 import type { EventHandler } from "./work.js";
 
@@ -72,8 +74,7 @@ export interface Managers<State, Recorded = NewEvent, Known = StoredEvent> {
 /** A client and its settings. */
 interface Owner {
   client: Client;
-  /** The same client, whose reads leave nothing out. */
-  untyped: Client;
+  load: (request: pb.ReadRequest, signal?: AbortSignal) => AsyncIterable<pb.ReadResponse>;
   codec: Codec;
 }
 
@@ -116,11 +117,17 @@ export class Fold<State> {
   readonly criteria: Criteria[];
   /** The tags of the criteria that no event has had so far. */
   readonly unseenTags: Set<string>;
-  readonly loaded: Loaded<State>;
+  loaded: Loaded<State>;
+  /** Whether the next read may be answered without a majority. */
+  allowsStale = false;
+  /** Set while the state may be stale: the `basis` with which an append or the next read confirms it. */
+  unconfirmed?: string;
+  /** Whether the last `update` may have changed the state. */
+  hasChanged = false;
   /** Whether `evolve` has failed at an event, as opposed to the read. */
   hasEvolveFailed = false;
   private readonly snapshots?: Snapshots<State>;
-  private history?: string;
+  private history = EMPTY_HISTORY;
   /** The position of the last event, unless it is erased: a snapshot at an erased event is refused. */
   private last?: number;
   private unsaved = 0;
@@ -138,12 +145,21 @@ export class Fold<State> {
     }
     this.unseenTags = new Set(this.criteria.flatMap(({ tags = [] }) => tags));
     this.snapshots = basis.stream === undefined ? undefined : aggregate.snapshots;
-    this.loaded = { state: aggregate.initial(), revision: null, marker: 0, events: 0 };
+    this.loaded = this.empty();
   }
 
-  /** Reads the events that were appended since the last call. */
+  /** Reads the events that were appended since the last call, and confirms the earlier ones. */
   async update(): Promise<Loaded<State>> {
-    if (!(await this.read(this.loaded.marker === 0 ? this.snapshots?.name : undefined))) await this.read();
+    this.hasChanged = false;
+    try {
+      await this.readNew();
+    } catch (error) {
+      const mayBeStale = this.allowsStale || this.unconfirmed !== undefined;
+      if (!mayBeStale || (error instanceof EvenerError && error.isTemporary)) throw error;
+      [this.loaded, this.history, this.last, this.unsaved] = [this.empty(), EMPTY_HISTORY, undefined, 0];
+      [this.allowsStale, this.unconfirmed, this.hasChanged] = [false, undefined, true];
+      await this.readNew();
+    }
     this.loaded.revision ??= await this.revisionBeforeRange();
     return { ...this.loaded };
   }
@@ -163,40 +179,61 @@ export class Fold<State> {
 
   /** Saves a snapshot if one is due. It takes the state before it returns, and never fails. */
   async saveSnapshot(): Promise<void> {
+    await this.takeSnapshot()?.();
+  }
+
+  /** Returns the function that saves the current state, if a snapshot is due. Neither fails. */
+  takeSnapshot(): (() => Promise<unknown>) | undefined {
     const { snapshots, last: position, basis, owner } = this;
     if (!snapshots || position === undefined || this.unsaved < Math.max(snapshots.every ?? SNAPSHOT_EVENTS, 1)) return;
     const { name, encode = (state) => state, decode = (data) => data } = snapshots;
-    this.unsaved = 0;
+    const warn = (error: unknown) => console.warn(`failed to save the snapshot ${name} of ${basis.stream}: ${error}`);
     try {
       const text = stringify(encode(this.loaded.state));
       if (!isEqual(decode(owner.codec.parse(text)), this.loaded.state)) {
         const hint = "give them `encode` and `decode`";
-        return warnOnce(`the snapshots ${name} are not saved: JSON would change the state; ${hint}`);
+        return void warnOnce(`the snapshots ${name} are not saved: JSON would change the state; ${hint}`);
       }
       const options = { position, context: basis.context, timeout: SNAPSHOT_TIMEOUT };
-      await owner.client.saveSnapshot(basis.stream!, name, parseExactly(text), options);
+      const data = parseExactly(text);
+      return () => {
+        this.unsaved = 0;
+        return owner.client.saveSnapshot(basis.stream!, name, data, options).catch(warn);
+      };
     } catch (error) {
-      console.warn(`failed to save the snapshot ${name} of ${basis.stream}: ${error}`);
+      this.unsaved = 0;
+      warn(error);
     }
+  }
+
+  private empty(): Loaded<State> {
+    return { state: this.aggregate.initial(), revision: null, marker: 0, events: 0 };
+  }
+
+  private async readNew(): Promise<void> {
+    if (!(await this.read(this.loaded.marker === 0 ? this.snapshots?.name : undefined))) await this.read();
   }
 
   /** Reads from the marker on, or from the newest snapshot with this name. Returns false if that cannot be decoded. */
   private async read(snapshot?: string): Promise<boolean> {
-    const { basis, criteria, loaded, history, signal } = this;
+    const { basis, loaded, history, signal, owner: { codec, load } } = this;
     const { stream, context } = basis;
     // The revision of a stream counts erased events, too.
     const erased = basis.erased === "skip" ? "stubs" : basis.erased;
-    const range = { from: Math.max(loaded.marker, basis.from ?? 0), to: basis.to };
-    const reading = this.owner.untyped.read({ stream, criteria, context, erased, snapshot, history, ...range, signal });
-    let isFirst = true;
-    for await (const event of reading) {
-      if (isFirst && !this.restore(reading.snapshot)) return false;
-      isFirst = false;
-      this.apply(event);
+    const [criteria, decode] = [codec.upcasters.criteria(basis), codec.decoder({ criteria: this.criteria })];
+    const from = Math.max(loaded.marker, basis.from ?? 0);
+    const request: pb.ReadRequest = { stream, criteria, context, erased, snapshot, history, from, to: basis.to };
+    [request.forDecision, request.basis] = [this.allowsStale, this.unconfirmed];
+    let first: pb.ReadResponse | undefined;
+    for await (const page of load(request, signal)) {
+      first ??= page;
+      this.allowsStale = first.basis !== undefined;
+      if (!this.restore(snapshotOf(page, codec.parse))) return false;
+      for (const message of page.events) this.apply(decode(message));
+      this.hasChanged ||= page.events.length > 0 || Boolean(page.snapshot);
+      [loaded.marker, this.history] = [page.marker ?? loaded.marker, page.history ?? this.history];
     }
-    if (isFirst && !this.restore(reading.snapshot)) return false;
-    loaded.marker = reading.marker ?? 0;
-    this.history = reading.history;
+    [this.allowsStale, this.unconfirmed] = [false, first?.basis];
     return true;
   }
 
@@ -204,8 +241,9 @@ export class Fold<State> {
   private async revisionBeforeRange(): Promise<number | null> {
     const { basis: { stream, context, from: to }, owner, signal } = this;
     if (!to) return null;
-    const reading = owner.untyped.read({ stream, context, to, backwards: true, limit: 1, erased: "stubs", signal });
-    return (await reading.all())[0]?.revision ?? null;
+    const request = { stream, context, to, backwards: true, limit: 1, erased: "stubs", history: EMPTY_HISTORY };
+    for await (const { events: [last] } of owner.load(request, signal)) if (last) return last.revision ?? null;
+    return null;
   }
 
   private restore(snapshot?: Snapshot): boolean {

@@ -13,8 +13,8 @@ import { CONDITION_OPTIONS, conditionFields } from "./conditions.js";
 import { Creation } from "./creation.js";
 import { type Credentials } from "./credentials.js";
 import type { Criteria, Selection } from "./criteria.js";
-import type { Basis, Decide } from "./decide.js";
-import { EvenerError } from "./error.js";
+import { type Basis, CONFIRMING, type Confirming, type Decide } from "./decide.js";
+import { EvenerError, isUnencodable } from "./error.js";
 import { identified, message, payload, timeText, type NewEvent, type StoredEvent } from "./event.js";
 import { sender } from "./http.js";
 import { parseExactly } from "./json.js";
@@ -138,7 +138,7 @@ export class Client {
 
   /** Returns this client with the types of a union of events. It refuses data that JSON would lose. */
   typed<Events extends EventType>(): TypedClient<Events> {
-    return this.view({ isTyped: true });
+    return Object.create(this, { codec: { value: new Codec(this.codec.parse, this.codec.upcasters, true) } });
   }
 
   /** Appends events, and sets and cancels timers: all or none. */
@@ -155,17 +155,21 @@ export class Client {
     this.checkKnown("an option of append", options, [...APPEND_OPTIONS, ...(given.length === 0 ? ["requestId"] : [])]);
     const events = given.map((event) => message(event, this.checkKnown));
     const conditions = conditionFields(this.codec.upcasters.conditions(options), this.checkKnown);
-    const request: pb.AppendRequest = { events, ...conditions, tracking, context };
+    const confirming = (options as { [CONFIRMING]?: Confirming })[CONFIRMING];
+    const request: pb.AppendRequest = { events, ...conditions, tracking, context, basis: confirming?.basis };
     const changes = timers.map(timerMessage);
     const append: Call<pb.AppendResponse> = (service, ...rest) => {
       if (timers.length === 0) service.append(request, ...rest);
       else service.appendWithTimers({ append: request, timers: changes, requestId }, ...rest);
     };
+    const attempts = new Attempts(this.servers, timeout);
     try {
       const payloads = [...events, ...changes.flatMap(({ event }) => event ?? [])];
-      const { first = 0, next = 0, alreadyStored = false } = await this.call(append, timeout, payloads);
+      const { first = 0, next = 0, alreadyStored = false } = await send(append, attempts, payloads);
       return { first, next, alreadyStored };
     } catch (failed) {
+      const isAnswered = failed instanceof EvenerError && !attempts.unknown;
+      if (confirming) confirming.mayBeStored = !isAnswered && !isUnencodable(failed);
       const error = appendError(failed, timers);
       if (error instanceof EvenerError) Object.assign(error, { events: given }, timers.length && { timers, requestId });
       throw error;
@@ -193,7 +197,8 @@ export class Client {
 
   /** Returns the calls that load an aggregate, decide on it, and make it the state of a process manager. */
   aggregate<State>(aggregate: Aggregate<State>): Aggregates<State, NewEvent | Timer> & Managers<State> {
-    return aggregateOn({ client: this, untyped: this.view({ isTyped: false }), codec: this.codec }, aggregate);
+    const load = (request: pb.ReadRequest, signal?: AbortSignal) => pages(this.servers, "load", request, { signal });
+    return aggregateOn({ client: this, load, codec: this.codec }, aggregate);
   }
 
   /** Saves what was derived from a stream up to its event at `position`, and returns that event's revision. */
@@ -264,11 +269,6 @@ export class Client {
     this.servers.close();
   }
 
-  /** Returns a client with the same connections. */
-  private view<View>({ isTyped }: { isTyped: boolean }): View {
-    return Object.create(this, { codec: { value: new Codec(this.codec.parse, this.codec.upcasters, isTyped) } });
-  }
-
   private reading<Data>(method: "read" | "tail", options: Options, known: string[]): Reading<Data> {
     this.checkKnown(`an option of ${method}`, options, known);
     for (const item of options.criteria ?? []) this.checkKnown("a field of `criteria`", item, ["types", "tags"]);
@@ -286,14 +286,17 @@ export class Client {
   }
 
   private call<Answer>(call: Call<Answer>, timeout?: number, payloads: pb.Event[] = []): Promise<Answer> {
-    const bytes = payloads.reduce((sum, { json, binary }) => sum + (json ?? binary ?? "").length, 0);
-    const attempts = new Attempts(this.servers, timeout);
-    return attempts.run(async (server) => {
-      await reachable(server, attempts.left());
-      const left = attempts.left(ANSWER_TIMEOUT + bytes / BYTES_PER_MS_MIN);
-      return unary<Answer>(left, (options, done) => call(server.events, options, done));
-    });
+    return send(call, new Attempts(this.servers, timeout), payloads);
   }
+}
+
+function send<Answer>(call: Call<Answer>, attempts: Attempts, payloads: pb.Event[]): Promise<Answer> {
+  const bytes = payloads.reduce((sum, { json, binary }) => sum + (json ?? binary ?? "").length, 0);
+  return attempts.run(async (server) => {
+    await reachable(server, attempts.left());
+    const left = attempts.left(ANSWER_TIMEOUT + bytes / BYTES_PER_MS_MIN);
+    return unary<Answer>(left, (options, done) => call(server.events, options, done));
+  });
 }
 
 /** A call with one answer. */

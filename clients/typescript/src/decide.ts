@@ -1,17 +1,34 @@
-/** A decision: reading, deciding, and appending on the condition that no such event was added. */
+/**
+ * A decision: reading, deciding, and appending on the condition that no such event was added.
+ *
+ * The first read may be stale, because the append confirms it. Any other outcome waits until a read has confirmed it.
+ */
 
 import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Fold } from "./aggregate.js";
 import type { Appended } from "./client.js";
 import type { Selection } from "./criteria.js";
-import { hasCode } from "./error.js";
+import { EvenerError, hasCode } from "./error.js";
 import type { NewEvent, StoredEvent } from "./event.js";
 import { checkDecided } from "./mismatch.js";
 import { isEvent, isTimer, type Timer } from "./timer.js";
 
 /** How often a decision is made if others append first. */
 const DECISION_ATTEMPTS_MAX = 32;
+/** The codes of a condition and of an expected revision that do not hold, and of an outdated basis. */
+const CONFLICTS = ["EV0200", "EV0201", "EV0210"];
+/** The codes of events that a node does not accept. */
+const INVALID_EVENTS = ["EV0102", "EV0105", "EV0106", "EV0205"];
+
+/** The key of the option with which the append of a decision confirms its read. */
+export const CONFIRMING = Symbol("confirming");
+
+export interface Confirming {
+  basis?: string;
+  /** Set by an append that fails. */
+  mayBeStored?: boolean;
+}
 
 /** What a decision is based on: a stream, or the events that match. */
 export interface Basis extends Selection {
@@ -33,28 +50,80 @@ export async function decide<State>(
   fold: Fold<State>,
   decision: (state: State) => Decided<NewEvent | Timer>,
 ): Promise<Appended> {
-  const { basis, owner } = fold;
-  const criteria = owner.codec.upcasters.criteria(basis);
-  const { stream, context, attempts = DECISION_ATTEMPTS_MAX } = basis;
-  const inStream = (event: NewEvent) => ({ ...event, subject: event.subject ?? stream });
-  for (let attempt = 1; ; attempt++) {
-    const { state, marker, revision } = await fold.update();
-    const saved = fold.saveSnapshot();
-    try {
-      const decided = [(await decision(state)) ?? []].flat();
-      if (decided.length === 0) return { first: marker, next: marker, alreadyStored: false };
-      const events = decided.filter(isEvent).map(inStream);
-      const timers = decided.filter(isTimer).map((it) => ({ ...it, event: it.event && inStream(it.event) }));
-      if (stream === undefined && events.length > 0) checkDecided(events, criteria, fold.unseenTags);
-      const condition = stream === undefined ? { unless: criteria, marker } : { expect: { [stream]: revision } };
-      const appended = await owner.client.append([...events, ...timers], { ...condition, context }).catch((error) => {
-        if (!hasCode(error, "EV0200", "EV0201") || attempt >= attempts) throw error;
-      });
-      if (appended) return appended;
-    } finally {
-      await saved;
-    }
+  const { attempts = DECISION_ATTEMPTS_MAX } = fold.basis;
+  // A stale state could use up the only attempt.
+  fold.allowsStale = attempts > 1;
+  await fold.update();
+  for (let conflicts = 0; ; ) {
+    const saved = fold.unconfirmed === undefined && fold.saveSnapshot();
+    const outcome = await attempt(fold, decision).finally(() => saved);
+    if (outcome === STALE) continue;
+    if (!(outcome instanceof EvenerError)) return outcome;
+    if (++conflicts >= attempts) throw outcome;
     // The pause is random, so that rivals take turns.
-    await sleep(Math.random() * 2 * 2 ** Math.min(attempt, 8));
+    await sleep(Math.random() * 2 * 2 ** Math.min(conflicts, 8));
+    await fold.update();
   }
+}
+
+/** The outcome of an attempt whose state a read has replaced. */
+const STALE = Symbol("stale");
+
+/** Decides once and appends. Returns a conflict, and throws any other error. */
+async function attempt<State>(
+  fold: Fold<State>,
+  decision: (state: State) => Decided<NewEvent | Timer>,
+): Promise<Appended | EvenerError | typeof STALE> {
+  // The state is taken before the function can change it, and saved only once it is confirmed.
+  const save = fold.unconfirmed === undefined ? undefined : fold.takeSnapshot();
+  const isStale = async () => {
+    if (fold.unconfirmed === undefined) return false;
+    await fold.update();
+    if (!fold.hasChanged) await save?.();
+    return fold.hasChanged;
+  };
+  let changes: (NewEvent | Timer)[];
+  try {
+    changes = completed(fold, [(await decision(fold.loaded.state)) ?? []].flat());
+  } catch (error) {
+    if (await isStale()) return STALE;
+    throw error;
+  }
+  // A node answers a repeated append without checking its condition, so only new ids confirm the state.
+  const confirms = changes.length > 0 && changes.every((it) => isEvent(it) && it.id == null);
+  if (!confirms && (await isStale())) return STALE;
+  const { marker } = fold.loaded;
+  if (changes.length === 0) return { first: marker, next: marker, alreadyStored: false };
+  const confirming: Confirming = { basis: fold.unconfirmed };
+  try {
+    const appended = await append(fold, changes, confirming);
+    if (confirms) await save?.();
+    return appended;
+  } catch (error) {
+    if (hasCode(error, ...CONFLICTS)) return error as EvenerError;
+    const isInvalid = !(error instanceof EvenerError) || hasCode(error, ...INVALID_EVENTS);
+    if (isInvalid && !confirming.mayBeStored && (await isStale())) return STALE;
+    throw error;
+  }
+}
+
+/** Returns the events and timers of a decision, with its stream as their default subject. */
+function completed<State>({ basis, owner, unseenTags }: Fold<State>, decided: (NewEvent | Timer)[]) {
+  const { stream } = basis;
+  const inStream = (event: NewEvent) => ({ ...event, subject: event.subject ?? stream });
+  const events = decided.filter(isEvent).map(inStream);
+  const timers = decided.filter(isTimer).map((it) => ({ ...it, event: it.event && inStream(it.event) }));
+  if (stream === undefined && events.length > 0) {
+    checkDecided(events, owner.codec.upcasters.criteria(basis), unseenTags);
+  }
+  return [...events, ...timers];
+}
+
+function append<State>({ basis, owner, loaded }: Fold<State>, changes: (NewEvent | Timer)[], confirming: Confirming) {
+  const condition =
+    basis.stream === undefined
+      ? { unless: owner.codec.upcasters.criteria(basis), marker: loaded.marker }
+      : { expect: { [basis.stream]: loaded.revision } };
+  const options = { ...condition, context: basis.context, [CONFIRMING]: confirming };
+  return owner.client.append(changes, options);
 }

@@ -58,8 +58,13 @@ export function converted(error: ServiceError, server: Server): Error {
     const own = decodeError(details);
     return own.code === "EV0111" || own.code === "EV0112" ? new ErasedError(own) : new EvenerError(own);
   }
-  if (!BROKEN.includes(error.code) || error.details.startsWith("Request message serialization")) return error;
+  if (!BROKEN.includes(error.code) || isUnencodable(error)) return error;
   return unanswered(server, error.details.replace(/\.? Resolution note:.*/, ""), !UNSENT.test(error.details));
+}
+
+/** Returns whether a call has failed because its request could not be encoded. */
+export function isUnencodable(error: unknown): boolean {
+  return (error as Partial<ServiceError>).details?.startsWith("Request message serialization") ?? false;
 }
 
 /** Returns the error of a call that got no answer. If it was sent, it may have taken effect. */

@@ -1,14 +1,16 @@
 /** The pages of a read or a tail, which continues on the next server if one fails. */
 
-import { type ClientReadableStream, type ServiceError, status } from "@grpc/grpc-js";
+import { type ServiceError, status } from "@grpc/grpc-js";
 
 import { EvenerError, unanswered } from "./error.js";
 import type * as pb from "./messages.js";
-import { reachable, received, type Server } from "./proto.js";
+import { reachable, received, type Server, unary } from "./proto.js";
 import { ANSWER_TIMEOUT, Attempts, type Servers } from "./servers.js";
 
 /** The longest that a tail waits for a page, in milliseconds. */
 const PAGE_TIMEOUT_MAX = 16 * ANSWER_TIMEOUT;
+/** How long loads use `Read` after a server has not known `ReadPage`, in milliseconds. It may be upgraded meanwhile. */
+const FALLBACK_TIME = 60_000;
 
 /** How long a reading waits. */
 export interface Waits {
@@ -18,10 +20,13 @@ export interface Waits {
   signal?: AbortSignal;
 }
 
-/** Yields the pages of a request. The messages of a tail have some of the fields of those of a read. */
+/**
+ * Yields the pages of a request. The messages of a tail have some of the fields of those of a read. A load is a read
+ * that usually has one page, and so begins with a unary call.
+ */
 export async function* pages(
   servers: Servers,
-  method: "read" | "tail",
+  method: "read" | "tail" | "load",
   first: pb.ReadRequest,
   { timeout, signal }: Waits,
 ): AsyncGenerator<pb.ReadResponse> {
@@ -29,20 +34,29 @@ export async function* pages(
   let attempts: Attempts | undefined;
   let newestEnd = 0;
   let pageTimeout = ANSWER_TIMEOUT;
+  let isFirst = true;
   for (;;) {
     attempts ??= new Attempts(servers, timeout);
     const server = attempts.server();
     const { access } = attempts;
-    let call: ClientReadableStream<pb.ReadResponse> | undefined;
+    const isUnary = method === "load" && isFirst && performance.now() >= server.lacksPagesUntil;
+    let call: { cancel(): void } | undefined;
     const cancel = () => call?.cancel();
     try {
       await reachable(server, attempts.left());
       signal?.throwIfAborted();
       signal?.addEventListener("abort", cancel);
       // Pings end at a proxy. A tail has a page every few seconds, so a call that expires without one has failed.
-      const deadline = Date.now() + attempts.left(method === "tail" ? pageTimeout : Infinity);
-      call = server.events[method](request, { deadline });
-      for await (const page of received(call)) {
+      const left = attempts.left(method === "tail" ? pageTimeout : Infinity);
+      const { events } = server;
+      const answers = isUnary
+        ? [await unary<pb.ReadResponse>(left, (...rest) => (call = events.readPage(request, ...rest)))]
+        : received((call = events[method === "tail" ? "tail" : "read"](request, { deadline: Date.now() + left })));
+      if (isUnary) call = undefined;
+      for await (const page of answers) {
+        // The rest may come from a node that is further behind, and lacks an erasure that this basis includes.
+        if (isFirst && request.forDecision) Object.assign(request, { forDecision: !!page.basis, basis: page.basis });
+        isFirst = false;
         attempts = undefined;
         pageTimeout = ANSWER_TIMEOUT;
         const isFinished = advance(request, page, method === "tail", server);
@@ -54,9 +68,13 @@ export async function* pages(
         yield page;
         if (isFinished) return;
       }
-      throw unanswered(server, "the call ended early", true);
+      if (!isUnary) throw unanswered(server, "the call ended early", true);
     } catch (failed) {
       signal?.throwIfAborted();
+      if (isUnary && (failed as ServiceError).code === status.UNIMPLEMENTED) {
+        server.lacksPagesUntil = performance.now() + FALLBACK_TIME;
+        continue;
+      }
       const isExpired = (failed as ServiceError).code === status.DEADLINE_EXCEEDED;
       // The timeout is for waiting, so a call that has delivered pages is renewed.
       if (isExpired && !attempts) continue;

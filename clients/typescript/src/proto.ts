@@ -47,6 +47,8 @@ export class Server {
   wasReached = false;
   /** Whether a TLS handshake ever failed. */
   handshakeFailed = false;
+  /** The `performance.now()` until which it is assumed not to know `ReadPage`. */
+  lacksPagesUntil = 0;
   /** The connections by the CAs that they trust, since calls may outlast a CA. */
   private readonly byCa = new Map<string | undefined, Services>();
 

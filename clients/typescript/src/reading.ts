@@ -16,6 +16,13 @@ export interface Snapshot<Data = any> {
   revision: number;
 }
 
+/** Returns the snapshot that the events of a page follow. */
+export function snapshotOf({ snapshot }: pb.ReadResponse, parse: Parse): Snapshot | undefined {
+  if (!snapshot) return undefined;
+  const { name = "", position = 0, revision = 0, json, binary } = snapshot;
+  return { name, position, revision, data: json ? dataOf(json.toString(), parse) : binary };
+}
+
 /**
  * The events of a read, in order. At its end `marker` is set: the condition of an append that is based on the read. Each
  * iteration begins a new read.
@@ -40,10 +47,7 @@ export class Reading<Data = any, Item = StoredEvent<Data>> implements AsyncItera
     this.snapshot = undefined;
     for await (const page of this.pages()) {
       this.history = page.history ?? this.history;
-      if (page.snapshot) {
-        const { name = "", position = 0, revision = 0, json, binary } = page.snapshot;
-        this.snapshot = { name, position, revision, data: json ? dataOf(json.toString(), this.parse) : binary };
-      }
+      this.snapshot = snapshotOf(page, this.parse) ?? this.snapshot;
       for (const message of page.events) {
         if (!this.hidden.includes(message.event?.type ?? "")) yield this.decode(message) as Item;
       }

@@ -47,9 +47,10 @@ export class Servers {
 export class Attempts {
   /** The CAs and the token when the latest attempt began. */
   access?: Access;
+  /** The error of an attempt that may have taken effect. */
+  unknown?: Error;
   private readonly begun = performance.now();
   private failures = 0;
-  private unknown?: Error;
 
   constructor(
     private readonly servers: Servers,

@@ -55,6 +55,16 @@ class EventsStub(object):
                 request_serializer=evener_dot_v1_dot_evener__pb2.ReadRequest.SerializeToString,
                 response_deserializer=evener_dot_v1_dot_evener__pb2.ReadResponse.FromString,
                 _registered_method=True)
+        self.ReadPage = channel.unary_unary(
+                '/evener.v1.Events/ReadPage',
+                request_serializer=evener_dot_v1_dot_evener__pb2.ReadRequest.SerializeToString,
+                response_deserializer=evener_dot_v1_dot_evener__pb2.ReadResponse.FromString,
+                _registered_method=True)
+        self.ReadPages = channel.stream_stream(
+                '/evener.v1.Events/ReadPages',
+                request_serializer=evener_dot_v1_dot_evener__pb2.ReadRequest.SerializeToString,
+                response_deserializer=evener_dot_v1_dot_evener__pb2.ReadResponse.FromString,
+                _registered_method=True)
         self.Tail = channel.unary_stream(
                 '/evener.v1.Events/Tail',
                 request_serializer=evener_dot_v1_dot_evener__pb2.TailRequest.SerializeToString,
@@ -121,6 +131,20 @@ class EventsServicer(object):
 
     def Read(self, request, context):
         """Reads the events that exist when the call begins. The last message has the marker.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReadPage(self, request, context):
+        """Returns the first message of `Read`, at less cost. If that has no marker, continue from `next` with `Read`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReadPages(self, request_iterator, context):
+        """Answers each request as `ReadPage` does, one after the other. A request that fails ends the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -196,6 +220,16 @@ def add_EventsServicer_to_server(servicer, server):
             ),
             'Read': grpc.unary_stream_rpc_method_handler(
                     servicer.Read,
+                    request_deserializer=evener_dot_v1_dot_evener__pb2.ReadRequest.FromString,
+                    response_serializer=evener_dot_v1_dot_evener__pb2.ReadResponse.SerializeToString,
+            ),
+            'ReadPage': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadPage,
+                    request_deserializer=evener_dot_v1_dot_evener__pb2.ReadRequest.FromString,
+                    response_serializer=evener_dot_v1_dot_evener__pb2.ReadResponse.SerializeToString,
+            ),
+            'ReadPages': grpc.stream_stream_rpc_method_handler(
+                    servicer.ReadPages,
                     request_deserializer=evener_dot_v1_dot_evener__pb2.ReadRequest.FromString,
                     response_serializer=evener_dot_v1_dot_evener__pb2.ReadResponse.SerializeToString,
             ),
@@ -342,6 +376,60 @@ class Events(object):
             request,
             target,
             '/evener.v1.Events/Read',
+            evener_dot_v1_dot_evener__pb2.ReadRequest.SerializeToString,
+            evener_dot_v1_dot_evener__pb2.ReadResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadPage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/evener.v1.Events/ReadPage',
+            evener_dot_v1_dot_evener__pb2.ReadRequest.SerializeToString,
+            evener_dot_v1_dot_evener__pb2.ReadResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadPages(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/evener.v1.Events/ReadPages',
             evener_dot_v1_dot_evener__pb2.ReadRequest.SerializeToString,
             evener_dot_v1_dot_evener__pb2.ReadResponse.FromString,
             options,
