@@ -49,7 +49,7 @@ export async function* pages(
       // Pings end at a proxy. A tail has a page every few seconds, so a call that expires without one has failed.
       const left = attempts.left(method === "tail" ? pageTimeout : Infinity);
       const { events } = server;
-      const answers = isUnary
+      const answers: Iterable<pb.ReadResponse> | AsyncIterable<pb.ReadResponse> = isUnary
         ? [await unary<pb.ReadResponse>(left, (...rest) => (call = events.readPage(request, ...rest)))]
         : received((call = events[method === "tail" ? "tail" : "read"](request, { deadline: Date.now() + left })));
       if (isUnary) call = undefined;
