@@ -133,3 +133,25 @@ def test_a_fence_needs_a_new_epoch(history, steps, positions):
 def test_repeats(history, steps, expected):
     journal = history(steps)
     check(oracles.repeats(journal.calls(), journal.faults(), failing={0}, has_checkpoint=True), expected)
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ("+w0@1 -w0@1 +w1@1 !w1@1 +w0@1", None),
+        ("+w0@1 -w0@1 +w1@1 kill:w +v0@2", None),
+        ("+w0@1 -w0@1 +w1@1 -w1@1 +w0@1", "without a reason"),
+        ("+w0@1 -w0@1 +w0@1 -w0@1 +w1@1 !w1@1", "without a reason"),
+        ("+w0@1 -w0@1 +v1@1 kill:w +v0@2", "committed"),
+        ("+w0@1a -w0@1 +w1@1 !w1@1 +w0@1", "committed"),
+    ],
+)
+def test_repeats_in_shared_transactions(history, steps, expected):
+    journal = history(steps)
+    check(oracles.repeats(journal.calls(), journal.faults(), {1}, has_checkpoint=True, shares=True), expected)
+
+
+@pytest.mark.parametrize(("second", "expected"), [("w", None), ("v", "goes back")])
+def test_order_in_shared_transactions(history, second, expected):
+    calls = history(f"+w0@1 -w0@1 +{second}1@1 !{second}1@1 +w0@1 -w0@1 +w1@1 -w1@1").calls()
+    check(oracles.order(EVENTS[:2], calls, is_batched=False, shares=True), expected)

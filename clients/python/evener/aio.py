@@ -173,6 +173,7 @@ class AsyncClient(Reader[AsyncReading]):
         batch: int | None = None,
         sequencing: Sequencing | None = None,
         database: Database | None = None,
+        transaction_per_event: bool = False,
         credits: int = 16,
         concurrency: int = 1,
         worker: str | None = None,
@@ -184,6 +185,7 @@ class AsyncClient(Reader[AsyncReading]):
         It also ends when its task is cancelled, and then waits for the handlers that are running.
         """
         program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay)
+        program.shares_transactions &= not transaction_per_event
         declaration = Declaration(self._blocking.admin, processor, create, program)
         working = Worker(
             self._servers, declaration, program, Loop(), self._load, database, worker, credits, concurrency

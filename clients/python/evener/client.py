@@ -195,6 +195,7 @@ class Client(Reader[Reading]):
         batch: int | None = None,
         sequencing: Sequencing | None = None,
         database: Database | None = None,
+        transaction_per_event: bool = False,
         credits: int = 16,
         concurrency: int = 1,
         worker: str | None = None,
@@ -211,6 +212,9 @@ class Client(Reader[Reading]):
         `Batch` of up to so many events instead of a `Delivery`. With `database`, both have a `transaction`, in which
         each event takes effect exactly once. A list of `Component`s may take the place of the handler.
 
+        Without `batch`, waiting events of a segment share a transaction, and a failure repeats the calls for the
+        others. `transaction_per_event` gives each event its own.
+
         With `aggregate`, the handler is a process manager: it gets a `Process`, a delivery with the durable `state` of
         its sequence. It is not called in a replay, and excludes `batch` and `database`.
 
@@ -222,6 +226,7 @@ class Client(Reader[Reading]):
         Each runs at least once, in one of the connected programs, and is retried if it raises an exception.
         """
         program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay)
+        program.shares_transactions &= not transaction_per_event
         declaration = Declaration(self.admin, processor, create, program)
         working = Worker(
             self._servers, declaration, program, Threads(), self._load, database, worker, credits, concurrency, stop

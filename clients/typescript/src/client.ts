@@ -40,7 +40,8 @@ const RANGE_OPTIONS = ["from", "to", "since", "limit", "history", "erased"];
 const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", ...RANGE_OPTIONS, ...CALL_OPTIONS, "signal"];
 const READ_ONLY = ["until", "timeSince", "timeUntil", "snapshot", "backwards", "local", "consistency"] as const;
 const HOOKS = ["beforeReplay", "afterReplay"];
-const WORK_OPTIONS = ["create", "credits", "concurrency", "signal", ...HOOKS, "database", "functions", "worker"];
+const WORKER_OPTIONS = ["create", "credits", "concurrency", "signal", "functions", "worker"];
+const WORK_OPTIONS = [...WORKER_OPTIONS, ...HOOKS, "database", "transactionPerEvent"];
 
 export interface ClientOptions extends Credentials {
   /** How long a call may take with all its attempts, in milliseconds, unless the call has its own timeout. */

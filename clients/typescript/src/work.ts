@@ -110,6 +110,8 @@ export interface WorkerOptions<Db = any, Stored = StoredEvent>
   extends Omit<WorkOptions, "beforeReplay" | "afterReplay"> {
   /** The database in which each event takes effect exactly once: handlers and `beforeReplay` get a `transaction`. */
   database?: Db;
+  /** Gives each event its own transaction. By default waiting events share one, and a failure repeats their calls. */
+  transactionPerEvent?: boolean;
   /** The functions that name sequences, for each policy `function:NAME` in `create`. An event must keep its name. */
   functions?: Record<string, (event: Stored) => string | undefined>;
   /** The hook that runs after a reset, before any event is handled. */

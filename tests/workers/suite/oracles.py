@@ -6,6 +6,9 @@
 from collections import Counter, defaultdict
 from itertools import pairwise
 
+#: The most events that share a transaction without a batch handler.
+SHARED_EVENTS_MAX = 64
+
 
 def projection(events, rows, optional=()):
     """The table has one row for each event, and the rows of a key were inserted in the order of its events.
@@ -22,7 +25,7 @@ def projection(events, rows, optional=()):
         yield from (f"the table has {row} before {later}" for row, later in pairwise(of_key) if row > later)
 
 
-def order(events, calls, is_batched):
+def order(events, calls, is_batched, shares=False):
     """Each event is handled, after the previous one of its key. Under one epoch a key neither skips nor goes back."""
     previous = {}
     for of_key in _grouped(events, lambda event: event[1]):
@@ -34,9 +37,10 @@ def order(events, calls, is_batched):
         at_position, last_of_epoch = defaultdict(list), {}
         for call in of_key:
             last = last_of_epoch.get(call.epoch)
-            # Only a batch that has failed may go back, and the first call of an epoch.
+            # Only a batch or a shared transaction that has failed may go back, and the first call of an epoch.
             if last and call.position < last.position and not is_batched:
-                yield f"{call} goes back behind {last}"
+                if not (shares and any(last in _sharing(it, calls) for it in at_position[call.position][-1:])):
+                    yield f"{call} goes back behind {last}"
             elif call.position in previous and not (last and call.position <= last.position):
                 before = [it for it in at_position[previous[call.position]] if not last or it.epoch == call.epoch]
                 if not any(_precedes(it, call) or (is_batched and _share_batch(it, call)) for it in before):
@@ -71,10 +75,11 @@ def fenced(calls):
     return admitted
 
 
-def repeats(calls, faults, failing, has_checkpoint):
+def repeats(calls, faults, failing, has_checkpoint, shares=False):
     """A delivery repeats only next to a kill, a freeze or a missed deadline, or once for a reset.
 
-    `failing` has the positions of the events whose failure is planned, and may be followed by a repeat, too.
+    `failing` has the positions of the events whose failure is planned, and may be followed by a repeat, too. With
+    `shares`, a call also repeats with the others of its transaction.
     """
     of_key = {group[0].key: group for group in _grouped(calls, lambda call: call.key)}
     # A worker that wakes up may begin a stale delivery after its repetition, so the epoch decides which is the first.
@@ -84,13 +89,17 @@ def repeats(calls, faults, failing, has_checkpoint):
     lost_claims = {(call.segment, call.epoch) for call in calls if _may_be_overdue(call, call.ended_us)}
     unexplained, used_resets = [], set()
     for first, again in pairs:
-        # The node sends the next event of a key only after a commit, and then no fault may repeat the event.
+        together = _sharing(first, calls) if shares else [first]
+        # The node sends the next transaction of a key only after a commit, and then no fault may repeat the event.
         following = (call for call in of_key[first.key] if _follows(call, first) and call.began < again.began)
-        is_committed = has_checkpoint and any(following)
-        is_planned = first.outcome == "failed" and first.position in failing
-        is_interrupted = is_planned or any(_interrupts(fault, first, again, of_key[first.key]) for fault in faults)
+        is_committed = has_checkpoint and any(call not in together for call in following)
+        is_planned = any(call.outcome == "failed" and call.position in failing for call in together)
+        apart = [call for call in of_key[first.key] if not (shares and _may_share(call, first))]
+        is_interrupted = is_planned or any(_interrupts(fault, first, again, apart) for fault in faults)
         resets = {(fault.began, first.position) for fault in faults if _replays(fault, first, again)} - used_resets
         is_overdue = _may_be_overdue(first, again.began_us) or _arrived_overdue(first, again)
+        # A shared transaction that arrives overdue uses no attempt.
+        is_overdue |= shares and first.outcome == "cancelled"
         if is_overdue and not is_committed and not resets and again.epoch > first.epoch:
             lost_claims.add((first.segment, first.epoch))
         if is_interrupted and not is_committed:
@@ -148,6 +157,26 @@ def _precedes(call, later):
 def _follows(later, call):
     """Returns whether the node has sent a later event of the key under the same claim, after this call."""
     return later.epoch == call.epoch and later.position > call.position and _precedes(call, later)
+
+
+def _sharing(call, calls):
+    """Returns a call and the later ones that may be in its transaction, which the journal does not name."""
+    together = [call]
+    for later in calls:
+        if len(together) == SHARED_EVENTS_MAX or (later.began > call.began and _is_repeat(later, call)):
+            break
+        if _may_share(together[-1], later):
+            together.append(later)
+    return together
+
+
+def _is_repeat(later, call):
+    return (later.position, later.epoch) == (call.position, call.epoch)
+
+
+def _may_share(call, later):
+    is_same_claim = (call.worker, call.segment) == (later.worker, later.segment)
+    return is_same_claim and call.attempt == later.attempt == 1 and _follows(later, call)
 
 
 def _share_batch(call, later):

@@ -234,11 +234,12 @@ class Scenario:
         """Waits until the processor has caught up, and applies all oracles."""
         self.wait_caught_up()
         calls, is_batched, has_checkpoint = self.calls(), self.batch is not None, self.projection is not None
+        shares = has_checkpoint and not is_batched
         violations = [
             *oracles.projection(self.events, self.projection.rows() if self.projection else self.events),
-            *oracles.order(self.events, calls, is_batched),
+            *oracles.order(self.events, calls, is_batched, shares),
             *oracles.overlaps(calls, is_batched, has_checkpoint),
-            *oracles.repeats(calls, self.journal.faults(), self._failing, has_checkpoint),
+            *oracles.repeats(calls, self.journal.faults(), self._failing, has_checkpoint, shares),
         ]
         if violations:
             raise AssertionError("\n".join([f"{len(violations)} violations:", *violations[:10]]))

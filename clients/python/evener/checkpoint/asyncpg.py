@@ -72,6 +72,12 @@ class _Session(Session):
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:
         return [tuple(row) for row in await self.connection.fetch(sql, *parameters)]
 
+    async def check_shared(self) -> None:
+        # asyncpg does not show that a transaction has failed, and calls `_observe` in the next turn of the loop.
+        await asyncio.sleep(0)
+        if self.error is not None or not self._inner.is_in_transaction():
+            await super().check_shared()
+
     async def commit(self) -> None:
         await self._block.commit()
 

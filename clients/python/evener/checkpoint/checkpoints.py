@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from ..lease import Lease
@@ -38,8 +38,15 @@ class Checkpoints:
         self._open: set[Transaction] = set()
         self._problem = ""
 
-    async def transact(self, processor: str, save: Any, lease: Lease, call: Callable[[Any], Awaitable[None]]) -> None:
-        """Calls a handler with a connection, and commits its writes together with the progress."""
+    async def transact(
+        self,
+        processor: str,
+        save: Any,
+        lease: Lease,
+        calls: Sequence[Callable[[Any], Awaitable[None]]],
+        is_shared: bool,
+    ) -> None:
+        """Calls handlers with a connection, and commits their writes together with the progress."""
         # PostgreSQL shows an odd number in milliseconds, which tells this timeout from one that the program has set.
         idle_ms = round(max(IDLE_TIMEOUT, (lease.remaining() or 0) + 1) * 1000) | 1
         transaction = await self._begin_patiently(self._driver.dialect.begin.format(idle_ms=idle_ms), lease)
@@ -49,7 +56,7 @@ class Checkpoints:
                 if lease.is_cancelled():
                     raise Unavailable(f"cancelled before the handler began: {lease.reason}", after=None)
                 try:
-                    await call(transaction.connection)
+                    await (transaction.share(calls) if is_shared else calls[0](transaction.connection))
                 except Exception as error:
                     if not isinstance(error, (SetAside, Skip, Unavailable)) and not lease.is_cancelled():
                         await self._check_database(transaction, error)

@@ -17,6 +17,8 @@ STATEMENT_TIMEOUT = 30.0
 IDLE_TIMEOUT = 10
 
 _IDLE = "'idle_in_transaction_session_timeout'"
+#: A commit runs the query of such a cursor, and so fails.
+_GUARD = "DECLARE evener_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit')"
 #: The connections that are known to have no pooler in front of their server.
 _direct: WeakSet[Any] = WeakSet()
 
@@ -84,6 +86,18 @@ class Session(ABC):
         if connection not in _direct and await self.execute(f"SELECT 1 WHERE pg_backend_pid() = {announced_pid:d}"):
             _direct.add(connection)
         return connection not in _direct
+
+    async def refuse_commits(self) -> None:
+        """Makes a commit of this transaction fail."""
+        await self.execute(_GUARD)
+
+    async def check_shared(self) -> None:
+        """Raises an error if the transaction has failed or ended since `refuse_commits`."""
+        await self.execute("MOVE 0 IN evener_guard")
+
+    async def allow_commits(self) -> None:
+        """Undoes `refuse_commits`. Raises an error if the transaction is another one."""
+        await self.execute("CLOSE evener_guard")
 
     @abstractmethod
     async def begin(self, statements: str) -> None:

@@ -82,6 +82,11 @@ class _Session(Session):
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:
         return list(await resolved((await self._run(sql, parameters)).fetchall()))
 
+    async def check_shared(self) -> None:
+        is_open = self.connection.pgconn.transaction_status == self._driver.psycopg.pq.TransactionStatus.INTRANS
+        if not is_open:
+            await super().check_shared()
+
     async def commit(self) -> None:
         await self._end(None, None)
 

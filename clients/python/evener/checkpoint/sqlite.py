@@ -41,6 +41,8 @@ class SqliteDriver(Driver):
         self._module = require("aiosqlite") if runtime.is_async else __import__("sqlite3")
         self.runtime, self.turn = runtime, runtime.lock()
         self.connection: Any = None
+        #: The same connection without the wrapper of aiosqlite.
+        self.inner: Any = None
 
     async def acquire(self, timeout: float) -> Session:
         limit = time.monotonic() + timeout
@@ -48,7 +50,7 @@ class SqliteDriver(Driver):
             raise TimeoutError(f"other handlers of this worker have used the database for {timeout:.1f} s")
         try:
             if self.connection is None:
-                options = {"factory": self._factory, "isolation_level": None, "check_same_thread": False}
+                options = {"factory": self._open, "isolation_level": None, "check_same_thread": False}
                 self.connection = await resolved(self._module.connect(self._path, **options))
         except BaseException:
             self.turn.release()
@@ -59,10 +61,15 @@ class SqliteDriver(Driver):
         if self.connection is not None:
             await resolved(self.connection.close())
 
+    def _open(self, *arguments: Any, **options: Any) -> Any:
+        self.inner = self._factory(*arguments, **options)
+        return self.inner
+
 
 class _Session(Session):
     def __init__(self, driver: SqliteDriver, limit: float):
         self._driver, self.connection, self._limit = driver, driver.connection, limit
+        self._inner = driver.inner
 
     async def begin(self, statements: str) -> None:
         await self.execute(f"PRAGMA busy_timeout = {max(round((self._limit - time.monotonic()) * 1000), 1)}")
@@ -86,10 +93,23 @@ class _Session(Session):
         cursor.row_factory = None
         return list(await resolved(cursor.fetchall()))
 
+    async def refuse_commits(self) -> None:
+        self._inner.is_shared = True
+        # This also expires the statements that were authorized before.
+        self._inner.set_authorizer(self._inner.authorizer)
+
+    async def check_shared(self) -> None:
+        if not self._inner.in_transaction:
+            raise RuntimeError("a handler has ended its transaction")
+
+    async def allow_commits(self) -> None:
+        self._inner.is_shared = False
+
     async def commit(self) -> None:
         await self.execute("COMMIT")
 
     async def roll_back(self) -> None:
+        self._inner.is_shared = False
         if self.connection.in_transaction:
             await self.execute("ROLLBACK")
 
@@ -129,7 +149,9 @@ def _connection_class(setup: Callable[[sqlite3.Connection], object] | None) -> t
         return method
 
     class Connection(sqlite3.Connection):
-        is_set_up = False
+        is_set_up = is_shared = False
+        #: The program's own authorizer.
+        authorizer: Any = None
         commit = refusing("commit", "`commit()`")
         rollback = refusing("rollback", "`rollback()`")
         executescript = refusing("executescript", "`executescript()`")
@@ -140,5 +162,14 @@ def _connection_class(setup: Callable[[sqlite3.Connection], object] | None) -> t
             if setup is not None:
                 setup(self)
             self.is_set_up = True
+
+        def set_authorizer(self, authorizer_callback: Any) -> None:
+            self.authorizer = authorizer_callback
+            super().set_authorizer(self._authorize)
+
+        def _authorize(self, action: int, *details: str | None) -> int:
+            if self.is_shared and action == sqlite3.SQLITE_TRANSACTION:
+                return sqlite3.SQLITE_DENY
+            return sqlite3.SQLITE_OK if self.authorizer is None else int(self.authorizer(action, *details))
 
     return Connection

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
 from ..runtime import Runtime
@@ -39,6 +39,14 @@ class Transaction:
 
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:
         return await self._run(self._session.fetch, sql, *parameters)
+
+    async def share(self, calls: Sequence[Callable[[Any], Awaitable[None]]]) -> None:
+        """Calls the handlers of several events. A mistake of one must not commit or undo the writes of the others."""
+        await self._run(self._session.refuse_commits)
+        for call in calls:
+            await call(self.connection)
+            await self._run(self._session.check_shared)
+        await self._run(self._session.allow_commits)
 
     async def commit(self) -> None:
         self._is_open = False

@@ -7,7 +7,7 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -77,6 +77,8 @@ class _Task:
     #: The hashes of its sequences. A hook has none, and a node of an earlier version sends none.
     sequences: frozenset[int] = frozenset()
     component: str = ""
+    #: Whether it has several events that share a transaction. After a failure, the node sends each alone.
+    is_shared: bool = False
     has_ended: bool = False
 
     def follows(self, other: _Task) -> bool:
@@ -117,7 +119,7 @@ class Handling:
 
         async def run() -> None:
             reset = Reset(getattr(hook, "from"), hook.generation, hook.epoch, _context(hook))
-            await self._invoke(task, function, reset, hook)
+            await self._invoke(task, function, [reset], hook)
 
         self._start(task, run)
 
@@ -207,6 +209,9 @@ class Handling:
     async def _handle(self, task: _Task, delivery: Any) -> Delivery | None:
         """Calls the handler, and returns its argument if it could emit."""
         part, stored = self._program.part(delivery.component), [delivery.event, *delivery.following]
+        if part.batch is None and delivery.following:
+            task.is_shared = True
+            task.name = f"the transaction of the events at positions {stored[0].position} to {stored[-1].position}"
         # A replayed event would meet the state that followed it.
         if part.aggregate is not None and delivery.replaying:
             return None
@@ -217,28 +222,32 @@ class Handling:
         fence = delivery.segment, delivery.mask, delivery.epoch, delivery.lent
         rest = *fence, delivery.attempt, delivery.replaying, _context(delivery)
         if part.batch is not None or not events:
-            await self._invoke(task, part.handler if events else None, Batch(events, *rest), delivery)
+            await self._invoke(task, part.handler if events else None, [Batch(events, *rest)], delivery)
+            return None
+        if task.is_shared:
+            each = [Delivery(event, *rest[:-1], _context(delivery)) for event in events]
+            await self._invoke(task, part.handler, each, delivery)
             return None
         if part.aggregate is None:
             single = Delivery(events[0], *rest)
         else:
             state = await load_state(self._load, part.aggregate, delivery, task.lease, task.stream.address)
             single = Process(events[0], *rest, state=state, stream=delivery.own_stream)
-        await self._invoke(task, part.handler, single, delivery)
+        await self._invoke(task, part.handler, [single], delivery)
         if isinstance(single, Process) and not delivery.HasField("own_from") and single._is_ending():
             raise needs_upgrade("ends its process", task.stream.address, "processes that end")
         return single
 
     async def _invoke(
-        self, task: _Task, function: Callable[[Any], Any] | None, argument: Invocation, message: Any
+        self, task: _Task, function: Callable[[Any], Any] | None, arguments: Sequence[Invocation], message: Any
     ) -> None:
-        """Calls a function, in a transaction if the message has something to save."""
+        """Calls a function with each argument, in one transaction if the message has something to save."""
         lease = task.lease
 
         def report() -> None:
             log.warning("%s is cancelled: %s", task.name, lease.reason)
 
-        async def call(transaction: Any) -> None:
+        async def call(argument: Invocation, transaction: Any) -> None:
             vars(argument).update(_lease=lease, transaction=transaction)
             if function is not None:
                 with lease.on_cancel(report):
@@ -250,9 +259,11 @@ class Handling:
                 raise SetAside(EMITS_WITH_DATABASE)
 
         if self._checkpoints is not None and message.HasField("save"):
-            await self._checkpoints.transact(task.stream.processor, message.save, lease, call)
+            calls = [partial(call, argument) for argument in arguments]
+            await self._checkpoints.transact(task.stream.processor, message.save, lease, calls, task.is_shared)
         else:
-            await call(None)
+            for argument in arguments:
+                await call(argument, None)
 
     async def _sequence_of(self, part: Part, stored: Any) -> str:
         assert part.function is not None, "a node asks only for a function that was offered"
@@ -306,7 +317,10 @@ def _failed(task: _Task, error: BaseException) -> Any:
     elif isinstance(error, (SetAside, Skip)) and not task.is_hook:
         verdict = verdicts.VERDICT_SET_ASIDE if isinstance(error, SetAside) else verdicts.VERDICT_SKIP
     else:
-        log.error("%s failed, and is retried", task.name, exc_info=error)
+        if task.is_shared:
+            log.warning("%s failed, so each is repeated alone: %r", task.name, error)
+        else:
+            log.error("%s failed, and is retried", task.name, exc_info=error)
         return pb.Answer(verdict=verdicts.VERDICT_RETRY, cause=cause.with_trace(error))
     answer = pb.Answer(verdict=verdicts.VERDICT_RETRY if task.is_hook else verdict, cause=cause.cut(str(error)))
     if isinstance(error, (Retry, Unavailable)) and error.after is not None:

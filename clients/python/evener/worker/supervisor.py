@@ -65,6 +65,7 @@ class Worker:
             credits=credits,
             concurrency=concurrency,
             checkpoint=database is not None,
+            shares_transactions=database is not None and program.shares_transactions,
             hooks=program.has_hooks,
             own_streams=program.has_managers,
             own_ranges=program.has_managers,

@@ -20,6 +20,8 @@ const CLAIM_WAIT = 2000;
 /** The most records of a message, which has less than a megabyte then. */
 const RECORDS_MAX = 50_000;
 
+type Handler = (transaction: unknown) => Promise<unknown>;
+
 export class Checkpoints {
   private readonly driver: Driver;
 
@@ -27,17 +29,12 @@ export class Checkpoints {
     this.driver = driverOf(database);
   }
 
-  /** Calls a handler in a transaction, and commits that with the progress. Returns only after the handler has ended. */
-  async transact<Result>(
-    task: Task,
-    processor: string,
-    save: pb.CheckpointSave,
-    handler: (transaction: unknown) => Promise<Result>,
-  ): Promise<Result> {
+  /** Calls handlers in a transaction, and commits that with the progress. Returns only after they have ended. */
+  async transact(task: Task, processor: string, save: pb.CheckpointSave, handlers: Handler[]): Promise<void> {
     const transaction = await this.begin(task);
-    const handling = transaction.lend(handler);
+    const handling = handlers.length > 1 ? share(transaction, handlers) : transaction.lend(handlers[0]!);
     try {
-      const result = await within(handling, Infinity, task.signal).catch(async (error) => {
+      await within(handling, Infinity, task.signal).catch(async (error) => {
         if (task.signal.aborted) transaction.abandon(handling);
         await handling.catch(() => {});
         throw error;
@@ -45,7 +42,6 @@ export class Checkpoints {
       await this.save(transaction, processor, save);
       task.throwIfCancelled();
       await transaction.commit().catch((cause) => Promise.reject(new UnknownOutcome(causeOf(cause), { cause })));
-      return result;
     } catch (error) {
       const conflict = conflictIn(error) ?? conflictIn(transaction.abortedBy);
       throw conflict && !(error instanceof Unavailable) ? new LockConflict(causeOf(conflict)) : error;
@@ -101,6 +97,16 @@ export class Checkpoints {
     }
     throw new Unable("another node has claimed the segment");
   }
+}
+
+/** Calls the handlers of several events. A mistake of one must not commit or undo the writes of the others. */
+async function share(transaction: Transaction, handlers: Handler[]): Promise<void> {
+  await transaction.refuseCommits();
+  for (const handler of handlers) {
+    await transaction.lend(handler);
+    await transaction.checkShared();
+  }
+  await transaction.allowCommits();
 }
 
 const ENDED =

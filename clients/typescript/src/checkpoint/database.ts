@@ -49,6 +49,11 @@ export interface Transaction {
   lend<Result>(handler: (transaction: unknown) => Promise<Result>): Promise<Result>;
   /** Runs a statement with parameters such as `$1`. `count` is the number of rows that it returns or changes. */
   query(sql: string, values?: Value[]): Promise<{ rows: Row[]; count: number }>;
+  /** Makes a commit fail until `allowCommits`. */
+  refuseCommits(): Promise<unknown>;
+  /** Throws if it has failed or ended since `refuseCommits`, even by a statement that was not awaited. */
+  checkShared(): Promise<unknown>;
+  allowCommits(): Promise<unknown>;
   commit(): Promise<void>;
   /** Never fails. */
   rollBack(): Promise<void>;

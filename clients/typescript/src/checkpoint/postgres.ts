@@ -19,6 +19,8 @@ const beginHandler = (idleWait: number) => `BEGIN;
 const BEGIN_CLAIM = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s';
   SET LOCAL idle_in_transaction_session_timeout = '5s'`;
 const LOCK_CLAIMS = "SELECT pg_advisory_xact_lock(hashtextextended('evener/' || $1, 0))";
+/** A commit runs the query of such a cursor, and so fails. */
+const GUARD = "DECLARE evener_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit')";
 /** The codes of "no active transaction" and "no such savepoint". */
 const NO_SAVEPOINT = ["25P01", "3B001"];
 
@@ -98,6 +100,9 @@ class PostgresTransaction implements Transaction {
   private isReleased = false;
   /** Why the connection has ended. Later statements only say that it has. */
   private failure?: Error;
+  /** The statements that the server has not finished, and whether the last one has left a usable transaction. */
+  private unfinished = 0;
+  private isUsable = false;
 
   constructor(
     private readonly connection: Connection,
@@ -129,7 +134,7 @@ class PostgresTransaction implements Transaction {
     let isLent = true;
     const query = (...args: unknown[]) => {
       if (!isLent || this.isReleased) return Promise.reject(new Error("the transaction of this handler has ended"));
-      return this.failure ? Promise.reject(this.failure) : this.connection.query(...args);
+      return this.failure ? Promise.reject(this.failure) : this.send(...args);
     };
     try {
       return await handler({ query });
@@ -141,12 +146,26 @@ class PostgresTransaction implements Transaction {
   async query(sql: string, values?: Value[]) {
     if (this.failure) throw this.failure;
     try {
-      const { rows, rowCount } = [await within(this.connection.query(sql, values), STATEMENT_WAIT)].flat().at(-1)!;
+      const { rows, rowCount } = [await within(this.send(sql, values), STATEMENT_WAIT)].flat().at(-1)!;
       return { rows, count: rowCount ?? 0 };
     } catch (error) {
       if (error instanceof TimedOut) this.abandon();
       throw error;
     }
+  }
+
+  async refuseCommits(): Promise<void> {
+    await this.query(GUARD);
+    // The connection may have come with an unfinished statement.
+    this.unfinished = 0;
+  }
+
+  async checkShared(): Promise<void> {
+    if (this.unfinished !== 0 || !this.isUsable) await this.query("MOVE 0 IN evener_guard");
+  }
+
+  allowCommits(): Promise<unknown> {
+    return this.query("CLOSE evener_guard");
   }
 
   async commit(): Promise<void> {
@@ -167,6 +186,11 @@ class PostgresTransaction implements Transaction {
     this.release(true);
   }
 
+  private send(...args: unknown[]): Promise<Rows | Rows[]> {
+    this.unfinished++;
+    return this.connection.query(...args);
+  }
+
   private release(destroy: boolean): void {
     if (this.isReleased) return;
     this.isReleased = true;
@@ -182,6 +206,8 @@ class PostgresTransaction implements Transaction {
 
   /** A handler can recover with a savepoint. */
   private readonly noteStatus = ({ status }: { status: string }): void => {
+    this.unfinished--;
+    this.isUsable = status === "T";
     if (status !== "E") this.abortedBy = undefined;
   };
 

@@ -10,6 +10,10 @@ import { TABLES } from "./tables.js";
 const COMMIT_WAIT = 5000;
 /** The longest pause between two attempts to get the lock of the file, in milliseconds. */
 const LOCK_RETRY_MAX = 5;
+/** A commit fails while this row violates its foreign key. Both drivers enforce those by default. */
+const GUARD = `CREATE TEMP TABLE IF NOT EXISTS evener_guard
+  (id INTEGER PRIMARY KEY, parent REFERENCES evener_guard DEFERRABLE INITIALLY DEFERRED);
+  INSERT OR REPLACE INTO temp.evener_guard VALUES (1, 2)`;
 
 interface Connection extends SqliteConnection {
   prepare(sql: string): { all(...values: Value[]): Row[]; run(...values: Value[]): { changes: number | bigint } };
@@ -91,6 +95,9 @@ export class Sqlite implements Driver {
     return {
       lend: (handler) => handler(connection),
       query: async (sql, values) => query(connection, sql, values),
+      refuseCommits: async () => connection.exec(GUARD),
+      checkShared: async () => connection.exec(`RELEASE ${SAVEPOINT}; ${SAVEPOINT}`),
+      allowCommits: async () => connection.exec("DELETE FROM temp.evener_guard"),
       commit: async () => {
         await whenUnlocked(connection, "COMMIT", performance.now() + COMMIT_WAIT);
         isOpen = false;

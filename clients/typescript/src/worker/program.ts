@@ -1,5 +1,6 @@
 /** The functions of a program, and how each request of a node calls them. */
 
+import { setMaxListeners } from "node:events";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { Checkpoints } from "../checkpoint/checkpoints.js";
@@ -48,24 +49,33 @@ export class Program {
     const ownStreams = hasManager([...this.handlers.values()], options);
     if (options.database !== undefined) this.checkpoints = new Checkpoints(options.database);
     const [hooks, checkpoint] = [Boolean(options.beforeReplay ?? options.afterReplay), Boolean(this.checkpoints)];
-    const states = { ownStreams, ownRanges: ownStreams };
-    this.abilities = { hooks, checkpoint, functions, ...states, batches: Object.fromEntries(batches) };
+    const sharesTransactions = checkpoint && !options.transactionPerEvent && batches.length < this.handlers.size;
+    const modes = { ownStreams, ownRanges: ownStreams, sharesTransactions };
+    this.abilities = { hooks, checkpoint, functions, ...modes, batches: Object.fromEntries(batches) };
   }
 
   /** Handles an event or a batch, and returns the answer. */
   async handle(task: Task, message: pb.Delivery, processor: string): Promise<pb.Answer> {
     const { segment = 0, component, sequence, following, event } = message;
     const scope = { segment, component, sequences: sequence.length > 0 ? new Set(sequence) : undefined };
+    const isShared = following.length > 0 && typeof this.handlerOf(component) === "function";
+    // Each call may add its own listeners.
+    if (isShared) setMaxListeners(0, task.signal);
     try {
       // After a pause of this process, the delivery's `Cancel` may have arrived with it.
       await nextTurn();
-      const call = (transaction: unknown) => this.callHandler(task, message, transaction);
-      const emitted = await this.running.run(task, scope, () => this.transact(task, processor, message.save, call));
+      const calls = (isShared ? [event, ...following] : [event]).map((stored) => {
+        return (transaction: unknown) => this.callHandler(task, message, stored, transaction);
+      });
+      const emitted = await this.running.run(task, scope, () => this.transact(task, processor, message.save, calls));
       return { verdict: emitted?.timers.length ? "VERDICT_HANDLED_WITH_TIMERS" : "VERDICT_HANDLED", ...emitted };
     } catch (error) {
-      const what = `the ${following.length > 0 ? "batch" : "event"} at position ${event?.position ?? 0}`;
-      const retried = `${what} is retried`;
       const reason = error instanceof UnknownOutcome ? error : (task.signal.reason ?? error);
+      if (isShared) {
+        const events = `the events at positions ${event?.position ?? 0} to ${following.at(-1)!.position}`;
+        return verdictOf(reason, `the transaction of ${events} failed, so each is repeated alone`);
+      }
+      const retried = `the ${following.length > 0 ? "batch" : "event"} at position ${event?.position ?? 0} is retried`;
       return verdictOf(reason, `the handler failed, and ${retried}`, retried);
     }
   }
@@ -79,7 +89,7 @@ export class Program {
       await this.options[hook]?.(withHidden(reset, { signal: task.signal, transaction }) as never);
     };
     try {
-      await this.running.run(task, { segment, hook }, () => this.transact(task, processor, message.save, call));
+      await this.running.run(task, { segment, hook }, () => this.transact(task, processor, message.save, [call]));
       return { verdict: "VERDICT_HANDLED" };
     } catch (error) {
       const answer = verdictOf(task.signal.reason ?? error, `the hook ${hook} failed, and is retried`);
@@ -128,32 +138,44 @@ export class Program {
     this.checkpoints?.close();
   }
 
-  /** Calls a function, in a transaction if there is progress to save. A cancelled function has never succeeded. */
+  /** Calls functions, in one transaction if there is progress to save. A cancelled function has never succeeded. */
   private async transact<Result>(
     task: Task,
     processor: string,
     save: pb.CheckpointSave | undefined,
-    call: (transaction: unknown) => Promise<Result>,
-  ): Promise<Result> {
-    const begin = async (transaction?: unknown) => {
-      await task.renew();
+    calls: ((transaction: unknown) => Promise<Result>)[],
+  ): Promise<Result | undefined> {
+    const checked = calls.map((call, nth) => async (transaction?: unknown) => {
+      if (nth === 0) await task.renew();
       task.throwIfCancelled();
       const result = await call(transaction);
       task.throwIfCancelled();
       return result;
-    };
-    return save && this.checkpoints ? this.checkpoints.transact(task, processor, save, begin) : begin();
+    });
+    if (save && this.checkpoints) return void (await this.checkpoints.transact(task, processor, save, checked));
+    let result: Result | undefined;
+    for (const call of checked) result = await call();
+    return result;
+  }
+
+  private handlerOf(component = ""): Handler | undefined {
+    return this.handlers.get(component) ?? this.handlers.get("");
   }
 
   /** Returns what the handler has emitted, if anything. */
-  private async callHandler(task: Task, message: pb.Delivery, transaction: unknown): Promise<Emitted | undefined> {
+  private async callHandler(
+    task: Task,
+    message: pb.Delivery,
+    stored: pb.StoredEvent | undefined,
+    transaction: unknown,
+  ): Promise<Emitted | undefined> {
     const { segment = 0, mask = 0, epoch = 0, attempt = 1, replaying = false, component } = message;
-    const handler = this.handlers.get(component ?? "") ?? this.handlers.get("");
+    const handler = this.handlerOf(component);
     if (!handler) throw new Unable(`this worker has no handler for ${component ?? "a processor without components"}`);
     const common = { segment, mask, epoch, attempt, replaying, ...this.contextOf(message) };
     if (component) Object.assign(common, { component });
     const hidden = { signal: task.signal, timeLeft: task.timeLeft, extend: task.extend, transaction };
-    const event = this.decode(message.event);
+    const event = this.decode(stored);
     if (typeof handler !== "function") {
       const events: StoredEvent[] = [event, ...message.following.map(this.decode)];
       await handler.batch(withHidden({ events, ...common }, hidden));

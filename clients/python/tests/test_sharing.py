@@ -1,0 +1,89 @@
+"""Waiting events that share a transaction, and handlers that misuse it."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+from databases import drivers, execute, insert
+from support import causes, until, with_deadline
+
+from evener import Event, Skip
+
+EVENTS = 12
+#: The second transaction has the positions 1 to 4.
+ODD = 3
+
+
+def project(database, client, handle, **options):
+    client.append([Event("t", subject=f"s{n}") for n in range(EVENTS)])
+    with database.working(handle, **{"create": {"segments": 1, "retry": {"attempts": 1}}, **options}):
+        client.caught_up("p")
+
+
+@drivers("psycopg", "psycopg-async", "asyncpg")
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_events_share_a_transaction_unless_that_is_turned_off(database, evener_client, is_alone):
+    project(database, evener_client, insert, transaction_per_event=is_alone)
+    assert database.steps() == list(range(EVENTS))
+    assert (len(database.query("SELECT DISTINCT xmin::text FROM steps")) == EVENTS) == is_alone
+
+
+@drivers("psycopg", "psycopg-async", "asyncpg", "sqlite3", "aiosqlite")
+@pytest.mark.parametrize("statement", ["COMMIT", "ROLLBACK"])
+def test_a_handler_that_ends_the_transaction_harms_no_other_event(database, evener_client, statement):
+    async def handle(delivery):
+        await (execute(delivery, statement) if delivery.event.position == ODD else insert(delivery))
+
+    project(database, evener_client, handle)
+    assert database.steps() == [n for n in range(EVENTS) if n != ODD]
+    assert causes(evener_client).keys() == {f"s{ODD}"}
+
+
+@drivers("psycopg", "asyncpg")
+def test_the_next_handler_cannot_hide_a_swallowed_error(database, evener_client):
+    async def handle(delivery):
+        try:
+            await execute(delivery, "SAVEPOINT own")
+            await insert(delivery)
+        except Exception:
+            await execute(delivery, "ROLLBACK TO own")
+        if delivery.event.position == ODD:
+            with suppress(Exception):
+                await execute(delivery, "SELECT 1 / 0")
+
+    project(database, evener_client, handle)
+    assert database.steps() == [n for n in range(EVENTS) if n != ODD]
+    assert causes(evener_client).keys() == {f"s{ODD}"}
+
+
+@drivers("psycopg")
+@pytest.mark.parametrize("error", [Skip, ValueError])
+def test_only_the_event_at_fault_is_blamed(database, evener_client, caplog, error):
+    async def handle(delivery):
+        await insert(delivery)
+        if delivery.event.position == ODD:
+            raise error("odd")
+
+    project(database, evener_client, handle)
+    assert database.steps() == [n for n in range(EVENTS) if n != ODD]
+    expected = [] if error is Skip else [f"the handler of the event at position {ODD} failed, and is retried"]
+    assert [record.message for record in caplog.records if record.levelname == "ERROR"] == expected
+
+
+@drivers("psycopg")
+def test_no_handler_is_called_after_a_cancellation(database, evener_client):
+    epochs, late = [], []
+
+    async def handle(delivery):
+        if delivery.epoch in epochs:
+            late.append(delivery.event.position)
+        await insert(delivery)
+        if delivery.event.position == ODD and not epochs:
+            while not delivery.cancelled:
+                await asyncio.sleep(0.01)
+            epochs.append(delivery.epoch)
+
+    evener_client.append([Event("t", subject="s") for _ in range(EVENTS)])
+    with database.working(handle, create=with_deadline("2s")):
+        until(lambda: len(database.steps()) >= EVENTS)
+    assert (database.steps(), late) == (list(range(EVENTS)), [])

@@ -1,0 +1,83 @@
+// Waiting events that share a transaction, and handlers that misuse it.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+
+import { DATABASES, postgres, seen } from "./databases.mjs";
+import { caughtUp, sharedNode, test, withDeadline, work } from "./support.mjs";
+
+const { client } = await sharedNode();
+const ALL = [...Array(12).keys()];
+/** The second transaction has the events 1 to 4. */
+const ODD = 3;
+const insert = ({ run }, { transaction, event }) => run(transaction, `INSERT INTO seen VALUES (${event.data})`);
+
+/** Handles a backlog, and returns its first position. */
+async function project({ t, name }, { database }, handler, options) {
+  const { first } = await client.append(ALL.map((data) => ({ type: name, subject: `s${data}`, data })));
+  work(t, client, name, handler, { database, create: { retry: { attempts: 1 } }, ...options });
+  await caughtUp(client, name);
+  return first;
+}
+
+async function checkOnlyOddFailed({ name }, db) {
+  assert.deepEqual(await seen(db), ALL.toSpliced(ODD, 1));
+  assert.deepEqual((await client.admin.deadLetterList(name)).map(({ sequence }) => sequence), [`s${ODD}`]);
+}
+
+for (const transactionPerEvent of [false, true]) {
+  test(`events ${transactionPerEvent ? "can have their own" : "share a"} transaction`, async (context) => {
+    const db = await postgres();
+    await project(context, db, (delivery) => insert(db, delivery), { transactionPerEvent });
+    assert.deepEqual(await seen(db), ALL);
+    assert.equal((await db.query("SELECT DISTINCT xmin::text FROM seen")).length === ALL.length, transactionPerEvent);
+  });
+}
+
+for (const [kind, open] of Object.entries(DATABASES)) {
+  for (const statement of ["COMMIT", "ROLLBACK"]) {
+    test(`${kind}: a ${statement} harms no other event, even if it is not awaited`, async (context) => {
+      const db = await open();
+      await project(context, db, (delivery) => {
+        if (delivery.event.data !== ODD) return insert(db, delivery);
+        db.run(delivery.transaction, statement).catch(() => {});
+      });
+      await checkOnlyOddFailed(context, db);
+    });
+  }
+}
+
+test("the next handler cannot hide a swallowed error, and only its event is blamed", async (context) => {
+  const db = await postgres();
+  const first = await project(context, db, async (delivery) => {
+    const { query } = delivery.transaction;
+    await query("SAVEPOINT own").then(() => insert(db, delivery), () => query("ROLLBACK TO own"));
+    if (delivery.event.data === ODD) await query("SELECT 1 / 0").catch(() => {});
+  });
+  await checkOnlyOddFailed(context, db);
+  assert.deepEqual(context.logged.join().match(/\w+ at position \d+/g), [`event at position ${first + ODD}`]);
+});
+
+test("a handler cannot use its transaction during the next call", async (context) => {
+  const db = await postgres();
+  let kept;
+  await project(context, db, async (delivery) => {
+    if (kept) await assert.rejects(insert(db, kept), /has ended/);
+    await insert(db, (kept = delivery));
+  });
+  assert.deepEqual(await seen(db), ALL);
+});
+
+test("no handler is called after a cancellation", async (context) => {
+  const db = await postgres();
+  let [hasWaited, late] = [false, 0];
+  const handler = async (delivery) => {
+    if (delivery.signal.aborted) late++;
+    await insert(db, delivery);
+    if (delivery.event.data !== ODD || hasWaited) return;
+    hasWaited = true;
+    if (!delivery.signal.aborted) await once(delivery.signal, "abort");
+  };
+  await project(context, db, handler, { create: withDeadline("2s") });
+  assert.deepEqual([await seen(db), late], [ALL, 0]);
+});
