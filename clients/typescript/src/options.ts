@@ -28,5 +28,5 @@ export function warnOnce(warning: string, key = warning): void {
 }
 
 function unknown(given: object, known: readonly string[]): string[] {
-  return Object.entries(given).flatMap(([name, value]) => (value === undefined || known.includes(name) ? [] : [name]));
+  return Object.keys(given).filter((name) => !known.includes(name) && Reflect.get(given, name) !== undefined);
 }

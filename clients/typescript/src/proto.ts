@@ -84,6 +84,8 @@ export class Server {
     const [credentials, tlsOptions] = this.tls?.channel(this.address, ca) ?? [grpc.credentials.createInsecure(), {}];
     const options = {
       ...tlsOptions,
+      // Its statistics cost time in every call.
+      "grpc.enable_channelz": 0,
       "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
       "grpc.max_reconnect_backoff_ms": RECONNECT_WAIT_MAX,
       "grpc.keepalive_time_ms": PING_INTERVAL,
@@ -155,7 +157,14 @@ export function unary<Answer>(
   call: (options: grpc.CallOptions, done: grpc.requestCallback<Answer>) => void,
 ): Promise<Answer> {
   return new Promise((resolve, reject) => {
-    call({ deadline: Date.now() + timeout }, (error, answer) => (error ? reject(error) : resolve(answer!)));
+    // grpc-js captures a stack trace for every call, which would show only this package.
+    const { stackTraceLimit } = Error;
+    Reflect.set(Error, "stackTraceLimit", 0);
+    try {
+      call({ deadline: Date.now() + timeout }, (error, answer) => (error ? reject(error) : resolve(answer!)));
+    } finally {
+      Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+    }
   });
 }
 
