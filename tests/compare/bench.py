@@ -130,10 +130,9 @@ class Bench(ExitStack):
         row = evener_bench(f"steady --tail --for {int(self.seconds * 1000)}ms")
         return {P50: row["p50_ms"], P99: row["p99_ms"]}
 
-    def commands(self, clients: list[int]) -> Figures:
-        flags = f"--nodes 1 --streams {STREAMS} --clients {','.join(map(str, clients))}"
-        rows = evener_bench(f"commands {flags} --for {int(self.seconds * 1000)}ms")
-        return {commands_of(row["clients"]): row["commands_per_s"] for row in rows}
+    def commands(self, program: Path, nodes: int, streams: int, clients: int) -> float:
+        flags = f"--nodes {nodes} --streams {streams} --clients {clients} --for {int(self.seconds * 1000)}ms"
+        return float(evener_bench(f"commands {flags}", "--program", program)[0]["commands_per_s"])
 
     def node(self, *more_flags: str) -> str:
         """Starts a cluster of one node, and returns its URL."""
@@ -163,8 +162,8 @@ def warm_up(side: Side) -> None:
     raise Failed(f"the rates of {side.name} still rise after {WARM_PASSES_MAX} passes; raise --seconds")
 
 
-def evener_bench(arguments: str) -> Any:
-    return json.loads(run(EVENER, "bench", *arguments.split(), "-o", "json"))
+def evener_bench(arguments: str, *more: object) -> Any:
+    return json.loads(run(EVENER, "bench", *arguments.split(), *more, "-o", "json"))
 
 
 def commands_of(clients: int) -> str:

@@ -10,7 +10,9 @@ from pathlib import Path
 
 import axon
 import bridges
+import commands
 import kafka
+import languages
 import report
 import stores
 import uma
@@ -21,7 +23,12 @@ PEERS = {
     "nats": stores.nats,
     "redis": stores.redis,
     "umadb": uma.compare,
-    "postgres": stores.postgres,
+    "postgres": commands.cached,
+    "postgres-uncached": commands.uncached,
+    "postgres-standby": commands.replicated,
+    "psycopg": languages.python,
+    "pg": languages.typescript,
+    "projections": languages.projections,
     "axon": axon.compare,
     "axon-processors": axon.compare_processors,
     "kafka-bridge": bridges.with_kafka,

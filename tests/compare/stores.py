@@ -1,7 +1,8 @@
-"""Appends to NATS JetStream, Redis and PostgreSQL, and commands on PostgreSQL, each with its own benchmark tool."""
+"""Appends to NATS JetStream, Redis and PostgreSQL, each with its own benchmark tool."""
 
 import os
 import shutil
+import signal
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -17,7 +18,6 @@ from bench import (
     Figures,
     Side,
     appends_of,
-    commands_of,
     evener,
     found,
     listens,
@@ -29,6 +29,9 @@ GO_PROGRAMS = {
     "nats": "github.com/nats-io/natscli/nats@v0.2.4",
     "nats-server": "github.com/nats-io/nats-server/v2@v2.15.3",
 }
+COLUMNS = "position bigserial PRIMARY KEY, id uuid UNIQUE DEFAULT gen_random_uuid(), stream int"
+#: PostgreSQL refuses to run as root.
+USER = "postgres" if os.geteuid() == 0 else None
 Tools = dict[int, Callable[[], float]]
 
 
@@ -93,55 +96,70 @@ def redis(bench: Bench) -> None:
     compare(bench, 1, name, (FSYNC[1], tools))
 
 
-def start_postgres(bench: Bench) -> tuple[Path, int]:
+def start_postgres(bench: Bench, *settings: str) -> tuple[Path, int]:
     """Returns the folder of the server's programs, and its port."""
-    programs, port = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path()), bench.port()
-    # PostgreSQL refuses to run as root.
-    user = "postgres" if os.geteuid() == 0 else None
-    if user:
-        shutil.chown(bench.folder, user)
-    run(programs / "initdb", "--no-sync", "--auth=trust", "--username=postgres", "data", user=user, cwd=bench.folder)
-    flags = f"-D data -h {HOST} -p {port} -c unix_socket_directories= -c shared_buffers=1GB -c max_wal_size=8GB"
-    server = bench.start(programs / "postgres", *flags.split(), user=user)
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path())
+    if USER:
+        shutil.chown(bench.folder, USER)
+    run(programs / "initdb", "--no-sync", "--auth=trust", "--username=postgres", "data", user=USER, cwd=bench.folder)
+    return programs, serve_postgres(bench, programs, "data", *settings)
+
+
+def serve_postgres(bench: Bench, programs: Path, data: str, *settings: str) -> int:
+    port = bench.port()
+    flags = f"-D {data} -h {HOST} -p {port} -c unix_socket_directories= -c shared_buffers=1GB -c max_wal_size=8GB"
+    server = bench.start(programs / "postgres", *flags.split(), *(f"--{it}" for it in settings), user=USER)
     # A kill would leave its shared memory behind.
     bench.callback(server.wait)
-    bench.callback(server.terminate)
+    bench.callback(server.send_signal, signal.SIGINT)
     bench.until(lambda: run(programs / "pg_isready", "-h", HOST, "-p", port), server)
-    return programs, port
+    return port
 
 
-def postgres(bench: Bench) -> None:
-    programs, port = start_postgres(bench)
-    url = f"postgres://postgres@{HOST}:{port}/postgres"
-    name = "PostgreSQL " + found(r"SQL\) ([\d.]+)", run(programs / "postgres", "--version"))
-    stream = rf"\set stream random(1, {STREAMS})"
+class Postgres:
+    """A running server."""
 
-    def sql(*statements: str) -> None:
-        run(programs / "psql", "-X", *(f"--command={statement}" for statement in statements), url)
+    def __init__(self, bench: Bench, *settings: str) -> None:
+        self.bench, (self.programs, self.port) = bench, start_postgres(bench, *settings)
+        self.url = f"postgres://postgres@{HOST}:{self.port}/postgres"
+        self.name = "PostgreSQL " + found(r"SQL\) ([\d.]+)", run(self.programs / "postgres", "--version"))
 
-    def rate(script: Path, prepare: list[str], clients: int, count: int) -> float:
-        sql(*prepare)
-        flags = f"-n -M prepared -c {clients} -j {min(clients, os.cpu_count() or 1)} -t {count // clients}"
-        return float(found(r"tps = ([\d.]+)", run(programs / "pgbench", *flags.split(), "-f", script, url)))
+    def sql(self, *statements: str) -> str:
+        commands = (f"--command={statement}" for statement in statements)
+        return run(self.programs / "psql", "-XAt", "--set=ON_ERROR_STOP=1", *commands, self.url).strip()
 
-    def tools(script: Path, *prepare: str) -> Tools:
-        return {clients: bench.sized(partial(rate, script, list(prepare), clients), 1000) for clients in WRITERS}
+    def add_standby(self, primary: str) -> None:
+        """Starts a standby with this connection string. Each commit then waits for its fsync."""
+        flags = f"-d {self.url} -D standby --checkpoint=fast --no-sync --write-recovery-conf"
+        run(self.programs / "pg_basebackup", *flags.split(), user=USER, cwd=self.bench.folder)
+        serve_postgres(self.bench, self.programs, "standby", f"primary_conninfo={primary}")
+        self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
+        self.bench.until(lambda: self.sql("SELECT sync_state FROM pg_stat_replication") == "sync")
 
-    columns = "position bigserial PRIMARY KEY, id uuid UNIQUE DEFAULT gen_random_uuid(), stream int, data text"
-    sql(f"CREATE TABLE events ({columns})", "CREATE INDEX ON events (stream, position)")
-    append = bench.file("append.sql", stream, f"INSERT INTO events (stream, data) VALUES (:stream, '{PAYLOAD}')")
-    compare(bench, 1, name, (FSYNC[1], tools(append, "TRUNCATE events")))
+    def fill(self, streams: int, data: str, kind: str = "text") -> None:
+        """Replaces the table `streams` with one of interleaved streams, and reads each stream once."""
+        rows = f"n % {streams} + 1, n / {streams}, '{data}' FROM generate_series(0, {streams * STREAM_EVENTS - 1}) n"
+        self.sql(
+            "DROP TABLE IF EXISTS streams",
+            f"CREATE TABLE streams ({COLUMNS}, data {kind}, revision int, UNIQUE (stream, revision))",
+            f"INSERT INTO streams (stream, revision, data) SELECT {rows}",
+            "VACUUM ANALYZE streams",
+            "CHECKPOINT",
+            f"SELECT sum((SELECT count(data) FROM streams WHERE stream = n)) FROM generate_series(1, {streams}) n",
+        )
 
-    sql(f"CREATE TABLE streams ({columns}, revision int, UNIQUE (stream, revision))")
-    insert = "INSERT INTO streams (stream, revision, data)"
-    fill = f"SELECT n % {STREAMS} + 1, n / {STREAMS}, '{PAYLOAD}'"
-    fill += f" FROM generate_series(0, {STREAMS * STREAM_EVENTS - 1}) n"
-    command = bench.file(
-        "command.sql",
-        stream,
-        r"SELECT position, id, revision, data FROM streams WHERE stream = :stream ORDER BY revision \aset",
-        f"{insert} VALUES (:stream, :revision::int + 1, '{PAYLOAD}') ON CONFLICT DO NOTHING",
-    )
-    commands = tools(command, "TRUNCATE streams", f"{insert} {fill}", "VACUUM ANALYZE streams", "CHECKPOINT")
-    theirs = Side(name, FSYNC[1], lambda: {commands_of(clients): tool() for clients, tool in commands.items()})
-    bench.interleave(evener(1, lambda: bench.commands(WRITERS)), theirs)
+    def tools(self, script: Path, prepare: Callable[[], object]) -> Tools:
+        def rate(clients: int, count: int) -> float:
+            prepare()
+            flags = f"-n -M prepared -c {clients} -j {min(clients, os.cpu_count() or 1)} -t {count // clients}"
+            output = run(self.programs / "pgbench", *flags.split(), "-f", script, self.url)
+            return float(found(r"tps = ([\d.]+)", output))
+
+        return {clients: self.bench.sized(partial(rate, clients), 1000) for clients in WRITERS}
+
+
+def postgres_appends(bench: Bench, server: Postgres) -> None:
+    server.sql(f"CREATE TABLE events ({COLUMNS}, data text)", "CREATE INDEX ON events (stream, position)")
+    insert = f"INSERT INTO events (stream, data) VALUES (:stream, '{PAYLOAD}')"
+    append = bench.file("append.sql", rf"\set stream random(1, {STREAMS})", insert)
+    compare(bench, 1, server.name, (FSYNC[1], server.tools(append, lambda: server.sql("TRUNCATE events"))))

@@ -26,7 +26,8 @@ APPEND_EVENTS = 2000
 def main():
     options = parse_options()
     commands = ({"rust": options.rust} if options.rust else {}) | dict(options.worker)
-    rates = {(name, mode): [] for mode in MODES for name in commands}
+    modes = [options.mode] if options.mode else list(MODES)
+    rates = {(name, mode): [] for mode in modes for name in commands}
     with tempfile.TemporaryDirectory() as folder, closing(Cluster(options.evener, Path(folder), [])) as cluster:
         cluster.start()
         events = append_backlog(cluster, options.events)
@@ -36,9 +37,9 @@ def main():
                 rates[name, mode].append(rate)
                 print(f"run {run + 1}, {name}, {mode}: {rate:,.0f} events/s", file=sys.stderr)
     if options.json:
-        print(json.dumps([{"worker": name, **{mode: rates[name, mode] for mode in MODES}} for name in commands]))
+        print(json.dumps([{"worker": name, **{mode: rates[name, mode] for mode in modes}} for name in commands]))
     else:
-        print_table(commands, rates)
+        print_table(commands, modes, rates)
 
 
 def parse_options():
@@ -56,6 +57,7 @@ def parse_options():
     add("--seconds", type=float, default=5, metavar="S", help="End a run after this time, or before the last events")
     add("--runs", type=int, default=3, metavar="N", help="Take the median of this many runs")
     add("--segments", type=int, default=6, metavar="N", help="Give the processor this many segments")
+    add("--mode", choices=MODES, help="Measure only this kind of handler")
     add("--json", action="store_true", help="Print the rates of all runs as JSON")
     options = parser.parse_args()
     if not (options.rust or options.worker):
@@ -120,14 +122,14 @@ def check_prefixes(events, rows):
         sys.exit(f"the projection is wrong: {violation}")
 
 
-def print_table(names, rates):
+def print_table(names, modes, rates):
     """Prints each rate with its ratio to that of the first worker."""
     first = next(iter(names))
-    print("| Worker | " + " | ".join(f"{mode.capitalize()}, events/s (range) | Ratio" for mode in MODES) + " |")
-    print("|---|" + "--:|--:|" * len(MODES))
+    print("| Worker | " + " | ".join(f"{mode.capitalize()}, events/s (range) | Ratio" for mode in modes) + " |")
+    print("|---|" + "--:|--:|" * len(modes))
     for name in names:
         cells = [name]
-        for mode in MODES:
+        for mode in modes:
             runs = rates[name, mode]
             median, of_first = statistics.median(runs), statistics.median(rates[first, mode])
             cells += [f"{median:,.0f} ({min(runs):,.0f} to {max(runs):,.0f})", f"{median / of_first:.2f}"]
