@@ -87,3 +87,16 @@ def test_no_handler_is_called_after_a_cancellation(database, evener_client):
     with database.working(handle, create=with_deadline("2s")):
         until(lambda: len(database.steps()) >= EVENTS)
     assert (database.steps(), late) == (list(range(EVENTS)), [])
+
+
+@drivers("psycopg")
+def test_a_transaction_that_becomes_slow_is_repeated_event_by_event(database, evener_client):
+    calls = []
+
+    async def handle(delivery):
+        calls.append(delivery.event.position)
+        await asyncio.sleep(2.1 if len(calls) == ODD + 1 else 0)
+        await insert(delivery)
+
+    project(database, evener_client, handle)
+    assert (database.steps(), calls.count(ODD), calls.count(ODD + 1)) == (list(range(EVENTS)), 2, 1)

@@ -83,3 +83,13 @@ test("no handler is called after a cancellation", async (context) => {
   await project(context, db, handler, { create: withDeadline("2s") });
   assert.deepEqual([await seen(db), late], [ALL, 0]);
 });
+
+test("a transaction that becomes slow is repeated event by event", async (context) => {
+  const [db, calls] = [await postgres(), []];
+  await project(context, db, async (delivery) => {
+    if (calls.push(delivery.event.data) === ODD + 1) await new Promise((resolve) => setTimeout(resolve, 2100));
+    await insert(db, delivery);
+  });
+  assert.deepEqual(await seen(db), ALL);
+  assert.deepEqual([ODD, ODD + 1].map((data) => calls.filter((it) => it === data).length), [2, 1]);
+});

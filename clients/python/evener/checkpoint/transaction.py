@@ -13,6 +13,9 @@ from .failures import ALREADY_FAILED, conflict_in, is_read_only, state_of
 
 T = TypeVar("T")
 
+#: After this many seconds, a shared transaction calls no further handler, and releases its locks.
+SHARED_CALLS_TIME_MAX = 2.0
+
 
 class Transaction:
     """A session whose own statements have a deadline. Those of handlers have none."""
@@ -43,7 +46,10 @@ class Transaction:
     async def share(self, calls: Sequence[Callable[[Any], Awaitable[None]]]) -> None:
         """Calls the handlers of several events. A mistake of one must not commit or undo the writes of the others."""
         await self._run(self._session.refuse_commits)
+        limit = time.monotonic() + SHARED_CALLS_TIME_MAX
         for call in calls:
+            if time.monotonic() > limit:
+                raise RuntimeError("a shared transaction has taken too long")
             await call(self.connection)
             await self._run(self._session.check_shared)
         await self._run(self._session.allow_commits)

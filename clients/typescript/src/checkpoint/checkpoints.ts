@@ -19,6 +19,8 @@ const [DATABASE_WAIT, DATABASE_RETRY] = [10_000, 250];
 const CLAIM_WAIT = 2000;
 /** The most records of a message, which has less than a megabyte then. */
 const RECORDS_MAX = 50_000;
+/** After this many milliseconds, a shared transaction calls no further handler, and releases its locks. */
+const SHARED_CALLS_TIME_MAX = 2000;
 
 type Handler = (transaction: unknown) => Promise<unknown>;
 
@@ -102,7 +104,9 @@ export class Checkpoints {
 /** Calls the handlers of several events. A mistake of one must not commit or undo the writes of the others. */
 async function share(transaction: Transaction, handlers: Handler[]): Promise<void> {
   await transaction.refuseCommits();
+  const limit = performance.now() + SHARED_CALLS_TIME_MAX;
   for (const handler of handlers) {
+    if (performance.now() > limit) throw new Error("a shared transaction has taken too long");
     await transaction.lend(handler);
     await transaction.checkShared();
   }
