@@ -1,4 +1,4 @@
-//! The cache of *loads*, the short reads of a stream or of tags. It has verified events, and the pages that locate them.
+//! The cache of *loads*, the short reads of a stream or of tags: verified events, and the pages that locate them.
 //!
 //! Only reads within [`LoadCache::load`] use it, so a scan evicts nothing, and scrubbing sees the disk. Its scope is a
 //! thread-local, because a load reaches the disk through many layers that all other reads use too.

@@ -3,18 +3,16 @@
 //!
 //! Only invalid frames are overwritten, and only with valid ones, so an interrupted patch loses nothing.
 
-mod intent;
-
 use std::io;
 
 use bytes::Bytes;
 use evener_core::id::LogIndex;
 
-pub(crate) use self::intent::Intent;
 use crate::{
     chunk::{CHUNK_HEADER_BYTES, chunk_file, create, encode_header, is_full},
     disk::{Disk, Form, Op},
     frame::{Frame, FrameLocation},
+    recovery::patch_intent::Intent,
     repair::{copy_file, is_sealed},
     scan::{Scan, ScanStep},
     watermark::Watermark,

@@ -17,6 +17,7 @@
 //! nothing about this log. A checkpoint of another node of this cluster may be used: at a frame of the same index and
 //! term, every node has the same state.
 
+pub(crate) mod patch_intent;
 mod unconfirmed;
 
 use std::io;

@@ -179,7 +179,7 @@ impl Packer {
         self.bytes.extend_from_slice(stored.event);
     }
 
-    /// Sets the revision of each event to what the index has. If they follow each other in one stream, those between the
+    /// Sets the revision of each event to what the index has. If they are consecutive in one stream, those between the
     /// first and the last are counted.
     pub(super) fn assign_revisions(
         &mut self,

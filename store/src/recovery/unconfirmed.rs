@@ -7,13 +7,13 @@
 
 use std::io;
 
+use super::patch_intent::Intent;
 use crate::{
     boot,
     checkpoint::SavedCheckpoint,
     chunk::{CHUNK_HEADER_BYTES, chunk_file},
     disk::{Disk, Form, Op},
     log::{Chunk, Log},
-    patch::Intent,
     watermark::Watermark,
     writer::TORN_BYTES_MAX,
 };

@@ -45,10 +45,11 @@ pub(crate) async fn a_busy_stream_does_not_hide_its_first_batch(rig: &mut Rig) {
     rig.create("busy", json!({"x-queue-type": "stream"})).await;
     write(rig, "busy", json!([["GZIP", 0, 2], 2]));
     let _bridge = rig.bridge("in", "busy", "");
-    // This outlasts the bridge's probes.
-    for _ in 0..40 {
+    // The load outlasts the bridge's probes.
+    let begun = std::time::Instant::now();
+    while begun.elapsed().as_secs() < 16 {
         write(rig, "busy", json!([["NONE", 0, 5]]));
-        tokio::time::sleep(std::time::Duration::from_millis(400)).await;
+        evener_tests::test_cluster::pause().await;
     }
     assert_eq!(rig.node.context("busy-in").read(Criteria::ANY).await.unwrap().events.len(), 0);
     waits_for(rig, "busy", "does not deliver offsets 0 to 1").await;

@@ -182,7 +182,7 @@ fn reached(read: &Read, page: &Page<PackedEvents>) -> bool {
     read.to.is_some_and(|to| page.next >= to) || read.limit == Some(0)
 }
 
-/// Reads a page of existing events. A few of the latest ones are read immediately, and so is a short load that the cache
+/// Reads a page of existing events. A few of the latest ones are read immediately, as is a short load that the cache
 /// answers. Any other read may take long and runs as a search, first as a short one if that may suffice.
 async fn page(engine: &Engine, read: &Read, size: PageSize, is_load: bool) -> Result<Page<PackedEvents>, ApiError> {
     let (limits, is_indexed) = {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::{body::Budget, connections::Origin, hosts::Hosts};
+pub(super) use crate::engine::AppendOptions;
 use crate::{
     api::{SecretText, Service},
     codes,

@@ -8,8 +8,8 @@ use evener_core::append::{Appended, Request};
 use super::Caller;
 use crate::{
     api::{Service, mismatch},
-    engine::AppendOptions,
     error::ApiError,
+    server::gate::AppendOptions,
     trace::{self, AppendSpan, TraceContext},
 };
 

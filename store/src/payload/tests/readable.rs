@@ -137,6 +137,7 @@ fn additions_of_a_newer_build_are_reported_and_not_guessed() {
             if tag == 1 && command.append().is_some_and(|append| append.timers.is_some())
                 || matches!((tag, &command), (1, Command::Bootstrap(_) | Command::Append(_)))
                 || matches!((tag, &command), (2, Command::Append(_) | Command::Emit(_)))
+                || matches!((tag, &command), (3, Command::Append(_)))
             {
                 continue;
             }

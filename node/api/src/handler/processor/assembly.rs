@@ -197,7 +197,6 @@ fn criteria(
 impl<S> Processor<S> {
     /// Gives each event a transaction of its own. By default, waiting events of a segment share that of their
     /// `Checkpoint`, and a failure repeats the calls for the others.
-    #[must_use]
     pub fn transaction_per_event(mut self) -> Self {
         self.shares_transactions = false;
         self

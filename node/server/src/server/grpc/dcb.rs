@@ -38,9 +38,9 @@ use crate::{
     api::{Page, Read, ReadEvents, Role, Service as _, ask},
     cloudevent::{self, derived_id, unique_tags},
     codes,
-    engine::AppendOptions,
     error::{ApiError, Class},
     event::Stored,
+    server::gate::AppendOptions,
     server::{
         Caller,
         pages::{Pages, Wait, decoded_page},

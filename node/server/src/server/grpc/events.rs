@@ -13,10 +13,10 @@ use crate::server::body::StreamKind;
 use crate::{
     api::{Page, Read, ReadEvents, Role, ask, history::History, mismatch},
     codes,
-    engine::AppendOptions,
     error::ApiError,
     event::PackedEvents,
     literal::Literal,
+    server::gate::AppendOptions,
     server::{
         Caller,
         pages::{Pages, Wait, Written},
