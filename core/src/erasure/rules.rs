@@ -147,6 +147,14 @@ impl Rules {
         }
     }
 
+    /// Lets an erasure of superseded snapshots take the refused appends too: a save may have been repeated.
+    pub fn add_refused_saves(&mut self, erasure: &Erasure, as_of: LogIndex) {
+        if erasure.request.target.unbounded() == Target::SupersededSnapshots {
+            let rules = self.0.entry(context::named(&erasure.request.context)).or_default();
+            rules.refused = rules.refused.max(as_of.next());
+        }
+    }
+
     /// Erases what a key selects in the entries before this one.
     pub fn add_key(&mut self, context: ContextId, key: Key, before: LogIndex) {
         let rules = self.0.entry(context).or_default();

@@ -164,6 +164,9 @@ impl State {
         let storage = &mut self.storage;
         for erasure in storage.erasures.iter_mut().filter(|it| it.stage == Stage::Hiding && is_for(it.index)) {
             storage.rules.add(erasure, as_of);
+            if self.level >= FeatureLevel::SAFEGUARDS {
+                storage.rules.add_refused_saves(erasure, as_of);
+            }
             erasure.stage = Stage::Examining(index);
         }
         (storage.round, storage.copies.as_of) = (index, as_of);

@@ -143,6 +143,7 @@ impl Survey {
             survey.add(reader, storage, erasure)?;
             survey.add_timer_events(reader, storage, erasure)?;
             eraser.rules.add(erasure, as_of);
+            eraser.rules.add_refused_saves(erasure, as_of);
         }
         survey.keys.iter().for_each(|(context, key)| eraser.rules.add_key(*context, *key, as_of.next()));
         survey.add_reports(&mut eraser, storage, as_of)?;

@@ -1,6 +1,7 @@
 //! An erasure takes what was meant, and an acknowledgement means stored.
 
 use evener_core::{
+    append::Append,
     command::{Change, Operate},
     context,
     erasure::{
@@ -11,6 +12,7 @@ use evener_core::{
 };
 
 use super::*;
+use crate::propose::proposal::Group;
 
 async fn create_context(node: &Cluster, name: &str, nth: u128) {
     let (operation, change) = (Uuid::from_u128(nth), Change::CreateContext(name.into()));
@@ -75,4 +77,40 @@ async fn closing_the_books_again_recognizes_imported_events_and_reports_those_it
     // An erased snapshot does not count, even before the round of its erasure.
     erase(node, "snapshots", Selector::Position(Position(1))).await;
     assert_eq!(prepare(earlier).await.1, (1, 2));
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn p11_a_superseded_snapshot_takes_the_refused_repetitions_of_its_save() {
+    const CANARY: &[u8] = b"a secret state";
+    let cluster = TestCluster::configured(7, 1, small_chunks).await;
+    let node = &cluster.nodes[&1];
+    create_context(node, "snapshots", 1).await;
+    let save = async |id, data: &[u8]| {
+        let (tags, stream) = (vec![snapshot_tag(ContextId::DEFAULT)], Some("ada".into()));
+        let events = vec![Event { data: data.into(), tags, stream, ..event(id).events.remove(0) }];
+        let append = Command::Append(Append { events, ..Append::default() });
+        node.proposer.propose(Group::new(snapshot_context(), &[append])).await.unwrap();
+    };
+    // The last repetition is in a chunk that was examined before, and has no stored snapshot.
+    for (nth, saves) in (0..).zip([&[1, 1, 2][..], &[1]]) {
+        for id in saves {
+            save(*id, if *id == 1 { CANARY } else { b"latest" }).await;
+        }
+        for id in 1..=600 {
+            cluster.append(1, 600 * nth + id).await.unwrap();
+        }
+    }
+    create_context(node, "other", 2).await;
+    erase(node, "other", Selector::Context).await;
+    cluster.until("the chunks are examined", TestCluster::are_erasures_complete).await;
+    let chunks_with_canary = || {
+        let files = node.journal.chunks().into_iter().map(|chunk| evener_store::chunk::chunk_file(chunk.first));
+        let bytes = files.map(|it| node.disk.read(&it, 0, node.disk.len(&it).unwrap().unwrap() as usize).unwrap());
+        bytes.filter(|bytes| bytes.windows(CANARY.len()).any(|it| it == CANARY)).count()
+    };
+    assert_eq!((node.events().head(snapshot_context()), chunks_with_canary()), (Position(2), 2));
+    let request = node.prepare_erasure("default", Selector::SupersededSnapshots).await.unwrap();
+    node.change_storage(StorageChange::Erase(Erase { id: Uuid::max(), ..request })).await.unwrap();
+    cluster.until("it is complete", TestCluster::are_erasures_complete).await;
+    assert_eq!(chunks_with_canary(), 0);
 }
