@@ -129,9 +129,12 @@ impl Timers {
         Order { app: self, name: format!("order-{}", rng.number()), rng, nth }
     }
 
-    /// Returns whether at most one of at least three clocks has ever been wrong.
+    /// Returns whether at most one of at least three clocks has ever been wrong. If fewer machines stay, only one votes,
+    /// and nothing outvotes its clock.
     fn has_right_clocks(&self) -> bool {
-        self.run.machines.len() >= 3 && self.run.machines.iter().filter(|it| it.has_had_wrong_clock()).count() <= 1
+        let machines = &self.run.machines;
+        let wrong_max = usize::from(machines.iter().filter(|it| !it.is_leaving()).count() >= 3);
+        machines.len() >= 3 && machines.iter().filter(|it| it.has_had_wrong_clock()).count() <= wrong_max
     }
 
     /// Keeps a timer pending during all faults, and checks that it has not fired early.
