@@ -175,6 +175,27 @@ async fn p5_an_event_that_is_not_acknowledged_blocks_its_segment_and_is_reported
 }
 
 #[tokio::test]
+async fn p6_the_rest_of_a_batch_does_not_overtake_an_event_that_fails_while_it_is_sent() {
+    let (nodes, channel) = Nodes::with_channel().await;
+    let payload =
+        Some(SerializedObject { r#type: "large".into(), data: vec![1; 16 << 10].into(), ..Default::default() });
+    for first in (0..1_000).step_by(50) {
+        let events = (first..first + 50).map(|n| Event { payload: payload.clone(), ..event("a", n) });
+        nodes.client("n1", "").append(events).await.unwrap();
+    }
+    let mut a = Consumer::open(&channel, "a", one_segment()).await;
+    for token in 0..1_000 {
+        assert_eq!(a.next().await.token, token);
+        if token % 67 == 0 {
+            a.send(Request::Error(SegmentError { segment: 0, error: "it fails once".into() }));
+            while a.step().await.is_some() {}
+            assert_eq!(a.next().await.token, token);
+        }
+        a.acknowledge(0, token);
+    }
+}
+
+#[tokio::test]
 async fn p6_events_come_in_batches_and_a_stall_names_the_one_that_fails() {
     const FAILING: i64 = 300;
     let (nodes, channel) = Nodes::with_channel().await;
@@ -195,7 +216,7 @@ async fn p6_events_come_in_batches_and_a_stall_names_the_one_that_fails() {
         batches.push(batch);
     }
     assert!(batches.iter().position(|batch| batch.contains(&FAILING)) < Some(100), "{batches:?}");
-    assert!(batches.into_iter().filter(|batch| !batch.contains(&FAILING)).flatten().eq(0..FAILING));
+    assert!(batches.iter().filter(|batch| !batch.contains(&FAILING)).flatten().copied().eq(0..FAILING), "{batches:?}");
     let names_it = |it: &evener::engine::Processor| {
         it.segments[0].token == 300
             && it.segments[0].reason.as_ref().is_some_and(|why| why.contains("it fails") && !why.contains("one of"))

@@ -7,9 +7,11 @@ use evener::{
     integration::ask,
     protocol::{Task, Worker},
 };
+use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::{
     sync::mpsc::Sender,
+    task::unconstrained,
     time::{Instant, sleep, sleep_until},
 };
 use tonic::{Status, Streaming};
@@ -104,15 +106,19 @@ impl Consumer {
                     Some(Some(Request::Open(_)) | None) => {}
                     None => return Ok(lanes.is_busy()),
                 },
-                task = self.worker.next() => match task.map_err(|error| self.session.status(error))? {
-                    Task::Assigned(segments) => {
-                        let segments = Vec::from_iter(segments.iter().map(|segment| segment.0));
-                        checks_at = segments.is_empty().then(Instant::now);
-                        lanes.assign(segments.iter().map(|segment| segment.cast_signed()).collect());
-                        self.assignments.lock().insert(id, (self.processor.clone(), self.client.clone(), segments));
+                task = self.worker.next() => {
+                    // The lanes must have a whole row before the client can fail an event of it. Otherwise they would
+                    // take the rest for a new row, and send it ahead of the failed event.
+                    let mut ready = Some(task);
+                    while let Some(task) = ready {
+                        let task = task.map_err(|error| self.session.status(error))?;
+                        if let Task::Assigned(segments) = &task {
+                            checks_at = segments.is_empty().then(Instant::now);
+                        }
+                        self.take(id, task, &mut lanes);
+                        ready = unconstrained(self.worker.next()).now_or_never();
                     }
-                    task => self.take(task, &mut lanes),
-                },
+                }
                 () = at(stops_at.into_iter().chain(lanes.deadline()).min()) => {
                     return Err(Status::unavailable("a segment was not closed in time; open the stream again"));
                 }
@@ -127,8 +133,13 @@ impl Consumer {
         }
     }
 
-    fn take(&self, task: Task, lanes: &mut Lanes) {
+    fn take(&self, id: uuid::Uuid, task: Task, lanes: &mut Lanes) {
         match task {
+            Task::Assigned(segments) => {
+                let segments = Vec::from_iter(segments.iter().map(|segment| segment.0));
+                lanes.assign(segments.iter().map(|segment| segment.cast_signed()).collect());
+                self.assignments.lock().insert(id, (self.processor.clone(), self.client.clone(), segments));
+            }
             Task::Handle { number, segment, event, is_replay, .. } => {
                 let token = event.position.0.cast_signed();
                 let event = Some(EventWithToken { token, event: Some(from_stored(*event)) });
