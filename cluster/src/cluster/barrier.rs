@@ -84,7 +84,7 @@ impl Cluster {
         self.barriers.count.load(Relaxed)
     }
 
-    /// Returns the applied mark if this node is the only member, and has applied an entry of its own term. Nobody can
+    /// Returns the applied mark if this node is the only member, and has applied an entry of its own term. No node can
     /// have seen more then: a new member gets the log only after its admission was applied here, and each start
     /// begins a new term.
     fn applied_alone(&self) -> Option<LogIndex> {
