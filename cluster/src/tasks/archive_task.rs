@@ -2,7 +2,7 @@
 //!
 //! Local chunks, archived chunks and new uploads have a loop each, so that none waits for the backlog of another.
 
-use std::{io, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
     erasure::{Stage, StorageChange},
@@ -24,11 +24,15 @@ const SHARING_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The failures after which a pass ends: each may have waited for the bucket.
 const UPLOAD_FAILURES_MAX: u32 = 2;
 
+/// How often each chunk that is due has failed.
+type Failures = BTreeMap<LogIndex, u64>;
+
 /// Runs until the node stops.
 pub(crate) async fn run(node: Cluster) {
     let uploading = async {
+        let mut failed = Failures::new();
         loop {
-            node.rest(Duty::Upload, pass(&node, Duty::Upload).await).await;
+            node.rest(Duty::Upload, pass(&node, Duty::Upload, &mut failed).await).await;
         }
     };
     let completing = async {
@@ -43,7 +47,7 @@ pub(crate) async fn run(node: Cluster) {
 
 /// Makes passes over the chunks that rounds wait for.
 async fn erase(node: &Cluster, duty: Duty) {
-    let mut not_before = Instant::now();
+    let (mut not_before, mut failed) = (Instant::now(), Failures::new());
     loop {
         if !may_work(node, duty) || due(node, duty).is_empty() {
             node.rest(duty, Ok(())).await;
@@ -59,7 +63,7 @@ async fn erase(node: &Cluster, duty: Duty) {
             }
         }
         let begun = Instant::now();
-        let result = pass(node, duty).await;
+        let result = pass(node, duty, &mut failed).await;
         not_before = Instant::now() + SHARING_WAIT_MAX.min(begun.elapsed() * PAUSE_FACTOR);
         node.rest(duty, result).await;
     }
@@ -93,9 +97,13 @@ fn due(node: &Cluster, duty: Duty) -> Vec<LogIndex> {
 }
 
 /// Examines the chunks of a duty. A failure of one does not hold up the others.
-async fn pass(node: &Cluster, duty: Duty) -> io::Result<()> {
+async fn pass(node: &Cluster, duty: Duty, failed: &mut Failures) -> io::Result<()> {
     let (uploads, mut failures, mut result) = (duty != Duty::Examine, 0, Ok(()));
-    for chunk in if may_work(node, duty) { due(node, duty) } else { Vec::new() } {
+    let mut chunks = if may_work(node, duty) { due(node, duty) } else { Vec::new() };
+    // Some chunks fail until an operator acts, and would otherwise end every pass.
+    failed.retain(|chunk, _| is_due(node, duty, *chunk));
+    chunks.sort_by_key(|chunk| failed.get(chunk));
+    for chunk in chunks {
         // Examining a chunk is slow, so stop if the result could not be uploaded or recorded.
         if !may_work(node, duty) || (uploads && (failures >= UPLOAD_FAILURES_MAX || node.reach_bucket().await.is_err()))
         {
@@ -105,6 +113,7 @@ async fn pass(node: &Cluster, duty: Duty) -> io::Result<()> {
             && let Err(error) = node.examine(chunk, uploads).await
         {
             (failures, result) = (failures + 1, Err(error));
+            *failed.entry(chunk).or_default() += 1;
         }
     }
     result

@@ -1,6 +1,14 @@
 //! An object of the archive that no member and no backup has.
 
-use evener_core::erasure::loss::LossChange;
+use evener_core::{
+    backoff::Backoff,
+    command::{Advance, LetterMove, Progress},
+    erasure::loss::LossChange,
+    id::{Epoch, SegmentId},
+    letter::Failure,
+    processor::{Definition, Handler, OnError, Start},
+    sequence::Sequencing,
+};
 use evener_store::archive::BucketFault;
 
 use super::{
@@ -72,6 +80,35 @@ impl TestCluster {
         node.change_storage(StorageChange::Erase(Erase { id, ..request })).await.unwrap();
     }
 
+    /// Writes the cause of an event's failure to the log.
+    async fn quote(&self, position: Position) {
+        let definition = Definition {
+            name: "p".into(),
+            context: ContextId::DEFAULT,
+            handler: Handler::Embedded,
+            concurrency: 1,
+            segments: 1,
+            start: Start::Beginning,
+            criteria: Criteria::default(),
+            sequencing: Sequencing::Stream,
+            on_error: OnError::Stop,
+            backoff: Backoff::default(),
+        };
+        let (node, change) = (&self.nodes[&1], Change::Create(definition.into()));
+        let create = Operate { operation: Uuid::from_u128(8), principal: None, reason: None, change };
+        node.propose(Command::Operate(create)).await.unwrap();
+        self.until("it has a session", |_| !node.state().sessions.is_empty()).await;
+        let failure = Failure { attempt: 1, cause: "planned".into(), wait_ms: 1, random: 0, last: false };
+        let letters =
+            vec![LetterMove::Stall { segment: SegmentId(0), epoch: Epoch(0), position, failure, unable: false }];
+        let advance = node.with_state(|state, as_of| {
+            let processor = *state.processors.keys().next().unwrap();
+            let items = vec![Progress { processor, scanned: None, tokens: Vec::new(), letters }];
+            Advance { node: node.me(), session: state.sessions[&node.me()].session, as_of, items }
+        });
+        node.propose(Command::Advance(advance)).await.unwrap();
+    }
+
     fn completed(&self) -> Vec<bool> {
         self.nodes[&1].state().storage.erasures.iter().map(|it| matches!(it.stage, Stage::Complete(_))).collect()
     }
@@ -94,6 +131,26 @@ async fn only_the_erasures_that_need_it_wait() {
     cluster.until("the fourth is complete", |it| it.completed() == [false, true, false, true, false]).await;
     cluster.abandon(chunk).await;
     cluster.until("all are complete", |it| it.completed() == [true; 5]).await;
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn chunks_that_quote_its_events_hold_up_no_others() {
+    let mut cluster = TestCluster::configured(50, 1, archiving).await;
+    cluster.fill_chunk(0, &["ada"]).await;
+    let lost = cluster.fill_chunk(1, &["bob"]).await;
+    for id in 2..7 {
+        cluster.quote(Position(1)).await;
+        cluster.fill_chunk(id, &["ada"]).await;
+    }
+    cluster.archive(cluster.fill_chunk(7, &["eve"]).await).await;
+    cluster.lose(lost).await;
+    for name in ["bob", "eve"] {
+        cluster.order(Selector::Stream(name.into())).await;
+    }
+    cluster.until("the second is complete", |it| it.completed() == [false, true]).await;
+    assert_eq!(cluster.nodes[&1].state().storage.unexamined.len(), 6);
+    cluster.abandon(lost).await;
+    cluster.until("both are complete", |it| it.completed() == [true; 2]).await;
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
