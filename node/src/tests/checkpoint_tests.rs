@@ -260,22 +260,52 @@ async fn p6_waiting_events_share_a_transaction_and_a_failure_sets_only_its_own_s
 
 #[tokio::test]
 async fn p6_a_shared_transaction_that_becomes_slow_is_repeated_event_by_event() {
-    static CALLS: parking_lot::Mutex<Vec<u64>> = parking_lot::Mutex::new(Vec::new());
-    async fn slow_once(event: Credited, mut database: Checkpoint<Sqlite>) -> Result {
-        let saved: i64 =
-            sqlx::query_scalar("SELECT max(next) FROM evener_checkpoints").fetch_one(&mut *database).await?;
-        let is_shared = saved.cast_unsigned() < event.account;
-        if is_shared && CALLS.lock().is_empty() {
+    /// The first event of each call's transaction, and its own.
+    static CALLS: parking_lot::Mutex<Vec<(u64, u64)>> = parking_lot::Mutex::new(Vec::new());
+    fn first_repeated() -> Option<usize> {
+        CALLS.lock().iter().zip(0..).position(|((_, account), nth)| *account != nth)
+    }
+    // The size of a transaction depends on the time of the last one, so a second call may have no third.
+    async fn slow(event: Credited, mut database: Checkpoint<Sqlite>) -> Result {
+        let first = committed(&mut database).await?;
+        CALLS.lock().push((first, event.account));
+        if event.account == first + 1 && first_repeated().is_none() {
             tokio::time::sleep(2_100.millis()).await;
-        }
-        if is_shared || !CALLS.lock().is_empty() {
-            CALLS.lock().push(event.account);
         }
         insert(&event, &mut database).await
     }
     let pool = database().await;
-    let node = start(Processor::new("accounts").segments(1).on(slow_once).with_state(pool.clone()), 100).await;
+    let node = start(Processor::new("accounts").segments(1).on(slow).with_state(pool.clone()), 100).await;
     node.caught_up("accounts").await.unwrap();
-    let calls = CALLS.lock().clone();
-    assert_eq!((calls[1], calls[2], entries(&pool).await.len()), (calls[0] - 1, calls[0], 100));
+    let (at, calls) = (first_repeated().unwrap(), CALLS.lock().clone());
+    let first = calls[at].1;
+    assert_eq!(calls[at - 1..at + 2], [(first, first + 1), (first, first), (first + 1, first + 1)]);
+    assert_eq!(entries(&pool).await.len(), 100);
+}
+
+#[tokio::test]
+async fn p5_a_handler_that_ends_a_shared_transaction_harms_no_other_event() {
+    for statement in ["ROLLBACK", "COMMIT"] {
+        let (pool, (ended, mut ends)) = (database().await, tokio::sync::mpsc::unbounded_channel());
+        let end = move |event: Credited, mut database: Checkpoint<Sqlite>| {
+            let ended = ended.clone();
+            async move {
+                if committed(&mut database).await? + 1 != event.account {
+                    return insert(&event, &mut database).await;
+                }
+                ended.send(())?;
+                sqlx::raw_sql(statement).execute(&mut *database).await?;
+                Ok(())
+            }
+        };
+        let node = start(Processor::new("accounts").segments(1).on(end).with_state(pool.clone()), 30).await;
+        node.caught_up("accounts").await.unwrap();
+        assert_eq!(entries(&pool).await, Vec::from_iter((0..30).map(|account| (account, 5))), "{statement}");
+        assert_eq!(ends.try_recv(), Ok(()));
+    }
+}
+
+/// Returns the committed progress, which is the first event of the transaction.
+async fn committed(database: &mut Checkpoint<Sqlite>) -> Result<u64> {
+    Ok(sqlx::query_scalar("SELECT max(next) FROM evener_checkpoints").fetch_one(&mut **database).await?)
 }

@@ -265,6 +265,31 @@ async fn post(event: Counted, mut database: evener::Checkpoint<sqlx::Postgres>) 
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
+async fn p5_a_handler_that_ends_a_shared_transaction_harms_no_other_event() {
+    static ENDED: Mutex<Vec<&str>> = Mutex::new(Vec::new());
+    async fn end(event: Counted, mut database: evener::Checkpoint<sqlx::Postgres>) -> Result {
+        if !sqlx::query_scalar("SELECT txid_current_if_assigned() IS NOT NULL").fetch_one(&mut *database).await? {
+            return post(event, database).await;
+        }
+        let statement = ["ROLLBACK", "COMMIT"][ENDED.lock().unwrap().len() % 2];
+        ENDED.lock().unwrap().push(statement);
+        let _ = sqlx::raw_sql(statement).execute(&mut *database).await;
+        Ok(())
+    }
+    let database = Database::start().await;
+    sqlx::query("CREATE TABLE posted (key BIGINT, nth BIGINT)").execute(&database.pool).await.unwrap();
+    database.append(0..40, 0).await;
+    let posting = Processor::new("posting").on(end).segments(1).with_state(database.pool.clone());
+    let running = database.store.run(posting).await.unwrap();
+    caught_up(&running).await;
+    let posted = sqlx::query_scalar::<_, i64>("SELECT key FROM posted ORDER BY key").fetch_all(&database.pool);
+    assert_eq!(posted.await.unwrap(), Vec::from_iter(0..40));
+    assert_eq!(ENDED.lock().unwrap()[..2], ["ROLLBACK", "COMMIT"]);
+    running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn emitted_events_and_effects_in_the_database_are_exact_although_programs_are_lost() {
     let database = Database::start().await;
     sqlx::query("CREATE TABLE posted (key BIGINT, nth BIGINT)").execute(&database.pool).await.unwrap();

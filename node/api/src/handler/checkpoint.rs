@@ -5,6 +5,7 @@
 //! is a database with the tables that these rules need; `sql` has those that `sqlx` supports.
 
 mod failure;
+mod guard;
 mod log_view;
 mod segment;
 mod store;
@@ -22,6 +23,7 @@ pub use self::{
     segment::SegmentCheckpoint,
 };
 pub(super) use failure::is_conflict;
+pub(super) use guard::Guard;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use sql::{Checkpoint, CheckpointDatabase, HasPool};
 pub use store::{Cause, ClaimRule, CommitError, Store, Tables};

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::{
     BATCH_EVENTS_MAX, Deadline, Delivery, Error, MissingComponent, Reset, Result, Runner, Verdict,
     batch::BatchCall,
-    checkpoint::Store,
+    checkpoint::{Guard, Store},
     missed,
     own_stream::{Loader, Reader},
     reset::Hooks,
@@ -205,10 +205,14 @@ impl FunctionRunner {
         let progress = deliveries[0].checkpoint.clone();
         let call = move |deliveries: Vec<Delivery>| -> BoxFuture<'static, Result> {
             Box::pin(async move {
-                let begun = Instant::now();
+                let (begun, is_shared) = (Instant::now(), deliveries.len() > 1);
                 for (nth, delivery) in deliveries.iter().enumerate() {
                     if nth > 0 && (begun.elapsed() > SHARED_CALLS_TIME_MAX || stubs::is_outdated(delivery)) {
                         return Err(Error::retry("a shared transaction has taken too long, or has an erased event"));
+                    }
+                    if is_shared {
+                        let guard = if nth == 0 { Guard::Before } else { Guard::Between };
+                        guard.run(&delivery.transaction).await?;
                     }
                     let position = delivery.stored.position;
                     caught("handler", call_all(&calls[&position], delivery))
@@ -218,7 +222,7 @@ impl FunctionRunner {
                         return Err(Error::set_aside(EMITS_WITH_CHECKPOINT));
                     }
                 }
-                Ok(())
+                if is_shared { Guard::After.run(&deliveries[0].transaction).await } else { Ok(()) }
             })
         };
         Box::pin(async move { progress.handle(&*store, deliveries, call).await })
