@@ -1,6 +1,7 @@
 """Waiting events that share a transaction, and handlers that misuse it."""
 
 import asyncio
+from collections import Counter, defaultdict
 from contextlib import suppress
 
 import pytest
@@ -10,12 +11,12 @@ from support import causes, until, with_deadline
 from evener import Event, Skip
 
 EVENTS = 12
-#: The second transaction has the positions 1 to 4.
+#: The second transaction has the positions 1 to 4, unless the first one was slow.
 ODD = 3
 
 
-def project(database, client, handle, **options):
-    client.append([Event("t", subject=f"s{n}") for n in range(EVENTS)])
+def project(database, client, handle, events=EVENTS, **options):
+    client.append([Event("t", subject=f"s{n}") for n in range(events)])
     with database.working(handle, **{"create": {"segments": 1, "retry": {"attempts": 1}}, **options}):
         client.caught_up("p")
 
@@ -91,12 +92,17 @@ def test_no_handler_is_called_after_a_cancellation(database, evener_client):
 
 @drivers("psycopg")
 def test_a_transaction_that_becomes_slow_is_repeated_event_by_event(database, evener_client):
-    calls = []
+    calls, transactions = Counter(), defaultdict(list)
 
+    # The size of a transaction depends on the time of the last one, so a second call may have no third.
     async def handle(delivery):
-        calls.append(delivery.event.position)
-        await asyncio.sleep(2.1 if len(calls) == ODD + 1 else 0)
+        shared = transactions[delivery.transaction.execute("SELECT txid_current()").fetchone()]
+        shared.append(delivery.event.position)
+        calls[delivery.event.position] += 1
+        await asyncio.sleep(2.1 if len(shared) == 2 and calls.total() == len(calls) else 0)
         await insert(delivery)
 
-    project(database, evener_client, handle)
-    assert (database.steps(), calls.count(ODD), calls.count(ODD + 1)) == (list(range(EVENTS)), 2, 1)
+    project(database, evener_client, handle, events=100)
+    assert database.steps() == list(range(100))
+    n = min(position for position, count in calls.items() if count > 1)
+    assert [shared for shared in transactions.values() if n in shared or n + 1 in shared] == [[n, n + 1], [n], [n + 1]]

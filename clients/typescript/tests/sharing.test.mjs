@@ -2,19 +2,20 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { setTimeout } from "node:timers/promises";
 
 import { DATABASES, postgres, seen } from "./databases.mjs";
 import { caughtUp, sharedNode, test, withDeadline, work } from "./support.mjs";
 
 const { client } = await sharedNode();
 const ALL = [...Array(12).keys()];
-/** The second transaction has the events 1 to 4. */
+/** The second transaction has the events 1 to 4, unless the first one was slow. */
 const ODD = 3;
 const insert = ({ run }, { transaction, event }) => run(transaction, `INSERT INTO seen VALUES (${event.data})`);
 
 /** Handles a backlog, and returns its first position. */
-async function project({ t, name }, { database }, handler, options) {
-  const { first } = await client.append(ALL.map((data) => ({ type: name, subject: `s${data}`, data })));
+async function project({ t, name }, { database }, handler, options, all = ALL) {
+  const { first } = await client.append(all.map((data) => ({ type: name, subject: `s${data}`, data })));
   work(t, client, name, handler, { database, create: { retry: { attempts: 1 } }, ...options });
   await caughtUp(client, name);
   return first;
@@ -85,11 +86,18 @@ test("no handler is called after a cancellation", async (context) => {
 });
 
 test("a transaction that becomes slow is repeated event by event", async (context) => {
-  const [db, calls] = [await postgres(), []];
-  await project(context, db, async (delivery) => {
-    if (calls.push(delivery.event.data) === ODD + 1) await new Promise((resolve) => setTimeout(resolve, 2100));
+  const [db, calls, all] = [await postgres(), [], [...Array(100).keys()]];
+  const repeated = () => calls.filter(({ n }, nth) => calls.findIndex((it) => it.n === n) < nth);
+  const callsIn = ({ id }) => calls.filter((it) => it.id === id);
+  // The size of a transaction depends on the time of the last one, so a second call may have no third.
+  const handler = async (delivery) => {
+    const [{ id }] = (await delivery.transaction.query("SELECT txid_current() AS id")).rows;
+    calls.push({ id, n: delivery.event.data });
+    if (callsIn({ id }).length === 2 && repeated().length === 0) await setTimeout(2100);
     await insert(db, delivery);
-  });
-  assert.deepEqual(await seen(db), ALL);
-  assert.deepEqual([ODD, ODD + 1].map((data) => calls.filter((it) => it === data).length), [2, 1]);
+  };
+  await project(context, db, handler, {}, all);
+  assert.deepEqual(await seen(db), all);
+  assert.deepEqual(repeated().slice(0, 2).map((it) => callsIn(it).length), [1, 1]);
+  assert.equal(callsIn(calls.find(({ n }) => n === repeated()[0].n)).length, 2);
 });
