@@ -7,6 +7,7 @@
 
 use std::{
     cell::RefCell,
+    collections::VecDeque,
     io,
     sync::{
         Arc,
@@ -19,17 +20,19 @@ use std::{
 
 use bytes::Bytes;
 use evener_core::id::LogIndex;
-use lru::LruCache;
+use hashbrown::{HashMap, hash_map::Entry};
 use parking_lot::Mutex;
 
 /// The default budget.
 pub const CACHE_BYTES: u64 = 128 << 20;
 /// The longest value that is cached.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
-/// The memory of an entry beyond its value: its key, its links, its slot, and what allocations round up.
+/// The memory of an entry beyond its value: its slots in a map and a queue, and what allocations round up.
 const ENTRY_BYTES: usize = 160;
 /// The lookups after which a load from memory gives up: about a quarter of a millisecond.
 const LOOKUPS_MAX: usize = 512;
+/// The used values that one insertion passes over, which bounds its time under the lock.
+const SPARED_MAX: usize = 256;
 /// The parts with a lock and an equal share of the budget each.
 const SHARDS: usize = 16;
 
@@ -54,14 +57,38 @@ pub struct LoadCache {
     generation: AtomicU64,
 }
 
+/// Evicts by the CLOCK algorithm. The links of an LRU list would double a lookup's misses in the CPU's cache.
+#[derive(Default)]
 struct Shard {
-    values: LruCache<Key, Bytes>,
+    /// Each with whether it was used since it entered the queue.
+    values: HashMap<Key, (Arc<[u8]>, bool)>,
+    queue: VecDeque<Key>,
     bytes: usize,
 }
 
-impl Default for Shard {
-    fn default() -> Self {
-        Self { values: LruCache::unbounded(), bytes: 0 }
+impl Shard {
+    fn get(&mut self, key: Key) -> Option<Arc<[u8]>> {
+        let (value, is_used) = self.values.get_mut(&key)?;
+        *is_used = true;
+        Some(value.clone())
+    }
+
+    fn put(&mut self, key: Key, value: Arc<[u8]>, bytes_max: usize) {
+        let Entry::Vacant(slot) = self.values.entry(key) else { return };
+        self.bytes += ENTRY_BYTES + value.len();
+        slot.insert((value, false));
+        self.queue.push_back(key);
+        let mut spared = 0;
+        while self.bytes > bytes_max {
+            let key = self.queue.pop_front().expect("its bytes are those of its values");
+            let Entry::Occupied(mut slot) = self.values.entry(key) else { unreachable!("queued keys have values") };
+            if std::mem::take(&mut slot.get_mut().1) && spared < SPARED_MAX {
+                spared += 1;
+                self.queue.push_back(key);
+            } else {
+                self.bytes -= ENTRY_BYTES + slot.remove().0.len();
+            }
+        }
     }
 }
 
@@ -171,13 +198,13 @@ pub(crate) fn may_block() -> io::Result<()> {
 }
 
 /// Returns a cached value, if this thread runs a load.
-pub(crate) fn get(key: Key) -> Option<Bytes> {
+pub(crate) fn get(key: Key) -> Option<Arc<[u8]>> {
     SCOPE.with_borrow_mut(|scope| {
         let Scope { cache, lookups, .. } = scope.as_mut()?;
         if let Some(left) = lookups {
             *left = left.checked_sub(1)?;
         }
-        cache.shard(key).lock().values.get(&key).cloned()
+        cache.shard(key).lock().get(key)
     })
 }
 
@@ -187,14 +214,8 @@ pub(crate) fn put(key: Key, parts: &[&[u8]]) {
     SCOPE.with_borrow(|scope| {
         let Some(Scope { cache, generation, .. }) = scope.as_ref().filter(|_| len <= VALUE_BYTES_MAX) else { return };
         let (value, mut shard) = (parts.concat().into(), cache.shard(key).lock());
-        if *generation != cache.generation.load(SeqCst) || shard.values.contains(&key) {
-            return;
-        }
-        shard.values.put(key, value);
-        shard.bytes += ENTRY_BYTES + len;
-        while shard.bytes > cache.shard_bytes_max.load(Relaxed) {
-            let (_, evicted) = shard.values.pop_lru().expect("its bytes are those of its values");
-            shard.bytes -= ENTRY_BYTES + evicted.len();
+        if *generation == cache.generation.load(SeqCst) {
+            shard.put(key, value, cache.shard_bytes_max.load(Relaxed));
         }
     });
 }
@@ -202,7 +223,7 @@ pub(crate) fn put(key: Key, parts: &[&[u8]]) {
 /// Returns a cached value, or else the one that `read` has verified.
 pub(crate) fn get_or_read(key: Key, read: impl FnOnce() -> io::Result<Vec<u8>>) -> io::Result<Bytes> {
     if let Some(value) = get(key) {
-        return Ok(value);
+        return Ok(Bytes::from_owner(value));
     }
     may_block()?;
     read().inspect(|value| put(key, &[value])).map(Into::into)
@@ -227,6 +248,16 @@ mod tests {
         assert!(cache.bytes() > 60_000 && get(FIRST).is_none(), "other reads bypass it");
         let finds = |times| cache.load_from_memory(|| (0..times).all(|_| get(FIRST).is_some()));
         assert_eq!([LOOKUPS_MAX - 1, LOOKUPS_MAX].map(finds), [Some(true), None]);
+    }
+
+    #[test]
+    fn an_insertion_passes_over_a_bounded_number_of_used_values() {
+        let (mut shard, key) = (Shard::default(), |nth| Key::Index(0, nth as u64, 0));
+        for nth in 0..=1_000 {
+            shard.put(key(nth), Arc::default(), 1_000 * ENTRY_BYTES);
+            shard.get(key(nth));
+        }
+        assert_eq!(Vec::from_iter((0..=1_000).filter(|nth| shard.get(key(*nth)).is_none())), [SPARED_MAX]);
     }
 
     #[test]

@@ -91,8 +91,8 @@ impl<'j> LongEntry<'j> {
         if let Some((from, part)) = self.parts.iter().find(|(from, part)| *from <= start && end <= from + part.len()) {
             return Some(part.slice(start - from..end - from));
         }
-        let part =
-            load_cache::get(Key::Blocks(self.entry, from as u32, to as u32)).or_else(|| self.read_blocks(from..to))?;
+        let cached = load_cache::get(Key::Blocks(self.entry, from as u32, to as u32));
+        let part = cached.map(Bytes::from_owner).or_else(|| self.read_blocks(from..to))?;
         self.parts.push((from, part.clone()));
         Some(part.slice(start - from..end - from))
     }
