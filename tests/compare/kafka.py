@@ -9,6 +9,8 @@ from jvm import JARS, Driver, java
 NEVER = 2**63 - 1
 WRITERS = [1, 64]
 TAKEOVER = "slowest event when the leader is killed (ms)"
+#: The events of a batch on both sides, and what Kafka adds to each.
+BATCH, RECORD_BYTES = 1000, 10
 
 
 class Kafka:
@@ -46,7 +48,7 @@ class Kafka:
 
     def produce(self, topic: str, size: int, count: int) -> float:
         flags = f"--topic {topic} --record-size {size} --num-records {count} --throughput -1"
-        settings = f"bootstrap.servers={self.servers} acks=all batch.size=262144 linger.ms=5"
+        settings = f"bootstrap.servers={self.servers} acks=all batch.size={BATCH * (size + RECORD_BYTES)} linger.ms=5"
         output = self.ask(f"producer-perf-test {flags} --command-property {settings}")
         return float(found(rf"\b{count} records sent, ([\d.]+) records/sec", output))
 
@@ -75,7 +77,7 @@ def compare(bench: Bench) -> None:
     topics = {"flushed": "fsync on 3 of 3 nodes", "cached": "3 of 3 nodes, no fsync"}
     kafka.ask("create flushed 3 1")
     kafka.ask(f"create cached 3 {NEVER}")
-    ours = evener(3, lambda: bench.appends(3, WRITERS, batch=100) | bench.latency())
+    ours = evener(3, lambda: bench.appends(3, WRITERS, batch=BATCH) | bench.latency())
     bench.interleave(ours, *(kafka.side(*topic) for topic in topics.items()))
     # Kills come last, because a restarted broker is cold.
     killed = (Side(kafka.name, kind, partial(kafka.takeover, topic), stays_up=False) for topic, kind in topics.items())
