@@ -13,7 +13,7 @@ use std::{
 };
 
 use evener_core::{
-    checkpoint::conflict_wait,
+    checkpoint::{conflict_wait, next_shared},
     id::Position,
     processor::OnError,
     worker::{Fault, FaultKind, Work},
@@ -331,7 +331,9 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
             } else {
                 let each = (took.as_nanos() / row.len() as u128).max(1);
                 let in_time = usize::try_from(RUN_MAX.as_nanos() / each).unwrap_or(usize::MAX);
-                in_time.clamp(row_min, (size * ROW_GROWTH).min(self.runner.row_max()))
+                // A row with one acknowledgement may take long for its commit, however few events it has.
+                let shared = if fails_whole { next_shared(row.len(), took, self.host.deadline()) } else { 0 };
+                in_time.max(shared).clamp(row_min, (size * ROW_GROWTH).min(self.runner.row_max()))
             };
             self.row_length.store(next, Relaxed);
             (handled, attempt) = (handled + faults.len(), 1);

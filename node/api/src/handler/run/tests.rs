@@ -259,7 +259,7 @@ impl Runner for Together {
     }
 
     fn run_row(&self, row: Vec<Delivery>) -> BoxFuture<'static, Row> {
-        Box::pin(ready(Row { verdicts: vec![self.verdict(&row); row.len()], took: Duration::ZERO }))
+        Box::pin(ready(Row { verdicts: vec![self.verdict(&row); row.len()], took: Duration::from_millis(100) }))
     }
 
     fn shares_transactions(&self) -> bool {
