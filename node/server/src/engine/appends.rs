@@ -35,7 +35,7 @@ pub(crate) struct AppendOptions {
 
 /// What a valid append needs before the cluster gets it.
 #[derive(Default, PartialEq, Eq)]
-struct Needs {
+pub(super) struct Needs {
     /// It has stubs, which some members may still take for events.
     erasure_level: bool,
     /// Its events may be stored under a former source.
@@ -128,8 +128,7 @@ impl Engine {
     }
 
     async fn append_identified(&self, request: &Request<impl EventContent + Clone>, options: &AppendOptions) -> Answer {
-        let (needs, basis) =
-            (self.check(request, options).inspect_err(|_| _ = self.metrics().refused.inc())?, options.basis.as_ref());
+        let (needs, basis) = (self.admit(request, options)?, options.basis.as_ref());
         if needs.erasure_level {
             Box::pin(self.check_can_erase()).await?;
         }
@@ -146,8 +145,13 @@ impl Engine {
         self.append_checked(begun, basis, request).await
     }
 
-    pub(super) fn check_appendable(&self, context: ContextId) -> Result<(), ApiError> {
-        check_context(context).inspect_err(|_| _ = self.metrics().refused.inc())
+    /// Checks an append, and counts its refusal.
+    pub(super) fn admit(
+        &self,
+        request: &Request<impl EventContent>,
+        options: &AppendOptions,
+    ) -> Result<Needs, ApiError> {
+        self.check(request, options).inspect_err(|_| _ = self.metrics().refused.inc())
     }
 
     async fn append_checked(

@@ -20,7 +20,7 @@ use evener_store::{
 };
 use tokio::time::Instant;
 
-use super::{local::Engine, read};
+use super::{appends::AppendOptions, local::Engine, read};
 use crate::{
     api::{
         Answer, CancelTimer, CancelledTimer, DroppedTimer, DroppedTimerPage, ListDroppedTimers, ListTimers,
@@ -37,7 +37,7 @@ use crate::{
 impl Answer<TimedAppend> for Engine {
     async fn answer(&self, request: &TimedAppend) -> Result<TimersChanged, ApiError> {
         let (TimedAppend { append, timers }, begun) = (request.clone().prepared()?, Instant::now());
-        self.check_appendable(append.context)?;
+        self.admit(&append, &AppendOptions { may_be_empty: true, ..AppendOptions::default() })?;
         self.check_has_timers().await?;
         for (key, timer) in timers.iter().filter_map(|change| Some((&change.key, change.set.as_ref()?))) {
             let invalid = |why| ApiError::new(&codes::INVALID_APPEND, format!("timer {key:?}: {why}"));
