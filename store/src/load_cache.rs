@@ -157,6 +157,14 @@ impl LoadCache {
         self.shards.iter().map(|shard| shard.lock().bytes).sum()
     }
 
+    /// Returns all values, to which no rule of an erasure is applied.
+    #[cfg(feature = "testing")]
+    #[must_use]
+    pub fn values(&self) -> Vec<Arc<[u8]>> {
+        let of = |shard: &Shard| Vec::from_iter(shard.queue.iter().map(|key| shard.values[key].0.clone()));
+        self.shards.iter().flat_map(|shard| of(&shard.lock())).collect()
+    }
+
     fn enter(self: &Arc<Self>, lookups: Option<usize>) -> ScopeGuard {
         let outer =
             SCOPE.replace(Some(Scope { cache: self.clone(), generation: self.generation.load(SeqCst), lookups }));

@@ -336,6 +336,8 @@ impl Erasures {
         }
         let is_padded = !erased.is_empty() && !nodes[0].1.has_short_chunk();
         self.cluster.recoveries.lock().add(Recovery::Padded, is_padded.into());
+        let mut cached = nodes.iter().flat_map(|(_, node)| node.events().cache().values());
+        found.extend(cached.find_map(|value| check_file("a cache of loads", &value, &erased)));
         found.extend(nodes.iter().filter_map(|(_, node)| decisions::check_cache(node)));
         found.extend(self.check_audit(&nodes[0].1));
         let mut images = Vec::new();
