@@ -144,6 +144,7 @@ def test_repeats(history, steps, expected):
         ("+w0@1 -w0@1 +w0@1 -w0@1 +w1@1 !w1@1", "without a reason"),
         ("+w0@1 -w0@1 +v1@1 kill:w +v0@2", "committed"),
         ("+w0@1a -w0@1 +w1@1 !w1@1 +w0@1", "committed"),
+        ("+w0@1 wait wait -w0@1 +w2@1 -w2@1 +w0@1 -w0@1 +w2@1", None),
     ],
 )
 def test_repeats_in_shared_transactions(history, steps, expected):

@@ -8,6 +8,8 @@ from itertools import pairwise
 
 #: The most events that share a transaction without a batch handler.
 SHARED_EVENTS_MAX = 64
+#: After about this time, the calls of such a transaction are rolled back and repeated.
+SHARED_CALLS_US_MAX = 1_900_000
 
 
 def projection(events, rows, optional=()):
@@ -87,6 +89,8 @@ def repeats(calls, faults, failing, has_checkpoint, shares=False):
     pairs = [pair for group in _grouped(by_epoch, lambda call: call.position) for pair in pairwise(group)]
     # A missed deadline ends the claim of a segment, and with it the other calls under that claim.
     lost_claims = {(call.segment, call.epoch) for call in calls if _may_be_overdue(call, call.ended_us)}
+    slow = [it for it, again in pairs if _is_repeat(again, it) and again.began_us - it.began_us > SHARED_CALLS_US_MAX]
+    rolled_back = [call for first in slow if shares for call in _sharing(first, calls)]
     unexplained, used_resets = [], set()
     for first, again in pairs:
         together = _sharing(first, calls) if shares else [first]
@@ -94,6 +98,7 @@ def repeats(calls, faults, failing, has_checkpoint, shares=False):
         following = (call for call in of_key[first.key] if _follows(call, first) and call.began < again.began)
         is_committed = has_checkpoint and any(call not in together for call in following)
         is_planned = any(call.outcome == "failed" and call.position in failing for call in together)
+        is_planned |= _is_repeat(again, first) and first in rolled_back
         apart = [call for call in of_key[first.key] if not (shares and _may_share(call, first))]
         is_interrupted = is_planned or any(_interrupts(fault, first, again, apart) for fault in faults)
         resets = {(fault.began, first.position) for fault in faults if _replays(fault, first, again)} - used_resets
