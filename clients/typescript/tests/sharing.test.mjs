@@ -50,6 +50,13 @@ for (const [kind, open] of Object.entries(DATABASES)) {
   }
 }
 
+test("without foreign keys, a COMMIT harms no other event either", async (context) => {
+  const db = DATABASES["better-sqlite3"]();
+  db.database.exec("PRAGMA foreign_keys = OFF");
+  await project(context, db, (it) => (it.event.data === ODD ? db.run(it.transaction, "COMMIT") : insert(db, it)));
+  await checkOnlyOddFailed(context, db);
+});
+
 test("the next handler cannot hide a swallowed error, and only its event is blamed", async (context) => {
   const db = await postgres();
   const first = await project(context, db, async (delivery) => {

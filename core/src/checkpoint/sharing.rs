@@ -12,6 +12,8 @@ pub const SHARED_EVENTS_MAX: usize = 64;
 const SHARED_TIME_MAX: Duration = Duration::from_millis(500);
 /// It should also take at most one part in this many of the deadline of one event.
 const DEADLINE_PARTS: u32 = 8;
+/// The most positions after a failed transaction whose events are handled alone.
+const UNSHARED_POSITIONS_MAX: u64 = 4_096;
 
 /// Returns how many events the next transaction may have, after one with so many has taken this time.
 #[must_use]
@@ -26,9 +28,15 @@ pub fn next_shared(events: usize, took: Duration, deadline: Option<Duration>) ->
 pub struct Suspects(BTreeMap<SegmentId, RangeInclusive<Position>>);
 
 impl Suspects {
-    /// Records that one of these events has failed.
+    /// Records that one of these events has failed. If they closely follow the last suspects, twice as many positions
+    /// after them are suspect too: some handlers fail whenever they share a transaction.
     pub fn add(&mut self, segment: SegmentId, events: RangeInclusive<Position>) {
-        self.0.insert(segment, events);
+        let span = |events: &RangeInclusive<Position>| events.end().0.saturating_sub(events.start().0);
+        let is_close = |last: &&RangeInclusive<Position>| {
+            (1..=span(&events)).contains(&events.start().0.saturating_sub(last.end().0))
+        };
+        let more = self.0.get(&segment).filter(is_close).map_or(0, |last| UNSHARED_POSITIONS_MAX.min(2 * span(last)));
+        self.0.insert(segment, *events.start()..=Position(events.end().0 + more));
     }
 
     /// Returns whether an event has to be handled alone.
@@ -48,6 +56,20 @@ mod tests {
         let next = |(events, ms)| next_shared(events, Duration::from_millis(ms), None);
         assert_eq!([(1, 0), (64, 1), (10, 1_000), (1, 9_000)].map(next), [4, SHARED_EVENTS_MAX, 5, 1]);
         assert_eq!(next_shared(10, Duration::from_millis(50), Some(Duration::from_millis(80))), 2);
+    }
+
+    #[test]
+    fn sharing_that_always_fails_is_tried_less_and_less_often() {
+        let (mut suspects, mut tried) = (Suspects::default(), alloc::vec::Vec::new());
+        for at in 0..20_000 {
+            if !suspects.contains(SegmentId(0), Position(at)) {
+                suspects.add(SegmentId(0), Position(at)..=Position(at + 3));
+                tried.push(at);
+            }
+        }
+        assert_eq!((&tried[..4], tried[12] - tried[11]), (&[0, 4, 14, 36][..], 4 + UNSHARED_POSITIONS_MAX));
+        suspects.add(SegmentId(0), Position(30_000)..=Position(30_003));
+        assert!(!suspects.contains(SegmentId(0), Position(30_004)));
     }
 
     #[test]

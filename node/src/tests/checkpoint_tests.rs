@@ -285,8 +285,11 @@ async fn p6_a_shared_transaction_that_becomes_slow_is_repeated_event_by_event() 
 
 #[tokio::test]
 async fn p5_a_handler_that_ends_a_shared_transaction_harms_no_other_event() {
-    for statement in ["ROLLBACK", "COMMIT"] {
+    for (statement, has_foreign_keys) in [("ROLLBACK", true), ("COMMIT", true), ("COMMIT", false)] {
         let (pool, (ended, mut ends)) = (database().await, tokio::sync::mpsc::unbounded_channel());
+        if !has_foreign_keys {
+            sqlx::raw_sql("PRAGMA foreign_keys = OFF").execute(&pool).await.unwrap();
+        }
         let end = move |event: Credited, mut database: Checkpoint<Sqlite>| {
             let ended = ended.clone();
             async move {
@@ -301,7 +304,7 @@ async fn p5_a_handler_that_ends_a_shared_transaction_harms_no_other_event() {
         let node = start(Processor::new("accounts").segments(1).on(end).with_state(pool.clone()), 30).await;
         node.caught_up("accounts").await.unwrap();
         assert_eq!(entries(&pool).await, Vec::from_iter((0..30).map(|account| (account, 5))), "{statement}");
-        assert_eq!(ends.try_recv(), Ok(()));
+        assert_eq!(ends.try_recv().is_ok(), has_foreign_keys);
     }
 }
 

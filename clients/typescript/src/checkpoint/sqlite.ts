@@ -10,10 +10,10 @@ import { TABLES } from "./tables.js";
 const COMMIT_WAIT = 5000;
 /** The longest pause between two attempts to get the lock of the file, in milliseconds. */
 const LOCK_RETRY_MAX = 5;
-/** A commit fails while this row violates its foreign key. Both drivers enforce those by default. */
+/** A commit fails while this row violates its foreign key. If those are off, the insert fails, and no events share. */
 const GUARD = `CREATE TEMP TABLE IF NOT EXISTS evener_guard
-  (id INTEGER PRIMARY KEY, parent REFERENCES evener_guard DEFERRABLE INITIALLY DEFERRED);
-  INSERT OR REPLACE INTO temp.evener_guard VALUES (1, 2)`;
+  (id INTEGER PRIMARY KEY, parent NOT NULL REFERENCES evener_guard DEFERRABLE INITIALLY DEFERRED);
+  INSERT OR REPLACE INTO temp.evener_guard SELECT 2, nullif(foreign_keys, 0) FROM pragma_foreign_keys`;
 
 interface Connection extends SqliteConnection {
   prepare(sql: string): { all(...values: Value[]): Row[]; run(...values: Value[]): { changes: number | bigint } };

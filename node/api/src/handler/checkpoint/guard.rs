@@ -51,17 +51,18 @@ impl Guard {
         }
     }
 
-    /// A commit checks deferred foreign keys. `evener_open` leaves a transaction for the rollback that sqlx expects.
+    /// A commit checks deferred foreign keys. If those are turned off, the insert fails, and no events share.
     #[cfg(feature = "sqlite")]
     const fn in_sqlite(self) -> &'static str {
         match self {
             Self::Before => {
                 "CREATE TEMP TABLE IF NOT EXISTS evener_guard
-                    (id INTEGER PRIMARY KEY, parent REFERENCES evener_guard DEFERRABLE INITIALLY DEFERRED);
-                INSERT OR REPLACE INTO temp.evener_guard VALUES (1, 2); SAVEPOINT evener_guard"
+                    (id INTEGER PRIMARY KEY, parent NOT NULL REFERENCES evener_guard DEFERRABLE INITIALLY DEFERRED);
+                INSERT OR REPLACE INTO temp.evener_guard SELECT 2, nullif(foreign_keys, 0) FROM pragma_foreign_keys;
+                SAVEPOINT evener_guard"
             }
-            Self::Between => "SAVEPOINT evener_open; RELEASE evener_guard; SAVEPOINT evener_guard",
-            Self::After => "SAVEPOINT evener_open; RELEASE evener_guard; DELETE FROM temp.evener_guard",
+            Self::Between => "RELEASE evener_guard; SAVEPOINT evener_guard",
+            Self::After => "RELEASE evener_guard; DELETE FROM temp.evener_guard",
         }
     }
 }

@@ -67,6 +67,7 @@ use crate::handler::{Delivery, Error, FromDelivery, FromState, Result, State};
 /// - Handlers cannot [emit](crate::Emit) events, because the log and the database do not commit together. Emit them
 ///   from another processor.
 /// - Handlers must not commit or roll back the transaction; savepoints are allowed.
+/// - Waiting events share a transaction, unless you choose [one for each](crate::Processor::transaction_per_event).
 /// - The tables `evener_checkpoints` and `evener_letters` are created on first use. If the program's role may not do
 ///   that, create them with [`CheckpointDatabase::create_tables`], or with the statements of
 ///   [`CheckpointDatabase::TABLES`].
