@@ -172,7 +172,7 @@ def workers(results: Results) -> str:
         [it["worker"], median(it["single"]), spread(it["single"]), median(it["batches"]), spread(it["batches"])]
         for it in results["rates"]
     )
-    return table("Worker | Events/s, one per transaction | Range | Events/s, batches of 256 | Range", rows)
+    return table("Worker | Events/s, without batches | Range | Events/s, batches of 256 | Range", rows)
 
 
 def timers(results: Results) -> str:
