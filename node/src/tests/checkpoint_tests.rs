@@ -312,3 +312,23 @@ async fn p5_a_handler_that_ends_a_shared_transaction_harms_no_other_event() {
 async fn committed(database: &mut Checkpoint<Sqlite>) -> Result<u64> {
     Ok(sqlx::query_scalar("SELECT max(next) FROM evener_checkpoints").fetch_one(&mut **database).await?)
 }
+
+#[tokio::test]
+async fn a_cancelled_request_keeps_a_database_in_memory() {
+    use futures::FutureExt;
+
+    use crate::CheckpointDatabase;
+
+    let options = SqlitePoolOptions::new().before_acquire(|_, _| tokio::task::yield_now().map(|()| Ok(true)).boxed());
+    let pool = options.max_connections(1).connect("sqlite::memory:").await.unwrap();
+    // Only this connection has the table.
+    sqlx::query("CREATE TEMP TABLE entries (account, cents)").execute(&pool).await.unwrap();
+    let store = Sqlite::store(&pool);
+    for request in [store.begin().map(drop).boxed(), Sqlite::create_tables(&pool).map(drop).boxed()] {
+        while pool.num_idle() == 0 {
+            tokio::task::yield_now().await;
+        }
+        assert!(request.now_or_never().is_none());
+        assert_eq!(entries(&pool).await, []);
+    }
+}

@@ -37,10 +37,15 @@ impl Deadline {
     }
 }
 
+/// Takes a connection. If the pool's own call were cancelled, it would close that, and delete a database in memory.
+pub(super) async fn acquire<DB: Database>(pool: &Pool<DB>) -> Result<PoolConnection<DB>, Error> {
+    tokio::spawn(pool.acquire()).await.map_err(io::Error::from)?
+}
+
 impl<DB: Database> Transaction<DB> {
     /// Begins a transaction with a statement. This and each later one may take `wait`.
     pub(super) async fn begin(pool: &Pool<DB>, statement: &'static str, wait: Option<Duration>) -> Result<Self, Error> {
-        let acquired = pool.acquire().await;
+        let acquired = if wait.is_some() { pool.acquire().await } else { acquire(pool).await };
         if wait.is_some() && matches!(acquired, Err(Error::PoolTimedOut)) {
             // The pool has waited for a silent connection, and would wait as long for each of the others.
             for idle in (0..pool.num_idle()).filter_map(|_| pool.try_acquire()) {

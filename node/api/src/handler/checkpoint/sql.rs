@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::{
     OpenTransaction, Store,
-    connection::Transaction,
+    connection::{Transaction, acquire},
     store::{Cause, ClaimRule, CommitError, Tables},
     transaction::AnyTransaction,
 };
@@ -318,8 +318,9 @@ macro_rules! database {
         impl CheckpointDatabase for $database {
             fn create_tables(pool: &Pool<Self>) -> BoxFuture<'_, Result<(), sqlx::Error>> {
                 Box::pin(async move {
+                    let mut connection = acquire(pool).await?;
                     for table in Self::TABLES {
-                        sqlx::raw_sql(table).execute(pool).await?;
+                        sqlx::Executor::execute(&mut *connection, table).await?;
                     }
                     Ok(())
                 })
