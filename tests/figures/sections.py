@@ -94,7 +94,7 @@ PEERS = {
         tables.comparison,
         {"compare": f"tests/compare/run {peer} --rounds {{3|1}} --seconds {{{SECONDS.get(peer, 2)}|0.5}} --json"},
     )
-    for peer in (*CHARTED, "postgres-standby", "psycopg", "pg", "axon", "axon-processors")
+    for peer in (*CHARTED, "postgres-uncached", "postgres-standby", "psycopg", "pg", "axon", "axon-processors")
 }
 
 OTHERS = {
