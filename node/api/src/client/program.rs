@@ -144,6 +144,7 @@ pub async fn handle_events(client: &Client, server: &str, work: Work, stop: Canc
             stop: stop.clone(),
             handlers: handlers.clone(),
             takes_timers: (false, false),
+            no_progress: Arc::default(),
         };
         if let Err(status) = program.serve().await {
             let error = error_of(&status);
@@ -220,6 +221,8 @@ struct Program {
     handlers: Handlers,
     /// Whether the node takes timers, and those that recur or count from the event.
     takes_timers: (bool, bool),
+    /// The checkpoint of all deliveries without a database, which nothing changes.
+    no_progress: Arc<SegmentCheckpoint>,
 }
 
 impl Program {
@@ -462,7 +465,10 @@ impl Program {
             replay_context: delivery.context.map(Into::into),
             stored: Arc::new(stored(event)?.into()),
             emitted: EmittedEvents::default(),
-            checkpoint: progress(&self.work.processor, delivery.save.as_ref())?,
+            checkpoint: match &delivery.save {
+                None => self.no_progress.clone(),
+                save => progress(&self.work.processor, save.as_ref())?,
+            },
             transaction: OpenTransaction::default(),
             guard: SequenceGuard::default(),
             timing: Timing::default(),
