@@ -48,6 +48,7 @@ pub mod incident;
 pub mod letter;
 
 pub mod balance;
+pub mod causation;
 pub mod declaration;
 pub mod host;
 pub mod member;
@@ -58,6 +59,7 @@ pub mod replay;
 pub mod responsiveness;
 pub mod scale;
 pub mod session;
+pub mod skips;
 pub mod unstored;
 pub mod version;
 pub mod voters;

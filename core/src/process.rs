@@ -50,13 +50,8 @@ impl<'e> Origin<'e> {
     #[must_use]
     pub fn of(event: &'e Event) -> Option<Self> {
         let given = event.given_id.as_deref()?;
-        let parts: Vec<_> = given.splitn(8, '/').collect();
-        let [processor, _version, component, ref middle @ .., number] = parts[..] else { return None };
-        let (cause, position) = match *middle {
-            [cause] => (cause, None),
-            [cause, position] | [_, position, cause] => (cause, Some(Position(position.parse().ok()?))),
-            _ => return None,
-        };
+        let [processor, component, cause, position, number] = crate::causation::id_parts(given)?;
+        let position = if position.is_empty() { None } else { Some(Position(position.parse().ok()?)) };
         let occurrence = number.find('@').map_or(0, |at| number.len() - at);
         let timer = number.starts_with("timer-").then(|| &given[..given.len() - occurrence]);
         Some(Self { processor, component, cause: cause.parse().ok()?, position, timer })

@@ -33,6 +33,7 @@ use crate::{
     removal::Removal,
     replay::PendingResets,
     session::{RUNS_PROGRAMS, SENDS_WEBHOOKS, Session},
+    skips::Skips,
     tail::Tail,
     time::Timestamp,
     timer::Timers,
@@ -51,6 +52,7 @@ mod databases;
 mod drain;
 mod edit;
 mod emit;
+mod fate;
 mod forget;
 mod letters;
 mod loans;
@@ -62,6 +64,7 @@ mod programs;
 mod reset;
 mod reshape;
 mod restore;
+mod skips;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -70,6 +73,7 @@ mod versions;
 mod workers;
 
 pub use crate::subject::{ChangeKind, Subject};
+pub use fate::{Fate, Routed};
 pub use operation::Operation;
 pub use permits::Scope;
 
@@ -144,6 +148,10 @@ pub struct State {
     pub processes: BTreeMap<ContextId, LiveProcesses>,
     /// The objects of the archive that are lost.
     pub losses: Losses,
+    /// The context to which each processor emits, if it names one.
+    pub emit_targets: BTreeMap<ProcessorId, ContextId>,
+    /// The events that each processor has passed without handling them.
+    pub skips: BTreeMap<ProcessorId, Skips>,
 }
 
 /// An event store of its own.

@@ -18,10 +18,12 @@ mod long_sequence_tests;
 mod operating_tests;
 mod process_tests;
 mod replay_tests;
+mod request_tests;
 mod running_node_tests;
 mod selection_tests;
 mod snapshot_tests;
 mod timer_tests;
+mod tree_tests;
 mod upgrade_tests;
 mod version_tests;
 #[cfg(feature = "sqlite")]

@@ -61,8 +61,8 @@ pub(crate) fn extend_image(image: &mut Vec<u8>, version: u16) {
         crate::codec::put(image, &(databases, declared, added));
     }
     if version < 24 {
-        let State { trusted_time, processes, losses, .. } = State::default();
-        crate::codec::put(image, &(trusted_time, processes, losses));
+        let State { trusted_time, processes, losses, emit_targets, skips, .. } = State::default();
+        crate::codec::put(image, &(trusted_time, processes, losses, emit_targets, skips));
     }
 }
 

@@ -366,6 +366,19 @@ impl Index {
         self.in_part(wanted.context, start, |part| select::select(part, wanted, from, to, max))
     }
 
+    /// Returns the positions of the first `max` events that have this [cause](evener_core::causation::key).
+    pub(crate) fn effects(&self, context: ContextId, cause: &str, max: usize) -> io::Result<Vec<Position>> {
+        let (mut from, head, mut found) =
+            (self.first(context).max(self.start(context)), self.head(context), Vec::new());
+        while from < head && found.len() < max {
+            let name = || Name::new(NameKind::Cause, cause);
+            let step = self.in_part(context, from, |part| select::named(part, name(), from, max - found.len()))?;
+            found.extend(step.locations.iter().map(|location| location.position));
+            from = step.reached;
+        }
+        Ok(found)
+    }
+
     /// Returns the locations of at most `max` consecutive events from `from`: fewer if the rest is in another part.
     /// Dropped events have no location, but count as being in the entry of the last one, so that searches work.
     ///

@@ -112,13 +112,7 @@ impl Cluster {
 
     async fn change_alone(&self, of: &Request, changes: &[TimerChange], deadline: Instant) -> Result<Attempt, Error> {
         let (context, now) = (of.context, self.time_for_setting(changes, deadline).await?);
-        // A context that was created again knows no request of the deleted one.
-        let deleted = self.state().safeguards.orders.deletions.get(&context).map_or(0, |(entry, _)| entry.0);
-        let request = Uuid::from_u128(of.request.as_u128() ^ u128::from(deleted) << 64);
-        let record = |(nth, change)| {
-            let id = unique_id(request, IdPurpose::Timer, u64::from(context.0) << 32 | nth);
-            to_record(id, context, change)
-        };
+        let record = |(nth, change)| to_record(self.own_record_id(context, of.request, nth), context, change);
         let events = (0..).zip(changes).map(record).collect();
         let records = Request { context: ContextId::TIMERS, request: of.request, events, ..Request::default() };
         // Without events or the position of a source, a check would not look at the conditions. It comes first, so that
@@ -154,6 +148,15 @@ impl Cluster {
         })
     }
 
+    /// Returns the id of a record that a request without events stores.
+    #[must_use]
+    pub fn own_record_id(&self, context: ContextId, request: Uuid, nth: u64) -> Uuid {
+        // A context that was created again knows no request of the deleted one.
+        let deleted = self.state().safeguards.orders.deletions.get(&context).map_or(0, |(entry, _)| entry.0);
+        let request = Uuid::from_u128(request.as_u128() ^ u128::from(deleted) << 64);
+        unique_id(request, IdPurpose::Timer, u64::from(context.0) << 32 | nth)
+    }
+
     async fn propose_attempt(&self, context: ContextId, append: Append) -> Result<Attempt, Error> {
         let (index, outcomes) = self.proposer.propose(Group::new(context, &[Command::Append(append)])).await?;
         answer_of(outcomes.into_iter().next()).map_or(Ok(Attempt::Retry(index)), |it| it.map(Attempt::Answered))
@@ -180,7 +183,7 @@ impl Cluster {
         while places.len() < set().count() {
             let checked_to = self.records_head();
             let append = |change| {
-                let events = vec![to_record(self.new_record_id(), context, change)];
+                let events = vec![timer::record::with_cause(to_record(self.new_record_id(), context, change), change)];
                 Append { checked_to, events, ..Append::default() }
             };
             let decided = self.propose_appends(ContextId::TIMERS, set().map(append).collect(), false).await?;

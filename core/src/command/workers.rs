@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{Receipts, Repair};
 use crate::{
     declaration::{Policy, Types},
-    id::{FeatureLevel, NodeId, ProcessorId, SessionId},
+    id::{ContextId, FeatureLevel, NodeId, ProcessorId, SessionId},
 };
 
 /// The deadlines that a processor can have, and by how much a handler can extend one at a time.
@@ -38,6 +38,15 @@ pub enum WorkerChange {
     Declare(ProcessorId, Policy, Types, u32),
     /// The events that a version adds are to be delivered as new.
     HandleAdded(ProcessorId),
+    /// A new processor emits to this context. This follows the operation that creates it, as `Deadline` does.
+    EmitTo {
+        /// The id of that operation.
+        operation: Uuid,
+        /// The name in its definition.
+        processor: String,
+        /// The context.
+        context: ContextId,
+    },
 }
 
 impl WorkerChange {
@@ -47,6 +56,7 @@ impl WorkerChange {
         match self {
             Self::Deadline { .. } | Self::Announce(..) => FeatureLevel::DEADLINES,
             Self::Receipts(..) | Self::Repair(..) | Self::Declare(..) | Self::HandleAdded(_) => FeatureLevel::RECEIPTS,
+            Self::EmitTo { .. } => FeatureLevel::PROCESSES,
         }
     }
 }

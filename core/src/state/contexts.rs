@@ -173,7 +173,10 @@ impl State {
         if let Some(refusal) = self.source_refusal(name, self.level < FeatureLevel::PROCESSES) {
             return Some(refusal);
         }
-        let user = self.processors.values().find(|processor| processor.definition.context == id);
+        let user = self
+            .processors
+            .values()
+            .find(|it| it.definition.context == id || self.emit_targets.get(&it.id) == Some(&id));
         let processor = user.map(|user| user.definition.name.clone()).or_else(|| self.reader_of(id))?;
         Some(invalid(Invalid::ContextInUse { name: name.into(), processor }))
     }

@@ -6,6 +6,7 @@ use crate::{
     command::{Outcome, RefusalReason},
     id::{FeatureLevel, LogIndex, ProcessorId},
     replay::{ReplayPhase, Span},
+    skips::SkippedBy,
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
@@ -27,6 +28,7 @@ impl State {
     /// Records that an operator has skipped events, so that no repair delivers them.
     pub(super) fn expect_skipped(&mut self, id: ProcessorId, span: Span) {
         self.databases.get_mut(&id).into_iter().for_each(|expected| expected.skip(span));
+        self.skips.entry(id).and_modify(|skips| skips.add(span, SkippedBy::Operator));
     }
 
     /// Moves the tokens back to the events that the database lacks. As in a reset, all claims are renewed, and the

@@ -82,6 +82,7 @@ impl State {
 
     fn apply_resets(&mut self, index: LogIndex, id: ProcessorId) {
         if let Some(after) = self.after_resets(id).map(Cow::into_owned) {
+            self.reset_skips(&after);
             self.finish_resets(index, after);
         }
     }

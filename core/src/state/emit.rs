@@ -5,10 +5,42 @@ use crate::{
     append::{Append, Appended},
     command::{Emit, Handled, Outcome, RefusalReason},
     event::EventContent,
-    id::{ContextId, FeatureLevel, LogIndex, Position},
+    id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
 };
 
 impl State {
+    /// Returns the context to which a processor emits.
+    #[must_use]
+    pub fn emits_to(&self, id: ProcessorId) -> ContextId {
+        let usual = || self.processors.get(&id).map(|it| self.usual_emit_target(it.definition.context));
+        self.emit_targets.get(&id).copied().or_else(usual).unwrap_or(ContextId::DEFAULT)
+    }
+
+    /// Returns the context to which the processors of a context emit unless they name one.
+    #[must_use]
+    pub fn usual_emit_target(&self, context: ContextId) -> ContextId {
+        if self.is_merged(context) { ContextId::DEFAULT } else { context }
+    }
+
+    /// Returns whether a context is a merged one, which has no events of its own.
+    #[must_use]
+    pub fn is_merged(&self, context: ContextId) -> bool {
+        self.contexts.get(&context).is_some_and(|known| !known.merges.is_empty())
+    }
+
+    /// Returns the contexts that store the events of a context.
+    pub fn sources_of(&self, context: ContextId) -> impl Iterator<Item = ContextId> {
+        let merges = self.contexts.get(&context).into_iter().flat_map(|known| &known.merges);
+        merges.map(|source| source.context).chain((!self.is_merged(context)).then_some(context))
+    }
+
+    /// Returns whether a processor can have a process manager, which must receive the timers that it sets.
+    #[must_use]
+    pub fn can_have_manager(&self, id: ProcessorId) -> bool {
+        let named = self.processors.get(&id).zip(self.emit_targets.get(&id));
+        named.is_none_or(|(it, target)| self.sources_of(it.definition.context).any(|source| source == *target))
+    }
+
     /// Stores what a handler emitted for one event and marks this event as done: both, or neither. A repetition stores
     /// nothing.
     pub(super) fn emit(&mut self, index: LogIndex, context: ContextId, emit: &Emit<impl EventContent>) -> Outcome {

@@ -14,6 +14,7 @@ use crate::{
     reason::{Invalid, LimitReached, NotFound},
     replay::Span,
     segment::Segment,
+    skips::SkippedBy,
     time::Timestamp,
 };
 
@@ -94,7 +95,7 @@ impl State {
                 if share.token.wants(sequence.hash(), *position) {
                     // If no letter is queued before it, it is skipped at once, whether or not there is room.
                     if processor.skips(failure) && !processor.set_aside.contains_key(sequence) {
-                        processor.skipped += 1;
+                        self.skip(id, sequence, *position, SkippedBy::Policy);
                         return Ok(());
                     }
                     let replaying = processor.replays(share, sequence, *position);
@@ -128,13 +129,17 @@ impl State {
             LetterMove::Skipped { segment, epoch, sequence, position } => {
                 let share = processor.held_by(node, *segment, *epoch, Some(sequence))?;
                 // The token passes it in this same entry, so that it is counted once however often it is reported.
-                processor.skipped += u64::from(share.token.wants(sequence.hash(), *position));
+                if share.token.wants(sequence.hash(), *position) {
+                    self.skip(id, sequence, *position, SkippedBy::Handler);
+                }
                 Ok(())
             }
             LetterMove::Done { right, sequence, position, skipped } => {
                 processor.may_change(node, *right, sequence, *position)?;
                 processor.pop(sequence, now);
-                processor.skipped += u64::from(*skipped);
+                if *skipped {
+                    self.skip(id, sequence, *position, SkippedBy::Handler);
+                }
                 Ok(())
             }
             LetterMove::Failed { right, sequence, position, failure } => {
@@ -149,15 +154,7 @@ impl State {
             }
             LetterMove::Stall { segment, epoch, position, failure, unable } => {
                 processor.held_by(node, *segment, *epoch, None)?;
-                let share = processor.segments.get_mut(segment).expect("its claim was checked just now");
-                // The handler has failed at this event, and could not be called since.
-                let keeps_cause = *unable && failure.attempt > 0 && self.level >= FeatureLevel::DEADLINES;
-                let is_same = |it: &&Stall| (it.position, it.failure.attempt) == (*position, failure.attempt);
-                let failed = share.stalled.as_deref().filter(is_same);
-                let failed = failed.filter(|_| keeps_cause && processor.definition.on_error == OnError::Stop);
-                let cause = truncate(&failed.map_or(failure, |it| &it.failure).cause, bounds.limits.cause_bytes_max);
-                let failure = Failure { cause, ..failure.clone() };
-                share.stalled = Some(Box::new(Stall { position: *position, failure, recorded: now }));
+                self.stall(id, *segment, *position, failure, *unable);
                 Ok(())
             }
             LetterMove::Resume { segment, epoch, position } => {
@@ -175,6 +172,20 @@ impl State {
                 Ok(())
             }
         }
+    }
+
+    /// Records that an event blocks a segment whose claim was checked.
+    fn stall(&mut self, id: ProcessorId, segment: SegmentId, position: Position, failure: &Failure, unable: bool) {
+        let processor = self.processors.get_mut(&id).expect("its claim was checked just now");
+        let share = processor.segments.get_mut(&segment).expect("its claim was checked just now");
+        // The handler has failed at this event, and could not be called since.
+        let keeps_cause = unable && failure.attempt > 0 && self.level >= FeatureLevel::DEADLINES;
+        let is_same = |it: &&Stall| (it.position, it.failure.attempt) == (position, failure.attempt);
+        let failed = share.stalled.as_deref().filter(is_same);
+        let failed = failed.filter(|_| keeps_cause && processor.definition.on_error == OnError::Stop);
+        let cause = truncate(&failed.map_or(failure, |it| &it.failure).cause, self.limits.cause_bytes_max);
+        let failure = Failure { cause, ..failure.clone() };
+        share.stalled = Some(Box::new(Stall { position, failure, recorded: self.recorded }));
     }
 
     /// Ends a loan that its holder returns, and lends the sequence again unless the loan was recalled.
@@ -234,7 +245,7 @@ impl State {
         set_aside.loan = None;
         if skips {
             processor.pop(sequence, now);
-            processor.skipped += 1;
+            self.skip(id, sequence, tried.position, SkippedBy::Policy);
         } else if tried.failure.last {
             self.record_incident(index, id, sequence);
         }

@@ -273,6 +273,7 @@ impl State {
             }
             if self.level < FeatureLevel::PROCESSES && level >= FeatureLevel::PROCESSES {
                 self.presume_managers();
+                self.begin_all_skips();
             }
             self.level = level;
             self.mark_changed(index);

@@ -35,7 +35,18 @@ impl State {
         }
         let Operate { operation, principal, reason, change } = operate;
         let (subject, digest) = (change.subject(self), change.canonical_digest());
+        let redefined = match change {
+            Change::Create(definition) => self.defined(&definition.name),
+            Change::Edit(name, _) => self.processor(name),
+            _ => None,
+        };
+        let before = redefined.map(|it| (it.id, it.definition.criteria.clone()));
         let outcome = self.change(index, change, reason.as_deref());
+        if let Some((id, criteria)) = before
+            && self.processors[&id].definition.criteria != criteria
+        {
+            self.on_criteria_changed(id);
+        }
         let known = Operation {
             operation: *operation,
             index,
@@ -209,6 +220,7 @@ impl State {
             Processor { role, created_epoch: self.issued.epoch, ..fresh(id, definition, start, self.recorded, index) },
         );
         self.begin_added(id);
+        self.begin_skips(id, start);
         self.mark_changed(index);
         Outcome::Changed(1)
     }
@@ -257,6 +269,8 @@ impl State {
         self.databases.remove(&id);
         self.declared.remove(&id);
         self.added.remove(&id);
+        self.emit_targets.remove(&id);
+        self.skips.remove(&id);
         self.on_manager_deleted(index, base);
         self.mark_changed(index);
         Outcome::Changed(1)

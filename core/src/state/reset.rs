@@ -44,6 +44,7 @@ impl State {
         if self.drains() && !self.processors.get(&id).is_some_and(Processor::is_preparing) {
             self.defer_reset(index, id, reset);
         } else {
+            self.reset_skips(&after);
             self.finish_resets(index, after);
         }
         Outcome::Changed(moved)

@@ -77,6 +77,15 @@ impl State {
             WorkerChange::Announce(node, session, id, announced) => {
                 self.announce(index, (*node, *session), *id, announced)
             }
+            WorkerChange::EmitTo { operation, processor, context } => {
+                let last = self.operations.back().map(|last| (last.operation, last.index, &last.outcome));
+                let id = self.issued.processor;
+                if last != Some((*operation, index, &Outcome::Changed(1))) || self.names.get(processor) != Some(&id) {
+                    return Outcome::Changed(0);
+                }
+                self.emit_targets.entry(id).or_insert(*context);
+                Outcome::Changed(1)
+            }
             WorkerChange::Deadline { operation, processor, deadline_ms } => {
                 let last = self.operations.back().filter(|last| (last.operation, last.index) == (*operation, index));
                 if last.is_none_or(|last| matches!(last.outcome, Outcome::Refused(_))) {

@@ -7,6 +7,7 @@
 //! | stream | the timer's key |
 //! | source | the reason |
 //! | key | the due time, in milliseconds |
+//! | tag | the [`tag`] of the timer's record |
 //! | data | the detail, as UTF-8 |
 
 use alloc::{
@@ -19,7 +20,7 @@ use uuid::Uuid;
 use crate::{
     append::Refusal,
     event::{DataKind, Event},
-    id::ContextId,
+    id::{ContextId, Position},
     time::Timestamp,
 };
 
@@ -36,6 +37,12 @@ pub struct Dropped {
 #[must_use]
 pub fn kind(of: ContextId) -> String {
     format!("evener.timer-dropped.v1.{of}")
+}
+
+/// Returns the tag of this event for the timer whose record is at a position.
+#[must_use]
+pub fn tag(record: Position) -> String {
+    format!("\0r{record}")
 }
 
 impl Dropped {

@@ -9,6 +9,7 @@
 //! | key | the id of that event |
 //! | data | the encoded append of the timer; none if the record only identifies a cancellation |
 //! | extensions | `every` in milliseconds, or `cron` and `zone`, if the timer recurs |
+//! | `causationid` | the [key](crate::causation::key) of that event, if the timer was set for or with an event |
 //! | further tags | if a process made the change: [`process_tag`], and [`event_tag`] unless it cancels |
 //! | schema | the position of the event that the process handled |
 
@@ -23,6 +24,7 @@ use uuid::Uuid;
 
 use super::{Recurrence, Setter, TimerChange};
 use crate::{
+    causation,
     event::{DataKind, Event, EventContent},
     id::{ContextId, Position},
 };
@@ -71,6 +73,14 @@ pub fn completed(mut record: Event, change: &TimerChange) -> Event {
         record.tags.extend(change.set.iter().map(|timer| event_tag(timer.event.id)));
         record.schema = Some(cause.0.to_string());
     }
+    record
+}
+
+/// Lets the index find a record by the cause of its timer.
+#[must_use]
+pub fn with_cause(mut record: Event, change: &TimerChange) -> Event {
+    let key = change.set.as_ref().and_then(|timer| causation::key(&timer.event));
+    record.extensions.extend(key.map(|key| (causation::CAUSATION.into(), key.into())));
     record
 }
 

@@ -182,6 +182,10 @@ codes! {
     OUTDATED_BASIS = "EV0210" Conflict 409 "the read that a decision is based on is out of date",
         "read from the beginning again, without `for_decision`, and decide again; `decide` does so automatically",
         "Events were erased or dropped since that read, or the cluster was restored. Nothing is stored.";
+    OTHER_DECISION = "EV0211" Invalid 422 "this idempotency key was used for another decision",
+        "give each decision its own key; if a request creates a stream, derive the stream's name from the key",
+        "A key identifies one decision within its context. A repetition must be on the same stream, or on the same \
+         tags. Nothing is stored.";
 
     UNKNOWN_PROCESSOR = "EV0300" Invalid 404 "there is no such processor",
         "`evener processor list` (GET /processors) lists the existing ones",
@@ -231,6 +235,11 @@ codes! {
         "An append waits until the inline processors of its program have handled its events, and one of those \
          processors is failing. The processor retries automatically. An append that is repeated with the same ids \
          stores nothing new and waits again.";
+    HANDLING_FAILED = "EV0312" Refused 422 "a processor has set an event aside, or has skipped it",
+        "the event is stored: do not append it again; `evener tree POSITION` shows its state",
+        "The event has no effect in this processor yet. One that is set aside is retried on the processor's schedule, \
+         and after the last attempt by `evener dead-letter retry`. One that was skipped is handled only after a reset, \
+         and its replay emits nothing without `--as-new`.";
 
     NO_LEADER = "EV0400" Overloaded 503 "the cluster has no leader or no majority at the moment",
         "try again; if it persists, run `evener doctor`; if a majority is lost for good, see `evener restore --help`",

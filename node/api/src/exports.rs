@@ -9,8 +9,8 @@ pub use crate::event::LogEvent;
 pub use crate::handler::Every;
 pub use crate::handler::{
     Attempt, Batch, Bincode, Claim, Codec, CodecError, Component, Deadline, DurationExt, Emit, Error, Event,
-    FromDelivery, Meta, Outcome, Processor, Protobuf, Raw, RawBytes, ReplayContext, Replaying, Reset, Result, State,
-    Tagged, Timer, tag_of,
+    FromDelivery, Meta, Next, Outcome, Processor, Protobuf, Raw, RawBytes, ReplayContext, Replaying, Reset, Result,
+    State, Tagged, Timer, tag_of,
 };
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use crate::handler::{Checkpoint, CheckpointDatabase, HasPool};

@@ -49,6 +49,7 @@ mod spans;
 #[doc(hidden)]
 pub mod stubs;
 mod watch;
+mod wrap;
 
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
@@ -106,6 +107,7 @@ pub use timer::Timer;
 pub(crate) use watch::HandlerTimer;
 #[doc(hidden)]
 pub use watch::{BlockedThread, HandlerWatch};
+pub use wrap::Next;
 
 /// Maximum number of unanswered events of one program.
 #[doc(hidden)]

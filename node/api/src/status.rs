@@ -2,6 +2,7 @@
 //! never queried, so a stuck actor still shows its last status.
 
 mod database;
+mod handled;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,7 +11,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
-pub use self::database::{Checked, Found, SharedDatabase};
+pub use self::{
+    database::{Checked, Found, SharedDatabase},
+    handled::LatelyHandled,
+};
 use crate::event::LogEvent;
 
 /// Replaces a cause that may quote an erased event.
@@ -116,9 +120,17 @@ struct Board {
     /// By the processor for which this node's program has handlers.
     segments_wanted: Mutex<BTreeMap<String, u32>>,
     databases: Mutex<BTreeMap<ProcessorId, Arc<SharedDatabase>>>,
+    handled: LatelyHandled,
 }
 
 impl StatusBoard {
+    /// Returns the events that this node has handled lately.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handled(&self) -> &LatelyHandled {
+        &self.0.handled
+    }
+
     /// Returns what this node knows of the database of a processor.
     #[must_use]
     pub fn database(&self, processor: ProcessorId) -> Arc<SharedDatabase> {

@@ -45,7 +45,7 @@ use crate::{
 
 pub use append::{Any, Append, Expecting, NoStream};
 pub use context::ContextHandle;
-pub use decide::{DECISION_ATTEMPTS_MAX, Loaded};
+pub use decide::{DECISION_ATTEMPTS_MAX, Idempotent, Loaded};
 #[doc(hidden)]
 #[allow(deprecated, reason = "it is exported for earlier programs")]
 #[cfg(feature = "server")]
@@ -116,9 +116,15 @@ impl Node {
     /// # Errors
     /// Those of [`connect`](Self::connect).
     pub fn connect_with(urls: &str, credentials: Credentials) -> Result<Self, ApiError> {
-        let client = Client::connect_with(urls, credentials)?;
+        Client::connect_with(urls, credentials).map(Self::of_client)
+    }
+
+    /// Returns a handle that sends its requests with a client.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_client(client: Client) -> Self {
         let (service, source) = (Arc::new(client.clone()), "/evener/client".to_owned());
-        Ok(Self(Arc::new(Inner { client: Some(client), ..Inner::new(service, source, Duration::ZERO) })))
+        Self(Arc::new(Inner { client: Some(client), ..Inner::new(service, source, Duration::ZERO) }))
     }
 
     pub(crate) fn over(service: Arc<dyn Service>, name: &str, retry_time: Duration) -> Self {
@@ -359,7 +365,7 @@ impl Node {
     }
 
     /// Waits like [`Self::caught_up`], but only until the processor has passed every event before `position`, such as
-    /// the `next` of an append.
+    /// the `next` of an append. To read one write in a request, use [`Self::handled`].
     ///
     /// # Errors
     /// If there is no such processor, or the cluster does not answer.

@@ -496,7 +496,7 @@ async fn a_function_of_programs_names_sequences_and_events_wait_while_none_is_co
     // A program of an earlier version offers no functions.
     let (url, (request, runner)) = (served.node.url().unwrap().to_owned(), processor().into_parts().unwrap());
     let (functions, batches) = Default::default();
-    let identity = crate::client::program::Identity::new(&request, None).into();
+    let identity = crate::client::program::Identity::new(&request, None, None).into();
     let earlier = Work { processor: "accounts".into(), runner, functions, batches, emits: false, identity };
     let client = crate::client::Client::connect(&url).unwrap();
     let earlier = tokio::spawn(async move { handle_events(&client, &url, earlier, CancellationToken::new()).await });

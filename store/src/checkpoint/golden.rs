@@ -491,8 +491,9 @@ fn the_golden_checkpoints_of_versions_19_to_23_are_converted() {
         let (read, _) = SavedCheckpoint::read(&disk_with(bytes_of(golden)));
         codec::decode_image::<State>(&read[0].checkpoint.image).unwrap()
     };
-    let State { databases, declared, added, trusted_time, processes, losses, .. } = State::default();
-    let of_23 = State { trusted_time, processes, losses, ..rich() };
+    let State { databases, declared, added, trusted_time, processes, losses, emit_targets, skips, .. } =
+        State::default();
+    let of_23 = State { trusted_time, processes, losses, emit_targets, skips, ..rich() };
     assert_eq!(converted(include_str!("golden/23.hex")), of_23);
     let of_22 = State { databases, declared, added, ..of_23 };
     assert_eq!(converted(include_str!("golden/22.hex")), of_22);

@@ -39,6 +39,24 @@ impl EventReader {
         Ok(None)
     }
 
+    /// Returns the positions of the first `max` events that have this [cause](evener_core::causation::key). The context
+    /// must not be a merged one.
+    pub fn effects(&self, context: ContextId, cause: &str, max: usize) -> io::Result<Vec<Position>> {
+        self.index.effects(context, cause, max)
+    }
+
+    /// Returns the position that an event of the context `own` has in `context`, which may merge that one.
+    pub fn position_in(&self, context: ContextId, own: ContextId, at: Position) -> io::Result<Option<Position>> {
+        self.index.position_in(context, own, at)
+    }
+
+    /// Returns the event with an id. The context must not be a merged one.
+    pub fn with_id(&self, context: ContextId, id: uuid::Uuid) -> Result<Option<Stored>, ReadError> {
+        let candidates = self.view_of(context).with_ids(context, &[id])?;
+        let mut events = candidates.into_iter().filter_map(|(_, position)| self.get(context, position).transpose());
+        events.find(|found| found.as_ref().map_or(true, |it| it.event.id == id)).transpose()
+    }
+
     /// Returns the position of a context's first event in an entry or after it.
     pub fn position_at(&self, context: ContextId, entry: LogIndex) -> io::Result<Position> {
         self.index.partition(context, |event| event.index < entry)

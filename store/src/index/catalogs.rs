@@ -56,7 +56,8 @@ impl Files {
     pub(super) fn catalog_part(&self, range: &FileRange, part: &MemoryPart) {
         let entries = part.contexts.iter().flat_map(|(context, part)| {
             let names = (0..part.names.len()).map(|number| part.name(number));
-            let mut names: Vec<_> = names.filter(|(kind, ..)| *kind != NameKind::Tag).collect();
+            let mut names: Vec<_> =
+                names.filter(|(kind, ..)| matches!(kind, NameKind::Stream | NameKind::Type)).collect();
             names.sort_unstable_by_key(|(kind, name, _)| (*kind as u8, *name));
             names.into_iter().map(|(kind, name, last)| Ok((key(*context, kind, name), last)))
         });

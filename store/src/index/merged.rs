@@ -127,6 +127,21 @@ impl Index {
         Ok(Some(found))
     }
 
+    /// Returns the position that an event of the context `own` has in `context`, if it has one there.
+    pub(crate) fn position_in(&self, context: ContextId, own: ContextId, at: Position) -> io::Result<Option<Position>> {
+        let Some(merged) = self.merged(context).filter(|_| context != own) else {
+            return Ok((context == own).then_some(at));
+        };
+        let mut sources = merged.sources.iter().zip(&merged.ends);
+        let Some(nth) = sources.position(|(source, end)| source.context == own && (source.from..*end).contains(&at))
+        else {
+            return Ok(None);
+        };
+        let mut next = self.before_entry(&merged, self.entry_of(own, at)?)?;
+        next[nth] = at;
+        Ok(Some(Position(next.iter().zip(merged.sources.iter()).map(|(next, source)| next.0 - source.from.0).sum())))
+    }
+
     fn known_cursor(&self, merged: &Merged, position: Position) -> Option<Vec<Position>> {
         let cursors = self.0.cursors.lock();
         let wanted = (merged.context, merged.version, position);

@@ -29,6 +29,8 @@ pub(super) enum NameKind {
     Tag,
     /// An event type.
     Type,
+    /// The [cause](evener_core::causation::key) of an event. The files of version 0.3.0 and earlier have none.
+    Cause,
 }
 
 /// A name in index files: 96 bits of its SHA-256, so that nobody can choose two names with the same key.

@@ -87,6 +87,17 @@ pub(super) fn select(
     Ok(Selected { locations, reached: Position(first + direction.boundary(reached)), probes })
 }
 
+/// Selects at most `max` events with a name from a position to the end of this part, in one search step.
+pub(super) fn named(part: &dyn Part, name: Name<'_>, from: Position, max: usize) -> io::Result<Selected> {
+    let direction = Direction::Forward;
+    let (first, start, end) = range_in(part, direction, from, part.head());
+    let unions = vec![UnionCursor::new(part, [name].into_iter(), direction, start)?];
+    let cursor = CriterionCursor { unions, next: NextMatch::NotBefore(0) };
+    let Collected { keys, reached, probes } = collect(vec![cursor], start, end, max)?;
+    let locations = part.locations(&mut keys.into_iter().map(|key| direction.ordinal(key)))?;
+    Ok(Selected { locations, reached: Position(first + reached), probes })
+}
+
 /// Searches for the last event in `[from, to)` and in this part that `item` matches, in one search step.
 pub(super) fn search_backward(
     part: &dyn Part,

@@ -152,6 +152,7 @@ fn version_needed(command: &Command) -> u16 {
         Command::Storage(change) if change.level() >= FeatureLevel::PROCESSES => 14,
         Command::Storage(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
         Command::Access(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
+        Command::Workers(change) if change.level() >= FeatureLevel::PROCESSES => 14,
         Command::Workers(change) if change.level() >= FeatureLevel::RECEIPTS => 13,
         Command::Operate(operate) => version_of_change(&operate.change),
         _ => 0,

@@ -2,7 +2,7 @@
 
 use evener_core::{
     append::Append,
-    command::Command,
+    command::{Command, WorkerChange},
     erasure::{
         StorageChange, Target,
         custody::Examination,
@@ -11,6 +11,9 @@ use evener_core::{
         orders::{Selector, TimerEvents},
     },
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
+    replay::Span,
+    segment::Segment,
+    skips::{SkippedBy, Skips},
     state::State,
     time::Timestamp,
     timer::{Effect, Seen},
@@ -35,7 +38,12 @@ pub(crate) fn commands() -> Vec<Command> {
     ];
     let storage = live.map(StorageChange::Live).into_iter().chain(of_losses()).map(Command::Storage);
     let decided = Command::Append(Append { loaded: Some(LogIndex(7)), ..Append::default() });
-    appends.into_iter().chain(storage).chain([Command::RaiseLevel(FeatureLevel::PROCESSES), decided]).collect()
+    let emit_to = WorkerChange::EmitTo { operation: Uuid::from_u128(8), processor: "p".into(), context: ContextId(9) };
+    appends
+        .into_iter()
+        .chain(storage)
+        .chain([Command::RaiseLevel(FeatureLevel::PROCESSES), decided, Command::Workers(emit_to)])
+        .collect()
 }
 
 fn of_losses() -> impl Iterator<Item = StorageChange> {
@@ -67,4 +75,9 @@ pub(crate) fn add_to(state: &mut State) {
     state.trusted_time = Some(Timestamp(8));
     let (given_up, replaced) = ([LogIndex(3)].into(), [LogIndex(4)].into());
     state.losses = Losses { lacking: [(LogIndex(1), NodeId(2))].into(), given_up, replaced };
+    state.emit_targets.insert(ProcessorId(1), ContextId(2));
+    let span = Span { from: Position(4), until: Position(5), part: Segment { id: 1, mask: 3 } };
+    let latest = [SkippedBy::Handler, SkippedBy::Policy, SkippedBy::Operator, SkippedBy::Reset].map(|by| (span, by));
+    let (start, known_from, forgotten_until) = (Position(1), Position(2), Position(3));
+    state.skips.insert(ProcessorId(1), Skips { start, known_from, forgotten_until, latest: latest.into() });
 }

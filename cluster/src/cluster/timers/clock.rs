@@ -87,7 +87,9 @@ impl Cluster {
         Ok(())
     }
 
-    fn advanced(&self) -> Duration {
+    /// Returns the time by which a test has advanced the timers.
+    #[must_use]
+    pub fn advanced(&self) -> Duration {
         Duration::from_millis(self.timers.advanced_ms.load(Relaxed))
     }
 

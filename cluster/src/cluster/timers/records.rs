@@ -6,7 +6,10 @@ use evener_core::{
     append::Append,
     event::Event,
     id::{ContextId, FeatureLevel, LogIndex},
-    timer::{Effect, Pending, Seen, dropped::Dropped},
+    timer::{
+        Effect, Pending, Seen,
+        dropped::{self, Dropped},
+    },
 };
 use evener_store::{
     EventReader,
@@ -101,7 +104,8 @@ impl Cluster {
             tracing::info!(key = seen.key, why.detail, "dropping a timer");
             return Append { timers: Some(Effect::Renew(context, seen).into()), ..Append::default() };
         }
-        let events = vec![why.into_event(self.new_record_id(), context, &seen.key, timer.1.due)];
+        let event = why.into_event(self.new_record_id(), context, &seen.key, timer.1.due);
+        let events = vec![Event { tags: vec![dropped::tag(seen.record)], ..event }];
         Append {
             checked_to: self.records_head(),
             events,

@@ -18,17 +18,10 @@ use crate::{
 };
 
 impl State {
-    /// Returns the context to which the handlers of a context emit.
-    #[must_use]
-    pub fn emits_to(&self, context: ContextId) -> ContextId {
-        let is_merged = self.contexts.get(&context).is_some_and(|known| !known.merges.is_empty());
-        if is_merged { ContextId::DEFAULT } else { context }
-    }
-
     /// Returns whether a processor is known to have had a process manager.
     #[must_use]
-    pub fn is_manager(&self, Processor { definition, .. }: &Processor) -> bool {
-        let live = self.processes.get(&self.emits_to(definition.context));
+    pub fn is_manager(&self, Processor { id, definition, .. }: &Processor) -> bool {
+        let live = self.processes.get(&self.emits_to(*id));
         let name = split(&definition.name).0;
         live.is_some_and(|live| live.managers.get(name) == Some(&None) && !live.presumed.contains(name))
     }
@@ -36,7 +29,7 @@ impl State {
     /// Returns what the log has to learn about a processor whose program is running.
     #[must_use]
     pub fn manager_news(&self, processor: &Processor, has_manager: bool) -> Option<LiveChange> {
-        let live = self.processes.get(&self.emits_to(processor.definition.context));
+        let live = self.processes.get(&self.emits_to(processor.id));
         let name = split(&processor.definition.name).0;
         let is_presumed = live.is_some_and(|live| live.presumed.contains(name));
         let is_only_version =
@@ -50,9 +43,9 @@ impl State {
 
     /// Spares the processes of existing processors from the upgrade on, even while their programs are down.
     pub(in crate::state) fn presume_managers(&mut self) {
-        for Processor { definition, .. } in self.processors.values() {
+        for Processor { id, definition, .. } in self.processors.values() {
             if matches!(definition.handler, Handler::Embedded | Handler::Remote) {
-                let live = self.processes.entry(self.emits_to(definition.context)).or_default();
+                let live = self.processes.entry(self.emits_to(*id)).or_default();
                 live.managers.insert(split(&definition.name).0.into(), None);
                 live.presumed.insert(split(&definition.name).0.into());
             }
@@ -80,7 +73,7 @@ impl State {
         };
         let processor = self.processors.get(id).filter(|it| self.manager_news(it, manages).is_some());
         let Some(Processor { definition, .. }) = processor else { return Outcome::Done };
-        let live = self.processes.entry(self.emits_to(definition.context)).or_default();
+        let live = self.processes.entry(self.emits_to(*id)).or_default();
         let name = split(&definition.name).0;
         live.presumed.remove(name);
         if manages {

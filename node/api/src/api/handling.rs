@@ -1,4 +1,6 @@
-//! The request and the reply for how far each processor is with one event.
+//! The requests and replies for how far processors are with given events.
+
+use std::time::Duration;
 
 use evener_core::{context, id::ContextId};
 use evener_derive::HasLiteral;
@@ -41,10 +43,57 @@ pub struct Handling {
     pub sequence: Option<String>,
     /// The segment of that sequence.
     pub segment: Option<u32>,
+    /// How it was passed, if that is known: `handled`, `skipped` or `before-start`.
+    #[serde(default)]
+    pub outcome: Option<String>,
+    /// Why it is failing, set aside or skipped.
+    #[serde(default)]
+    pub cause: Option<String>,
+}
+
+/// The longest time for which a node holds a request for handled events: `handled_wait_max`.
+pub const HANDLED_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// A request to wait until a processor has handled the events of an append. It fails with EV0312 if one of them is set
+/// aside, is skipped, or blocks its segment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AwaitHandled {
+    /// The name of the processor.
+    pub name: String,
+    /// The context of the append: the processor's, or one that it merges. By default `default`.
+    pub context: Option<String>,
+    /// The position of the first event.
+    #[serde(deserialize_with = "position")]
+    pub first: u64,
+    /// The position after the last event.
+    #[serde(deserialize_with = "position")]
+    pub next: u64,
+    /// How long the node waits: by default and at most 2,000. To wait longer, repeat the request.
+    #[serde(default, deserialize_with = "optional_number")]
+    pub wait_ms: Option<u64>,
+}
+
+/// Whether a processor has handled the events of an append.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct HandledState {
+    /// Whether it has handled all that it selects.
+    pub handled: bool,
+    /// What they still wait for.
+    pub waits_for: Option<String>,
+}
+
+/// Reads a number, which is a string if it comes from a query.
+pub(super) fn optional_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    let number =
+        |value: Value| position(&value).map_err(|_| Error::custom(format!("{value} is not a whole number from 0")));
+    Option::deserialize(from)?.map(number).transpose()
 }
 
 /// Reads a position, which is a string if it comes from a path.
-fn position<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+pub(super) fn position<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     let value = Value::deserialize(from)?;
     let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());
     number.ok_or_else(|| Error::custom(format!("the position must be a whole number from 0, not {value}")))

@@ -12,6 +12,7 @@ mod erasure;
 mod handling;
 #[doc(hidden)]
 pub mod history;
+mod idempotency;
 mod listing;
 mod overview;
 mod read_events;
@@ -22,9 +23,11 @@ mod retention;
 #[doc(hidden)]
 pub mod retry;
 mod service;
+mod test_time;
 mod time_range;
 #[doc(hidden)]
 pub mod timers;
+mod tree;
 pub(crate) mod unknown_outcome;
 mod verbs;
 mod what;
@@ -44,7 +47,8 @@ pub use caller::{CallerRoles, WhoAmI};
 pub use erased::Erased;
 pub use erasure::{Erase, Erasure, Erasures, ListErasures};
 pub use evener_core::access::Role;
-pub use handling::{Handling, ShowHandling};
+pub use handling::{AwaitHandled, HANDLED_WAIT_MAX, HandledState, Handling, ShowHandling};
+pub use idempotency::{FindDecision, FoundDecision, IDEMPOTENCY_KEY_BYTES_MAX};
 pub use listing::{ListStreams, ListTypes, ListedStream, ListedType, NAMES_PAGE, NAMES_PAGE_MAX, StreamPage, TypePage};
 pub use overview::{
     Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, NodeActors, NodeSettings,
@@ -73,6 +77,7 @@ pub use retention::{ConfirmExpiry, ConfirmedExpiry, ResetTime, Retain, Retention
 #[doc(hidden)]
 pub use service::{Answer, AnyReply, AnyRequest, BackupPurpose, BackupStep, MakeChange, Pending, Service, mismatch};
 pub use service::{GetCluster, GetStatus};
+pub use test_time::{AdvanceTime, AdvancedTime};
 #[doc(hidden)]
 pub use time_range::TimeRange;
 pub use timers::{
@@ -81,6 +86,7 @@ pub use timers::{
 };
 #[doc(hidden)]
 pub use timers::{TimedAppend, TimersChanged};
+pub use tree::{EventTree, FindEvent, FoundEvents, ShowTree, TREE_CAUSES_MAX, TREE_EFFECTS_MAX, TreeEvent, TreeTimer};
 pub(crate) use verbs::verbs;
 #[doc(hidden)]
 pub use verbs::{Effect, TABLE, Verb, VerbEntry};

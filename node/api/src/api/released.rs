@@ -209,7 +209,7 @@ impl From<Change> for MakeChange {
         if let What::Reset(_, request) = &mut change.what {
             reset = request.take_options(reset);
         }
-        Self { change, reset, deadline: None, handle_added: false }
+        Self { change, reset, deadline: None, handle_added: false, emit_to: None }
     }
 }
 

@@ -64,6 +64,8 @@ pub struct MakeChange {
     pub deadline: Option<std::time::Duration>,
     /// Whether a promoted version gets the earlier events that it adds as new.
     pub handle_added: bool,
+    /// The context to which a new processor emits.
+    pub emit_to: Option<String>,
 }
 
 impl From<super::What> for MakeChange {

@@ -179,6 +179,19 @@ macro_rules! verbs {
             AbandonObject: Destroys(Admin) POST "/archive/abandon", "storage abandon",
                 "give up an object of the archive that cannot be repaired",
                 api::AbandonObject => api::AbandonedObject;
+            FindEvent: Reads(Read) GET "/events/find", "read --id", "find the events with an id",
+                api::FindEvent => api::FoundEvents;
+            Tree: Reads(Read) GET "/events/{position}/tree", "tree", "show the causes and the effects of an event",
+                api::ShowTree => api::EventTree;
+            AwaitHandled: Reads(Read) GET "/processors/{name}/handled", "wait handled",
+                "wait until a processor has handled the events of an append",
+                api::AwaitHandled => api::HandledState;
+            FindDecision: Reads(Read) POST "/decisions/find", "read --idempotency-key",
+                "look up the decision with an idempotency key",
+                api::FindDecision => api::FoundDecision;
+            AdvanceTime: Appends(Operate) POST "/test/advance", "timer advance",
+                "advance the time of a test node, and wait until its processors are idle",
+                api::AdvanceTime => api::AdvancedTime;
         }
     };
 }

@@ -162,6 +162,11 @@ pub trait Runner: Send + Sync + 'static {
         None
     }
 
+    /// Returns the context to which its program wants to emit.
+    fn emit_to(&self) -> Option<String> {
+        None
+    }
+
     /// Returns whether it handles nothing of a pipeline after a failure, and does not tell which event has failed.
     fn row_fails_whole(&self) -> bool {
         false

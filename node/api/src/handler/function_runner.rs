@@ -25,6 +25,7 @@ use super::{
     own_stream::{Loader, Reader},
     reset::Hooks,
     stubs,
+    wrap::{Wrapper, around},
 };
 use crate::event::LogEvent;
 
@@ -87,6 +88,7 @@ pub(super) struct FunctionRunner {
     criteria: Arc<Criteria>,
     /// Where its process managers read, if it has any.
     reader: Option<Reader>,
+    emit_to: Option<String>,
 }
 
 /// Decides what happens to an event whose handler has failed with this error, at this attempt.
@@ -128,6 +130,7 @@ impl FunctionRunner {
             components: BTreeMap::new(),
             criteria: Arc::default(),
             reader,
+            emit_to: None,
         }
     }
 
@@ -191,6 +194,32 @@ impl FunctionRunner {
     /// Sets whether waiting events share a transaction.
     pub(super) fn sharing(self, shares: bool) -> Self {
         Self { shares, ..self }
+    }
+
+    /// Sets the context to which it emits.
+    pub(super) fn emitting_to(self, emit_to: Option<String>) -> Self {
+        Self { emit_to, ..self }
+    }
+
+    /// Puts a wrapper around the handlers of each type, and around that of batches.
+    pub(super) fn wrapped(mut self, wrapper: &Wrapper) -> Self {
+        for calls in self.by_type.values_mut().chain([&mut self.others]).filter(|calls| !calls.is_empty()) {
+            let (inner, wrapper) = (calls.clone(), wrapper.clone());
+            let call: Call<()> = Arc::new(move |delivery, (), _| {
+                let inner = inner.clone();
+                let handle = |all: Arc<[Delivery]>| caught("handler", async move { call_all(&inner, &all[0]).await });
+                (around(&wrapper, std::slice::from_ref(delivery), handle), false)
+            });
+            *calls = [(call, calls.iter().all(|(_, no_replay, _)| *no_replay), None)].into();
+        }
+        if let Some(batch) = &mut self.batch {
+            let (inner, wrapper) = (batch.call.clone(), wrapper.clone());
+            batch.call = Arc::new(move |deliveries, ()| {
+                let inner = inner.clone();
+                around(&wrapper, deliveries, |all| caught("handler", async move { inner(&all, &()).await }))
+            });
+        }
+        self
     }
 
     fn calls_for(&self, delivery: &Delivery) -> Arc<[OptionalCall]> {
@@ -259,6 +288,10 @@ impl Runner for FunctionRunner {
 
     fn deadline(&self) -> Option<Duration> {
         self.deadline
+    }
+
+    fn emit_to(&self) -> Option<String> {
+        self.emit_to.clone()
     }
 
     fn shares_transactions(&self) -> bool {

@@ -93,6 +93,9 @@ pub struct Processor<S = ()> {
     concurrency: usize,
     shares_transactions: bool,
     deadline: Option<Duration>,
+    emit_to: Option<String>,
+    /// The outermost comes first.
+    wrappers: Vec<super::wrap::Wrapper>,
     /// Its components, each as a processor of this name. Then it has no handlers of its own.
     components: Vec<Self>,
 }
@@ -148,6 +151,8 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             shares_transactions: true,
             concurrency: 1,
             deadline: None,
+            emit_to: None,
+            wrappers: Vec::new(),
             components: Vec::new(),
         }
     }

@@ -3,6 +3,7 @@
 pub mod deadline;
 pub mod definition;
 pub mod definition_edit;
+pub mod emit_to;
 pub mod promotion;
 pub mod reset;
 #[doc(hidden)]

@@ -357,7 +357,7 @@ fn invalid(wrong: &Invalid) -> String {
             format!("{name} is or was a source of the merged context {merged}: remove it there, or delete {merged}")
         }
         Invalid::ContextInUse { name, processor } => {
-            format!("the processor {processor} handles the events of the context {name}; delete the processor first")
+            format!("the processor {processor} handles the context {name}, or emits to it; delete the processor first")
         }
         Invalid::NothingToPromote(processor) => {
             format!("the latest version of {processor} is already in place; --version names another one")

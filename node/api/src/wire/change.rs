@@ -17,7 +17,7 @@ use crate::{
     api::{Change, MakeChange, Verb, What},
     codes,
     error::ApiError,
-    model::{deadline, reset::ResetOptions},
+    model::{deadline, emit_to, reset::ResetOptions},
 };
 
 /// Generates the functions that read and write the body of each change.
@@ -87,10 +87,11 @@ pub(super) fn parse_request(verb: Verb, call: &Call) -> Result<MakeChange, ApiEr
     let defines = matches!(verb, Verb::Create | Verb::EditProcessor);
     let deadline = if defines { deadline::take(&mut fields)? } else { None };
     let handle_added = verb == Verb::Promote && take_flag(&mut fields, promotion::HANDLE_ADDED)?;
+    let emit_to = if verb == Verb::Create { emit_to::take(&mut fields)? } else { None };
     let what = read(verb, call, fields)?;
     let operation = common.operation.unwrap_or_else(Uuid::new_v4);
     let change = Change { operation, principal: None, reason: common.reason, dry_run: common.dry_run, what };
-    Ok(MakeChange { change, reset, deadline, handle_added })
+    Ok(MakeChange { change, reset, deadline, handle_added, emit_to })
 }
 
 /// Encodes a change.
@@ -99,7 +100,7 @@ pub fn write(change: &Change) -> Call {
     write_request(&change.clone().into())
 }
 
-pub(super) fn write_request(MakeChange { change, reset, deadline, handle_added }: &MakeChange) -> Call {
+pub(super) fn write_request(MakeChange { change, reset, deadline, handle_added, emit_to }: &MakeChange) -> Call {
     let common = Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: change.dry_run };
     let (name, fields) = fields_of(&change.what);
     let mut body = value(common);
@@ -108,13 +109,14 @@ pub(super) fn write_request(MakeChange { change, reset, deadline, handle_added }
             .into_iter()
             .chain(reset::options(*reset))
             .chain(deadline::field(*deadline))
+            .chain(emit_to::field(emit_to.as_deref()))
             .chain(promotion::option(*handle_added)),
     );
     Call { path: name.into_iter().cloned().collect(), body: with_data(body), ..Call::default() }
 }
 
 /// Returns all fields of a change as an object, with its path parameter as `name`.
-pub(super) fn all_fields(MakeChange { change, reset, deadline, handle_added }: &MakeChange) -> Value {
+pub(super) fn all_fields(MakeChange { change, reset, deadline, handle_added, emit_to }: &MakeChange) -> Value {
     let (name, mut fields) = fields_of(&change.what);
     fields.extend(value(Common {
         operation: Some(change.operation),
@@ -122,6 +124,7 @@ pub(super) fn all_fields(MakeChange { change, reset, deadline, handle_added }: &
         dry_run: change.dry_run,
     }));
     fields.extend(reset::options(*reset).chain(deadline::field(*deadline)).chain(promotion::option(*handle_added)));
+    fields.extend(emit_to::field(emit_to.as_deref()));
     fields.extend(name.map(|name| ("name".to_owned(), plain(name))));
     fields.into()
 }

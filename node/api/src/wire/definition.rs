@@ -17,6 +17,8 @@ pub(super) struct Fields {
     definition: definition::Fields,
     /// The time for one attempt at an event, such as `45s`; the node's `answer_wait` if there is none.
     deadline: Option<String>,
+    /// The context of its emitted events and timers; by default its own, or `default` if that is a merged one.
+    emit_to: Option<String>,
 }
 
 /// Reads the definition of a processor.

@@ -150,6 +150,7 @@ mod tests {
 
     fn reset(request: ResetRequest, reset: ResetOptions) -> AnyRequest {
         AnyRequest::Change(MakeChange {
+            emit_to: None,
             change: Change::new(What::Reset("p".into(), request)),
             reset,
             deadline: None,

@@ -137,6 +137,8 @@ pub(super) struct ChangeArgs {
     pub new_deadline: Option<std::time::Duration>,
     #[arg(skip)]
     pub handles_added: bool,
+    #[arg(skip)]
+    pub emit_target: Option<String>,
     #[command(flatten)]
     pub server: Server,
 }
@@ -156,8 +158,13 @@ impl ChangeArgs {
     ) -> Result<(), ApiError> {
         let operation = self.operation.unwrap_or_else(Uuid::new_v4);
         let change = Change { operation, principal: None, reason: self.reason, dry_run: self.dry_run, what };
-        let change =
-            MakeChange { change, reset: self.reset, deadline: self.new_deadline, handle_added: self.handles_added };
+        let change = MakeChange {
+            change,
+            reset: self.reset,
+            deadline: self.new_deadline,
+            handle_added: self.handles_added,
+            emit_to: self.emit_target,
+        };
         let operation =
             self.server.get(action, change).map_err(|error| with_repeat_hint(error, "--operation", &operation))?;
         let format = self.server.format();

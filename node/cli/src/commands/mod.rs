@@ -29,6 +29,7 @@ mod timer;
 mod token;
 mod token_recover;
 mod tracking;
+mod tree;
 
 mod context;
 mod dead_letter;
@@ -109,6 +110,7 @@ enum Command {
     #[command(subcommand)]
     Timer(timer::Command),
     Tracking(tracking::Args),
+    Tree(tree::Args),
     Erase(erase::Args),
     /// List erasures with their progress, and retention periods
     Erasures(Server),
@@ -193,6 +195,7 @@ impl Command {
             Self::Snapshot(args) => args.run(),
             Self::Timer(command) => command.run(),
             Self::Token(command) => command.run(),
+            Self::Tree(args) => args.run(),
             Self::Tracking(args) => args.run(),
             Self::Erase(args) => args.run(),
             Self::Erasures(server) => erasures::list(&server),

@@ -14,13 +14,26 @@ use super::{
     output::{columns, maybe, say, say_json},
 };
 use crate::text::truncate;
-use evener::{Erased, History, client::Line, codes, engine::TimeRange, error::ApiError, printable::printable};
+use evener::{
+    Erased, History,
+    client::Line,
+    codes,
+    engine::{FindDecision, TimeRange},
+    error::ApiError,
+    printable::printable,
+};
 
 /// Read events
 ///
 /// Without a terminal, each event is one line of JSON, suitable for `evener import` and `jq`.
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("lookup").args(["id", "idempotency_key"]).conflicts_with_all(["from", "to"]))]
 pub(super) struct Args {
+    #[command(flatten)]
+    by_id: super::tree::IdArgs,
+    /// The events of the decision with this idempotency key
+    #[arg(long, value_name = "KEY")]
+    idempotency_key: Option<String>,
     #[command(flatten)]
     read_args: ReadArgs,
     #[command(flatten)]
@@ -74,6 +87,16 @@ impl Args {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let mut read = self.read_args.read()?;
         (read.backwards, read.snapshot) = (self.backwards, self.snapshot);
+        let context = self.read_args.context.clone();
+        let mut found = self.by_id.find(&self.server, context.as_deref())?.map(|position| position..position + 1);
+        if let Some(key) = self.idempotency_key {
+            let mut request = FindDecision::default();
+            (request.key, request.context) = (key, context);
+            found = Some(self.server.get("failed to look up the key", request).map(|it| it.first..it.next)?);
+        }
+        if let Some(found) = &found {
+            (read.from, read.to) = (Position(found.start), Some(Position(found.end)));
+        }
         let client = self.server.client()?;
         let mut reading = client
             .read(read)
@@ -100,7 +123,7 @@ impl Args {
                 eprintln!("no event matches");
             }
             // A stream belongs to one context.
-            if !is_explained || self.read_args.stream.is_none() {
+            if !is_explained || (self.read_args.stream.is_none() && found.is_none()) {
                 note_left_out(&client, &self.read_args).await;
             }
             show.end()

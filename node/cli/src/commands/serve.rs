@@ -20,6 +20,9 @@ use evener::{
 pub(super) struct Args {
     #[command(flatten)]
     flags: Flags,
+    /// Start a throwaway node whose time tests can advance; needs --bootstrap and an empty directory
+    #[arg(long)]
+    test_node: bool,
     /// Exit when standard input ends
     #[arg(long, hide = true)]
     ends_with_stdin: bool,
@@ -95,6 +98,12 @@ impl Args {
         settings.check_with(&security)?;
         let telemetry = telemetry::start(&settings)?;
         let first_start = evener::storage::is_unused(&settings.data);
+        if self.test_node && !(first_start && settings.bootstrap && settings.join.is_empty()) {
+            let why = "--test-node needs --bootstrap and an empty data directory, and cannot join a cluster";
+            return Err(
+                ApiError::new(&codes::USAGE, why).hint("skipped time cannot be undone, so use a temporary directory")
+            );
+        }
         let (welcome_settings, login) = (settings.clone(), login_text(&settings, &security));
         block_on(async {
             let builder = processors
@@ -103,7 +112,7 @@ impl Args {
             let builder = builder.security(|own| *own = security).operating(|own| *own = operating);
             #[cfg(feature = "axon")]
             let builder = evener_axon::enable(builder);
-            let node = builder.start().await?;
+            let node = builder.test_node(self.test_node).start().await?;
             if first_start {
                 telemetry.log.print(&welcome(
                     &welcome_settings,

@@ -14,10 +14,12 @@ fn clap_accepts_the_definition() {
 fn every_verb_has_a_command_with_a_help_text() {
     let root = Cli::command();
     for row in TABLE {
-        let found = row.words.split(' ').try_fold(&root, |command, word| command.find_subcommand(word));
+        let (words, flag) = row.words.split_once(" --").map_or((row.words, None), |(words, flag)| (words, Some(flag)));
+        let found = words.split(' ').try_fold(&root, |command, word| command.find_subcommand(word));
         let found = found.unwrap_or_else(|| panic!("there is no `evener {}`", row.words));
         assert!(found.get_about().is_some(), "{}", row.words);
         let takes = |flag: &str| found.get_arguments().any(|arg| arg.get_long() == Some(flag));
+        assert!(flag.is_none_or(takes), "{}", row.words);
         if matches!(row.effect, Effect::Changes | Effect::Destroys) {
             assert!(takes("reason") && takes("dry-run") && takes("server"), "{}", row.words);
             assert_eq!(takes("yes"), row.effect == Effect::Destroys || takes("erase-events"), "{}", row.words);

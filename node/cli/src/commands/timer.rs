@@ -53,6 +53,14 @@ pub(super) enum Command {
     Pause(SwitchArgs),
     /// Let timers fire again, also after `evener restore --paused` or a large step of the clocks
     Resume(SwitchArgs),
+    /// Skip time on a node that was started with --test-node, and wait until its processors are idle
+    Advance {
+        /// The time to skip, such as 30d
+        #[arg(value_parser = args::duration)]
+        time: Duration,
+        #[command(flatten)]
+        server: Server,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -176,6 +184,12 @@ impl Command {
                     true => format!("cancelled timer {}\n", done.key),
                     false => format!("no change: no timer {} is pending in this context\n", done.key),
                 })
+            }
+            Self::Advance { time, server } => {
+                let node = evener::Node::of_client(server.client()?);
+                super::block_on(node.advance(time))?;
+                let advanced = server.get("failed to read the node's time", evener::engine::AdvanceTime::default())?;
+                server.format().show(&advanced, || format!("the node's time is {}\n", advanced.now))
             }
             Self::Pause(SwitchArgs { reason, dry_run, server }) => {
                 let mut request = PauseTimers::default();

@@ -22,7 +22,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{Cluster, ClusterReport, Consistency, GetCluster, Member, Processor, ask},
+    engine::{AwaitHandled, Cluster, ClusterReport, Consistency, GetCluster, Member, Processor, ask},
     error::ApiError,
     printable::printable,
 };
@@ -51,6 +51,20 @@ pub(super) enum Command {
     },
     /// Wait until a processor has handled or set aside every event stored so far
     CaughtUp(caught_up::Args),
+    /// Wait until a processor has handled the events of one append; fail if one is set aside or skipped
+    Handled {
+        /// Name of the processor
+        name: String,
+        /// Position of the first event
+        first: u64,
+        /// Position after the last event [default: only one event]
+        next: Option<u64>,
+        /// Context of the append [default: default]
+        #[arg(long, value_name = "NAME")]
+        context: Option<String>,
+        #[command(flatten)]
+        wait_args: WaitArgs,
+    },
     /// Wait until every segment has an owner and the nodes' shares differ by at most one
     Balanced {
         /// Processors to wait for [default: all]
@@ -104,6 +118,14 @@ impl Command {
                 wait_args.wait(&client, "enough members vote", async || enough_voters(&client, count).await).await
             }),
             Self::CaughtUp(args) => args.run(),
+            Self::Handled { name, first, next, context, wait_args } => block_on(async {
+                let (client, mut request) = (wait_args.client()?, AwaitHandled::default());
+                (request.name, request.context, request.wait_ms) = (name, context, Some(500));
+                (request.first, request.next) = (first, next.unwrap_or(first.saturating_add(1)));
+                wait_args
+                    .wait(&client, "handled", async || Ok(client.get(request.clone()).await?.waits_for.into()))
+                    .await
+            }),
             Self::Balanced { names, wait_args } => block_on(async {
                 let client = wait_args.client()?;
                 wait_args.wait(&client, "balanced", async || balanced(&client, &names).await).await

@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::Node;
 use crate::{
     RawEvent,
-    api::{NAMED_SOURCE, TimedAppend},
+    api::{FoundDecision, NAMED_SOURCE, TimedAppend},
     cloudevent, codes,
     error::ApiError,
     handler::{ContextRef, Event, Timer, encode},
@@ -178,6 +178,12 @@ impl Append {
     /// Sets the context that the events are appended to: `default` if none is set.
     pub fn context(self, name: impl ContextRef) -> Self {
         self.in_context(name.id_and_name().0)
+    }
+
+    /// Makes it the only decision with an idempotency key.
+    pub(super) fn keyed(mut self, key: &FoundDecision) -> Self {
+        self.request.request = key.request_id;
+        self.tagged(&key.tags).unless(key.criteria(), Position(key.next))
     }
 
     pub(super) fn in_context(mut self, context: ContextId) -> Self {

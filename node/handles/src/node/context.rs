@@ -126,7 +126,7 @@ impl ContextHandle {
         decide: impl Fn(&A) -> D,
     ) -> Result<Appended, DecisionError<D::Refusal>> {
         let basis = OfStream::new(context::of(&self.name), stream.into());
-        decide_on(&self.node, basis, |basis| decide(basis.state())).await
+        decide_on(&self.node, basis, None, |basis| decide(basis.state())).await
     }
 
     /// Decides on several aggregates and appends as [`Node::decide_by_tags`] does.
@@ -139,7 +139,7 @@ impl ContextHandle {
         decide: F,
     ) -> Result<Appended, DecisionError<<F::Decision as Decision>::Refusal>> {
         let basis = OfTags::<F::States, N>::new(context::of(&self.name), tags.map(Into::into));
-        decide_on(&self.node, basis, |basis| decide.decide(basis.states())).await
+        decide_on(&self.node, basis, None, |basis| decide.decide(basis.states())).await
     }
 
     /// Reads events as [`Node::read`] does.

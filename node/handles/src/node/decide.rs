@@ -4,6 +4,7 @@
 //!
 //! The first read does not ask the quorum, because the append confirms it. Any other outcome is confirmed by a read.
 
+mod idempotent;
 mod of_stream;
 mod of_tags;
 mod turns;
@@ -19,11 +20,13 @@ use futures::future::join;
 use super::{Append, Node, read::Confirmed};
 use crate::{
     aggregate::{Decision, DecisionError, Timed},
-    codes,
+    api::{FindDecision, FoundDecision},
+    codes::{self, Class},
     error::ApiError,
     handler::{Event, inline},
 };
 
+pub use idempotent::Idempotent;
 pub use of_stream::Loaded;
 pub(super) use of_stream::OfStream;
 pub(super) use of_tags::OfTags;
@@ -65,11 +68,21 @@ pub(super) trait Basis: Send {
 pub(super) async fn decide_on<B: Basis, D: Decision>(
     node: &Node,
     mut basis: B,
+    key: Option<&FindDecision>,
     decide: impl Fn(&B) -> D,
 ) -> Result<Appended, DecisionError<D::Refusal>> {
     let (mut attempts, mut turn) = (0, None);
-    let mut unconfirmed = load(node, &mut basis).await?;
+    let mut unconfirmed = match load(node, &mut basis).await {
+        // Its events may have been erased since the first decision.
+        Err(error) if !error.may_repeat() => return result_of(look_up(node, key).await?.as_ref()).ok_or(error.into()),
+        loaded => loaded?,
+    };
     loop {
+        // After the load, so that a state that includes the first decision is never decided on.
+        let found = look_up(node, key).await?;
+        if let Some(first) = result_of(found.as_ref()) {
+            return Ok(first);
+        }
         // A refusal need not be `Send`, so it cannot wait for the confirmation. It is made again after that.
         let decided = match unconfirmed {
             None => Some(decide(&basis).into_timed().map_err(DecisionError::Refused)?),
@@ -82,10 +95,15 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
             let marker = basis.marker();
             return Ok(Appended { first: marker, next: marker, repeated: false });
         }
-        let appended = match basis.append(node, events) {
+        let appended = match basis.append(node, events).map(|append| found.iter().fold(append, Append::keyed)) {
             Ok(append) => store(node, &mut basis, unconfirmed, timers.into_iter().fold(append, Append::timer)).await,
             Err(error) => Err(error),
         };
+        if appended.as_ref().is_err_and(|error| error.class == Class::Conflict)
+            && let Some(first) = result_of(look_up(node, key).await?.as_ref())
+        {
+            return Ok(first);
+        }
         attempts += 1;
         match appended {
             Err(conflict) if is_conflict(&conflict) && attempts < DECISION_ATTEMPTS_MAX => {
@@ -108,6 +126,20 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
             appended => return Ok(appended?),
         }
     }
+}
+
+async fn look_up(node: &Node, key: Option<&FindDecision>) -> Result<Option<FoundDecision>, ApiError> {
+    let Some(key) = key else { return Ok(None) };
+    Box::pin(node.get(key.clone())).await.map(Some)
+}
+
+/// Returns the result of an earlier decision with the same key.
+fn result_of(found: Option<&FoundDecision>) -> Option<Appended> {
+    found.filter(|it| it.decided).map(|it| Appended {
+        first: Position(it.first),
+        next: Position(it.next),
+        repeated: true,
+    })
 }
 
 /// Reads all events, if possible without the quorum.

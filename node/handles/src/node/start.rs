@@ -31,6 +31,7 @@ pub struct NodeBuilder {
     operating: OperatingSettings,
     /// Whether it bootstraps its own cluster if the directory is empty and the settings do not say otherwise.
     standalone: bool,
+    is_test_node: bool,
     environment: Option<Environment>,
     processors: Vec<Processor>,
     protocols: Vec<(Protocol, Routes)>,
@@ -92,6 +93,7 @@ impl Node {
             security,
             operating,
             standalone: false,
+            is_test_node: false,
             environment: None,
             processors,
             protocols,
@@ -149,11 +151,19 @@ impl Node {
             clock: Arc::new(PausableClock::start()),
             seed,
         };
-        NodeBuilder { standalone: true, ..Self::with(Settings::default()) }.with_environment(environment)
+        NodeBuilder { standalone: true, ..Self::with(Settings::default()) }
+            .test_node(true)
+            .with_environment(environment)
     }
 }
 
 impl NodeBuilder {
+    /// Sets whether clients may advance its time.
+    #[doc(hidden)]
+    pub fn test_node(self, is_test_node: bool) -> Self {
+        Self { is_test_node, ..self }
+    }
+
     /// Adds a processor. Every node of the cluster that has it can run it.
     pub fn processor(mut self, processor: impl Ready) -> Self {
         self.processors.push(processor.ready());
@@ -236,8 +246,18 @@ impl NodeBuilder {
     }
 
     async fn check_and_start(self) -> Result<Node, ApiError> {
-        let Self { settings, security, operating, standalone, environment, processors, protocols, log, open_bucket } =
-            self;
+        let Self {
+            settings,
+            security,
+            operating,
+            standalone,
+            is_test_node,
+            environment,
+            processors,
+            protocols,
+            log,
+            open_bucket,
+        } = self;
         settings.check_with(&security)?;
         operating.check()?;
         let unsupported = || {
@@ -268,6 +288,9 @@ impl NodeBuilder {
         let running =
             running_node::start((settings, security, operating), standalone, environment, bucket, contexts, embedded)
                 .await?;
+        if is_test_node {
+            running.engine.become_test_node();
+        }
         let node = Node::of_running(running, log);
         runners.iter().for_each(|runner| runner.read_from(&node.0.service));
         for (protocol, routes) in protocols {

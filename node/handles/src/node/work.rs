@@ -113,20 +113,29 @@ impl Node {
             return Err(ApiError::new(&codes::INVALID_CHANGE, message));
         };
         let refused = |error: String| ApiError::new(&codes::INVALID_CHANGE, error);
-        let contexts: Vec<_> = processor.named_contexts().to_vec();
+        let mut contexts: Vec<_> = processor.named_contexts().to_vec();
         let (emits, deadline) = (processor.emits(), processor.own_deadline());
         let (mut request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
         runner.read_from(&self.0.service);
         let name = request.definition.name.clone();
         let functions = functions(&request.definition.sequencing);
         let batches = batches(&*runner, &request.definition.sequencing);
-        let identity = Arc::new(Identity::new(&request, deadline));
+        let emit_to = runner.emit_to();
+        contexts.extend(emit_to.clone().map(|name| (name, Vec::new())));
+        let identity = Arc::new(Identity::new(&request, deadline, emit_to.as_deref()));
         let work = Work { processor: name.as_str().into(), runner, functions, batches, emits, identity };
         let Some(known) = stop.run_until_cancelled(self.known_processor(&name)).await else { return Ok(()) };
         let known = known?;
         // The cluster refuses programs for other processors.
         if let Some(known) = known.as_ref().filter(|known| known.definition["remote"] == true) {
             check_compatible(known, &request.definition)?;
+            // Nodes before 0.3.0 ignore the declaration.
+            let target =
+                ["emit_to", "context"].iter().find_map(|it| known.definition[it].as_str()).unwrap_or("default");
+            if known.version == version::split(&name).1 && emit_to.as_deref().is_some_and(|own| own != target) {
+                let error = ApiError::new(&codes::EXISTS, format!("processor {name} exists without this `emit_to`"));
+                return Err(error.hint("give the processor of this program another version"));
+            }
             stop.run_until_cancelled(self.apply_failure_policy(known, &request.definition)).await.transpose()?;
         }
         if known.is_none() {
@@ -139,7 +148,10 @@ impl Node {
                 }
             }
             request.definition.handler = Handler::Remote;
-            match self.get(MakeChange { deadline, ..Change::new(What::Create(Box::new(request))).into() }).await {
+            match self
+                .get(MakeChange { deadline, emit_to, ..Change::new(What::Create(Box::new(request))).into() })
+                .await
+            {
                 // Another program has created it meanwhile.
                 Err(error) if error.is(&codes::EXISTS) => {}
                 Err(error) => return Err(error),

@@ -66,6 +66,7 @@ impl Service for StoreService {
                 AnyRequest::SaveSnapshot(snapshot) => {
                     self.0.save_snapshot(snapshot.0).await.map(AnyReply::SaveSnapshot)
                 }
+                AnyRequest::FindDecision(request) => request.search(self).await.map(AnyReply::FindDecision),
                 other => {
                     // The other verbs have their own error.
                     other.into_released()?;

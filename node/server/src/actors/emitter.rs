@@ -1,6 +1,7 @@
 //! Takes the verdicts of handlers, and prepares the events that they emit for the log: their ids, and the checks of an
 //! append.
 
+mod causes;
 mod own_streams;
 mod positional_id;
 mod processes;
@@ -25,7 +26,8 @@ use evener_store::{
 };
 use parking_lot::Mutex;
 
-pub use self::positional_id::PositionalId;
+pub(crate) use self::causes::shown_id;
+pub use self::{causes::add_cause, positional_id::PositionalId};
 use super::NodeServices;
 use crate::{
     cloudevent,
@@ -48,6 +50,8 @@ pub(super) struct HandlingNode {
     pub processor: Arc<str>,
     pub processor_id: ProcessorId,
     pub version: u32,
+    /// See [`LatelyHandled::first_mark`](crate::status::LatelyHandled::first_mark).
+    pub first_mark: u64,
     /// The name of the component, if the processor has several.
     pub component: String,
     pub context: ContextId,
@@ -76,6 +80,9 @@ impl Host for HandlingNode {
     }
 
     fn accept(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Option<Fault> {
+        if verdict == Verdict::Handled {
+            self.services.board.handled().add(self.first_mark.wrapping_add(event.position.0));
+        }
         let verdict = self.emit(event, replaying, verdict, emitted);
         match &verdict {
             Verdict::Handled | Verdict::Emitted { .. } => self.metrics.handled(),
@@ -150,9 +157,13 @@ impl LetterHost for HandlingNode {
 }
 
 impl HandlingNode {
-    /// Returns the context of what its handlers emit, which is another one only if it reads a merged context.
+    /// Returns the context of what its handlers emit.
     fn emits_to(&self) -> ContextId {
-        self.services.look(|state, _| state.emits_to(self.context))
+        self.services.look(|state, _| state.emits_to(self.processor_id))
+    }
+
+    fn is_merged(&self) -> bool {
+        self.services.look(|state, _| state.is_merged(self.context))
     }
 
     /// Moves the events of a verdict into `emitted`, and returns the verdict on the handled event. Events that the log
@@ -192,7 +203,9 @@ impl HandlingNode {
         }
         match self.unrecognized(events, event.position, level).map(|events| within(events, &limits)) {
             Ok(Ok(events)) => {
-                emitted.push((event.position, Output { events, timers }));
+                let mut output = Output { events, timers };
+                add_cause(&mut output, &event.event, &limits, 0);
+                emitted.push((event.position, output));
                 Verdict::Handled
             }
             Ok(Err(cause)) => Verdict::retry(cause),
@@ -209,9 +222,12 @@ impl HandlingNode {
         level: FeatureLevel,
     ) -> Result<Vec<Event>, ReadError> {
         let (reader, context) = (self.services.cluster().events(), self.context);
-        if self.emits_to() != context {
+        if self.is_merged() {
             // Its sources may use one id for different events, which only their positions tell apart.
             events.iter_mut().for_each(|event| PositionalId::of(event, context, cause).assign(event));
+            return Ok(events);
+        }
+        if self.emits_to() != context {
             return Ok(events);
         }
         let history = HistorySearch::of(context, reader, SHORT_CHECK_PROBES_MAX);
@@ -266,7 +282,7 @@ fn within(events: Vec<Event>, limits: &Limits) -> Result<Vec<Event>, String> {
 /// Gives an emitted event the id that follows from the handled event, so that it is recognized if it is emitted again.
 /// The source is part of the id, so the default one is the same on every node. All versions of a processor give the
 /// same id: what the previous version has emitted is not emitted again.
-fn identify(event: &mut Event, cause: &Cause<'_>, number: impl std::fmt::Display) {
+pub(crate) fn identify(event: &mut Event, cause: &Cause<'_>, number: impl std::fmt::Display) {
     let Cause { processor, version, component, context, event: handled } = *cause;
     let processor = split(processor).0;
     if event.source.is_empty() {
@@ -279,7 +295,7 @@ fn identify(event: &mut Event, cause: &Cause<'_>, number: impl std::fmt::Display
 }
 
 /// Returns what stands for a handled event in the ids of emitted ones.
-fn cause_id(context: ContextId, handled: &Event) -> uuid::Uuid {
+pub(crate) fn cause_id(context: ContextId, handled: &Event) -> uuid::Uuid {
     match handled {
         Event { id, given_id: Some(_), .. } => *id,
         // Positional ids contain it as it is.

@@ -50,7 +50,7 @@ pub struct Handling {
 /// The latest reset of a processor. A reset starts all workers again.
 #[derive(Clone, Default)]
 pub struct LatestReset {
-    generation: Generation,
+    pub(super) generation: Generation,
     /// Its context, as JSON.
     context: Option<Arc<str>>,
 }

@@ -118,11 +118,7 @@ async fn send(services: Arc<NodeServices>, waiting: Vec<PendingProgress>, me: Ac
         for PendingProgress { as_of, progress, emissions, from, .. } in waiting {
             let processor = state.processors.get(&progress.processor);
             if !emissions.is_empty() {
-                let own = processor.map_or(ContextId::DEFAULT, |processor| processor.definition.context);
-                // A merged context has no events of its own.
-                let is_merged = state.contexts.get(&own).is_some_and(|context| !context.merges.is_empty());
-                let context = if is_merged { ContextId::DEFAULT } else { own };
-                emitted.push((context, progress.processor, emissions));
+                emitted.push((state.emits_to(progress.processor), progress.processor, emissions));
             }
             let unchanged = processor.is_some_and(|processor| processor.changed <= as_of);
             groups.entry(if unchanged { index } else { as_of }).or_default().push((progress, from));

@@ -254,6 +254,15 @@ impl State {
             processor: processor.clone(),
             processor_id: self.arguments.processor_id,
             version: *version,
+            first_mark: services.look(|state, _| {
+                let Arguments { processor_id, reset, .. } = &self.arguments;
+                crate::status::LatelyHandled::first_mark(
+                    state,
+                    *processor_id,
+                    reset.generation,
+                    component.unwrap_or_default(),
+                )
+            }),
             context: self.arguments.context,
             runner,
             metrics: self.handler_metrics.clone(),

@@ -34,6 +34,8 @@ impl Engine {
                 let engine = engine.upgrade()?;
                 if question.is_empty() {
                     Some(peers::write(node_status::report(&engine)))
+                } else if let Some(answer) = super::handled::answer_member(&engine, &question).await {
+                    Some(answer)
                 } else {
                     database::answer(&engine, &question).await
                 }

@@ -7,6 +7,7 @@ mod change_log;
 mod dead_letters;
 pub(super) mod declarations;
 mod edit;
+mod emit_to;
 mod limit;
 pub(super) mod losses;
 mod members;
@@ -100,11 +101,11 @@ impl Done {
 /// Converts a change to its command and performs it.
 async fn make(
     engine: &Engine,
-    MakeChange { change, reset, deadline, handle_added }: &MakeChange,
+    MakeChange { change, reset, deadline, handle_added, emit_to }: &MakeChange,
 ) -> Result<Done, ApiError> {
     use command::Change as To;
     let command = match change.what.clone() {
-        What::Create(request) => return create(engine, *request, *deadline, change).await,
+        What::Create(request) => return create(engine, *request, *deadline, emit_to.as_deref(), change).await,
         What::EditProcessor(name, edit) if change.reason.as_deref() == Some(DECLARED_REASON) => {
             return edit::declared(engine, name, &edit, change).await;
         }
@@ -211,7 +212,7 @@ pub(super) async fn perform(engine: &Engine, command: command::Change, change: &
 async fn perform_with(
     engine: &Engine,
     command: command::Change,
-    attached: Option<Command>,
+    attached: impl IntoIterator<Item = Command>,
     change: &Change,
 ) -> Result<Done, ApiError> {
     if change.dry_run {
@@ -260,7 +261,7 @@ pub(super) async fn decide(engine: &Engine, command: command::Change, change: &C
 async fn decide_with(
     engine: &Engine,
     command: command::Change,
-    attached: Option<Command>,
+    attached: impl IntoIterator<Item = Command>,
     change: &Change,
 ) -> Result<Done, ApiError> {
     let (said, stubs) = (said(&command), attached::stubs(engine, &command, change).await?);
@@ -419,6 +420,7 @@ async fn create(
     engine: &Engine,
     request: CreateRequest,
     deadline: Option<Duration>,
+    emit_to: Option<&str>,
     change: &Change,
 ) -> Result<Done, ApiError> {
     let CreateRequest { mut definition, start_time, promote, .. } = request;
@@ -431,9 +433,12 @@ async fn create(
         definition.start = Start::At(position_at(engine, definition.context, time).await?);
     }
     let name = definition.name.clone();
-    let command = command::Change::Create(definition.into());
+    let target = emit_to::command(engine, &definition, emit_to, change).await?;
+    let command = command::Change::Create(definition.clone().into());
     let deadline = attached::deadline(engine, &command, change, deadline).await?;
-    let done = perform_with(engine, command, deadline, change).await?;
+    let done = perform_with(engine, command, Vec::from_iter(deadline.into_iter().chain(target)), change).await?;
+    // Another request may have created it first.
+    emit_to::check(&engine.cluster().state(), &definition, emit_to)?;
     if promote && !change.dry_run { promote::after_creation(engine, &name, change, done).await } else { Ok(done) }
 }
 

@@ -166,7 +166,9 @@ fn definition_shown(engine: &Engine, definition: &Definition) -> Value {
     let id = state.defined(&definition.name).map(|known| known.id);
     let stubs = id.is_some_and(|id| state.storage.stub_readers.contains(&id));
     let mut shown = serde_json::to_value(Fields { context, stubs, ..fields }).expect("a definition is plain values");
-    if let Some((name, value)) = crate::model::deadline::field(id.and_then(|id| state.deadline(id))) {
+    let target = id.and_then(|id| state.emit_targets.get(&id)).map(|target| state.context_name(*target));
+    let deadline = crate::model::deadline::field(id.and_then(|id| state.deadline(id)));
+    for (name, value) in deadline.into_iter().chain(crate::model::emit_to::field(target.as_deref())) {
         shown[name] = value;
     }
     shown

@@ -64,6 +64,8 @@ struct Inner {
     erasure_turns: Semaphore,
     begun: Instant,
     monitor: OnceLock<Monitor>,
+    /// Set on a test node. The holder of the lock advances its time.
+    test_time: OnceLock<parking_lot::Mutex<()>>,
     own_ca: OnceLock<Arc<OwnCa>>,
     security: OnceLock<Box<dyn Fn() -> Security + Send + Sync>>,
 }
@@ -114,6 +116,7 @@ impl Engine {
             erasure_turns: Semaphore::new(ERASURES_PREPARING_MAX),
             begun,
             monitor: OnceLock::new(),
+            test_time: OnceLock::new(),
             own_ca: OnceLock::new(),
             security,
         }))
@@ -139,6 +142,16 @@ impl Engine {
     /// Sets the cluster's own CA, as far as this node has it.
     pub(crate) fn set_own_ca(&self, ca: Arc<OwnCa>) {
         let _ = self.0.own_ca.set(ca);
+    }
+
+    /// Lets clients advance the time of this node.
+    #[doc(hidden)]
+    pub fn become_test_node(&self) {
+        self.0.test_time.get_or_init(Default::default);
+    }
+
+    pub(super) fn test_time(&self) -> Option<&parking_lot::Mutex<()>> {
+        self.0.test_time.get()
     }
 
     pub(super) fn own_ca(&self) -> Option<&OwnCa> {

@@ -5,8 +5,9 @@ use std::time::Duration;
 use evener_cluster::{ListedTimer, SearchPhase, first_due};
 use evener_core::{
     append::Request,
-    command::RefusalReason,
+    command::{Output, RefusalReason},
     criteria::Criteria,
+    event::Event,
     id::{ContextId, FeatureLevel, Position},
     reason::NotFound,
     timer::{
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 
 use super::{appends::AppendOptions, local::Engine, read};
 use crate::{
+    actors::add_cause,
     api::{
         Answer, CancelTimer, CancelledTimer, DroppedTimer, DroppedTimerPage, ListDroppedTimers, ListTimers,
         PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX, TimedAppend, TimerPage, TimerSummary,
@@ -47,6 +49,12 @@ impl Answer<TimedAppend> for Engine {
         if timers.iter().any(|change| change.recurrence().is_some()) {
             self.wait_for_level(FeatureLevel::PROCESSES, "has no recurring timers").await?;
         }
+        let mut output = Output { events: Vec::new(), timers };
+        if let Some(cause) = append.events.last() {
+            let limits = self.cluster().state().limits;
+            add_cause(&mut output, cause, &limits, append.events.iter().map(Event::size).sum());
+        }
+        let timers = output.timers;
         let answer = async {
             match self.cluster().append_timed(&append, &timers).await {
                 Err(error) => self.cluster().append_timed(&self.in_stored_trace(&append, error).await?, &timers).await,

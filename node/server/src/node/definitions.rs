@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{
     api::{
-        Ask, Change, OperationState, What,
+        Ask, Change, MakeChange, OperationState, What,
         retry::{RETRY_TIME, Retry},
     },
     codes,
@@ -25,7 +25,8 @@ const LOOK: Duration = Duration::from_secs(1);
 pub(super) struct Definitions {
     pub engine: Engine,
     pub cluster: Cluster,
-    pub requests: Vec<CreateRequest>,
+    /// Each has the context to which it emits, if it names one.
+    pub requests: Vec<(CreateRequest, Option<String>)>,
     /// Drawn by the process: the ids of its operations follow from it.
     pub random_id: Uuid,
 }
@@ -37,18 +38,21 @@ impl Definitions {
     /// # Errors
     /// If the cluster refuses one.
     pub(super) async fn create(&self, name: &str, contexts: Vec<(String, Vec<String>)>) -> Result<(), ApiError> {
-        for (context, merges) in contexts {
+        let targets =
+            Vec::from_iter(self.requests.iter().filter_map(|(_, target)| Some((target.clone()?, Vec::new()))));
+        for (context, merges) in contexts.into_iter().chain(targets) {
             let what = if merges.is_empty() {
                 What::CreateContext(context.clone())
             } else {
                 What::MergeContexts(context.clone(), merges, Some(true))
             };
-            create(&self.engine, &format!("context {context}"), what, self.random_id).await?;
+            create(&self.engine, &format!("context {context}"), what, None, self.random_id).await?;
         }
-        for request in &self.requests {
+        for (request, emit_to) in &self.requests {
             warn_of_differences(&self.cluster, name, &request.definition);
             let processor = format!("processor {}", request.definition.name);
-            create(&self.engine, &processor, What::Create(Box::new(request.clone())), self.random_id).await?;
+            create(&self.engine, &processor, What::Create(Box::new(request.clone())), emit_to.clone(), self.random_id)
+                .await?;
         }
         Ok(())
     }
@@ -59,7 +63,7 @@ impl Definitions {
         let Self { engine, cluster, requests, random_id } = self;
         for turn in 0_u64.. {
             sleep(LOOK).await;
-            for request in &requests {
+            for (request, emit_to) in &requests {
                 let name = &request.definition.name;
                 let differs = {
                     let state = cluster.state();
@@ -74,7 +78,7 @@ impl Definitions {
                 }
                 let (processor, what) = (format!("processor {name}"), What::Create(Box::new(request.clone())));
                 let operation = Uuid::new_v5(&random_id, &turn.to_le_bytes());
-                if let Err(error) = create(&engine, &processor, what, operation).await {
+                if let Err(error) = create(&engine, &processor, what, emit_to.clone(), operation).await {
                     crate::log::warn!(processor = name, %error, "failed to change which events a processor gets");
                 }
             }
@@ -83,10 +87,17 @@ impl Definitions {
 }
 
 /// Creates an embedded processor, or its context, in the log. Waits for a majority without a timeout.
-async fn create(engine: &Engine, name: &str, what: What, random_id: Uuid) -> Result<(), ApiError> {
+async fn create(
+    engine: &Engine,
+    name: &str,
+    what: What,
+    emit_to: Option<String>,
+    random_id: Uuid,
+) -> Result<(), ApiError> {
     let reason = Some("a node that runs it has started".to_owned());
     let change =
         Change { operation: Uuid::new_v5(&random_id, name.as_bytes()), principal: None, reason, dry_run: false, what };
+    let change = MakeChange { emit_to, ..change.into() };
     loop {
         match Retry::new(Instant::now(), RETRY_TIME).run(|| change.clone().send(engine)).await {
             Ok(done) if done.state != OperationState::Refused => return Ok(()),

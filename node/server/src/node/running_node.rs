@@ -137,7 +137,7 @@ async fn assemble(
     let progress = progress.map(|progress| cluster_threads.spawn(progress.watch(cluster.clone())));
 
     // Embedded processors must exist in the log before the actors read it.
-    let requests: Vec<_> = embedded.iter().map(|(request, _)| request.clone()).collect();
+    let requests: Vec<_> = embedded.iter().map(|(request, runner)| (request.clone(), runner.emit_to())).collect();
     let definitions = Definitions { engine: engine.clone(), cluster: cluster.clone(), requests, random_id };
     definitions.create(&settings.name, contexts).await?;
     for (CreateRequest { definition, .. }, _) in &embedded {

@@ -74,6 +74,9 @@ impl Processors {
             ));
         }
         let (request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
+        if runner.emit_to().is_some() {
+            return Err(refused("a processor with `emit_to` needs a node of a cluster".into()));
+        }
         if request.stubs {
             return Err(refused("a processor that gets stubs needs a node of a cluster".into()));
         }

@@ -11,6 +11,7 @@ use crate::{
     model::{
         deadline,
         definition::{Fields, SEGMENTS},
+        emit_to,
         start::{CreateRequest, Start},
     },
     wire::protobuf::generated::evener::Accepted,
@@ -33,9 +34,10 @@ impl Identity {
     /// Returns a new worker of this processor. The order of its events is not declared, since the caller compares it
     /// for nodes of every version; nor are defaults, except for those of the failure policy.
     #[must_use]
-    pub fn new(request: &CreateRequest, deadline: Option<Duration>) -> Self {
+    pub fn new(request: &CreateRequest, deadline: Option<Duration>, emit_to: Option<&str>) -> Self {
         let Fields { context, segments, start, stubs, promote, retry, on_error, .. } = Fields::from(request);
-        let mut declaration: Map<String, Value> = deadline::field(deadline).into_iter().collect();
+        let mut declaration: Map<String, Value> =
+            deadline::field(deadline).into_iter().chain(emit_to::field(emit_to)).collect();
         declaration.extend([
             ("context".into(), json!(context)),
             ("segments".into(), json!(segments.filter(|segments| *segments != SEGMENTS))),

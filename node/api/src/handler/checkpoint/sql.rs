@@ -148,6 +148,16 @@ pub trait CheckpointDatabase: Database {
     fn store(pool: &Pool<Self>) -> Arc<dyn Store>;
 }
 
+impl crate::handler::Next {
+    /// Borrows the transaction of the handlers, for example to set a tenant. Drop it before they [run](Self::run).
+    ///
+    /// # Errors
+    /// If they take no `Checkpoint` of this database.
+    pub fn checkpoint<DB: CheckpointDatabase>(&self) -> Result<Checkpoint<DB>> {
+        Checkpoint::take(&self.delivery().transaction)
+    }
+}
+
 impl<DB: CheckpointDatabase> Checkpoint<DB> {
     /// Takes the transaction from its place.
     fn take(place: &OpenTransaction) -> Result<Self> {

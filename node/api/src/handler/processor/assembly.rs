@@ -101,13 +101,15 @@ impl Processor {
         let (emits_in_replay, stubs) = (self.emits_in_replay, self.stubs);
         let shares = self.shares_transactions && components.iter().all(|part| part.shares_transactions);
         let (decide, concurrency, deadline) = (self.decide.clone(), self.concurrency, self.deadline);
+        let (emit_to, wrappers) = (self.emit_to.take(), take(&mut self.wrappers));
         let runner = |part: Self| {
             let runner = part.runner(store.clone(), emits_in_replay).of_program(criteria.clone());
+            let runner = wrappers.iter().rev().fold(runner, FunctionRunner::wrapped);
             runner.deciding(decide.clone()).concurrent(concurrency).limited(deadline).sharing(shares)
         };
         let runner_of = |part: Self| (part.definition.name.clone(), Arc::new(runner(part)));
         let runners = components.into_iter().map(runner_of).collect();
-        let runner = runner(self).with_components(runners);
+        let runner = runner(self).with_components(runners).emitting_to(emit_to);
         Ok((CreateRequest { promote, stubs, ..request }, Arc::new(runner)))
     }
 
@@ -195,6 +197,37 @@ fn criteria(
 }
 
 impl<S> Processor<S> {
+    /// Sets the context of the events and timers that its handlers emit, which is created if necessary. By default it
+    /// is the processor's own, or `default` if that is a merged one. Only another version can change it.
+    pub fn emit_to(mut self, context: impl Into<String>) -> Self {
+        self.emit_to = Some(context.into());
+        self
+    }
+
+    /// Wraps the handlers of each event or batch, those of components too, within any transaction. The first wrapper
+    /// is the outermost. It may replace their error, but an event is handled only if they have succeeded.
+    ///
+    /// ```
+    /// use evener::{Next, prelude::*};
+    ///
+    /// async fn timed(next: Next) -> Result {
+    ///     let (position, begun) = (next.delivery().stored.position, std::time::Instant::now());
+    ///     let result = next.run().await;
+    ///     println!("event {position} took {:?}", begun.elapsed());
+    ///     result
+    /// }
+    ///
+    /// # async fn count(_: Raw) {}
+    /// let totals: Processor = Processor::new("totals").on_any(count).wrap(timed);
+    /// ```
+    pub fn wrap<F>(mut self, wrapper: impl Fn(crate::handler::Next) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = crate::handler::Result> + Send + 'static,
+    {
+        self.wrappers.push(Arc::new(move |next| Box::pin(wrapper(next))));
+        self
+    }
+
     /// Gives each event a transaction of its own. By default, waiting events of a segment share that of their
     /// `Checkpoint`, and a failure repeats the calls for the others.
     pub fn transaction_per_event(mut self) -> Self {

@@ -57,6 +57,8 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             shares_transactions: self.shares_transactions,
             concurrency: self.concurrency,
             deadline: self.deadline,
+            emit_to: self.emit_to,
+            wrappers: self.wrappers,
             components: self.components.into_iter().map(|component| component.with_state(state.clone())).collect(),
         }
     }

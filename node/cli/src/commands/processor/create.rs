@@ -156,6 +156,11 @@ pub(in crate::commands) struct Create {
     /// Context (a separate event store): see `evener context list` [default: default]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
+    /// Context of the events and timers that it emits [default: its own, or `default` if that is a merged one]
+    ///
+    /// It needs the role `append` there. Only another version can change it.
+    #[arg(long, value_name = "CONTEXT", value_parser = name())]
+    emit_to: Option<String>,
     #[command(flatten)]
     changing: ChangeArgs,
 }
@@ -163,6 +168,7 @@ pub(in crate::commands) struct Create {
 impl Create {
     pub(super) fn run(mut self) -> Result<(), ApiError> {
         self.changing.new_deadline = self.deadline.as_deref().map(evener::deadline::parse).transpose()?;
+        self.changing.emit_target = self.emit_to;
         let retry = RetryFields { first: self.retry_first, max: self.retry_max, attempts: self.retry_attempts };
         let name = full_name(&self.name, self.version.unwrap_or(1));
         let fields = Fields {

@@ -30,9 +30,15 @@ impl Args {
         let row = |it: Handling| {
             let component = it.component.map(|name| format!(" ({name})")).unwrap_or_default();
             let segment = it.segment.map(|id| id.to_string()).unwrap_or_default();
-            [it.processor + &component, it.state, segment, it.sequence.unwrap_or_default()]
+            [
+                it.processor + &component,
+                it.state,
+                segment,
+                it.sequence.unwrap_or_default(),
+                it.cause.or(it.outcome).unwrap_or_default(),
+            ]
         };
-        let columns = ["processor", "state", "segment", "sequence"];
+        let columns = ["processor", "state", "segment", "sequence", "detail"];
         self.server.format().show(&all, || table(columns, all.iter().cloned().map(row)))
     }
 }

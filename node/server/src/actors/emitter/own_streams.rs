@@ -26,7 +26,7 @@ impl HandlingNode {
         if !self.runner.has_own_streams() {
             return;
         }
-        let context = self.services.look(|state, _| state.context_name(state.emits_to(self.context)));
+        let context = self.services.look(|state, _| state.context_name(state.emits_to(self.processor_id)));
         let prefix = process::prefix(split(&self.processor).0, &self.component);
         let (policy, sequence) = (policy.clone(), sequence.map(String::from));
         self.own_streams = Some(Arc::new(OwnStreams { context, prefix, policy, sequence }));

@@ -8,6 +8,7 @@
 //! | positional, in other contexts | `processor/version/component/CONTEXT/POSITION/ID/number` |
 
 use evener_core::{
+    causation::{CAUSATION, CORRELATION},
     event::{Event, EventContent},
     id::{ContextId, Position},
 };
@@ -68,7 +69,9 @@ impl PositionalId {
         static WARNED: OnceEach<String> = OnceEach::new();
         let ([.., handler], cause, mut renamed) = (parts(event), self.cause, event.clone());
         self.assign(&mut renamed);
-        if renamed.digest() != digest && WARNED.is_first(handler.to_owned()) {
+        let is_same = renamed.digest() == digest;
+        renamed.extensions.retain(|(name, _)| name != CAUSATION && name != CORRELATION);
+        if !is_same && renamed.digest() != digest && WARNED.is_first(handler.to_owned()) {
             crate::log::warn!(
                 handler, %cause, stored = %position,
                 "an emitted event is dropped because version 0.1.0 emitted one with other content for the same \

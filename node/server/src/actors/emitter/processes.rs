@@ -20,6 +20,7 @@ use super::{HandlingNode, cause_id};
 use crate::{
     cloudevent,
     handler::{Delivery, OwnStream, Verdict},
+    model::emit_to::MANAGER_EMITS_ELSEWHERE,
 };
 
 /// The wait after the node had no room for a search.
@@ -29,6 +30,9 @@ impl HandlingNode {
     /// Finds the state as of a delivery's event. Fails with its verdict if no handler is to get it.
     pub(super) async fn prepare_delivery(&self, delivery: &mut Delivery) -> Result<(), Verdict> {
         let Some(own) = delivery.emitted.own_stream.clone().filter(|_| !delivery.replaying) else { return Ok(()) };
+        if !self.services.look(|state, _| state.can_have_manager(self.processor_id)) {
+            return Err(Verdict::unable(MANAGER_EMITS_ELSEWHERE));
+        }
         if self.has_manager() && self.services.look(|state, _| self.is_unnamed_record(state, delivery)) {
             return Err(Verdict::Handled);
         }

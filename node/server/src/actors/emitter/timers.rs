@@ -27,7 +27,7 @@ impl HandlingNode {
             return Ok(());
         }
         let context = self.emits_to();
-        let is_merged = context != self.context;
+        let is_merged = self.is_merged();
         if context == ContextId::SYSTEM {
             return Err("the context `system` has no timers: handle its events through a merged context".to_owned());
         }

@@ -21,6 +21,19 @@ pub(crate) struct PolicyChange {
 pub(crate) struct Declarations<'e>(pub &'e Engine);
 
 impl Declarations<'_> {
+    /// Checks the context to which a worker wants to emit, and that the processor can have its process manager.
+    pub(crate) fn check_emit_to(&self, name: &str, emit_to: Option<&str>, has_manager: bool) -> Result<(), ApiError> {
+        let state = self.0.cluster().state();
+        match state.processor(name) {
+            Some(it) if has_manager && !state.can_have_manager(it.id) => {
+                Err(ApiError::new(&codes::INVALID_CHANGE, crate::model::emit_to::MANAGER_EMITS_ELSEWHERE)
+                    .hint("delete this processor, and start the worker without `emit_to`"))
+            }
+            Some(it) if emit_to.is_some() => super::emit_to::check(&state, &it.definition, emit_to),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns what to change for a declared policy.
     pub(crate) async fn policy_change(&self, name: &str, policy: Policy) -> Result<PolicyChange, ApiError> {
         self.0.cluster().barrier().await.map_err(|error| self.0.api_error(error))?;

@@ -3,13 +3,17 @@
 use evener_core::{
     access::{AccessToken, Role},
     append::{self, Expected},
+    id::ContextId,
     processor::{DefinitionEdit, Handler},
     state::{Scope, State},
     timer::NewTimer,
 };
 
 use crate::{
-    api::{AnyRequest, ListDroppedTimers, ListStreams, ListTimers, ListTypes, What, ask, timers},
+    api::{
+        AnyRequest, FindDecision, FindEvent, ListDroppedTimers, ListStreams, ListTimers, ListTypes, ShowTree, What,
+        ask, timers,
+    },
     codes,
     engine::gateway::{context_of, permits},
     error::ApiError,
@@ -64,6 +68,9 @@ impl Rights<'_> {
             AnyRequest::CancelTimer(it) => self.need(&[role], Scope::Context(timers::context_of(it.context.as_ref()))),
             AnyRequest::Timers(ListTimers { context, .. })
             | AnyRequest::DroppedTimers(ListDroppedTimers { context, .. })
+            | AnyRequest::FindEvent(FindEvent { context, .. })
+            | AnyRequest::Tree(ShowTree { context, .. })
+            | AnyRequest::FindDecision(FindDecision { context, .. })
             | AnyRequest::Streams(ListStreams { context, .. })
             | AnyRequest::Types(ListTypes { context, .. }) => {
                 self.need(&[role], Scope::Context(timers::context_of(context.as_ref())))
@@ -89,7 +96,15 @@ impl Rights<'_> {
                 Some(name) if !self.has(&[role], Scope::Cluster) => self.processor(&[role], name),
                 _ => self.need(&[role], Scope::Cluster),
             },
-            AnyRequest::Change(it) => self.change(role, &it.change.what),
+            AnyRequest::Change(it) => {
+                self.change(role, &it.change.what)?;
+                it.emit_to.iter().try_for_each(|name| self.emit_to(evener_core::context::of(name)))
+            }
+            AnyRequest::AwaitHandled(it) => self.processor(&[role], &it.name),
+            // Its answers quote handlers.
+            AnyRequest::AdvanceTime(_) => {
+                [role, Role::Read].into_iter().try_for_each(|role| self.need(&[role], Scope::Cluster))
+            }
             AnyRequest::WhoAmI(_) => self.need(Role::ALL, Scope::Anything),
             AnyRequest::Handling(event) => self.need(&[role], Scope::Context(event.context_id())),
             AnyRequest::ReportBridge(it) if it.outbound => self.processor(&[Role::Process], &it.name),
@@ -113,16 +128,21 @@ impl Rights<'_> {
         Ok(())
     }
 
-    /// Checks that a program may emit events. Those of a merged context are stored in `default`.
+    /// Checks that a program may emit events. Those of a merged context go to `default`, unless it names another.
     pub(super) fn emit(&self, processor: &str) -> Result<(), ApiError> {
         self.need(&[Role::Process], Scope::Processor(processor))?;
-        let mut contexts =
-            self.state.all_versions(processor).filter_map(|it| self.state.contexts.get(&it.definition.context));
-        if contexts.all(|context| context.merges.is_empty()) {
-            return Ok(());
-        }
-        self.need(&[Role::Process], Scope::ContextName("default"))
-            .map_err(|error| error.doing("failed to emit to default"))
+        self.state.defined(processor).into_iter().try_for_each(|it| match self.state.emit_targets.get(&it.id) {
+            Some(target) => self.emit_to(*target),
+            None if self.state.is_merged(it.definition.context) => self
+                .need(&[Role::Process], Scope::ContextName("default"))
+                .map_err(|error| error.doing("failed to emit to default")),
+            None => Ok(()),
+        })
+    }
+
+    fn emit_to(&self, context: ContextId) -> Result<(), ApiError> {
+        self.need(&[Role::Append], Scope::Context(context))
+            .map_err(|error| error.doing("`emit_to` appends to its context"))
     }
 
     /// Checks a request about an existing processor. One of another context looks like one that does not exist.

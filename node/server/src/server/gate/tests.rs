@@ -251,3 +251,35 @@ async fn denied_requests_are_reported_when_the_node_stops() {
     sleep(Duration::from_secs(2)).await;
     assert_eq!(node.audited("requests-denied").await.len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn emitting_to_a_context_needs_append_there_and_a_tree_ends_at_other_contexts() {
+    let node = Secure::start(&SecuritySettings::default()).await;
+    node.token(json!({"name": "shop", "roles": ["read", "append", "process"], "contexts": ["orders"]})).await;
+    node.token(json!({"name": "staff", "roles": ["read"], "contexts": ["wages"]})).await;
+    node.token(json!({"name": "worker", "roles": ["process"]})).await;
+    for (status, token, name, target) in [
+        (403, "shop", "q", Some("wages")),
+        (403, "worker", "q", Some("wages")),
+        (404, "admin", "q", Some("missing")),
+        (400, "admin", "q", Some("both")),
+        (400, "admin", "q", Some("system")),
+        (200, "admin", "q", Some("wages")),
+        (200, "admin", "q", Some("wages")),
+        (409, "admin", "q", Some("default")),
+        (409, "admin", "q", None),
+        (400, "admin", "q@2", None),
+        (200, "admin", "q@2", Some("orders")),
+    ] {
+        let fields = json!({"name": name, "context": "orders", "remote": true, "emit_to": target});
+        node.expect(status, token, "POST /processors", fields).await;
+    }
+    let emitted = format!(r#""q/1/0/{}/0""#, crate::cloudevent::derived_id("/s", "1"));
+    node.expect(200, "admin", "POST /events?context=orders", EVENT).await;
+    node.expect(200, "admin", "POST /events?context=wages", EVENT.replace(r#""1""#, &emitted)).await;
+    for (token, own, other) in [("shop", "orders", "wages"), ("staff", "wages", "orders")] {
+        let route = format!("GET /events/0/tree?context={own}");
+        let (all, shown) = (node.expect(200, "admin", &route, "").await, node.expect(200, token, &route, "").await);
+        assert!([other, "\"sum"].iter().all(|it| all.contains(it) && !shown.contains(it)), "{all}\n{shown}");
+    }
+}

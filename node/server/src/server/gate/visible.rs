@@ -4,7 +4,7 @@ use evener_core::{access::Role, id::ContextId, state::Scope};
 
 use super::needs::Rights;
 use crate::{
-    api::{AnyReply, AnyRequest, Operation, Processor, Status},
+    api::{AnyReply, AnyRequest, EventTree, Operation, Processor, Status},
     codes,
     engine::{gateway::context_of, roles_of},
     error::ApiError,
@@ -62,6 +62,7 @@ pub(super) fn filter(
         }
         // Another version of a processor may belong to another context.
         AnyReply::Handling(all) => all.retain(|it| view.reads(&it.processor)),
+        AnyReply::Tree(tree) => view.tree(tree),
         // The role that these need allows everything in them.
         AnyReply::Append(_)
         | AnyReply::AppendMany(_)
@@ -94,6 +95,10 @@ pub(super) fn filter(
         | AnyReply::CancelTimer(_)
         | AnyReply::Timers(_)
         | AnyReply::DroppedTimers(_)
+        | AnyReply::FindEvent(_)
+        | AnyReply::AwaitHandled(_)
+        | AnyReply::FindDecision(_)
+        | AnyReply::AdvanceTime(_)
         | AnyReply::Streams(_)
         | AnyReply::Types(_)
         | AnyReply::PauseTimers(_)
@@ -115,6 +120,24 @@ struct View<'a> {
 }
 
 impl View<'_> {
+    /// Cuts a tree at the events of contexts that the caller may not read.
+    fn tree(&self, tree: &mut EventTree) {
+        let reads = |context: &str| self.rights.has(&[Role::Read], Scope::ContextName(context));
+        let selected = tree.events.iter().position(|event| event.selected).unwrap_or_default();
+        if let Some(last) = tree.events[..selected].iter().rposition(|event| !reads(&event.context)) {
+            tree.events.drain(..=last);
+            tree.missing_cause = Some("the cause is in a context that this token may not read".into());
+        }
+        let (top, mut hidden) = (tree.events.first().map_or(0, |first| first.depth), None);
+        tree.events.retain_mut(|event| {
+            event.depth -= top;
+            event.handling.retain(|it| self.reads(&it.processor));
+            event.timers.retain(|timer| reads(&timer.context));
+            hidden = hidden.filter(|depth| event.depth > *depth).or((!reads(&event.context)).then_some(event.depth));
+            hidden.is_none()
+        });
+    }
+
     fn sees(&self, processor: &str) -> bool {
         self.is_unlimited || self.rights.sees(Role::ALL, processor)
     }

@@ -14,7 +14,7 @@ use crate::{
     api::{self, Change, MakeChange, What},
     codes,
     error::ApiError,
-    model::{deadline, definition::Fields, start::CreateRequest},
+    model::{deadline, definition::Fields, emit_to, start::CreateRequest},
     server::Caller,
     wire::protobuf::generated::evener::Offer,
 };
@@ -41,9 +41,9 @@ pub(super) async fn apply(
         return Ok((types, compare(known, Map::new())?.notes));
     }
     let wrong = |error| ApiError::new(&codes::BAD_BODY, format!("the `declaration` is not a JSON object: {error}"));
-    let Differences { policy, types, mut notes } =
-        compare(known, serde_json::from_str(&offer.declaration).map_err(wrong)?)?;
-    let log = caller.declaring(name)?;
+    let (log, mut declared) = (caller.declaring(name)?, serde_json::from_str(&offer.declaration).map_err(wrong)?);
+    log.check_emit_to(name, emit_to::take(&mut declared)?.as_deref(), offer.own_streams)?;
+    let Differences { policy, types, mut notes } = compare(known, declared)?;
     let wanted = log.policy_change(name, policy).await?;
     let deadline = wanted.deadline_ms.map(|ms| Duration::from_millis(ms.into()));
     if wanted.edit != DefinitionEdit::default() || deadline.is_some() {
@@ -72,6 +72,7 @@ fn compare(known: &api::Processor, mut declared: Map<String, Value>) -> Result<D
     let is_declared = !declared.is_empty();
     let mut stored = known.definition.as_object().cloned().unwrap_or_default();
     let (_, deadline) = (deadline::take(&mut stored)?, deadline::take(&mut declared)?);
+    emit_to::take(&mut stored)?;
     declared.retain(|field, value| !value.is_null() && field != "name" && field != "remote");
     let has = |fields: &[&str]| fields.iter().any(|field| declared.contains_key(*field));
     let mut merged = stored.clone();

@@ -26,10 +26,11 @@ use crate::{
     wire::protobuf::{
         error::status,
         generated::evener::{
-            AppendRequest, AppendResponse, AppendStreamResponse, AppendWithTimersRequest, EraseRequest, EraseResponse,
-            HeadRequest, HeadResponse, ListRequest, ListStreamsResponse, ListTypesResponse, ListedStream, ListedType,
-            ReadRequest, ReadResponse, SaveSnapshotRequest, SaveSnapshotResponse, TailRequest, TailResponse,
-            TrackedRequest, TrackedResponse, append_stream_response::Answer, events_server::Events,
+            self, AppendRequest, AppendResponse, AppendStreamResponse, AppendWithTimersRequest, EraseRequest,
+            EraseResponse, HeadRequest, HeadResponse, ListRequest, ListStreamsResponse, ListTypesResponse,
+            ListedStream, ListedType, ReadRequest, ReadResponse, SaveSnapshotRequest, SaveSnapshotResponse,
+            TailRequest, TailResponse, TrackedRequest, TrackedResponse, append_stream_response::Answer,
+            events_server::Events,
         },
         values,
     },
@@ -190,6 +191,27 @@ impl Events for Service {
         let page = caller.get(request).await.map_err(|error| status(&error))?;
         let types = page.types.into_iter().map(|it| ListedType { r#type: it.kind, count: it.count });
         Ok(Response::new(ListTypesResponse { types: types.collect(), next: page.next }))
+    }
+
+    async fn find_decision(
+        &self,
+        request: Request<evener::FindDecisionRequest>,
+    ) -> Result<Response<evener::FindDecisionResponse>, Status> {
+        let (caller, evener::FindDecisionRequest { context, key, on }) = (caller(&request), request.into_inner());
+        let (context, on) = (Some(context).filter(|name| !name.is_empty()), Some(on.into_iter().collect()));
+        let request = Literal::<crate::api::FindDecision> { context, key, on }.build();
+        let found = caller.get(request).await.map_err(|error| status(&error))?;
+        let criteria = found.criteria().0.into_iter().map(|it| evener::Criterion { types: it.types, tags: it.tags });
+        Ok(Response::new(evener::FindDecisionResponse {
+            decided: found.decided.then_some(AppendResponse {
+                first: found.first,
+                next: found.next,
+                already_stored: true,
+            }),
+            condition: Some(evener::Condition { criteria: criteria.collect(), marker: found.next }),
+            request_id: found.request_id.to_string(),
+            tags: found.tags,
+        }))
     }
 
     async fn head(&self, request: Request<HeadRequest>) -> Result<Response<HeadResponse>, Status> {

@@ -11,11 +11,12 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{caller, declaration, messages::Received};
 use crate::server::body::StreamKind;
 use crate::{
-    api::Role,
+    api::{AwaitHandled, Role},
     cloudevent::Error,
     codes,
     error::ApiError,
     handler::{Delivery, Verdict, cause},
+    literal::Literal,
     runners::remote::{self, Abilities, Reply, Task},
     server::Caller,
     wire::protobuf::{
@@ -42,6 +43,21 @@ pub(super) struct Service;
 #[tonic::async_trait]
 impl Processing for Service {
     type WorkStream = BoxStream<'static, Result<WorkResponse, Status>>;
+
+    async fn await_handled(
+        &self,
+        request: Request<evener::AwaitHandledRequest>,
+    ) -> Result<Response<evener::AwaitHandledResponse>, Status> {
+        let caller = caller(&request);
+        let evener::AwaitHandledRequest { processor: name, context, first, next, wait_ms } = request.into_inner();
+        let (context, wait_ms) = (Some(context).filter(|name| !name.is_empty()), Some(wait_ms.into()));
+        let request = Literal::<AwaitHandled> { name, context, first, next, wait_ms }.build();
+        let state = caller.get(request).await.map_err(|error| status(&error))?;
+        Ok(Response::new(evener::AwaitHandledResponse {
+            handled: state.handled,
+            waits_for: state.waits_for.unwrap_or_default(),
+        }))
+    }
 
     async fn work(&self, request: Request<Streaming<WorkRequest>>) -> Result<Response<Self::WorkStream>, Status> {
         let caller = caller(&request);

@@ -24,7 +24,7 @@ use super::{
     table::{Known, LIMITS},
 };
 use crate::{
-    actors::{Cause, prepare_emitted},
+    actors::{Cause, add_cause, prepare_emitted},
     api::Read,
     error::ApiError,
     event::LogEvent,
@@ -104,7 +104,9 @@ impl Program {
         let prepared = prepare_emitted(events, &cause, &LIMITS);
         match prepared.and_then(|events| events.iter().try_for_each(check_payload).map(|()| events)) {
             Ok(events) => {
-                emitted.push((event.position, events.into()));
+                let mut output = events.into();
+                add_cause(&mut output, &event.event, &LIMITS, 0);
+                emitted.push((event.position, output));
                 Verdict::Handled
             }
             Err(cause) => Verdict::retry(cause),

@@ -464,6 +464,57 @@ pub struct TrackedResponse {
     pub position: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindDecisionRequest {
+    /// The context; `default` if it is empty.
+    #[prost(string, tag = "1")]
+    pub context: ::prost::alloc::string::String,
+    /// Identifies the request within the context: 1 to 255 bytes.
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+    /// What the decision is on: its stream, or else all tags of its criteria, in any order.
+    #[prost(string, repeated, tag = "3")]
+    pub on: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FindDecisionResponse {
+    /// The result of the first decision with this key, if it is stored. Return it without deciding.
+    #[prost(message, optional, tag = "1")]
+    pub decided: ::core::option::Option<AppendResponse>,
+    /// Otherwise, add these tags to each event of the append, but not to those of its timers.
+    #[prost(string, repeated, tag = "2")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Add this after the other conditions of the append.
+    #[prost(message, optional, tag = "3")]
+    pub condition: ::core::option::Option<Condition>,
+    /// The `request_id` of an append with timers.
+    #[prost(string, tag = "4")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitHandledRequest {
+    #[prost(string, tag = "1")]
+    pub processor: ::prost::alloc::string::String,
+    /// The context of the append: the processor's, or one that it merges. `default` if it is empty.
+    #[prost(string, tag = "2")]
+    pub context: ::prost::alloc::string::String,
+    /// As in `AppendResponse`.
+    #[prost(uint64, tag = "3")]
+    pub first: u64,
+    #[prost(uint64, tag = "4")]
+    pub next: u64,
+    /// How long the node waits; it allows at most 2,000. To wait longer, repeat the call.
+    #[prost(uint32, tag = "5")]
+    pub wait_ms: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitHandledResponse {
+    #[prost(bool, tag = "1")]
+    pub handled: bool,
+    /// What the events still wait for, if they are not handled.
+    #[prost(string, tag = "2")]
+    pub waits_for: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {
     /// The context; `default` if it is empty.
     #[prost(string, tag = "1")]
@@ -1525,6 +1576,32 @@ pub mod events_client {
             req.extensions_mut().insert(GrpcMethod::new("evener.v1.Events", "Tracked"));
             self.inner.unary(req, path, codec).await
         }
+        /// Looks up the decision with an idempotency key. Call it after each load, before deciding, and after an append that
+        /// has failed with `CLASS_CONFLICT`. It fails with EV0211 if the key was used for a decision on something else.
+        pub async fn find_decision(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindDecisionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindDecisionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::wire::protobuf::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/evener.v1.Events/FindDecision",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("evener.v1.Events", "FindDecision"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Lists the streams of a context with their revisions, in the order of the UTF-8 bytes of their names.
         pub async fn list_streams(
             &mut self,
@@ -1692,6 +1769,15 @@ pub mod events_server {
             &self,
             request: tonic::Request<super::TrackedRequest>,
         ) -> std::result::Result<tonic::Response<super::TrackedResponse>, tonic::Status>;
+        /// Looks up the decision with an idempotency key. Call it after each load, before deciding, and after an append that
+        /// has failed with `CLASS_CONFLICT`. It fails with EV0211 if the key was used for a decision on something else.
+        async fn find_decision(
+            &self,
+            request: tonic::Request<super::FindDecisionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindDecisionResponse>,
+            tonic::Status,
+        >;
         /// Lists the streams of a context with their revisions, in the order of the UTF-8 bytes of their names.
         async fn list_streams(
             &self,
@@ -2236,6 +2322,51 @@ pub mod events_server {
                     };
                     Box::pin(fut)
                 }
+                "/evener.v1.Events/FindDecision" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindDecisionSvc<T: Events>(pub Arc<T>);
+                    impl<
+                        T: Events,
+                    > tonic::server::UnaryService<super::FindDecisionRequest>
+                    for FindDecisionSvc<T> {
+                        type Response = super::FindDecisionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindDecisionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Events>::find_decision(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindDecisionSvc(inner);
+                        let codec = crate::wire::protobuf::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/evener.v1.Events/ListStreams" => {
                     #[allow(non_camel_case_types)]
                     struct ListStreamsSvc<T: Events>(pub Arc<T>);
@@ -2517,6 +2648,32 @@ pub mod processing_client {
             req.extensions_mut().insert(GrpcMethod::new("evener.v1.Processing", "Work"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Waits until a processor has handled the events of an append. It fails with EV0312 and the cause if one of them is
+        /// set aside, is skipped, or blocks its segment.
+        pub async fn await_handled(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AwaitHandledRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AwaitHandledResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::wire::protobuf::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/evener.v1.Processing/AwaitHandled",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("evener.v1.Processing", "AwaitHandled"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2550,6 +2707,15 @@ pub mod processing_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::WorkRequest>>,
         ) -> std::result::Result<tonic::Response<Self::WorkStream>, tonic::Status>;
+        /// Waits until a processor has handled the events of an append. It fails with EV0312 and the cause if one of them is
+        /// set aside, is skipped, or blocks its segment.
+        async fn await_handled(
+            &self,
+            request: tonic::Request<super::AwaitHandledRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AwaitHandledResponse>,
+            tonic::Status,
+        >;
     }
     /// The handling of events by programs in any language.
     #[derive(Debug)]
@@ -2670,6 +2836,51 @@ pub mod processing_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/evener.v1.Processing/AwaitHandled" => {
+                    #[allow(non_camel_case_types)]
+                    struct AwaitHandledSvc<T: Processing>(pub Arc<T>);
+                    impl<
+                        T: Processing,
+                    > tonic::server::UnaryService<super::AwaitHandledRequest>
+                    for AwaitHandledSvc<T> {
+                        type Response = super::AwaitHandledResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AwaitHandledRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Processing>::await_handled(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AwaitHandledSvc(inner);
+                        let codec = crate::wire::protobuf::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

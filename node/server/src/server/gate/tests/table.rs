@@ -75,6 +75,11 @@ POST /bridges/{name}/report                 | append
 DELETE /bridges/{name}                      | operate
 POST /timers                                | append          | "timers":[{"key":"k","cancel":true}]
 DELETE /timers/{key}                        | append
+GET /events/find                            | read            | "id":"a"
+GET /events/{position}/tree                 | read
+GET /processors/{name}/handled              | read            | "first":0,"next":0
+POST /decisions/find                        | read            | "key":"k"
+POST /test/advance                          |
 GET /dropped-timers                         | read
 GET /timers                                 | read
 POST /cluster/pause-timers                  | operate
@@ -111,6 +116,8 @@ GRPC /evener.v1.Events/SaveSnapshot         |
 GRPC /evener.v1.Events/Erase                |
 GRPC /evener.v1.Events/Head                 | read
 GRPC /evener.v1.Events/Tracked              | read
+GRPC /evener.v1.Events/FindDecision         | read
+GRPC /evener.v1.Processing/AwaitHandled     | read
 GRPC /evener.v1.Processing/Work             | process
 GRPC /umadb.v1.DCB/Read                     | read
 GRPC /umadb.v1.DCB/Subscribe                | read

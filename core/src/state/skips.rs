@@ -1,0 +1,49 @@
+//! Keeps the [`Skips`] of each processor.
+
+use super::State;
+use crate::{
+    id::{FeatureLevel, Position, ProcessorId},
+    letter::SequenceKey,
+    processor::Processor,
+    replay::Span,
+    segment::Segment,
+    skips::{SkippedBy, Skips},
+};
+
+impl State {
+    /// Begins the record of a new processor.
+    pub(super) fn begin_skips(&mut self, id: ProcessorId, start: Position) {
+        if self.level >= FeatureLevel::PROCESSES {
+            self.skips.insert(id, Skips { start, ..Skips::default() });
+        }
+    }
+
+    /// Begins the records of the processors that earlier releases have run.
+    pub(super) fn begin_all_skips(&mut self) {
+        let skips = |it: &Processor| (it.id, Skips { known_from: it.high().unwrap_or_default(), ..Skips::default() });
+        self.skips = self.processors.values().map(skips).collect();
+    }
+
+    /// Records that a processor has passed the events so far under other criteria.
+    pub(super) fn on_criteria_changed(&mut self, id: ProcessorId) {
+        let high = self.processors.get(&id).and_then(Processor::high).unwrap_or_default();
+        self.skips.entry(id).and_modify(|skips| skips.known_from = high);
+    }
+
+    /// Counts and records the skip of one event.
+    pub(super) fn skip(&mut self, id: ProcessorId, sequence: &SequenceKey, position: Position, by: SkippedBy) {
+        let span = Span { from: position, until: position.next(), part: Segment::of_hash(sequence.hash()) };
+        self.processors.get_mut(&id).into_iter().for_each(|processor| processor.skipped += 1);
+        self.skips.entry(id).and_modify(|skips| skips.add(span, by));
+    }
+
+    /// Records a reset, given the processor as it will be.
+    pub(super) fn reset_skips(&mut self, after: &Processor) {
+        let (Some(skips), Some(before)) = (self.skips.get_mut(&after.id), self.processors.get(&after.id)) else {
+            return;
+        };
+        skips.truncate(after.high().unwrap_or_default());
+        let until = after.low().unwrap_or_default();
+        before.token_items().for_each(|it| skips.add(Span { from: it.next, until, part: it.part }, SkippedBy::Reset));
+    }
+}

@@ -1,0 +1,75 @@
+//! Decisions with an idempotency key.
+
+use evener_api::literal::Literal;
+use evener_core::{append::Appended, context};
+
+use super::{OfStream, OfTags, decide_on};
+use crate::{
+    aggregate::{Aggregate, Decide, Decision, DecisionError},
+    api::FindDecision,
+    node::{ContextHandle, DEFAULT, Node},
+};
+
+/// Makes a decision once, however often its request is repeated: see [`Node::idempotent`].
+#[derive(Clone)]
+#[must_use]
+pub struct Idempotent {
+    context: ContextHandle,
+    key: String,
+}
+
+impl Node {
+    /// Gives a decision an idempotency key: `node.idempotent(key).decide(…)`.
+    ///
+    /// If the context has a decision with this key, its result is returned as `repeated`, and the function is not
+    /// called. Of concurrent decisions one is stored, and all return its result. A refusal is not remembered.
+    pub fn idempotent(&self, key: impl Into<String>) -> Idempotent {
+        self.context(DEFAULT).idempotent(key)
+    }
+}
+
+impl ContextHandle {
+    /// Gives a decision an idempotency key as [`Node::idempotent`] does.
+    pub fn idempotent(&self, key: impl Into<String>) -> Idempotent {
+        Idempotent { context: self.clone(), key: key.into() }
+    }
+}
+
+impl Idempotent {
+    /// Decides as [`Node::decide`] does.
+    ///
+    /// # Errors
+    /// Those of [`Node::decide`], and `EV0211` if the key was used for a decision on something else.
+    pub async fn decide<A: Aggregate, D: Decision>(
+        self,
+        stream: impl Into<String>,
+        decide: impl Fn(&A) -> D,
+    ) -> Result<Appended, DecisionError<D::Refusal>> {
+        let stream = stream.into();
+        let (key, basis) = (self.on([stream.clone()]), OfStream::new(context::of(&self.context.name), stream));
+        decide_on(&self.context.node, basis, Some(&key), |basis| decide(basis.state())).await
+    }
+
+    /// Decides as [`Node::decide_by_tags`] does.
+    ///
+    /// # Errors
+    /// Those of [`Node::decide_by_tags`], and `EV0211` if the key was used for a decision on something else.
+    pub async fn decide_by_tags<F: Decide<Shape, N>, Shape, const N: usize>(
+        self,
+        tags: [impl Into<String>; N],
+        decide: F,
+    ) -> Result<Appended, DecisionError<<F::Decision as Decision>::Refusal>> {
+        let tags = tags.map(Into::into);
+        let (key, basis) = (self.on(tags.clone()), OfTags::<F::States, N>::new(context::of(&self.context.name), tags));
+        decide_on(&self.context.node, basis, Some(&key), |basis| decide.decide(basis.states())).await
+    }
+
+    fn on<const N: usize>(&self, names: [String; N]) -> FindDecision {
+        Literal::<FindDecision> {
+            context: Some(self.context.name.clone()),
+            key: self.key.clone(),
+            on: Some(names.into()),
+        }
+        .build()
+    }
+}

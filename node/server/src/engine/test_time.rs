@@ -1,0 +1,100 @@
+//! Skips time on a test node, from one timer to the next, so that handlers react to each as they would in real time.
+
+use std::time::Duration;
+
+use evener_core::{processor::Processor, state::State, time::Timestamp};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    handled::{failed, lacks_worker},
+    local::{ANSWER_WAIT, Engine},
+};
+use crate::{
+    api::{AdvanceTime, AdvancedTime, Answer},
+    codes,
+    error::ApiError,
+    literal::Literal,
+    text::describe::time_text,
+};
+
+/// A failure is final for a test unless it is retried within this time: `test_retry_wait_max`.
+const RETRY_WAIT_MAX_MS: u32 = 2_000;
+/// The most that a node skips in all, which is a century: `test_skip_max`.
+const SKIP_MAX: Duration = Duration::from_secs(36_525 * 86_400);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+impl Answer<AdvanceTime> for Engine {
+    async fn answer(&self, request: &AdvanceTime) -> Result<AdvancedTime, ApiError> {
+        let (begun, cluster) = (Instant::now(), self.cluster());
+        loop {
+            let waits_for = self.advance_once(Duration::from_millis(request.skipped_ms), request.allow_failures)?;
+            if waits_for.is_none() || begun.elapsed() >= ANSWER_WAIT {
+                let (skipped_ms, now) = (Timestamp(0).after(cluster.advanced()).0, time_text(cluster.log_time()));
+                return Ok(Literal::<AdvancedTime> { settled: waits_for.is_none(), skipped_ms, now, waits_for }.build());
+            }
+            cluster.await_progress();
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Engine {
+    /// Skips to the next timer if all is idle. Returns what is left to wait for.
+    fn advance_once(&self, total: Duration, allows_failures: bool) -> Result<Option<String>, ApiError> {
+        let cluster = self.cluster();
+        let Some(turn) = self.test_time().filter(|_| cluster.state().members.len() == 1) else {
+            let error =
+                ApiError::new(&codes::REFUSED_BY_CLUSTER, "only a test node without other members can skip time");
+            return Err(error.hint("start one on an empty directory with `evener serve --bootstrap --test-node`"));
+        };
+        if total > SKIP_MAX {
+            return Err(ApiError::new(&codes::BAD_BODY, "a test node skips at most 100 years (test_skip_max)"));
+        }
+        let _turn = turn.lock();
+        let Some(now) = cluster.time_for_firing() else { return Ok(Some("the node is starting".into())) };
+        let due = {
+            let state = cluster.state();
+            let running = state.processors.values().filter(|it| !it.paused && !it.role.is_released());
+            let busy = running.map(|it| activity(&state, it, allows_failures)).collect::<Result<Vec<_>, _>>()?;
+            let promotion = state.processors.values().any(|it| it.role == evener_core::version::Role::Leaving);
+            if let Some(busy) =
+                busy.into_iter().flatten().next().or(promotion.then(|| "a promotion is under way".into()))
+            {
+                return Ok(Some(busy));
+            }
+            state.timers.first_due().filter(|_| !state.timers.is_paused)
+        };
+        let (wait, left) = (due.map_or(Duration::MAX, |due| due.since(now)), total.saturating_sub(cluster.advanced()));
+        if !wait.min(left).is_zero() {
+            cluster.advance_time(wait.min(left));
+        }
+        Ok((wait <= left).then(|| "timers keep firing".into()))
+    }
+}
+
+/// Returns what a processor has yet to do.
+fn activity(state: &State, processor: &Processor, allows_failures: bool) -> Result<Option<String>, ApiError> {
+    let name = state.address(processor);
+    let fails = |position, cause| if allows_failures { Ok(()) } else { Err(failed(&name, position, cause)) };
+    let is_resetting = state.resets.contains_key(&processor.id) || processor.replay.iter().any(|it| it.awaits_hook());
+    let mut activity = is_resetting.then(|| "is being reset".to_owned());
+    for aside in processor.set_aside.values() {
+        if aside.due().is_some() && (aside.wait_ms <= RETRY_WAIT_MAX_MS || aside.first().attempts == 0) {
+            activity = Some(format!("retries event {}: {}", aside.first().position, aside.cause));
+        } else {
+            fails(aside.first().position, &aside.cause)?;
+        }
+    }
+    let head = state.readable_until(processor);
+    for share in processor.segments.values().filter(|share| share.token.low() < head) {
+        match share.stalled.as_deref() {
+            Some(it) if it.failure.attempt > 0 && (it.failure.last || it.failure.wait_ms > RETRY_WAIT_MAX_MS) => {
+                fails(it.position, &it.failure.cause)?;
+            }
+            Some(it) => activity = Some(format!("is stalled at event {}: {}", it.position, it.failure.cause)),
+            None if lacks_worker(state, processor) => activity = Some("has no worker".into()),
+            None => activity = activity.or_else(|| Some(format!("has yet to pass event {}", share.token.low()))),
+        }
+    }
+    Ok(activity.map(|activity| format!("processor {name} {activity}")))
+}

@@ -1,0 +1,143 @@
+//! Answers the request for the causes and the effects of an event.
+
+mod links;
+mod timers;
+
+use std::collections::BTreeSet;
+
+use evener_cluster::{Cluster, SearchPhase};
+use evener_core::{
+    causation::{self, CORRELATION},
+    id::{ContextId, Position},
+    process::Origin,
+};
+use evener_store::{EventReader, Stored, events::ReadError};
+
+use super::{
+    handling::{handlings, no_event},
+    local::Engine,
+    read,
+};
+use crate::{
+    actors::shown_id,
+    api::{Answer, EventTree, ShowTree, TREE_CAUSES_MAX, TREE_EFFECTS_MAX, TreeEvent, timers::context_of},
+    error::ApiError,
+    literal::Literal,
+    text::describe::time_text,
+};
+
+/// The context that stores an event, and its position there.
+type Place = (ContextId, Position);
+
+/// The search for one tree. It holds few events at a time, and never the lock of the state while it reads.
+struct Search<'s> {
+    cluster: &'s Cluster,
+    events: &'s EventReader,
+    /// Types whose sources are tried for a `causationid`.
+    types: Vec<String>,
+    tree: EventTree,
+    /// The id of each timer's event, and the timer's key.
+    timers: Vec<(String, String)>,
+}
+
+impl Answer<ShowTree> for Engine {
+    async fn answer(&self, request: &ShowTree) -> Result<EventTree, ApiError> {
+        let (context, position) = (context_of(request.context.as_ref()), Position(request.position));
+        let (id, cluster) = (self.event_at(context, position).await?.event.id, self.cluster().clone());
+        let is_merged = cluster.state().is_merged(context);
+        let types = if is_merged { Vec::new() } else { self.some_types(context).await };
+        let search = self.cluster().search(SearchPhase::Start, move |events| {
+            let search = Search { cluster: &cluster, events, types, tree: EventTree::default(), timers: Vec::new() };
+            let place = if is_merged { search.find(context, id, Some(position))? } else { Some((context, position)) };
+            place.map(|place| search.run(place)).transpose()
+        });
+        search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?.ok_or_else(|| no_event(position))
+    }
+}
+
+impl Search<'_> {
+    fn run(mut self, selected: Place) -> Result<EventTree, ReadError> {
+        let chain = self.chain(selected)?;
+        // Users' own ids can form a cycle.
+        let mut seen = BTreeSet::from_iter(chain.iter().copied());
+        let mut waiting = Vec::from_iter(chain.iter().copied().zip((0..chain.len()).rev()));
+        while let Some(((context, position), depth)) = waiting.pop() {
+            let Some(stored) = self.events.get(context, position)? else { continue };
+            let shown = self.describe(context, &stored, depth, (context, position) == selected)?;
+            self.tree.events.push(shown);
+            if depth + 1 >= chain.len() {
+                let room = TREE_EFFECTS_MAX + chain.len() - seen.len();
+                let effects = self.effects(context, &stored, room + 1)?;
+                self.tree.truncated |= effects.len() > room;
+                waiting.extend(
+                    effects.into_iter().take(room).rev().filter(|it| seen.insert(*it)).map(|it| (it, depth + 1)),
+                );
+            }
+        }
+        Ok(self.tree)
+    }
+
+    /// Returns an event and its causes, the first one last.
+    fn chain(&mut self, selected: Place) -> Result<Vec<Place>, ReadError> {
+        let mut chain = vec![selected];
+        while let Some(&(context, position)) = chain.last()
+            && let Some(stored) = self.events.get(context, position)?
+            && let Some(key) = causation::key(&stored.event)
+        {
+            self.tree.missing_cause = Some(match self.cause(context, &stored)? {
+                Some(cause) if chain.contains(&cause) => break,
+                Some(cause) if chain.len() <= TREE_CAUSES_MAX => {
+                    chain.push(cause);
+                    continue;
+                }
+                Some(_) => format!("only the last {TREE_CAUSES_MAX} causes are shown (tree_causes_max)"),
+                None => format!("no event with the id {key} was found"),
+            });
+            break;
+        }
+        Ok(chain)
+    }
+
+    fn describe(
+        &mut self,
+        context: ContextId,
+        stored: &Stored,
+        depth: usize,
+        selected: bool,
+    ) -> Result<TreeEvent, ReadError> {
+        let (event, id, mut readers) = (&stored.event, shown_id(&stored.event), Vec::new());
+        for reader in self.readers(context) {
+            readers
+                .extend(self.events.position_in(reader.context, context, stored.position)?.map(|at| (reader.id, at)));
+        }
+        let mut handling = handlings(&self.cluster.state(), event, readers);
+        handling.retain(|it| it.state != "not-selected");
+        let is_own =
+            |of_timer: &str| id.strip_prefix(of_timer).is_some_and(|rest| rest.is_empty() || rest.starts_with('@'));
+        let timer = self.timers.iter().find(|(of_timer, _)| is_own(of_timer)).map(|(_, key)| key.clone());
+        let timers = self.timers_of(context, stored)?;
+        let shown = Literal::<TreeEvent> {
+            context: self.cluster.state().context_name(context),
+            position: stored.position.0,
+            id,
+            source: event.source.clone(),
+            kind: event.kind.clone(),
+            stream: event.stream.clone(),
+            recorded: time_text(stored.recorded),
+            erased: event.is_erased(),
+            correlation_id: causation::extension(event, CORRELATION).map(text_of),
+            depth: depth as u32,
+            selected,
+            emitted_by: Origin::of(event).map(|origin| origin.processor.to_owned()),
+            timer,
+            handling,
+            timers,
+        };
+        Ok(shown.build())
+    }
+}
+
+/// Returns the value of an extension as text.
+fn text_of(json: &str) -> String {
+    serde_json::from_str(json).unwrap_or_else(|_| json.to_owned())
+}
