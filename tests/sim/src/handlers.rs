@@ -113,7 +113,7 @@ impl HandlerContext {
         recorded
             .into_iter()
             .chain([self.quoting.embedded(), super::managers::embedded(1), super::managers::embedded(2)])
-            .chain([super::lifetimes::embedded()])
+            .chain([super::lifetimes::embedded(), super::requests::embedded()])
             .chain(exactly_once::processors(self.seed, &self.database))
             .collect()
     }

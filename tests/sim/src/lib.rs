@@ -49,6 +49,7 @@ mod lifetimes;
 mod lost_object;
 mod managers;
 mod quoting;
+mod requests;
 mod restores;
 mod retention;
 mod timers;

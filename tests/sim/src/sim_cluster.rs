@@ -92,7 +92,7 @@ impl SimCluster {
         config.capabilities.extend(
             super::managers::VERSIONS
                 .into_iter()
-                .chain([super::lifetimes::NAME])
+                .chain([super::lifetimes::NAME, super::requests::NAME])
                 .filter(|_| super::timers::Timers::are_in(plan))
                 .map(|name| (name.into(), vec![1])),
         );

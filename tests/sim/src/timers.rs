@@ -103,7 +103,8 @@ impl Timers {
         let clients = (0..4).map(|client| self.place_orders(client));
         let manager = Box::pin(managers::feed(&self, rng.derive("manager")));
         let lasting = Box::pin(lifetimes::feed(&self, rng.derive("lifetimes")));
-        tokio::join!(join_all(clients), Box::pin(self.watch_long_timer(rng)), manager, lasting);
+        let requests = Box::pin(super::requests::feed(&self, rng.derive("requests")));
+        tokio::join!(join_all(clients), Box::pin(self.watch_long_timer(rng)), manager, lasting, requests);
         // If most clocks were wrong, a timer may be due in years.
         let horizon = DELAY_MAX + 2 * CLOCK_OFFSET_MAX;
         loop {
@@ -171,6 +172,7 @@ impl Timers {
         let (members, mut found) = (self.cluster.members(), Vec::new());
         for (_, process) in &members {
             found.extend(managers::check(&process.cluster).await.err().map(violation));
+            found.extend(super::requests::check(process).await.err().map(violation));
         }
         let node = &members[0].1.cluster;
         let state = node.state().clone();
