@@ -22,6 +22,7 @@ RUNNERS = {
     "clients/python/tests": "tests/tests/accept/workers.rs",
     "clients/typescript/tests": "tests/tests/accept/workers.rs",
     "deploy/release": "deploy/release/check",
+    "examples/python": "tests/tests/accept/orders.rs",
     "tests/compat": "tests/compat/run",
     "tests/figures": "tests/figures/run",
     "tests/soak": "tests/soak/run",

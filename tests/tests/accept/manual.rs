@@ -184,6 +184,7 @@ async fn the_page_on_erasure_works_when_pasted() {
     );
     paste(&[node.clone(), page("docs/operate/erasure.md")].concat()).await;
     paste(&[node.clone(), page("docs/build/timers.md")].concat()).await;
+    paste(&page("docs/operate/causes.md")).await;
     paste(&[node, page("docs/operate/retention.md"), page("docs/operate/compaction.md")].concat()).await;
 }
 
