@@ -85,6 +85,11 @@ class EventsStub(object):
                 request_serializer=evener_dot_v1_dot_evener__pb2.TrackedRequest.SerializeToString,
                 response_deserializer=evener_dot_v1_dot_evener__pb2.TrackedResponse.FromString,
                 _registered_method=True)
+        self.FindDecision = channel.unary_unary(
+                '/evener.v1.Events/FindDecision',
+                request_serializer=evener_dot_v1_dot_evener__pb2.FindDecisionRequest.SerializeToString,
+                response_deserializer=evener_dot_v1_dot_evener__pb2.FindDecisionResponse.FromString,
+                _registered_method=True)
         self.ListStreams = channel.unary_unary(
                 '/evener.v1.Events/ListStreams',
                 request_serializer=evener_dot_v1_dot_evener__pb2.ListRequest.SerializeToString,
@@ -178,6 +183,14 @@ class EventsServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindDecision(self, request, context):
+        """Looks up the decision with an idempotency key. Call it after each load, before deciding, and after an append that
+        has failed with `CLASS_CONFLICT`. It fails with EV0211 if the key was used for a decision on something else.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListStreams(self, request, context):
         """Lists the streams of a context with their revisions, in the order of the UTF-8 bytes of their names.
         """
@@ -252,6 +265,11 @@ def add_EventsServicer_to_server(servicer, server):
                     servicer.Tracked,
                     request_deserializer=evener_dot_v1_dot_evener__pb2.TrackedRequest.FromString,
                     response_serializer=evener_dot_v1_dot_evener__pb2.TrackedResponse.SerializeToString,
+            ),
+            'FindDecision': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindDecision,
+                    request_deserializer=evener_dot_v1_dot_evener__pb2.FindDecisionRequest.FromString,
+                    response_serializer=evener_dot_v1_dot_evener__pb2.FindDecisionResponse.SerializeToString,
             ),
             'ListStreams': grpc.unary_unary_rpc_method_handler(
                     servicer.ListStreams,
@@ -551,6 +569,33 @@ class Events(object):
             _registered_method=True)
 
     @staticmethod
+    def FindDecision(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/evener.v1.Events/FindDecision',
+            evener_dot_v1_dot_evener__pb2.FindDecisionRequest.SerializeToString,
+            evener_dot_v1_dot_evener__pb2.FindDecisionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def ListStreams(request,
             target,
             options=(),
@@ -647,6 +692,11 @@ class ProcessingStub(object):
                 request_serializer=evener_dot_v1_dot_evener__pb2.WorkRequest.SerializeToString,
                 response_deserializer=evener_dot_v1_dot_evener__pb2.WorkResponse.FromString,
                 _registered_method=True)
+        self.AwaitHandled = channel.unary_unary(
+                '/evener.v1.Processing/AwaitHandled',
+                request_serializer=evener_dot_v1_dot_evener__pb2.AwaitHandledRequest.SerializeToString,
+                response_deserializer=evener_dot_v1_dot_evener__pb2.AwaitHandledResponse.FromString,
+                _registered_method=True)
 
 
 class ProcessingServicer(object):
@@ -667,6 +717,14 @@ class ProcessingServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AwaitHandled(self, request, context):
+        """Waits until a processor has handled the events of an append. It fails with EV0312 and the cause if one of them is
+        set aside, is skipped, or blocks its segment.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ProcessingServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -674,6 +732,11 @@ def add_ProcessingServicer_to_server(servicer, server):
                     servicer.Work,
                     request_deserializer=evener_dot_v1_dot_evener__pb2.WorkRequest.FromString,
                     response_serializer=evener_dot_v1_dot_evener__pb2.WorkResponse.SerializeToString,
+            ),
+            'AwaitHandled': grpc.unary_unary_rpc_method_handler(
+                    servicer.AwaitHandled,
+                    request_deserializer=evener_dot_v1_dot_evener__pb2.AwaitHandledRequest.FromString,
+                    response_serializer=evener_dot_v1_dot_evener__pb2.AwaitHandledResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -704,6 +767,33 @@ class Processing(object):
             '/evener.v1.Processing/Work',
             evener_dot_v1_dot_evener__pb2.WorkRequest.SerializeToString,
             evener_dot_v1_dot_evener__pb2.WorkResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AwaitHandled(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/evener.v1.Processing/AwaitHandled',
+            evener_dot_v1_dot_evener__pb2.AwaitHandledRequest.SerializeToString,
+            evener_dot_v1_dot_evener__pb2.AwaitHandledResponse.FromString,
             options,
             channel_credentials,
             insecure,
