@@ -47,6 +47,7 @@ UNAUTHORIZED = "EV0700"
 #: The statuses of a call whose connection has failed.
 BROKEN = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "INTERNAL", "UNKNOWN")
 PORT_HINT = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751"
+UNANSWERED_HINT = "the node may be down or busy, or its cluster may have no majority; run `evener doctor`"
 
 
 class Channels:
@@ -121,7 +122,7 @@ class Server:
         message = f"no answer from {self.address}: {details}"
         if was_sent:
             self.was_reached = True
-            return failure("EV0401", "unknown", message, PORT_HINT)
+            return failure("EV0401", "unknown", message, UNANSWERED_HINT)
         if handshake := handshake_failure(details):
             self.handshake_failed = True
             return failure(handshake[0], "unauthorized", message, handshake[1])
