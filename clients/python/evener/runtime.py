@@ -15,11 +15,13 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any
+from typing import Any, TypeVar
 
 log = logging.getLogger("evener")
 
+T = TypeVar("T")
 Job = Callable[[], Awaitable[object]]
 
 #: Whether the code runs in a job, so that it must not wait for the worker to end.
@@ -95,10 +97,12 @@ class Threads(Runtime):
         super().__init__()
         self._jobs: queue.SimpleQueue[Callable[[], Any] | None] = queue.SimpleQueue()
         self._idle = threading.Semaphore(0)
+        #: Runs the result of an `async` function to its end.
+        self.wait_for: Callable[[Any], Any] = lambda result: asyncio.run(resolved(result))
 
     async def call(self, function: Callable[[Any], Any], argument: Any) -> Any:
         result = function(argument)
-        return asyncio.run(resolved(result)) if inspect.isawaitable(result) else result
+        return self.wait_for(result) if inspect.isawaitable(result) else result
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -181,3 +185,20 @@ class Loop(Runtime):
 async def resolved(result: Any) -> Any:
     """Returns the result of a function that may be `async`."""
     return await result if inspect.isawaitable(result) else result
+
+
+def in_thread(function: Callable[[], T]) -> Future[T]:
+    """Calls a function in a thread that does not keep the process alive."""
+    ended: Future[T] = Future()
+    ended.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            result = function()
+        except BaseException as error:
+            ended.set_exception(error)
+        else:
+            ended.set_result(result)
+
+    threading.Thread(target=run, name="evener-worker", daemon=True).start()
+    return ended

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from copy import deepcopy
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, Generic
@@ -63,7 +63,7 @@ class Invocation:
 
     # These are not fields, so that a delivery can still be compared, copied and pickled as data.
     _lease = Lease()
-    #: With a `database`, the driver's connection. Its transaction is committed with the progress, if the call returns.
+    #: With a `database`, its connection or SQLAlchemy session. It is committed with the progress, if the call returns.
     transaction: Any = None
 
     @property
@@ -245,6 +245,8 @@ class Component:
 
 #: A function of a `Delivery`, of a `Process` or of a `Batch`; or components.
 Handler = Callable[[Delivery], Any] | Callable[[Process[Any]], Any] | Callable[[Batch], Any] | list[Component]
+#: A function of what a handler gets, which returns a context manager for the handler's call.
+Wrap = Callable[[Any], AbstractContextManager[Any] | AbstractAsyncContextManager[Any]]
 
 
 def _seconds(name: str, value: float) -> float:

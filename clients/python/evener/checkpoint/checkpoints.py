@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from ..lease import Lease
@@ -12,7 +12,7 @@ from ..runtime import Runtime
 from ..v1 import evener_pb2 as pb
 from ..work import Cancelled, Retry, SetAside, Skip, Unavailable
 from . import tables
-from .driver import IDLE_TIMEOUT, Driver
+from .driver import IDLE_TIMEOUT, Driver, HandlerCall
 from .failures import LockConflict, OutcomeUnknown, conflict_in, is_read_only, state_of
 from .transaction import Transaction
 
@@ -43,7 +43,7 @@ class Checkpoints:
         processor: str,
         save: Any,
         lease: Lease,
-        calls: Sequence[Callable[[Any], Awaitable[None]]],
+        calls: Sequence[HandlerCall],
         is_shared: bool,
     ) -> None:
         """Calls handlers with a connection, and commits their writes together with the progress."""
@@ -56,7 +56,7 @@ class Checkpoints:
                 if lease.is_cancelled():
                     raise Unavailable(f"cancelled before the handler began: {lease.reason}", after=None)
                 try:
-                    await (transaction.share(calls) if is_shared else calls[0](transaction.connection))
+                    await transaction.call(calls, is_shared=is_shared)
                 except Exception as error:
                     if not isinstance(error, (SetAside, Skip, Unavailable)) and not lease.is_cancelled():
                         await self._check_database(transaction, error)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from importlib import import_module
 from typing import Any
@@ -18,9 +19,15 @@ IDLE_TIMEOUT = 10
 
 _IDLE = "'idle_in_transaction_session_timeout'"
 #: A commit runs the query of such a cursor, and so fails.
-_GUARD = "DECLARE evener_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit')"
+GUARD = "DECLARE evener_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit')"
+UNGUARD = "CLOSE evener_guard"
 #: The connections that are known to have no pooler in front of their server.
 _direct: WeakSet[Any] = WeakSet()
+
+#: Sends the writes that an ORM has held back, and raises an error if they cannot be committed.
+Flush = Callable[[], Awaitable[None]]
+#: Calls a handler with its `transaction`.
+HandlerCall = Callable[[Any, Flush | None], Awaitable[None]]
 
 
 @dataclass(frozen=True)
@@ -68,6 +75,16 @@ class Session(ABC):
     connection: Any
     #: The latest error of a statement on PostgreSQL, even if the handler has caught it.
     error: BaseException | None = None
+    #: Whether commits are refused even if no other event shares the transaction.
+    is_always_guarded = False
+
+    async def call(self, call: HandlerCall) -> None:
+        """Calls one handler."""
+        await call(self.connection, None)
+
+    async def finish(self) -> None:
+        """Cleans up in the transaction's own job, after its last handler. An `abort` may still be under way."""
+        return
 
     def note(self, error: BaseException | None) -> None:
         """Keeps an error of the server, unless it only follows from an earlier one."""
@@ -89,7 +106,7 @@ class Session(ABC):
 
     async def refuse_commits(self) -> None:
         """Makes a commit of this transaction fail."""
-        await self.execute(_GUARD)
+        await self.execute(GUARD)
 
     async def check_shared(self) -> None:
         """Raises an error if the transaction has failed or ended since `refuse_commits`."""
@@ -97,7 +114,7 @@ class Session(ABC):
 
     async def allow_commits(self) -> None:
         """Undoes `refuse_commits`. Raises an error if the transaction is another one."""
-        await self.execute("CLOSE evener_guard")
+        await self.execute(UNGUARD)
 
     @abstractmethod
     async def begin(self, statements: str) -> None:
@@ -138,6 +155,11 @@ class Driver(ABC):
     @abstractmethod
     async def close(self) -> None:
         """Closes the connections that it has opened itself."""
+
+
+def named(parameters: tuple[object, ...]) -> dict[str, object]:
+    """Returns parameters by name, for a driver to which `$1` is a name."""
+    return {str(number): value for number, value in enumerate(parameters, 1)}
 
 
 def require(module: str) -> Any:

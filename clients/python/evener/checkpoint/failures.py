@@ -31,8 +31,8 @@ def is_read_only(error: BaseException | None) -> bool:
 
 
 def state_of(error: BaseException | None) -> str | None:
-    """Returns the SQLSTATE of an error of psycopg or asyncpg."""
-    return getattr(error, "sqlstate", None)
+    """Returns the SQLSTATE of an error of psycopg, asyncpg or psycopg2."""
+    return getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
 
 
 def _is_conflict(error: BaseException) -> bool:

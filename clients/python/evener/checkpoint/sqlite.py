@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,13 +11,15 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from ..runtime import Runtime, resolved
-from .driver import SQLITE, Driver, Session, require
+from .driver import SQLITE, Driver, Session, named, require
 
 if TYPE_CHECKING:
     import sqlite3
 
 #: How long a statement or a commit waits for other processes, in milliseconds.
 BUSY_TIMEOUT_MS = 5000
+#: How long an abort waits for a handler to leave its connection, in seconds.
+LEAVE_WAIT = 1.0
 ENDS_TRANSACTION = "a handler must not end its transaction, as {} does; the worker commits it. Savepoints are allowed"
 
 
@@ -29,6 +32,24 @@ class Sqlite:
 
     path: str | os.PathLike[str]
     setup: Callable[[sqlite3.Connection], object] | None = None
+
+
+class Occupancy:
+    """The use of a connection by the thread that creates this.
+
+    If two threads use one connection, a callback such as the authorizer can deadlock them over SQLite's mutex and the
+    GIL. So an abort makes the handler's next statement fail, and waits. A handler that stays is busy elsewhere.
+    """
+
+    def __init__(self) -> None:
+        self._thread, self._ended = threading.get_ident(), threading.Event()
+
+    def end(self) -> None:
+        self._ended.set()
+
+    def wait(self) -> None:
+        if threading.get_ident() != self._thread:
+            self._ended.wait(LEAVE_WAIT)
 
 
 class SqliteDriver(Driver):
@@ -69,7 +90,7 @@ class SqliteDriver(Driver):
 class _Session(Session):
     def __init__(self, driver: SqliteDriver, limit: float):
         self._driver, self.connection, self._limit = driver, driver.connection, limit
-        self._inner = driver.inner
+        self._inner, self._occupancy = driver.inner, Occupancy()
 
     async def begin(self, statements: str) -> None:
         await self.execute(f"PRAGMA busy_timeout = {max(round((self._limit - time.monotonic()) * 1000), 1)}")
@@ -80,7 +101,7 @@ class _Session(Session):
             await self.execute(statements)
 
     async def execute(self, sql: str, *parameters: object) -> int:
-        cursor = await resolved(self.connection.execute(sql, _named(parameters)))
+        cursor = await resolved(self.connection.execute(sql, named(parameters)))
         count = int(cursor.rowcount)
         # A pragma returns a row, and a statement that is not finished would prevent the commit.
         if cursor.description is not None:
@@ -88,7 +109,7 @@ class _Session(Session):
         return count
 
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:
-        cursor = await resolved(self.connection.execute(sql, _named(parameters)))
+        cursor = await resolved(self.connection.execute(sql, named(parameters)))
         # The program may have chosen another one.
         cursor.row_factory = None
         return list(await resolved(cursor.fetchall()))
@@ -116,8 +137,14 @@ class _Session(Session):
     async def release(self) -> None:
         self._driver.turn.release()
 
+    async def finish(self) -> None:
+        self._occupancy.end()
+
     async def abort(self) -> None:
         try:
+            self._inner.execute = self._inner.executemany = self._inner.cursor = _refuse
+            self._occupancy.wait()
+            del self._inner.execute, self._inner.executemany, self._inner.cursor
             # Without the pragma, each later statement of the handler would be committed by itself.
             with suppress(Exception):
                 await self.execute("PRAGMA query_only = ON")
@@ -130,9 +157,8 @@ class _Session(Session):
             await self.release()
 
 
-def _named(parameters: tuple[object, ...]) -> dict[str, object]:
-    """Returns parameters by name, since `$1` is a name to SQLite."""
-    return {str(number): value for number, value in enumerate(parameters, 1)}
+def _refuse(*_: object) -> None:
+    raise ConnectionAbortedError("the handler is cancelled, and has lost its transaction")
 
 
 def _connection_class(setup: Callable[[sqlite3.Connection], object] | None) -> type:

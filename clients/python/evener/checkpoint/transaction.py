@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
 from ..runtime import Runtime
-from .driver import Dialect, Session
+from .driver import Dialect, HandlerCall, Session
 from .failures import ALREADY_FAILED, conflict_in, is_read_only, state_of
 
 T = TypeVar("T")
@@ -21,7 +21,7 @@ class Transaction:
     """A session whose own statements have a deadline. Those of handlers have none."""
 
     def __init__(self, session: Session, dialect: Dialect, runtime: Runtime):
-        self.connection, self.dialect = session.connection, dialect
+        self.dialect = dialect
         self._session, self._runtime = session, runtime
         self._lock, self._is_held = threading.Lock(), True
         self._deadline: float | None = None
@@ -43,14 +43,16 @@ class Transaction:
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:
         return await self._run(self._session.fetch, sql, *parameters)
 
-    async def share(self, calls: Sequence[Callable[[Any], Awaitable[None]]]) -> None:
-        """Calls the handlers of several events. A mistake of one must not commit or undo the writes of the others."""
+    async def call(self, calls: Sequence[HandlerCall], *, is_shared: bool) -> None:
+        """Calls the handlers of its events. A mistake of one must not commit or undo the writes of the others."""
+        if not is_shared and not self._session.is_always_guarded:
+            return await self._session.call(calls[0])
         await self._run(self._session.refuse_commits)
         limit = time.monotonic() + SHARED_CALLS_TIME_MAX
         for call in calls:
             if time.monotonic() > limit:
                 raise RuntimeError("a shared transaction has taken too long")
-            await call(self.connection)
+            await self._session.call(call)
             await self._run(self._session.check_shared)
         await self._run(self._session.allow_commits)
 
@@ -86,8 +88,11 @@ class Transaction:
             # Closing the connection undoes the transaction, too.
             pass
         finally:
-            if self._give_up():
-                await (self._session.release() if self._is_reusable else self._session.abort())
+            try:
+                if self._give_up():
+                    await (self._session.release() if self._is_reusable else self._session.abort())
+            finally:
+                await self._session.finish()
 
     def abort(self, why: str) -> None:
         """Undoes it and frees its locks, without waiting for its handler."""

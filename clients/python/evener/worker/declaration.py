@@ -56,6 +56,8 @@ class Declaration:
         """Logs what a node says about the declaration."""
         notes = list(accepted.notes)
         if was_sent and not accepted.deadlines:
+            if "emit_to" in self._fields:
+                raise RuntimeError("a node is too old for `emit_to`, and would emit to the wrong context; upgrade it")
             notes.append(f"a node is too old to check the declared {', '.join(self._fields)}; upgrade it")
         with self._lock:
             self._was_accepted = True

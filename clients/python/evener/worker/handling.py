@@ -14,6 +14,7 @@ from typing import Any
 
 from ..calls import timer_change
 from ..checkpoint.checkpoints import Checkpoints
+from ..checkpoint.driver import Flush
 from ..checkpoint.failures import LockConflict, OutcomeUnknown
 from ..error import EvenerError
 from ..event import Event
@@ -37,6 +38,7 @@ from . import cause
 from .program import Part, Program
 from .state import Load, load_state
 from .upgrade import needs_upgrade
+from .wrapping import call_wrapped
 
 log = logging.getLogger("evener")
 
@@ -77,6 +79,7 @@ class _Task:
     #: The hashes of its sequences. A hook has none, and a node of an earlier version sends none.
     sequences: frozenset[int] = frozenset()
     component: str = ""
+    attempt: int = 0
     #: Whether it has several events that share a transaction. After a failure, the node sends each alone.
     is_shared: bool = False
     has_ended: bool = False
@@ -107,7 +110,7 @@ class Handling:
 
         name = f"the handler of the {'batch' if delivery.following else 'event'} at position {position}"
         lease = Lease(delivery.deadline_ms, extend if stream.has_deadlines else None)
-        task = _Task(stream, number, name, lease, delivery.segment)
+        task = _Task(stream, number, name, lease, delivery.segment, attempt=delivery.attempt)
         task.sequences, task.component = frozenset(delivery.sequence), delivery.component
         self._start(task, partial(self._handle, task, delivery))
 
@@ -247,14 +250,22 @@ class Handling:
         def report() -> None:
             log.warning("%s is cancelled: %s", task.name, lease.reason)
 
-        async def call(argument: Invocation, transaction: Any) -> None:
-            vars(argument).update(_lease=lease, transaction=transaction)
+        async def handle(argument: Invocation, flush: Flush | None) -> None:
             if function is not None:
                 with lease.on_cancel(report):
                     await self._runtime.call(function, argument)
             # A handler that is cancelled may return without having done its work.
             if lease.is_cancelled():
                 raise Cancelled(lease.reason)
+            if flush is not None:
+                await flush()
+
+        async def call(argument: Invocation, transaction: Any, flush: Flush | None) -> None:
+            vars(argument).update(_lease=lease, transaction=transaction)
+            if self._program.wrap is None or function is None or task.is_hook:
+                await handle(argument, flush)
+            else:
+                await call_wrapped(self._program.wrap, argument, partial(handle, argument, flush), self._runtime)
             if transaction is not None and isinstance(argument, Delivery) and (argument.emitted or argument.timers):
                 raise SetAside(EMITS_WITH_DATABASE)
 
@@ -263,7 +274,7 @@ class Handling:
             await self._checkpoints.transact(task.stream.processor, message.save, lease, calls, task.is_shared)
         else:
             for argument in arguments:
-                await call(argument, None)
+                await call(argument, None, None)
 
     async def _sequence_of(self, part: Part, stored: Any) -> str:
         assert part.function is not None, "a node asks only for a function that was offered"
@@ -297,7 +308,7 @@ def _handled(stream: Stream, delivery: Delivery | None) -> Any:
     # The number of the delivery is still to be added.
     if (size := answer.ByteSize() + 11) > ANSWER_BYTES_MAX:
         why = f"the handler emitted {size} bytes of events, which is more than a node accepts"
-        log.error("%s; its event is retried", why)
+        log.error("%s; its attempt fails", why)
         raise Retry(why)
     return answer
 
@@ -319,8 +330,11 @@ def _failed(task: _Task, error: BaseException) -> Any:
     else:
         if task.is_shared:
             log.warning("%s failed, so each is repeated alone: %r", task.name, error)
-        else:
+        elif task.is_hook:
             log.error("%s failed, and is retried", task.name, exc_info=error)
+        else:
+            # Only the node knows whether another attempt follows.
+            log.error("%s failed in attempt %d", task.name, task.attempt, exc_info=error)
         return pb.Answer(verdict=verdicts.VERDICT_RETRY, cause=cause.with_trace(error))
     answer = pb.Answer(verdict=verdicts.VERDICT_RETRY if task.is_hook else verdict, cause=cause.cut(str(error)))
     if isinstance(error, (Retry, Unavailable)) and error.after is not None:

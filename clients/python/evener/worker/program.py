@@ -8,7 +8,7 @@ from typing import Any
 from ..aggregates import AggregateType
 from ..event import Event
 from ..typed import Classes, Types, type_names
-from ..work import Component, Handler, Reset, Sequencing, Unavailable
+from ..work import Component, Handler, Reset, Sequencing, Unavailable, Wrap
 
 #: The most events of a batch that a node allows.
 BATCH_EVENTS_MAX = 256
@@ -62,8 +62,9 @@ class Program:
         aggregate: type | None,
         before_replay: Hook | None,
         after_replay: Hook | None,
+        wrap: Wrap | None = None,
     ):
-        self.before_replay, self.after_replay = before_replay, after_replay
+        self.before_replay, self.after_replay, self.wrap = before_replay, after_replay, wrap
         self.has_hooks = before_replay is not None or after_replay is not None
         if not isinstance(handler, list):
             handler = [Component("", handler, types=types, batch=batch, sequencing=sequencing, aggregate=aggregate)]

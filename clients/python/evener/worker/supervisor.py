@@ -15,7 +15,7 @@ from functools import partial
 
 from ..checkpoint.checkpoints import Checkpoints
 from ..checkpoint.database import Database, driver_of
-from ..runtime import Runtime, is_in_job
+from ..runtime import Runtime, in_thread, is_in_job
 from ..servers import Servers
 from ..v1 import evener_pb2 as pb
 from . import signals
@@ -24,6 +24,7 @@ from .declaration import Declaration
 from .handling import POLL_INTERVAL, Handling
 from .program import Program
 from .state import Load
+from .wrapping import check_wrap
 
 log = logging.getLogger("evener")
 
@@ -58,6 +59,8 @@ class Worker:
                 "a processor cannot have both an `aggregate` and a `database`, because the log and the database do not "
                 "commit together; use a processor for each"
             )
+        if program.wrap is not None:
+            check_wrap(program.wrap, runtime)
         parts = program.parts.values()
         offer = pb.Offer(
             processor=declaration.name,
@@ -111,7 +114,7 @@ class Worker:
                 await ended
 
     def _supervise(self, listener: signals.Listener) -> None:
-        connections = [_in_thread(partial(connection.run, self._stop)) for connection in self._connections]
+        connections = [in_thread(partial(connection.run, self._stop)) for connection in self._connections]
         stopping_checks = 0
         while not all(connection.done() for connection in connections):
             # After an error the other connections end, too.
@@ -156,7 +159,7 @@ class Running:
 
     def start(self, supervise: Callable[[], None], stop: threading.Event) -> Future[None]:
         """Starts a worker, and returns its end."""
-        ended = _in_thread(supervise)
+        ended = in_thread(supervise)
         self._stops[ended] = stop
         ended.add_done_callback(self._stops.pop)
         return ended
@@ -173,20 +176,3 @@ def _wait(ended: Future[None]) -> None:
     # Python runs signal handlers in the main thread, which does not wake if another thread has received the signal.
     while not ended.done():
         wait([ended], CHECK_INTERVAL)
-
-
-def _in_thread(function: Callable[[], None]) -> Future[None]:
-    """Calls a function in a thread that does not keep the process alive."""
-    ended: Future[None] = Future()
-    ended.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            function()
-        except BaseException as error:
-            ended.set_exception(error)
-        else:
-            ended.set_result(None)
-
-    threading.Thread(target=run, name="evener-worker", daemon=True).start()
-    return ended

@@ -1,0 +1,187 @@
+"""The driver's connection beneath that of an ORM.
+
+The worker's own statements bypass the ORM, so that they have the driver's errors, and are never prepared under a name,
+which would fail behind a pooler.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+import sys
+from abc import ABC, abstractmethod
+from contextlib import suppress
+from importlib import import_module
+from typing import Any
+
+from ..runtime import resolved
+from .driver import GUARD, UNGUARD, named
+
+#: Makes PostgreSQL 14 or later end a running statement once its connection is closed. A request to cancel it would need
+#: another connection, for which psycopg2 has no timeout.
+_WATCH = (
+    "SELECT set_config('client_connection_check_interval', '250ms', true) "
+    "WHERE current_setting('client_connection_check_interval', true) = '0' AND version() LIKE '%linux%'"
+)
+#: libpq's status of a connection without a transaction.
+_IDLE = 0
+AUTOCOMMIT = "the connection commits each statement by itself; give the worker an engine without autocommit"
+
+
+class Native(ABC):
+    """A connection that is borrowed for one transaction. The methods with a body are those for PostgreSQL."""
+
+    def __init__(self, connection: Any):
+        self._connection = connection
+
+    async def begin(self, statements: str) -> None:
+        """Runs the first statements of the transaction that the ORM has begun."""
+        await self.run(f"{statements}; {_WATCH}")
+        if self.is_idle():
+            raise RuntimeError(AUTOCOMMIT)
+
+    async def guard(self, *, is_on: bool) -> None:
+        """Makes a commit fail, or allows it again."""
+        await self.run(GUARD if is_on else UNGUARD)
+
+    async def close(self) -> None:
+        """Closes it. No handler may use it any longer."""
+        await resolved(self._connection.close())
+
+    async def give_back(self) -> None:
+        """Undoes what borrowing it has changed."""
+        return
+
+    @abstractmethod
+    async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
+        """Runs a statement, and returns its rows, or else how many it has changed."""
+
+    @abstractmethod
+    def is_idle(self) -> bool:
+        """Returns whether it works, but has no transaction."""
+
+    @abstractmethod
+    def is_lost(self) -> bool:
+        """Returns whether it is known to be broken."""
+
+    @abstractmethod
+    async def sever(self) -> None:
+        """Undoes the transaction and prevents further writes, even while a handler uses it."""
+
+
+class Psycopg(Native):
+    """A connection of psycopg 3, blocking or with asyncio."""
+
+    def __init__(self, connection: Any):
+        super().__init__(connection)
+        # The ORM may close the connection at any time, and its descriptor may then become that of another one.
+        self._socket = socket.socket(fileno=os.dup(connection.fileno()))
+
+    async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
+        if parameters:
+            sql = re.sub(r"\$(\d+)", r"%(\1)s", sql.replace("%", "%%"))
+        cursor = self._cursor()
+        await resolved(cursor.execute(sql, named(parameters) or None))
+        return await resolved(cursor.fetchall()) if has_rows else cursor.rowcount
+
+    def is_idle(self) -> bool:
+        return not self.is_lost() and self._connection.info.transaction_status == _IDLE
+
+    def is_lost(self) -> bool:
+        return bool(self._connection.closed)
+
+    async def sever(self) -> None:
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+
+    async def give_back(self) -> None:
+        self._socket.close()
+
+    def _cursor(self) -> Any:
+        psycopg = import_module("psycopg")
+        is_async = isinstance(self._connection, psycopg.AsyncConnection)
+        kind = psycopg.AsyncClientCursor if is_async else psycopg.ClientCursor
+        return kind(self._connection, row_factory=psycopg.rows.tuple_row)
+
+
+class Psycopg2(Psycopg):
+    """A connection of psycopg2."""
+
+    def _cursor(self) -> Any:
+        return self._connection.cursor(cursor_factory=import_module("psycopg2.extensions").cursor)
+
+
+class Asyncpg(Native):
+    """A connection of asyncpg."""
+
+    async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
+        if parameters or has_rows:
+            statement = await self._connection.prepare(sql, name="")
+            rows, status = await statement.fetch(*parameters), statement.get_statusmsg()
+        else:
+            rows, status = [], await self._connection.execute(sql)
+        count = status.rpartition(" ")[2]
+        return [tuple(row) for row in rows] if has_rows else int(count) if count.isdigit() else 0
+
+    def is_idle(self) -> bool:
+        return not self.is_lost() and not self._connection.is_in_transaction()
+
+    def is_lost(self) -> bool:
+        return bool(self._connection.is_closed())
+
+    async def sever(self) -> None:
+        self._connection.terminate()
+
+
+class Sqlite3(Native):
+    """A connection of sqlite3 or aiosqlite."""
+
+    _is_guarded = False
+
+    async def begin(self, statements: str) -> None:
+        # In this mode of Python 3.12, `commit()` does nothing. aiosqlite does not show it.
+        if getattr(self._connection, "autocommit", None) is True:
+            raise RuntimeError(AUTOCOMMIT)
+        # The ORM's transaction, if it has sent one, would fail if another one writes between its reads and its writes.
+        if not self.is_idle():
+            await self.run("COMMIT")
+        await self.run("BEGIN IMMEDIATE")
+        await self.run(statements)
+
+    async def guard(self, *, is_on: bool) -> None:
+        sqlite3 = import_module("sqlite3")
+
+        def authorize(action: int, detail: str | None, *_: object) -> int:
+            is_refused = is_on and (action, detail) == (sqlite3.SQLITE_TRANSACTION, "COMMIT")
+            return int(sqlite3.SQLITE_DENY if is_refused else sqlite3.SQLITE_OK)
+
+        self._is_guarded = is_on
+        # Python 3.10 cannot remove an authorizer.
+        await resolved(self._connection.set_authorizer(authorize if is_on or sys.version_info < (3, 11) else None))
+
+    async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
+        cursor = await resolved(self._connection.execute(sql, named(parameters)))
+        cursor.row_factory = None
+        result = await resolved(cursor.fetchall()) if has_rows else cursor.rowcount
+        await resolved(cursor.close())
+        return result
+
+    def is_idle(self) -> bool:
+        return not self._connection.in_transaction
+
+    def is_lost(self) -> bool:
+        return False
+
+    async def sever(self) -> None:
+        with suppress(Exception):
+            # The empty statement waits for a running one. The others must not call back: a handler may fetch rows.
+            await self.run("")
+            await self.give_back()
+            # Without the pragma, each later statement of the handler could be committed by itself.
+            await self.run("PRAGMA query_only = ON")
+            await self.run("ROLLBACK")
+
+    async def give_back(self) -> None:
+        if self._is_guarded:
+            await self.guard(is_on=False)
