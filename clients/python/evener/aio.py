@@ -23,12 +23,13 @@ from .checkpoint.database import Database
 from .client import Client
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision, State
 from .error import EvenerError
+from .handled import HANDLED_TIMEOUT, HandledWait
 from .listing import Entry, ListedStream, ListedType, Listing
 from .reading import AsyncReading, Cursor, Erased, Reader
 from .runtime import Loop, resolved
 from .servers import Attempts, Channels, answer_timeout
 from .typed import Types
-from .work import Handler, Reset, Sequencing
+from .work import Handler, Reset, Sequencing, Wrap
 from .worker.declaration import Declaration
 from .worker.handling import POLL_INTERVAL
 from .worker.program import Program
@@ -81,12 +82,15 @@ class AsyncClient(Reader[AsyncReading]):
         erased: Erased = "fail",
         context: str = "default",
         attempts: int = DECISION_ATTEMPTS_MAX,
+        idempotency_key: str | UUID | None = None,
     ) -> Appended:
         """Reads, decides and appends, and repeats that after a conflict. See `Client.decide`."""
         basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
-        decision = Decision(basis, attempts)
+        decision = Decision(basis, attempts, idempotency_key)
         while True:
             await self._update(basis)
+            if decision.lookup and (first := await self._call(decision.lookup, None)):
+                return first
             if decision.is_due():
                 with decision.attempt():
                     decision.decided(await resolved(decide(basis.copy())))
@@ -96,6 +100,8 @@ class AsyncClient(Reader[AsyncReading]):
             try:
                 appended = decision.unchanged() if call is None else await self._call(call, None)
             except EvenerError as error:
+                if error.is_conflict and decision.lookup and (first := await self._call(decision.lookup, None)):
+                    return first
                 await asyncio.sleep(decision.failed(error))
             else:
                 await self._save_snapshot(basis)
@@ -148,6 +154,15 @@ class AsyncClient(Reader[AsyncReading]):
         """Lists event types with their counts. See `Client.streams`."""
         return self._list(listing.types(prefix, after, context), timeout)
 
+    async def handled(
+        self, processor: str, appended: Appended, *, context: str = "default", timeout: float = HANDLED_TIMEOUT
+    ) -> None:
+        """Waits until a processor has handled the events of an append. See `Client.handled`."""
+        wait = HandledWait(processor, appended, context, timeout)
+        while not wait.is_handled:
+            with wait.attempt() as (call, left):
+                await self._call(call, left)
+
     async def caught_up(
         self, processor: str, *, position: int | None = None, timeout: float = CAUGHT_UP_TIMEOUT
     ) -> Processor:
@@ -179,12 +194,13 @@ class AsyncClient(Reader[AsyncReading]):
         worker: str | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
         after_replay: Callable[[Reset], Any] | None = None,
+        wrap: Wrap | None = None,
     ) -> None:
         """Handles the events of a processor on this event loop. See `Client.work`.
 
         It also ends when its task is cancelled, and then waits for the handlers that are running.
         """
-        program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay)
+        program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
         program.shares_transactions &= not transaction_per_event
         declaration = Declaration(self._blocking.admin, processor, create, program)
         working = Worker(

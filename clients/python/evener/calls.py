@@ -23,7 +23,13 @@ T = TypeVar("T")
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 MILLISECOND = timedelta(milliseconds=1)
 #: The methods that a node of an earlier release does not know, and the features that they belong to.
-FEATURES = {"AppendWithTimers": "timers", "ListStreams": "a list of streams", "ListTypes": "a list of event types"}
+FEATURES = {
+    "AppendWithTimers": "timers",
+    "AwaitHandled": "the wait `handled`",
+    "FindDecision": "idempotency keys",
+    "ListStreams": "a list of streams",
+    "ListTypes": "a list of event types",
+}
 #: What a node without recurring timers says about one, since it sees a timer that is never due.
 NOT_DUE = "it needs an `event` and either `in_ms` or `at_ms`"
 
@@ -49,7 +55,7 @@ class Appended:
 
 @dataclass(frozen=True)
 class Call(Generic[T]):
-    """A method of the service `Events`, its request, and the function that converts its answer."""
+    """A method of a service, its request, and the function that converts its answer."""
 
     method: str
     request: Any

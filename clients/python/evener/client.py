@@ -23,12 +23,13 @@ from .checkpoint.database import Database
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision, State
 from .error import EvenerError
 from .event import Event as Event  # Programs for earlier releases may import it from here.
+from .handled import HANDLED_TIMEOUT, HandledWait
 from .listing import Entry, ListedStream, ListedType, Listing
 from .reading import Cursor, Erased, Reader, Reading
 from .runtime import Threads
 from .servers import Attempts, Servers, answer_timeout
 from .typed import Types
-from .work import Handler, Reset, Sequencing
+from .work import Handler, Reset, Sequencing, Wrap
 from .worker.declaration import Declaration
 from .worker.handling import POLL_INTERVAL
 from .worker.program import Program
@@ -95,6 +96,7 @@ class Client(Reader[Reading]):
         erased: Erased = "fail",
         context: str = "default",
         attempts: int = DECISION_ATTEMPTS_MAX,
+        idempotency_key: str | UUID | None = None,
     ) -> Appended:
         """Calls a function with the events of a stream, or those that match, and appends the events that it returns.
 
@@ -102,11 +104,16 @@ class Client(Reader[Reading]):
         function gets that state instead of the events. `erased` is the option of `read`.
 
         The function may return `Timer`s among its events, or alone.
+
+        If a decision with the same `idempotency_key` is stored, its result is returned with `already_stored`, and the
+        function is not called. A refusal or an empty decision stores nothing, so its repetition is decided again.
         """
         basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
-        decision = Decision(basis, attempts)
+        decision = Decision(basis, attempts, idempotency_key)
         while True:
             self._update(basis)
+            if decision.lookup and (first := self._call(decision.lookup, None)):
+                return first
             if decision.is_due():
                 with decision.attempt():
                     decision.decided(decide(basis.copy()))
@@ -116,6 +123,8 @@ class Client(Reader[Reading]):
             try:
                 appended = decision.unchanged() if call is None else self._call(call, None)
             except EvenerError as error:
+                if error.is_conflict and decision.lookup and (first := self._call(decision.lookup, None)):
+                    return first
                 time.sleep(decision.failed(error))
             else:
                 self._save_snapshot(basis)
@@ -171,6 +180,18 @@ class Client(Reader[Reading]):
         """Lists event types with their counts, as `streams` lists streams."""
         return self._list(listing.types(prefix, after, context), timeout)
 
+    def handled(
+        self, processor: str, appended: Appended, *, context: str = "default", timeout: float = HANDLED_TIMEOUT
+    ) -> None:
+        """Waits until a processor has handled the events of an append to `context`, whatever other sequences do.
+
+        It fails with EV0312 and the cause if one of them is set aside or skipped, and with EV0606 at the timeout.
+        """
+        wait = HandledWait(processor, appended, context, timeout)
+        while not wait.is_handled:
+            with wait.attempt() as (call, left):
+                self._call(call, left)
+
     def caught_up(
         self, processor: str, *, position: int | None = None, timeout: float = CAUGHT_UP_TIMEOUT
     ) -> Processor:
@@ -202,6 +223,7 @@ class Client(Reader[Reading]):
         stop: threading.Event | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
         after_replay: Callable[[Reset], Any] | None = None,
+        wrap: Wrap | None = None,
     ) -> None:
         """Handles the events of a processor, until `stop` is set, or SIGTERM or SIGINT arrives. See `evener.work`.
 
@@ -224,8 +246,11 @@ class Client(Reader[Reading]):
 
         After a reset, `before_replay` runs before any event is handled, and `after_replay` when the replay has ended.
         Each runs at least once, in one of the connected programs, and is retried if it raises an exception.
+
+        `wrap` gets the argument of each call of a handler, and returns a context manager that surrounds the call inside
+        its transaction. It sees the handler's exception, and cannot suppress it.
         """
-        program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay)
+        program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
         program.shares_transactions &= not transaction_per_event
         declaration = Declaration(self.admin, processor, create, program)
         working = Worker(

@@ -1,6 +1,8 @@
 """A decision: reading, deciding, and appending on the condition that no such event was added.
 
 The first read may be stale, because the append confirms it. Any other outcome is kept until a read has confirmed it.
+
+An idempotency key is looked up after each read: if the read has the events of the first request, so does the lookup.
 """
 
 from __future__ import annotations
@@ -9,6 +11,8 @@ import random
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from typing import Any
+from uuid import UUID
 
 from typing_extensions import TypeVar
 
@@ -17,6 +21,8 @@ from .basis import Basis
 from .error import EvenerError
 from .event import Event, NewIds
 from .once import warn_once
+from .v1 import evener_pb2 as pb
+from .values import text
 
 #: How often a decision is made if others append first.
 DECISION_ATTEMPTS_MAX = 32
@@ -34,12 +40,21 @@ Decided = calls.Changes | None
 class Decision:
     """The attempts at one decision."""
 
-    def __init__(self, basis: Basis, attempts: int):
+    def __init__(self, basis: Basis, attempts: int, key: str | UUID | None = None):
         self._basis, self._attempts, self._failures = basis, attempts, 0
         # A stale state could use up the only attempt.
         basis.allows_stale = attempts > 1
         self._outcome: calls.Call[calls.Appended] | Exception | None = None
         self._has_outcome = self._confirms = False
+        #: With an idempotency key, the call that returns the result of the first request, if that is stored.
+        self.lookup: calls.Call[calls.Appended | None] | None = None
+        self._keyed: Any = None
+        if key is not None:
+            if not isinstance(key, (str, UUID)):
+                raise TypeError(f"`idempotency_key` is {key!r}: it must be a string or a UUID")
+            on = [tag for item in basis.criteria for tag in item["tags"]] if basis.stream is None else [basis.stream]
+            request = pb.FindDecisionRequest(context=basis.context, key=text(key), on=on)
+            self.lookup = calls.Call("FindDecision", request, self._found)
 
     def is_due(self) -> bool:
         """Returns whether the function has to be called."""
@@ -58,6 +73,8 @@ class Decision:
     def decided(self, decided: Decided) -> None:
         """Takes the result of the function."""
         self._outcome = call = self._append(decided)
+        if call is not None and self._keyed is not None:
+            self._add_key(call)
         if self._basis.unconfirmed is None or call is None or call.method != "Append":
             return
         # A node answers a repeated append without checking its condition, so only new ids confirm the state.
@@ -87,6 +104,18 @@ class Decision:
         if error.code not in CONFLICTS or self._failures >= self._attempts:
             raise error
         return random.uniform(0, 0.002 * (1 << min(self._failures, 8)))
+
+    def _found(self, answer: Any) -> calls.Appended | None:
+        self._keyed = answer
+        return calls.Appended(answer.decided.first, answer.decided.next, True) if answer.HasField("decided") else None
+
+    def _add_key(self, call: calls.Call[calls.Appended]) -> None:
+        append = call.request
+        if call.method == "AppendWithTimers":
+            append, call.request.request_id = call.request.append, self._keyed.request_id
+        for event in append.events:
+            event.tags.extend(self._keyed.tags)
+        append.conditions.append(self._keyed.condition)
 
     def _append(self, decided: Decided) -> calls.Call[calls.Appended] | None:
         """Returns the conditional append; None if there are neither events nor timers."""
