@@ -3,18 +3,38 @@
 from __future__ import annotations
 
 import json
+import math
 import os
+import re
 import shutil
 import subprocess
 import tempfile
 import threading
+import time
+from datetime import datetime, timedelta, timezone
 from importlib import metadata
 from pathlib import Path
+from typing import Any
+from uuid import uuid4
 
 from typing_extensions import Self
 
-#: How long a node may take to start, in seconds.
+from . import http
+from .aio import AsyncClient
+from .background import Background
+from .background import BackgroundWorker as BackgroundWorker
+from .calls import MILLISECOND
+from .client import Client
+from .error import failure
+from .work import Handler
+from .worker.handling import POLL_INTERVAL
+
+#: How long a node or a worker may take to start, in seconds.
 START_TIMEOUT = 60.0
+#: How long `settle` and `advance` wait by default, in seconds.
+SETTLE_TIMEOUT = 60.0
+#: Lets a node skip time. Earlier releases do not know it.
+TEST_FLAG = "--test-node"
 
 
 class Node:
@@ -31,34 +51,118 @@ class Node:
         self.log = Path(self._folder.name, "log")
         data, free = str(Path(self._folder.name, "data")), "127.0.0.1:0"
         command = [program, "serve", "--data", data, "--name", "n1", "--listen", free, "--peer-listen", free]
-        # Settings for a real cluster, such as its archive, must not reach this node.
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("EVENER_")}
-        with self.log.open("wb") as log:
-            self._process = subprocess.Popen(
-                [*command, "--bootstrap", *options],
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                stderr=log,
-                env=environment,
-            )
         try:
             #: The address for a client.
-            self.url = self._wait_until_ready(program)
+            self.url = self._start([*command, "--bootstrap", *options])
         except BaseException:
-            self.close()
+            self._folder.cleanup()
             raise
+        self._background = Background(self.url)
+
+    def run(
+        self, processor: str, handler: Handler, *, client: type[Client | AsyncClient] = Client, **options: Any
+    ) -> BackgroundWorker:
+        """Runs `work` with these arguments in the background, until it is stopped or the node is closed.
+
+        It returns once the processor exists and the worker is connected. If the worker crashes, the next `settle` or
+        `advance` raises its error. With `client=AsyncClient`, handlers run on an event loop in another thread.
+        """
+        name, limit = options.get("worker") or f"test-{uuid4().hex[:8]}", time.monotonic() + START_TIMEOUT
+        worker = self._background.start(client, processor, handler, {**options, "worker": name})
+        while not self._is_connected(name, processor):
+            worker._check()
+            if time.monotonic() > limit:
+                raise TimeoutError(f"the worker of {processor} has not connected within {START_TIMEOUT} s; see its log")
+            time.sleep(POLL_INTERVAL)
+        return worker
+
+    def settle(self, *, timeout: float = SETTLE_TIMEOUT, allow_failures: bool = False) -> None:
+        """Waits until no timer is due, and all processors that are not paused are idle.
+
+        It fails with EV0312 and the cause if a sequence is set aside, unless `allow_failures`.
+        """
+        self._settle(0, timeout, allow_failures)
+
+    def advance(
+        self, duration: float | timedelta, *, timeout: float = SETTLE_TIMEOUT, allow_failures: bool = False
+    ) -> None:
+        """Skips so many seconds of the node's time. It settles first, after each timer on the way, and at the end."""
+        skipped = duration if isinstance(duration, timedelta) else timedelta(seconds=duration)
+        if skipped < timedelta(0):
+            raise ValueError(f"`duration` is {duration}: time cannot go back")
+        # An earlier call may have failed on its way.
+        total_ms = self._step(0, allow_failures=True)["skipped_ms"] + math.ceil(skipped / MILLISECOND)
+        self._settle(total_ms, timeout, allow_failures)
+
+    @property
+    def now(self) -> datetime:
+        """The node's time, in UTC."""
+        return datetime.now(timezone.utc) + int(self._step(0, allow_failures=True)["skipped_ms"]) * MILLISECOND
 
     def close(self) -> None:
-        """Kills the node, and deletes its data."""
-        with self._process:
-            self._process.kill()
-        self._folder.cleanup()
+        """Stops the workers of `run`, kills the node, and deletes its data."""
+        try:
+            self._background.close()
+        finally:
+            self._kill()
+            self._folder.cleanup()
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _settle(self, skipped_ms: int, timeout: float, allow_failures: bool) -> None:
+        limit = time.monotonic() + timeout
+        while True:
+            reply = self._step(skipped_ms, allow_failures=allow_failures)
+            self._background.check()
+            if reply["settled"]:
+                return
+            if time.monotonic() >= limit:
+                message = f"the node has not settled within {timeout} s: {reply['waits_for']}"
+                raise failure("EV0606", "refused", message, "run a worker for each processor, or raise `timeout`")
+
+    def _step(self, skipped_ms: int, *, allow_failures: bool) -> Any:
+        if not self._has_clock:
+            raise failure("EV0900", "refused", "the program `evener` is too old to settle or skip time", "upgrade it")
+        fields = {"skipped_ms": skipped_ms, "allow_failures": allow_failures}
+        with Client(self.url) as client:
+            return http.send(client._servers, "POST", "/test/advance", fields, None)
+
+    def _is_connected(self, worker: str, processor: str) -> bool:
+        with Client(self.url) as client:
+            listed = client.admin.cluster_status().get("workers", [])
+        return (worker, processor.split("@")[0]) in [(it["name"], it["processor"].split("@")[0]) for it in listed]
+
+    def _start(self, command: list[str]) -> str:
+        self._has_clock = True
+        try:
+            return self._serve([*command, TEST_FLAG])
+        except RuntimeError as error:
+            # The message may have colours.
+            if not re.search(f"unexpected argument.*{TEST_FLAG}", str(error)):
+                raise
+        self._has_clock = False
+        return self._serve(command)
+
+    def _serve(self, command: list[str]) -> str:
+        # Settings for a real cluster, such as its archive, must not reach this node.
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("EVENER_")}
+        with self.log.open("wb") as log:
+            self._process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, env=environment
+            )
+        try:
+            return self._wait_until_ready(command[0])
+        except BaseException:
+            self._kill()
+            raise
+
+    def _kill(self) -> None:
+        with self._process:
+            self._process.kill()
 
     def _wait_until_ready(self, program: str) -> str:
         assert self._process.stdout is not None
