@@ -9,7 +9,7 @@ use std::{
 
 use evener_tests::progress::Progress;
 use evener_tests::{
-    manual::root,
+    manual::{blocks, read, root},
     test_cluster::{TIMEOUT, TestCluster, pause},
 };
 use serde_json::Value;
@@ -18,7 +18,7 @@ use tokio::{process::Command, time::sleep};
 
 use super::{
     EVENER,
-    client_packages::{build_npm_example, python},
+    client_packages::{build_npm_example, python, python_with_drivers},
 };
 
 /// The orders of each round.
@@ -118,6 +118,28 @@ async fn p5_every_order_in_rust_is_either_paid_or_expired() {
 #[ignore = "needs Python"]
 async fn p5_every_order_in_python_is_either_paid_or_expired() {
     every_order_ends_once(&python(), &["-B", root().join("examples/python/orders.py").to_str().unwrap()]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Python"]
+async fn the_http_front_passes_its_tests() {
+    let mut pytest = Command::new(python_with_drivers());
+    pytest.args(["-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "examples/python"]).current_dir(root());
+    let output = pytest.env("EVENER_BINARY", EVENER).output().await.unwrap();
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert!(output.status.success(), "{stdout}{stderr}");
+}
+
+#[test]
+fn the_code_in_the_guide_to_web_applications_is_that_of_the_http_front() {
+    let unindented = |text: &str| text.lines().map(str::trim_start).collect::<Vec<_>>().join("\n");
+    let programs = unindented(&[read("examples/python/web.py"), read("examples/python/test_web.py")].concat());
+    let mut excerpts = blocks("docs/build/web-applications.md");
+    excerpts.retain(|block| block.language == "python");
+    assert!(!excerpts.is_empty());
+    for block in excerpts {
+        assert!(programs.contains(&unindented(&block.text)), "{}: no example has\n{}", block.heading, block.text);
+    }
 }
 
 #[tokio::test]
