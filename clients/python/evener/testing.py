@@ -116,8 +116,11 @@ class Node:
     def _settle(self, skipped_ms: int, timeout: float, allow_failures: bool) -> None:
         limit = time.monotonic() + timeout
         while True:
-            reply = self._step(skipped_ms, allow_failures=allow_failures)
-            self._background.check()
+            try:
+                reply = self._step(skipped_ms, allow_failures=allow_failures)
+            finally:
+                # A crash also fails the worker's events, and explains that better.
+                self._background.check()
             if reply["settled"]:
                 return
             if time.monotonic() >= limit:

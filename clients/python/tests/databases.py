@@ -13,9 +13,12 @@ from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from pathlib import Path
 
 import asyncpg
+import orms
 import psycopg
 import psycopg_pool
 import pytest
+import sqlalchemy
+from asgiref.sync import sync_to_async
 from support import Working, resolved, until
 
 from evener import Sqlite
@@ -30,6 +33,9 @@ DRIVERS = {
     "aiosqlite": "asyncio",
 }
 POSTGRES = [name for name in DRIVERS if "sqlite" not in name]
+#: An ORM on each driver of PostgreSQL.
+POSTGRES_ORMS = ["postgresql+psycopg2", "postgresql+psycopg_async", "postgresql+asyncpg", "django"]
+ORMS = [*POSTGRES_ORMS, "sqlite+aiosqlite", "django-sqlite"]
 
 
 def drivers(*names):
@@ -60,16 +66,21 @@ class Database:
     def steps(self):
         return self.query("SELECT position FROM steps ORDER BY position")
 
-    def working(self, handler, connections=1, **options):
+    def working(self, handler, connections=1, engine=None, **options):
         """Returns a worker. With one connection in its pool, a leak or a hanging handler would stop everything."""
-        return Working(DRIVERS[self.driver], self._node.url, handler, pool=self.pool(connections), **options)
+        kind = (DRIVERS | orms.SQLALCHEMY | orms.DJANGO)[self.driver]
+        return Working(kind, self._node.url, handler, pool=self.pool(connections, **engine or {}), **options)
 
     @asynccontextmanager
-    async def pool(self, connections):
+    async def pool(self, connections, **engine):
         size = {"min_size": connections, "max_size": connections}
         # Programs choose their own kinds of rows.
         dicts = {"kwargs": {"row_factory": psycopg.rows.dict_row}}
-        if self.is_sqlite:
+        if self.driver not in DRIVERS:
+            opened = orms.engine if self.driver in orms.SQLALCHEMY else orms.django_connection
+            async with opened(self.driver, self.address, connections, **engine) as source:
+                yield source
+        elif self.is_sqlite:
             yield Sqlite(self.address, setup=lambda it: setattr(it, "row_factory", lambda *_: {}))
         elif self.driver == "psycopg-pool":
             with psycopg_pool.ConnectionPool(self.address, **size, **dicts) as pool:
@@ -91,7 +102,11 @@ class Database:
 
 
 async def execute(call, sql):
-    await resolved(call.transaction.execute(sql))
+    library = type(call.transaction).__module__.partition(".")[0]
+    if library == "django":
+        await sync_to_async(lambda: call.transaction.cursor().execute(sql))()
+    else:
+        await resolved(call.transaction.execute(sqlalchemy.text(sql) if library == "sqlalchemy" else sql))
 
 
 async def insert(delivery):

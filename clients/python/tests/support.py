@@ -14,6 +14,7 @@ from evener import AsyncClient, Client
 TIMEOUT = 60
 #: One segment, and quick retries.
 QUICK = {"segments": 1, "retry": {"first": "10ms", "max": "10ms", "attempts": 3}}
+ONE_ATTEMPT = {"segments": 1, "retry": {"attempts": 1}}
 
 
 def with_deadline(deadline: str) -> dict[str, Any]:

@@ -4,15 +4,15 @@ import asyncio
 import threading
 from contextlib import suppress
 
-from databases import DRIVERS, drivers, execute, insert
-from support import causes, resolved, until, with_deadline
+from databases import DRIVERS, ORMS, POSTGRES_ORMS, drivers, execute, insert
+from support import TIMEOUT, causes, resolved, until, with_deadline
 
 from evener import CHECKPOINT_TABLES, Event
-from evener.checkpoint import checkpoints, driver, tables
+from evener.checkpoint import checkpoints, driver, sqlite, tables
 from evener.checkpoint.search_path import first_schema
 
 
-@drivers()
+@drivers(*DRIVERS, *ORMS)
 def test_each_event_takes_effect_once_through_letters_a_split_and_a_replay(database, evener_client, monkeypatch):
     # Records then take several statements and messages.
     monkeypatch.setattr(tables, "RECORDS_MAX", 2)
@@ -44,7 +44,7 @@ def test_each_event_takes_effect_once_through_letters_a_split_and_a_replay(datab
         assert database.steps() == list(range(40))
 
 
-@drivers()
+@drivers(*DRIVERS, *ORMS)
 def test_a_hanging_handler_loses_its_transaction_and_blocks_no_other(database, evener_client):
     release = threading.Event()
 
@@ -66,7 +66,21 @@ def test_a_hanging_handler_loses_its_transaction_and_blocks_no_other(database, e
     assert database.steps() == [0, 1]
 
 
-@drivers("psycopg-pool", "psycopg-async-pool", "asyncpg")
+@drivers("sqlite3", "sqlite+pysqlite")
+def test_a_cancelled_handler_that_is_busy_in_sqlite_is_made_to_leave(database, evener_client, monkeypatch):
+    monkeypatch.setattr(sqlite, "LEAVE_WAIT", TIMEOUT)
+
+    async def handle(delivery):
+        await insert(delivery)
+        while delivery.attempt == 1:
+            await execute(delivery, "SELECT 1")
+
+    evener_client.append(Event("t", subject="s"))
+    with database.working(handle, create=with_deadline("500ms")):
+        assert until(database.steps) == [0]
+
+
+@drivers("psycopg-pool", "psycopg-async-pool", "asyncpg", *POSTGRES_ORMS)
 def test_a_running_statement_is_cancelled_and_a_lost_connection_replaced(database, evener_client):
     faults = ["SELECT pg_sleep(60)", "SELECT pg_terminate_backend(pg_backend_pid())"]
 
@@ -145,7 +159,7 @@ def test_a_save_without_an_answer_is_given_up_without_an_attempt(database, evene
     assert attempts == [1, 1]
 
 
-@drivers("psycopg", "asyncpg")
+@drivers("psycopg", "asyncpg", "postgresql+asyncpg")
 def test_a_commit_that_fails_is_not_taken_for_success(database, evener_client):
     database.query("ALTER TABLE steps ADD UNIQUE (position) DEFERRABLE INITIALLY DEFERRED")
 

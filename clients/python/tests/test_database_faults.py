@@ -4,8 +4,8 @@ import sqlite3
 from contextlib import closing, suppress
 
 import pytest
-from databases import POSTGRES, drivers, execute, insert, relay
-from support import causes, until
+from databases import POSTGRES, POSTGRES_ORMS, drivers, execute, insert, relay
+from support import ONE_ATTEMPT, causes, until
 
 from evener import Event
 from evener.checkpoint import checkpoints, sqlite
@@ -14,7 +14,6 @@ from evener.worker import handling
 
 CONFLICT, FAILURE = (pb.Answer.VERDICT_RETRY, True), (pb.Answer.VERDICT_RETRY, False)
 PATIENT = {"segments": 1, "retry": {"first": "10ms", "max": "10ms", "attempts": 100}}
-ONE_ATTEMPT = {"segments": 1, "retry": {"attempts": 1}}
 
 
 @pytest.fixture
@@ -35,7 +34,7 @@ def raising(state):
     return f"$$ BEGIN RAISE SQLSTATE '{state}'; END $$"
 
 
-@drivers("psycopg", "psycopg-async-pool", "asyncpg")
+@drivers("psycopg", "psycopg-async-pool", "asyncpg", *POSTGRES_ORMS)
 def test_a_conflict_is_reported_wherever_it_arises(database, evener_client, failures, caplog):
     database.query(f"CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS {raising('40001')}")
     trigger = "CREATE CONSTRAINT TRIGGER fail AFTER {} FOR EACH ROW EXECUTE FUNCTION fail()"
@@ -45,7 +44,8 @@ def test_a_conflict_is_reported_wherever_it_arises(database, evener_client, fail
         match place := places.pop(0) if places else None:
             case "wrapped" | "swallowed" | "continued" | "recovered":
                 try:
-                    await execute(delivery, f"SAVEPOINT own; DO {raising('40P01')}")
+                    await execute(delivery, "SAVEPOINT own")
+                    await execute(delivery, f"DO {raising('40P01')}")
                 except Exception as error:
                     if place in ("wrapped", "recovered"):
                         await execute(delivery, "ROLLBACK TO own")
@@ -67,7 +67,7 @@ def test_a_conflict_is_reported_wherever_it_arises(database, evener_client, fail
     assert sum(record.levelname == "ERROR" for record in caplog.records) == 2
 
 
-@drivers("sqlite3", "aiosqlite")
+@drivers("sqlite3", "aiosqlite", "sqlite+pysqlite")
 def test_a_reader_that_blocks_the_commit_is_a_conflict(database, evener_client, failures, monkeypatch):
     monkeypatch.setattr(sqlite, "BUSY_TIMEOUT_MS", 10)
     reader = sqlite3.connect(database.address, isolation_level=None, check_same_thread=False)
@@ -78,7 +78,7 @@ def test_a_reader_that_blocks_the_commit_is_a_conflict(database, evener_client, 
         await insert(delivery)
 
     evener_client.append(Event("t", subject="s"))
-    with database.working(handle, create=PATIENT):
+    with database.working(handle, engine={"connect_args": {"timeout": 0.01}}, create=PATIENT):
         with closing(reader):
             assert until(lambda: failures)[0] == CONFLICT
         assert until(database.steps) == [0]
@@ -113,7 +113,7 @@ def test_a_missing_checkpoint_fences_the_transaction(database, evener_client, fa
     assert (failures, database.steps()) == ([(pb.Answer.VERDICT_UNABLE, False)], [0])
 
 
-@drivers(*POSTGRES)
+@drivers(*POSTGRES, *POSTGRES_ORMS)
 def test_a_lost_or_read_only_connection_is_replaced_without_an_attempt(database, evener_client):
     faults = ["lost", "lost before the save", "read-only"]
 
@@ -130,7 +130,7 @@ def test_a_lost_or_read_only_connection_is_replaced_without_an_attempt(database,
     assert (causes(evener_client), database.steps()) == ({}, [0, 1, 2])
 
 
-@drivers("psycopg", "asyncpg")
+@drivers("psycopg", "asyncpg", "postgresql+psycopg2")
 def test_a_silent_connection_is_replaced_within_the_deadline(database, evener_client, monkeypatch):
     monkeypatch.setattr(checkpoints, "DATABASE_WAIT", 1.0)
     create = {**ONE_ATTEMPT, "deadline": "20s"}

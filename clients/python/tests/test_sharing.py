@@ -21,7 +21,7 @@ def project(database, client, handle, events=EVENTS, **options):
         client.caught_up("p")
 
 
-@drivers("psycopg", "psycopg-async", "asyncpg")
+@drivers("psycopg", "psycopg-async", "asyncpg", "postgresql+asyncpg", "django")
 @pytest.mark.parametrize("is_alone", [False, True])
 def test_events_share_a_transaction_unless_that_is_turned_off(database, evener_client, is_alone):
     project(database, evener_client, insert, transaction_per_event=is_alone)
@@ -40,7 +40,7 @@ def test_a_handler_that_ends_the_transaction_harms_no_other_event(database, even
     assert causes(evener_client).keys() == {f"s{ODD}"}
 
 
-@drivers("psycopg", "asyncpg")
+@drivers("psycopg", "asyncpg", "postgresql+asyncpg")
 def test_the_next_handler_cannot_hide_a_swallowed_error(database, evener_client):
     async def handle(delivery):
         try:
@@ -67,7 +67,7 @@ def test_only_the_event_at_fault_is_blamed(database, evener_client, caplog, erro
 
     project(database, evener_client, handle)
     assert database.steps() == [n for n in range(EVENTS) if n != ODD]
-    expected = [] if error is Skip else [f"the handler of the event at position {ODD} failed, and is retried"]
+    expected = [] if error is Skip else [f"the handler of the event at position {ODD} failed in attempt 1"]
     assert [record.message for record in caplog.records if record.levelname == "ERROR"] == expected
 
 
