@@ -9,6 +9,7 @@ import type { Task } from "../worker/task.js";
 import { LockConflict, SetAside, Unable, Unavailable, UnknownOutcome } from "../worker/verdict.js";
 import { conflictIn } from "./conflict.js";
 import { type Database, type Driver, SAVEPOINT, type Transaction } from "./database.js";
+import { type Adapt, drizzleAdapter } from "./drizzle.js";
 import { Postgres } from "./postgres.js";
 import { Sqlite } from "./sqlite.js";
 import { chunks, Tables } from "./tables.js";
@@ -26,13 +27,20 @@ type Handler = (transaction: unknown) => Promise<unknown>;
 
 export class Checkpoints {
   private readonly driver: Driver;
+  private readonly adapt?: Adapt;
 
   constructor(database: Database) {
-    this.driver = driverOf(database);
+    const isDrizzle = typeof database === "object" && database !== null && "$client" in database;
+    // The client of postgres.js is a function.
+    if (isDrizzle && typeof database.$client === "function") throw new TypeError(UNKNOWN_DATABASE);
+    this.driver = driverOf(isDrizzle ? database.$client : database);
+    if (isDrizzle) this.adapt = drizzleAdapter(database);
   }
 
   /** Calls handlers in a transaction, and commits that with the progress. Returns only after they have ended. */
-  async transact(task: Task, processor: string, save: pb.CheckpointSave, handlers: Handler[]): Promise<void> {
+  async transact(task: Task, processor: string, save: pb.CheckpointSave, calls: Handler[]): Promise<void> {
+    const { adapt } = this;
+    const handlers = adapt ? calls.map((call) => async (lent: unknown) => call(await adapt(lent))) : calls;
     const transaction = await this.begin(task);
     const handling = handlers.length > 1 ? share(transaction, handlers) : transaction.lend(handlers[0]!);
     try {
@@ -117,14 +125,15 @@ const ENDED =
   "the handler has committed or rolled back its transaction, so its writes may be stored without the progress; " +
   "use savepoints instead";
 
+const UNKNOWN_DATABASE =
+  "`database` must be a Pool of pg (not a Client), a connection of better-sqlite3 or node:sqlite, " +
+  "a function that opens such a connection, or Drizzle on such a pool or connection";
+
 function driverOf(database: Database): Driver {
   if (typeof database === "function") return new Sqlite(database);
   if (typeof database === "object" && database !== null) {
     if ("totalCount" in database && "connect" in database) return new Postgres(database);
     if ("prepare" in database && "exec" in database) return new Sqlite(database);
   }
-  throw new TypeError(
-    "`database` must be a Pool of pg (not a Client), a connection of better-sqlite3 or node:sqlite, " +
-      "or a function that opens such a connection",
-  );
+  throw new TypeError(UNKNOWN_DATABASE);
 }

@@ -14,15 +14,23 @@ export interface SqliteConnection {
   close(): unknown;
 }
 
-/** A pool, a connection, or a function that opens a connection, which the worker then owns. */
-export type Database = PostgresPool | SqliteConnection | (() => SqliteConnection);
+/** What `drizzle` returns for such a pool or connection. */
+export interface DrizzleDatabase {
+  readonly $client: PostgresPool | SqliteConnection;
+  transaction(...args: never[]): unknown;
+}
 
-/** What a handler writes with: an object with the `query` of `pg`, or the SQLite connection. */
+/** A pool, a connection, or a function that opens a connection, which the worker then owns. */
+export type Database = PostgresPool | SqliteConnection | (() => SqliteConnection) | DrizzleDatabase;
+
+/** What a handler writes with: an object with the `query` of `pg`, the SQLite connection, or Drizzle on them. */
 export type TransactionOf<Db> = Db extends PostgresPool
   ? Pick<Db, "query">
   : Db extends () => infer Connection
     ? Connection
-    : Db;
+    : Db extends { $client: PostgresPool; transaction(body: (transaction: infer Joined) => never): unknown }
+      ? Joined
+      : Db;
 
 /** What differs between the databases. */
 export interface Driver {

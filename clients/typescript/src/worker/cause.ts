@@ -39,8 +39,11 @@ export function causeOf(error: unknown): string {
 export function traceOf(error: unknown): string {
   if (!(error instanceof Error)) return causeOf(error);
   const frames = [...new Set(chainOf(error).reverse().flatMap(framesOf))];
-  const message = messageOf(error) + (error.cause === undefined ? "" : `\ncaused by: ${messageOf(error.cause)}`);
-  const text = cut(message, CAUSE_BYTES_MAX - (frames.length > 0 ? TRACE_BYTES_MIN : 0));
+  const textBytesMax = CAUSE_BYTES_MAX - (frames.length > 0 ? TRACE_BYTES_MIN : 0);
+  const cause = error.cause === undefined ? "" : `\ncaused by: ${messageOf(error.cause)}`;
+  // An ORM's message is the whole query, and only its cause says what is wrong.
+  const message = cut(messageOf(error), textBytesMax - Math.min(Buffer.byteLength(cause), textBytesMax / 2));
+  const text = cut(message + cause, textBytesMax);
   const own = frames.filter((frame) => !LIBRARY_FRAME.test(frame));
   // The program's failing line, its handler and the origin of the error matter most.
   const kept = new Set([...own.slice(0, 1), ...own.slice(-1), ...frames.slice(0, 1), ...own, ...frames]);
