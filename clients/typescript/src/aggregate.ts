@@ -55,7 +55,7 @@ export interface Loaded<State> {
 
 /** The calls for an aggregate. */
 export interface Aggregates<State, New = NewEvent, On = Basis> {
-  load(basis: Omit<On, "attempts">): Promise<Loaded<State>>;
+  load(basis: Omit<On, "attempts" | "idempotencyKey">): Promise<Loaded<State>>;
   /** As `Client.decide`, with the state instead of the events. The function must not change the state. */
   decide(basis: On, decision: (state: State) => Decided<New>): Promise<Appended>;
 }
@@ -75,6 +75,7 @@ export interface Managers<State, Recorded = NewEvent, Known = StoredEvent> {
 interface Owner {
   client: Client;
   load: (request: pb.ReadRequest, signal?: AbortSignal) => AsyncIterable<pb.ReadResponse>;
+  findDecision: (request: pb.FindDecisionRequest) => Promise<pb.FindDecisionResponse>;
   codec: Codec;
 }
 
@@ -101,7 +102,7 @@ export function aggregateOn<State>(
       return loaded;
     },
     async decide(basis, decision) {
-      refuseUnknown("an option of decide", basis, [...BASIS_OPTIONS, "attempts"]);
+      refuseUnknown("an option of decide", basis, [...BASIS_OPTIONS, "attempts", "idempotencyKey"]);
       return decide(new Fold(owner, aggregate, basis), decision);
     },
     manager(manager) {

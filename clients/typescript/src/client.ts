@@ -10,12 +10,13 @@ import { caughtUp, type CaughtUpOptions } from "./caught-up.js";
 import type { Database } from "./checkpoint/database.js";
 import { Codec } from "./codec.js";
 import { CONDITION_OPTIONS, conditionFields } from "./conditions.js";
-import { Creation } from "./creation.js";
+import { Creation, ON_ACCEPTED } from "./creation.js";
 import { type Credentials } from "./credentials.js";
 import type { Criteria, Selection } from "./criteria.js";
 import { type Basis, CONFIRMING, type Confirming, type Decide } from "./decide.js";
-import { EvenerError, isUnencodable } from "./error.js";
+import { EvenerError, isUnencodable, needing } from "./error.js";
 import { identified, message, payload, timeText, type NewEvent, type StoredEvent } from "./event.js";
+import { handled, type HandledOptions } from "./handled.js";
 import { sender } from "./http.js";
 import { parseExactly } from "./json.js";
 import { listed, type ListedStream, type ListedType, type ListOptions } from "./listing.js";
@@ -40,7 +41,7 @@ const RANGE_OPTIONS = ["from", "to", "since", "limit", "history", "erased"];
 const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", ...RANGE_OPTIONS, ...CALL_OPTIONS, "signal"];
 const READ_ONLY = ["until", "timeSince", "timeUntil", "snapshot", "backwards", "local", "consistency"] as const;
 const HOOKS = ["beforeReplay", "afterReplay"];
-const WORKER_OPTIONS = ["create", "credits", "concurrency", "signal", "functions", "worker"];
+const WORKER_OPTIONS = ["create", "credits", "concurrency", "signal", "functions", "worker", "wrap"];
 const WORK_OPTIONS = [...WORKER_OPTIONS, ...HOOKS, "database", "transactionPerEvent"];
 
 export interface ClientOptions extends Credentials {
@@ -152,12 +153,14 @@ export class Client {
     if (timers.some(({ afterEventMs }) => afterEventMs !== undefined)) {
       throw new TypeError("`Timer.afterEvent` is only for a handler's `emit`: use `Timer.after` or `Timer.at`");
     }
-    const requestId = given.length === 0 ? (options.requestId ?? randomUUID()) : undefined;
+    const confirming = (options as { [CONFIRMING]?: Confirming })[CONFIRMING];
+    const key = confirming?.key;
+    const requestId = key?.requestId ?? (given.length === 0 ? (options.requestId ?? randomUUID()) : undefined);
     this.checkKnown("an option of append", options, [...APPEND_OPTIONS, ...(given.length === 0 ? ["requestId"] : [])]);
     const events = given.map((event) => message(event, this.checkKnown));
     const conditions = conditionFields(this.codec.upcasters.conditions(options), this.checkKnown);
-    const confirming = (options as { [CONFIRMING]?: Confirming })[CONFIRMING];
     const request: pb.AppendRequest = { events, ...conditions, tracking, context, basis: confirming?.basis };
+    if (key?.condition) request.conditions!.push(key.condition);
     const changes = timers.map(timerMessage);
     const append: Call<pb.AppendResponse> = (service, ...rest) => {
       if (timers.length === 0) service.append(request, ...rest);
@@ -199,7 +202,11 @@ export class Client {
   /** Returns the calls that load an aggregate, decide on it, and make it the state of a process manager. */
   aggregate<State>(aggregate: Aggregate<State>): Aggregates<State, NewEvent | Timer> & Managers<State> {
     const load = (request: pb.ReadRequest, signal?: AbortSignal) => pages(this.servers, "load", request, { signal });
-    return aggregateOn({ client: this, load, codec: this.codec }, aggregate);
+    const findDecision = (request: pb.FindDecisionRequest) => {
+      const find: Call<pb.FindDecisionResponse> = (service, ...rest) => service.findDecision(request, ...rest);
+      return this.call(find).catch(needing("`idempotencyKey`"));
+    };
+    return aggregateOn({ client: this, load, findDecision, codec: this.codec }, aggregate);
   }
 
   /** Saves what was derived from a stream up to its event at `position`, and returns that event's revision. */
@@ -246,6 +253,11 @@ export class Client {
     }
   }
 
+  /** Waits until a processor has handled an append. Fails with EV0312 and the cause if it has given up. */
+  handled(processor: string, appended: Appended, options: HandledOptions = {}): Promise<void> {
+    return handled(this.servers, processor, appended, options);
+  }
+
   /** Waits until a processor has handled or set aside the events that are stored so far. */
   caughtUp(processor: string, options: CaughtUpOptions = {}): Promise<Processor> {
     return caughtUp(this, processor, options);
@@ -262,6 +274,7 @@ export class Client {
   ): Promise<void> {
     this.checkKnown("an option of work", options, WORK_OPTIONS);
     const creation = new Creation(this.admin, processor, options.create, this.codec.upcasters);
+    creation.onAccepted = Reflect.get(options, ON_ACCEPTED);
     await work(this.servers, creation, handler, options, this.codec);
   }
 

@@ -12,6 +12,9 @@ const [UNKNOWN_PROCESSOR, EXISTS] = ["EV0300", "EV0301"];
 /** The options that describe the request instead of the processor. */
 const OF_REQUEST = ["dry_run", "operation", "reason", "timeout"];
 
+/** The key of the option of `work` with which a test learns that its worker runs. */
+export const ON_ACCEPTED = Symbol("on accepted");
+
 /** Creates a processor that is missing at the start. One that an operator deletes later stays deleted. */
 export class Creation {
   /** The name of the declared version. */
@@ -21,6 +24,7 @@ export class Creation {
   /** What offers declare, until one is accepted: a later one must not undo the change of an operator. */
   declaration?: string;
   hasExisted = false;
+  onAccepted?: () => void;
   private readonly name: string;
   private readonly options?: ProcessorCreateOptions;
   private readonly repeated = new Set<Server>();
@@ -51,6 +55,10 @@ export class Creation {
     if (declared.length > 0) this.declaration = JSON.stringify(Object.fromEntries(declared));
   }
 
+  get emitsElsewhere(): boolean {
+    return this.options?.emit_to != null;
+  }
+
   /** Logs what a node says about the declaration. */
   accept({ deadlines, notes }: pb.Accepted): void {
     const unchecked = "a node is too old to compare `create` with the stored processor; upgrade it";
@@ -60,6 +68,7 @@ export class Creation {
     }
     this.declaration = undefined;
     this.hasExisted = true;
+    this.onAccepted?.();
   }
 
   /** Returns what remains of a server's refusal: nothing if the offer should be repeated at once. */

@@ -11,6 +11,7 @@ import type { Appended } from "./client.js";
 import type { Selection } from "./criteria.js";
 import { EvenerError, hasCode } from "./error.js";
 import type { NewEvent, StoredEvent } from "./event.js";
+import type * as pb from "./messages.js";
 import { checkDecided } from "./mismatch.js";
 import { isEvent, isTimer, type Timer } from "./timer.js";
 
@@ -26,6 +27,8 @@ export const CONFIRMING = Symbol("confirming");
 
 export interface Confirming {
   basis?: string;
+  /** What the idempotency key adds to the append. */
+  key?: pb.FindDecisionResponse;
   /** Set by an append that fails. */
   mayBeStored?: boolean;
 }
@@ -38,6 +41,8 @@ export interface Basis extends Selection {
   erased?: "fail" | "skip" | "stubs";
   /** How often the decision is made if others append first: by default 32. */
   attempts?: number;
+  /** Identifies the request within the context: a repetition returns the first result without deciding again. */
+  idempotencyKey?: string | null;
 }
 
 /** The events to append, if any. */
@@ -55,8 +60,11 @@ export async function decide<State>(
   fold.allowsStale = attempts > 1;
   await fold.update();
   for (let conflicts = 0; ; ) {
+    // The lookup follows the read, so a state with the first request's events never reaches the function.
+    const key = await lookUpKey(fold);
+    if (key?.decided) return repeated(key.decided);
     const saved = fold.unconfirmed === undefined && fold.saveSnapshot();
-    const outcome = await attempt(fold, decision).finally(() => saved);
+    const outcome = await attempt(fold, decision, key).finally(() => saved);
     if (outcome === STALE) continue;
     if (!(outcome instanceof EvenerError)) return outcome;
     if (++conflicts >= attempts) throw outcome;
@@ -66,6 +74,19 @@ export async function decide<State>(
   }
 }
 
+/** Asks the node about the idempotency key, if the decision has one. */
+async function lookUpKey<State>({ basis, criteria, owner }: Fold<State>) {
+  const { idempotencyKey: key, stream, context } = basis;
+  if (key == null) return undefined;
+  if (typeof key !== "string") throw new TypeError("`idempotencyKey` must be a string");
+  const on = stream === undefined ? criteria.flatMap(({ tags = [] }) => tags) : [stream];
+  return owner.findDecision({ context, key, on });
+}
+
+function repeated({ first = 0, next = 0 }: pb.AppendResponse): Appended {
+  return { first, next, alreadyStored: true };
+}
+
 /** The outcome of an attempt whose state a read has replaced. */
 const STALE = Symbol("stale");
 
@@ -73,6 +94,7 @@ const STALE = Symbol("stale");
 async function attempt<State>(
   fold: Fold<State>,
   decision: (state: State) => Decided<NewEvent | Timer>,
+  key?: pb.FindDecisionResponse,
 ): Promise<Appended | EvenerError | typeof STALE> {
   // The state is taken before the function can change it, and saved only once it is confirmed.
   const save = fold.unconfirmed === undefined ? undefined : fold.takeSnapshot();
@@ -94,12 +116,14 @@ async function attempt<State>(
   if (!confirms && (await isStale())) return STALE;
   const { marker } = fold.loaded;
   if (changes.length === 0) return { first: marker, next: marker, alreadyStored: false };
-  const confirming: Confirming = { basis: fold.unconfirmed };
+  const confirming: Confirming = { basis: fold.unconfirmed, key };
   try {
     const appended = await append(fold, changes, confirming);
     if (confirms) await save?.();
     return appended;
   } catch (error) {
+    const first = error instanceof EvenerError && error.isConflict && (await lookUpKey(fold))?.decided;
+    if (first) return repeated(first);
     if (hasCode(error, ...CONFLICTS)) return error as EvenerError;
     const isInvalid = !(error instanceof EvenerError) || hasCode(error, ...INVALID_EVENTS);
     if (isInvalid && !confirming.mayBeStored && (await isStale())) return STALE;
@@ -125,5 +149,7 @@ function append<State>({ basis, owner, loaded }: Fold<State>, changes: (NewEvent
       ? { unless: owner.codec.upcasters.criteria(basis), marker: loaded.marker }
       : { expect: { [basis.stream]: loaded.revision } };
   const options = { ...condition, context: basis.context, [CONFIRMING]: confirming };
-  return owner.client.append(changes, options);
+  const { key } = confirming;
+  const tagged = changes.map((it) => (key && isEvent(it) ? { ...it, tags: (it.tags ?? []).concat(key.tags) } : it));
+  return owner.client.append(tagged, options);
 }

@@ -81,6 +81,19 @@ export function unanswered(server: Server, details: string, wasSent: boolean): E
   return new EvenerError({ ...kind, message, hint: PORT_HINT });
 }
 
+/** Returns the error for a node that lacks a feature. */
+export function tooOldFor(feature: string, hint = "upgrade all nodes of the cluster"): EvenerError {
+  const message = `the node is too old for ${feature}`;
+  return new EvenerError({ code: "EV0900", class: "CLASS_REFUSED", message, hint });
+}
+
+/** Returns a function that throws the error of a call, and names the feature if the node does not know the call. */
+export function needing(feature: string): (failed: unknown) => never {
+  return (failed) => {
+    throw (failed as ServiceError).code === status.UNIMPLEMENTED ? tooOldFor(feature) : failed;
+  };
+}
+
 /** Returns whether TLS has failed with every server from the start, so that retries will not help. */
 export function isMisconfigured(servers: Server[]): boolean {
   return servers.every(({ handshakeFailed, wasReached }) => handshakeFailed && !wasReached);

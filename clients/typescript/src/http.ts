@@ -5,13 +5,12 @@ import http from "node:http";
 import https from "node:https";
 import { text } from "node:stream/consumers";
 
-import { EvenerError, hasCode, PORT_HINT, unanswered } from "./error.js";
+import { EvenerError, hasCode, PORT_HINT, tooOldFor, unanswered } from "./error.js";
 import { stringify } from "./json.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown } from "./options.js";
 import type { Server } from "./proto.js";
 import { ANSWER_TIMEOUT, Attempts, type Servers } from "./servers.js";
-import { lacksTimers } from "./timer.js";
 
 /** How long a server may take to show that it runs, in milliseconds. */
 const PROBE_TIMEOUT = 2000;
@@ -48,7 +47,7 @@ export function sender(servers: Servers): Send {
     };
     return attempts.run(attempt, route.method === "GET" || id !== undefined).catch((error) => {
       if (!hasCode(error, "EV0103") || !route.path.includes("timers")) throw error;
-      throw lacksTimers(route.path === "/dropped-timers" ? "a list of dropped timers" : "timers");
+      throw tooOldFor(route.path === "/dropped-timers" ? "a list of dropped timers" : "timers");
     });
   };
 }

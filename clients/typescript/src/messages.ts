@@ -4,6 +4,9 @@ export type { Accepted__Output as Accepted } from "./generated/evener/v1/Accepte
 export type { Answer } from "./generated/evener/v1/Answer.js";
 export type { AppendRequest } from "./generated/evener/v1/AppendRequest.js";
 export type { AppendResponse__Output as AppendResponse } from "./generated/evener/v1/AppendResponse.js";
+export type {
+  AwaitHandledResponse__Output as AwaitHandledResponse,
+} from "./generated/evener/v1/AwaitHandledResponse.js";
 export type { CheckpointChanges__Output as CheckpointChanges } from "./generated/evener/v1/CheckpointChanges.js";
 export type { CheckpointRecord__Output as CheckpointRecord } from "./generated/evener/v1/CheckpointRecord.js";
 export type { CheckpointSave__Output as CheckpointSave } from "./generated/evener/v1/CheckpointSave.js";
@@ -13,6 +16,10 @@ export type { Delivery__Output as Delivery } from "./generated/evener/v1/Deliver
 export type { Error__Output as Error } from "./generated/evener/v1/Error.js";
 export type { Event } from "./generated/evener/v1/Event.js";
 export type { Expectation } from "./generated/evener/v1/Expectation.js";
+export type { FindDecisionRequest } from "./generated/evener/v1/FindDecisionRequest.js";
+export type {
+  FindDecisionResponse__Output as FindDecisionResponse,
+} from "./generated/evener/v1/FindDecisionResponse.js";
 export type { Hook__Output as Hook } from "./generated/evener/v1/Hook.js";
 export type { ListRequest } from "./generated/evener/v1/ListRequest.js";
 export type { ListStreamsResponse__Output as ListStreamsResponse } from "./generated/evener/v1/ListStreamsResponse.js";

@@ -7,10 +7,22 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 
+import type { Database } from "./checkpoint/database.js";
 import { Client, type ClientOptions } from "./client.js";
+import { tooOldFor } from "./error.js";
+import type { NewEvent, StoredEvent, Untyped } from "./event.js";
+import { sender } from "./http.js";
 import { refuseUnknown } from "./options.js";
+import { Servers } from "./servers.js";
+import { Clock, type SettleOptions } from "./testing/clock.js";
+import { type TestWorker, Workers } from "./testing/workers.js";
+import type { Timer } from "./timer.js";
 import { TimedOut, within } from "./waiting.js";
+import type { Handlers, WorkerOptions } from "./work.js";
 
+export type { SettleOptions, TestWorker };
+
+const TEST_FLAG = "--test-node";
 const START_TIMEOUT = 30_000;
 /** How much of the end of a node's log is kept, in characters. */
 const LOG_LENGTH_MAX = 16_384;
@@ -34,23 +46,56 @@ export interface TestNode {
   client: Client;
   /** Returns the end of its log. */
   log(): string;
-  /** Closes the client, ends the node, and deletes its data. The end of this process does so, too. */
+  /** Runs a worker in the background, as `client.work` does, and returns when the node has accepted it. */
+  run<Stored = StoredEvent, New = NewEvent | Timer, Db extends Database = Untyped>(
+    processor: string,
+    handler: Handlers<Stored, New, Db>,
+    options?: WorkerOptions<Db, Stored>,
+  ): Promise<TestWorker>;
+  /** Waits until no timer is due and all unpaused processors are idle. Fails if a worker of `run` has crashed. */
+  settle(options?: SettleOptions): Promise<void>;
+  /** Skips time from timer to timer, and settles at each. */
+  advance(milliseconds: number, options?: SettleOptions): Promise<void>;
+  /** Returns the node's time. */
+  now(): Promise<Date>;
+  /** Stops the workers, closes the client, ends the node, and deletes its data. So does the end of this process. */
   stop(): Promise<void>;
 }
 
 /** Starts a node, and returns when it accepts requests. */
 export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
   refuseUnknown("an option of startNode", options, ["binary", "args", "client", "timeout"]);
+  return start(options, true).catch((error) => {
+    if (String(error).includes(`unexpected argument '${TEST_FLAG}'`)) return start(options, false);
+    throw error;
+  });
+}
+
+async function start(options: NodeOptions, canAdvance: boolean): Promise<TestNode> {
   const { binary = process.env.EVENER_BINARY || "evener", args = [], timeout = START_TIMEOUT } = options;
-  const node = new NodeProcess(binary, args);
+  const node = new NodeProcess(binary, canAdvance ? [TEST_FLAG, ...args] : args);
   try {
     const url = await node.ready(timeout);
     const client = new Client(url, options.client ?? {});
-    const stop = () => {
-      client.close();
-      return node.stop();
+    const [servers, workers] = [new Servers([url], options.client ?? {}), new Workers(client)];
+    const refuse = () => Promise.reject(tooOldFor("`advance`, `settle` and `now`", `upgrade ${binary}`));
+    const clock = new Clock(canAdvance ? sender(servers) : refuse, workers);
+    return {
+      url,
+      client,
+      log: () => node.log,
+      // The types of the events are checked at compile time only.
+      run: (processor, handler, options) => workers.run(processor, handler as never, options as never),
+      settle: (options) => clock.advance(0, options),
+      advance: (milliseconds, options) => clock.advance(milliseconds, options),
+      now: () => clock.now(),
+      async stop() {
+        await workers.stop();
+        client.close();
+        servers.close();
+        await node.stop();
+      },
     };
-    return { url, client, log: () => node.log, stop };
   } catch (error) {
     await node.stop();
     throw error;

@@ -3,7 +3,7 @@
 import { type ServiceError, status } from "@grpc/grpc-js";
 
 import { type AppendConditions, CONDITION_OPTIONS, conditionFields } from "./conditions.js";
-import { EvenerError } from "./error.js";
+import { EvenerError, tooOldFor } from "./error.js";
 import { message, type NewEvent, timeText } from "./event.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown } from "./options.js";
@@ -140,13 +140,7 @@ export function timerMessage({ key, due, afterEventMs, recurring, event, conditi
 
 /** Returns the error of an append of these timers: one that asks for an upgrade, if the node is too old for them. */
 export function appendError(failed: unknown, timers: Timer[]): unknown {
-  if (timers.length > 0 && (failed as ServiceError).code === status.UNIMPLEMENTED) return lacksTimers();
+  if (timers.length > 0 && (failed as ServiceError).code === status.UNIMPLEMENTED) return tooOldFor("timers");
   const isUnknown = failed instanceof EvenerError && failed.message.includes(NOT_DUE);
-  return isUnknown && timers.some(({ recurring }) => recurring) ? lacksTimers("recurring timers") : failed;
-}
-
-/** Returns the error for a node that does not know a request about timers. */
-export function lacksTimers(feature = "timers"): EvenerError {
-  const message = `the node is too old for ${feature}`;
-  return new EvenerError({ code: "EV0900", class: "CLASS_REFUSED", message, hint: "upgrade all nodes of the cluster" });
+  return isUnknown && timers.some(({ recurring }) => recurring) ? tooOldFor("recurring timers") : failed;
 }

@@ -7,7 +7,7 @@ import type { Basis, Decided } from "./decide.js";
 import type { NewEvent, StoredEvent } from "./event.js";
 import type { Reading } from "./reading.js";
 import type { Timer } from "./timer.js";
-import type { Handlers, WorkerOptions } from "./work.js";
+import type { Handlers, WorkerOptions, Wrapper } from "./work.js";
 
 /** A member of a union of events, such as `{ type: "paid"; data: { cents: number } }`. */
 export interface EventType {
@@ -108,7 +108,8 @@ export interface TypedClient<Events extends EventType>
   work<Type extends Events["type"] = Events["type"], Db extends Database = never, Stubs extends boolean = false>(
     processor: string,
     handler: Handlers<Selected<Events, Type, true extends Stubs ? "stubs" : "skip">, Change<Events>, Db>,
-    options?: Omit<WorkerOptions<Db, StoredOf<Only<Events, Type>>>, "create"> & {
+    options?: Omit<WorkerOptions<Db, StoredOf<Only<Events, Type>>>, "create" | "wrap"> & {
+      wrap?: Wrapper<Selected<Events, Type, true extends Stubs ? "stubs" : "skip">, Db>;
       create?: boolean | (Omit<Declaration, "types" | "stubs"> & { types?: Type[]; stubs?: Stubs });
     },
   ): Promise<void>;

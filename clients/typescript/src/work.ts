@@ -8,7 +8,7 @@ import type { ProcessorCreateOptions } from "./api.js";
 import type { TransactionOf } from "./checkpoint/database.js";
 import type { Codec } from "./codec.js";
 import type { Creation } from "./creation.js";
-import type { NewEvent, StoredEvent } from "./event.js";
+import type { NewEvent, StoredEvent, Untyped } from "./event.js";
 import type { Servers } from "./servers.js";
 import type { Timer } from "./timer.js";
 import { deepenTraces, wellFormed } from "./worker/cause.js";
@@ -88,6 +88,15 @@ export type Handlers<Stored = StoredEvent, New = NewEvent, Db = any> =
   | BatchHandler<Stored, Db>
   | { components: Record<string, EventHandler<Stored, New, Db> | BatchHandler<Stored, Db>> };
 
+/**
+ * Runs around each call of a handler, inside its transaction, and must call `handle` once. It may replace the handler's
+ * error, but cannot suppress it. `events` has the event, or those of a batch; `event` is absent for a batch.
+ */
+export type Wrapper<Stored = StoredEvent, Db = Untyped> = (
+  delivery: Omit<Delivery, "event"> & Attempt<Db> & { event?: Stored; events: Stored[] },
+  handle: () => Promise<void>,
+) => unknown;
+
 /** The options of `work` whose types depend on neither the events nor the database. */
 export interface WorkOptions {
   /** What the program declares of the processor, and how it is created if it is missing; false: it must exist. */
@@ -112,6 +121,8 @@ export interface WorkerOptions<Db = any, Stored = StoredEvent>
   database?: Db;
   /** Gives each event its own transaction. By default waiting events share one, and a failure repeats their calls. */
   transactionPerEvent?: boolean;
+  /** Runs around each call of a handler, such as for logging or a tenant's scope. */
+  wrap?: Wrapper<Stored, Db>;
   /** The functions that name sequences, for each policy `function:NAME` in `create`. An event must keep its name. */
   functions?: Record<string, (event: Stored) => string | undefined>;
   /** The hook that runs after a reset, before any event is handled. */

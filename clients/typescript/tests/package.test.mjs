@@ -16,9 +16,11 @@ test("the types accept what is right, and refuse what is wrong", () => {
   const tsc = join(dirname(createRequire(import.meta.url).resolve("typescript/package.json")), "bin/tsc");
   const options = ["--noEmit", "--strict", "--module", "nodenext", "--target", "es2023", "--types", "node"];
   const cwd = new URL(".", import.meta.url);
-  const args = [tsc, "--ignoreConfig", ...options, "types.ts"];
-  const { status, stdout, stderr } = spawnSync(process.execPath, args, { cwd });
-  assert.equal(status, 0, `${stdout}${stderr}`);
+  // Drizzle's declarations import drivers that are not installed.
+  for (const args of [["types.ts"], ["--skipLibCheck", "drizzle-types.ts"]]) {
+    const result = spawnSync(process.execPath, [tsc, "--ignoreConfig", ...options, ...args], { cwd });
+    assert.equal(result.status, 0, `${result.stdout}${result.stderr}`);
+  }
 });
 
 test("the package at the top of the repository agrees with the client's", () => {

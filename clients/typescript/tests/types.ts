@@ -3,7 +3,7 @@
 import Database from "better-sqlite3";
 import { Client, Timer } from "evener";
 import type { Aggregates, Decide, Delivery, EmittingHandler, EventHandler, Handler, Hook, WorkOptions } from "evener";
-import type { Manager, NewEvent, Reading, StoredEvent, StoredOf, StubOf, UpcasterOf } from "evener";
+import type { Manager, NewEvent, Reading, StoredEvent, StoredOf, StubOf, UpcasterOf, Wrapper } from "evener";
 import { startNode } from "evener/testing";
 import pg from "pg";
 
@@ -152,6 +152,21 @@ const anything = client.aggregate({ initial: () => 0, evolve: (count) => count +
 await client.work("untyped", anything.manager(({ event, emit }) => emit({ type: event.data.any }, Timer.cancel("k"))));
 for await (const { stream, revision } of orders.streams({ prefix: "order-" })) is<[string, number]>([stream, revision]);
 for await (const { type, count } of client.types()) is<[string, number]>([type, count]);
+
+const closing = () => ({ type: "closed", extensions: { correlationid: "r" } }) as const;
+await orders.handled("totals", await balance.decide({ stream: "order-1", idempotencyKey: "k" }, closing));
+// @ts-expect-error A load has no key.
+await balance.load({ stream: "order-1", idempotencyKey: "k" });
+await orders.work("wrapped", ({ event }) => is<string>(event.extensions?.causationid), {
+  create: { types: ["paid"], emit_to: "shared" },
+  database: new pg.Pool(),
+  wrap: ({ events, transaction }, handle) => transaction.query("SELECT $1", [events[0].data.cents]).then(handle),
+});
+declare const wrap: Wrapper;
+await orders.work("wrapped", ({ event }) => is<number>(event.data.cents), { create: { types: ["paid"] }, wrap });
+const { run } = await startNode();
+await run("typed", standalone, { wrap });
+await run("untyped", ({ event, emit }) => emit({ type: event.data.any }, Timer.cancel("k")));
 
 // Programs for earlier releases keep their types.
 declare const event: StoredEvent;

@@ -145,6 +145,8 @@ class Connection {
     const tooOld = (what: string) => new Unsupported(`the node at ${address} is too old ${what}; upgrade it`);
     if (offer.hooks && !accepted.hooks) throw tooOld("to run replay hooks");
     if (offer.checkpoint && !accepted.checkpoint) throw tooOld("for the option `database`");
+    // Such a node ignores the declaration. Later ones refuse a field that they do not know.
+    if (creation.emitsElsewhere && !accepted.deadlines) throw tooOld("for `emit_to`");
     this.processor = accepted.processor || this.processor;
     this.accepted = accepted;
     creation.accept(accepted);

@@ -17,6 +17,7 @@ import { Emission, type Emitted } from "./emission.js";
 import { Running } from "./running.js";
 import type { Task } from "./task.js";
 import { SetAside, Unable, UnknownOutcome, verdictOf } from "./verdict.js";
+import { wrapped } from "./wrap.js";
 
 const BATCH_EVENTS_MAX = 256;
 
@@ -42,6 +43,9 @@ export class Program {
   ) {
     this.decode = codec.decoder(options.create === true ? {} : options.create || {});
     this.handlers = byComponent(handlers);
+    if (options.wrap != null && typeof options.wrap !== "function") {
+      throw new TypeError(`\`wrap\` must be a function, not ${shown(options.wrap)}`);
+    }
     const batches = [...this.handlers].flatMap(([component, handler]) => {
       return typeof handler === "function" ? [] : [[component, handler.size ?? BATCH_EVENTS_MAX] as const];
     });
@@ -176,15 +180,20 @@ export class Program {
     if (component) Object.assign(common, { component });
     const hidden = { signal: task.signal, timeLeft: task.timeLeft, extend: task.extend, transaction };
     const event = this.decode(stored);
+    const { wrap } = this.options;
+    const around = (given: { event?: StoredEvent; events: StoredEvent[] }, call: () => unknown) => {
+      if (!wrap) return call();
+      return wrapped((handle) => wrap(withHidden({ ...given, ...common }, hidden) as never, handle), call);
+    };
     if (typeof handler !== "function") {
       const events: StoredEvent[] = [event, ...message.following.map(this.decode)];
-      await handler.batch(withHidden({ events, ...common }, hidden));
+      await around({ events }, () => handler.batch(withHidden({ events, ...common }, hidden)));
       return undefined;
     }
     const emission = new Emission(this.codec);
     const delivery = withHidden({ event, ...common }, { ...hidden, emit: emission.emit });
     if (isManager(handler)) setOwnStream(delivery, message);
-    await handler(delivery);
+    await around({ event, events: [event] }, () => handler(delivery));
     const emitted = emission.close();
     if (!emitted || !this.checkpoints) return emitted;
     throw new SetAside("a handler with a `database` cannot emit events or timers; emit them from another processor");

@@ -1,0 +1,48 @@
+/** Waiting until a processor has handled one append. */
+
+import type { Appended } from "./client.js";
+import { EvenerError, needing } from "./error.js";
+import type * as pb from "./messages.js";
+import { refuseUnknown } from "./options.js";
+import { reachable, type Server, unary } from "./proto.js";
+import { Attempts, type Servers } from "./servers.js";
+import { checkMilliseconds } from "./worker/verdict.js";
+
+/** The default timeout, and the longest wait that a node allows in one call, in milliseconds. */
+const [HANDLED_TIMEOUT, CALL_WAIT_MAX] = [10_000, 2000];
+/** How long a node may take to answer after its wait, in milliseconds. Then the next node is asked. */
+const ANSWER_MARGIN = 2000;
+
+export interface HandledOptions {
+  /** The context of the append: by default `default`. */
+  context?: string;
+  /** In milliseconds: by default 10 s. */
+  timeout?: number;
+}
+
+export async function handled(servers: Servers, processor: string, appended: Appended, options: HandledOptions) {
+  refuseUnknown("an option of handled", options, ["context", "timeout"]);
+  const [{ first, next }, { context, timeout = HANDLED_TIMEOUT }] = [{ ...appended }, options];
+  // Missing positions would be sent as an empty range, which is always handled.
+  if (!Number.isInteger(first) || !Number.isInteger(next)) {
+    throw new TypeError("`handled` needs the result of `append` or `decide`: await that call, and pass its result");
+  }
+  checkMilliseconds("`timeout`", timeout);
+  const deadline = performance.now() + timeout;
+  const left = () => Math.max(Math.ceil(deadline - performance.now()), 0);
+  const attempts = new Attempts(servers, timeout + ANSWER_MARGIN);
+  const ask = async (server: Server) => {
+    await reachable(server, left() + ANSWER_MARGIN);
+    const request = { processor, context, first, next, waitMs: Math.min(left(), CALL_WAIT_MAX) };
+    const limit = request.waitMs + ANSWER_MARGIN;
+    return unary<pb.AwaitHandledResponse>(limit, (...rest) => server.processing.awaitHandled(request, ...rest));
+  };
+  for (;;) {
+    const answer = await attempts.run(ask).catch(needing("`handled`"));
+    if (answer.handled) return;
+    if (left() > 0) continue;
+    const message = `${processor} has not handled the append within ${timeout} ms: ${answer.waitsFor}`;
+    const hint = `the events are stored; wait again, or see \`evener processor show ${processor}\``;
+    throw new EvenerError({ code: "EV0606", message, hint });
+  }
+}

@@ -1,0 +1,99 @@
+// What a web request needs: waiting for its own write, and idempotency keys.
+
+import assert from "node:assert/strict";
+
+import { Client, SetAside, Timer } from "evener";
+
+import { gate, mockNode, sharedNode, test, until, v1, work } from "./support.mjs";
+
+const { client, url } = await sharedNode();
+const PATIENT = { timeout: 60_000 };
+const never = () => assert.fail("a repetition is not decided");
+
+test("`handled` waits for its own append, and not for other keys", async ({ t, name }) => {
+  const [held, seen, context] = [gate(t), [], name];
+  await client.admin.contextCreate(context);
+  const handler = async ({ event }) => {
+    if (event.subject === "slow") await held;
+    seen.push(event.subject);
+  };
+  work(t, client, name, handler, { create: { context, deadline: "5m" }, concurrency: 2 });
+  await until(() => client.admin.processorShow(name));
+  const slow = await client.append({ type: name, subject: "slow" }, { context });
+  const fast = await client.append({ type: name, subject: "fast" }, { context });
+  await client.handled(name, fast, { context, ...PATIENT });
+  assert.deepEqual(seen, ["fast"]);
+  const late = () => client.handled(name, slow, { context, timeout: 1 }).then(assert.fail, (error) => error);
+  await until(async () => /within 1 ms: (?!undefined).+EV0606/.test(await late()));
+  held.open();
+  await client.handled(name, slow, { context, ...PATIENT });
+  assert.deepEqual(seen, ["fast", "slow"]);
+});
+
+test("`handled` fails with the cause, and refuses an append that was not awaited", async ({ t, name }) => {
+  work(t, client, name, () => Promise.reject(new SetAside("no mailbox")));
+  await until(() => client.admin.processorShow(name));
+  const appending = client.append({ type: name });
+  await assert.rejects(client.handled(name, appending), /await that call/);
+  await assert.rejects(client.handled(name, await appending, PATIENT), { code: "EV0312", message: /no mailbox/ });
+});
+
+test("`handled` repeats its call, on the next node if one fails", async ({ t }) => {
+  const waits = [];
+  const awaitHandled = ({ request }, done) => done(null, { handled: waits.push(request.waitMs) >= 3 });
+  const failing = await mockNode(t, v1.Processing, { awaitHandled: (_, done) => done({ code: 14, details: "down" }) });
+  const both = new Client(failing.address, (await mockNode(t, v1.Processing, { awaitHandled })).address);
+  t.after(() => both.close());
+  await both.handled("p", { first: 0, next: 1 }, PATIENT);
+  assert.deepEqual(waits.slice(0, 3), [2000, 2000, 2000]);
+});
+
+test("an old node is named as the reason", async ({ t }) => {
+  const old = await mockNode(t, v1.Events, { read: (call) => call.end({ marker: 0 }) });
+  await assert.rejects(old.handled("p", { first: 0, next: 1 }, PATIENT), /too old for `handled`/);
+  await assert.rejects(old.decide({ stream: "s", idempotencyKey: "k" }, never), /too old for `idempotencyKey`/);
+});
+
+for (const [kind, on] of Object.entries({ stream: (stream) => ({ stream }), tags: (tag) => ({ tags: [tag] }) })) {
+  test(`${kind}: a repeated decision returns the first result`, async ({ name }) => {
+    await client.admin.contextCreate(name);
+    const [basis, event] = [{ ...on(name), context: name, idempotencyKey: "k" }, { type: name, tags: [name] }];
+    const first = await client.decide(basis, () => [event, event, Timer.after(name, 3_600_000, event)]);
+    assert.deepEqual([first, event.tags], [{ first: 0, next: 2, alreadyStored: false }, [name]]);
+    assert.equal((await client.decide({ ...basis, idempotencyKey: null }, () => event)).first, 2);
+    assert.deepEqual(await client.typed().decide(basis, never), { ...first, alreadyStored: true });
+    await assert.rejects(client.decide({ ...basis, ...on("other") }, never), { code: "EV0211" });
+  });
+
+  test(`${kind}: concurrent repetitions never see the refusal that the first has caused`, async ({ t, name }) => {
+    const other = new Client(url);
+    t.after(() => other.close());
+    const once = (events) => (events.length > 0 ? never() : { type: name, tags: [name] });
+    const decide = (_, n) => [client, other][n % 2].decide({ ...on(name), idempotencyKey: name }, once);
+    const results = await Promise.all(Array.from({ length: 12 }, decide));
+    assert.equal(new Set(results.map(({ first }) => first)).size, 1);
+    assert.equal((await client.read(on(name)).all()).length, 1);
+  });
+}
+
+test("a repetition that loses its only attempt gets the result, even of events in another stream", async ({ name }) => {
+  const [basis, event] = [{ stream: name, idempotencyKey: name, attempts: 1 }, { type: name, subject: "elsewhere" }];
+  let first;
+  const second = await client.decide(basis, async () => ((first = await client.decide(basis, () => event)), event));
+  assert.deepEqual(second, { ...first, alreadyStored: true });
+});
+
+test("a refusal and an empty decision do not use the key, and timers alone do", async ({ name }) => {
+  const basis = { stream: name, idempotencyKey: name };
+  await assert.rejects(client.decide(basis, () => Promise.reject(new Error("refused"))), /refused/);
+  await client.decide(basis, () => []);
+  const remind = () => client.decide(basis, () => Timer.after(name, 3_600_000, { type: name }));
+  const pending = async () => (await client.admin.timerList({ prefix: name })).timers.length;
+  await remind();
+  assert.equal(await pending(), 1);
+  await client.append(Timer.cancel(name));
+  await remind();
+  assert.equal(await pending(), 0);
+  await assert.rejects(client.decide({ ...basis, idempotencyKey: "" }, never), { name: "EvenerError" });
+  await assert.rejects(client.decide({ ...basis, idempotencyKey: 7 }, never), /must be a string/);
+});

@@ -1,0 +1,80 @@
+// Test nodes that run workers and skip time.
+
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { SetAside, Timer } from "evener";
+import { startNode } from "evener/testing";
+
+import { gate, test, until } from "./support.mjs";
+
+const DAY = 86_400_000;
+
+async function ownNode(t, options) {
+  const node = await startNode(options);
+  t.after(node.stop);
+  return node;
+}
+
+test("advances add up, and fire the timers that handlers set on the way", async ({ t }) => {
+  const { client, run, advance, settle, now } = await ownNode(t);
+  const [start, days] = [await now(), []];
+  await run("renewals", ({ event, emit }) => {
+    days.push(Math.round((event.recordedMs - start) / DAY));
+    emit(Timer.after("renew", 30 * DAY, { type: "renewed" }));
+  });
+  await client.append({ type: "subscribed" });
+  await settle();
+  assert.deepEqual(days, [0]);
+  await advance(29 * DAY);
+  assert.deepEqual(days, [0]);
+  await advance(62 * DAY);
+  assert.deepEqual([days, Math.round(((await now()) - start) / DAY)], [[0, 30, 60, 90], 91]);
+});
+
+test("`settle` reports a failure, a crash, and what it waits for", async ({ t }) => {
+  const { client, run, settle } = await ownNode(t);
+  await run("mails", () => Promise.reject(new SetAside("no mailbox")));
+  await client.append({ type: "placed" });
+  await assert.rejects(settle(), { code: "EV0312", message: /no mailbox/ });
+  await settle({ allowFailures: true });
+  await client.admin.processorDelete("mails");
+  assert.match(await until(() => settle().catch(String)), /the worker of mails has crashed/);
+  await assert.rejects(run("missing", () => {}, { create: false }), { code: "EV0300" });
+  await (await run("stopped", () => {})).stop();
+  await client.append({ type: "placed" });
+  await assert.rejects(settle({ timeout: 1 }), { code: "EV0606", message: /stopped/ });
+});
+
+test("a processor emits to another context, and its events name their cause", async ({ t }) => {
+  const { client, run, settle } = await ownNode(t);
+  await client.admin.contextCreate("shared");
+  const publish = ({ emit }) => emit({ type: "public" }, { type: "own", extensions: { causationid: "mine" } });
+  await run("publish", publish, { create: { emit_to: "shared" } });
+  await client.typed().append({ type: "private", id: "a", extensions: { correlationid: "request" } });
+  await settle();
+  const events = await client.typed().read({ context: "shared" }).all();
+  const ids = events.map(({ extensions }) => [extensions.causationid, extensions.correlationid]);
+  assert.deepEqual([ids, await client.head()], [[["a", "request"], ["mine", "request"]], 1]);
+  await client.admin.contextCreate("other");
+  await assert.rejects(run("publish", publish, { create: { emit_to: "other" } }), /emit/);
+});
+
+test("an old binary starts without a clock, and stops although a handler is stuck", async ({ t }) => {
+  const folder = mkdtempSync(join(tmpdir(), "evener-old-"));
+  t.after(() => rmSync(folder, { recursive: true }));
+  const script = `#!/bin/sh
+    case "$*" in *--test-node*) echo "error: unexpected argument '--test-node' found" >&2; exit 2; esac
+    exec '${process.env.EVENER_BINARY || "evener"}' "$@"`;
+  writeFileSync(join(folder, "evener"), script, { mode: 0o755 });
+  const { client, run, advance, stop, url } = await ownNode(t, { binary: join(folder, "evener") });
+  await assert.rejects(advance(DAY), /too old for `advance`/);
+  const [begun, stuck] = [gate(t), gate(t)];
+  await run("stuck", () => (begun.open(), stuck));
+  await client.append({ type: "placed" });
+  await begun;
+  await stop();
+  await assert.rejects(fetch(url));
+});
