@@ -98,6 +98,14 @@ async fn an_operator_lists_and_cancels_timers_in_the_console() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium and playwright-core"]
+async fn an_operator_finds_an_event_and_follows_its_tree_in_the_console() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    check(&cluster, "tree").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium and playwright-core"]
 async fn the_console_offers_what_a_token_allows_until_it_is_revoked() {
     check(&one_node(&[]).await, "roles").await;
 }

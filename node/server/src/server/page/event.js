@@ -1,25 +1,16 @@
 // One event: its attributes, its payload, and how far each processor is with it.
 
 /** @import { Content } from './dom.js' */
-/** @import { Handling, Payload, StoredEvent, Tone } from './types.js' */
-import { get, readEvent } from './api.js';
+/** @import { Handling, Payload, StoredEvent, Tree } from './types.js' */
+import { get, messageOf, readEvent } from './api.js';
 import { h } from './dom.js';
 import { eraseButton } from './erasures.js';
-import { number } from './format.js';
-import { badge, card, empty, heading, link, muted, processorLink, terms } from './parts.js';
+import { firstLine, number } from './format.js';
+import { card, empty, heading, link, muted, processorLink, terms } from './parts.js';
 import { href } from './route.js';
 import { isAdmin } from './session.js';
 import { paged, table } from './table.js';
-
-/** @type {Record<string, [Tone, string]>} */
-const STATES = {
-  passed: ['ok', 'Handled, unless it was skipped or precedes the processor’s start'],
-  pending: ['busy', 'Not recorded as handled yet'],
-  failing: ['critical', 'Its failure blocks the segment'],
-  'set-aside': ['warning', 'Waits among the dead letters'],
-  'not-selected': ['idle', 'Does not match the processor’s types and tags'],
-  unknown: ['idle', 'Only the processor’s program knows its sequence'],
-};
+import { handlingBadge, meaning, treeCard } from './tree.js';
 
 /** @type {(context: string | undefined, stream: string | undefined) => Content} */
 export const streamLink = (context, stream) =>
@@ -45,6 +36,8 @@ export async function eventView({ caller, params: { context, position = '0' } })
   const handling = await get(`/events/${Number(position)}/handling`, { context });
   const event = await readEvent(context, Number(position));
   if (!event) throw new Error(`this node has no event at position ${position} yet`);
+  /** @type {Tree | string} */
+  const tree = await get(`/events/${Number(position)}/tree`, { context }).catch(messageOf);
   const links = new Map([['stream', streamLink(context, event.stream)], ['tags', tagLinks(context, event)]]);
   const attributes = Object.entries(event)
     .filter(([name]) => !['data', 'data_base64', 'data_erased', 'specversion'].includes(name));
@@ -57,6 +50,7 @@ export async function eventView({ caller, params: { context, position = '0' } })
         terms('facts', attributes.map(([name, value]) =>
           [name, links.get(name) ?? (typeof value === 'string' ? value : JSON.stringify(value))]))),
       card('Payload', null, payload(event))),
+    treeCard(tree),
     card('Processors of this context', null,
       handling.length ? paged(handling, handlingTable) : empty('There are none.')),
   ];
@@ -65,11 +59,11 @@ export async function eventView({ caller, params: { context, position = '0' } })
 /** @param {Handling[]} rows */
 const handlingTable = (rows) => table(rows, (it) => it.processor, [
   ['Processor', (it) => [processorLink(it.processor), muted(it.component && ` · ${it.component}`)], 'name'],
-  ['State', ({ state }) => badge(STATES[state]?.[0] ?? 'idle', state.replace('-', ' '))],
+  ['State', handlingBadge],
   ['Segment', ({ processor: name, segment }) =>
     segment != null && link(href('processor', { name, segments: segment }), segment), 'number'],
   ['Sequence', ({ processor: name, state, sequence, component }) =>
     (state === 'set-aside' ? link(href('letter', { name, sequence, component }), sequence || '(unnamed)') : sequence),
   'long'],
-  ['Meaning', ({ state }) => muted(STATES[state]?.[1]), 'text'],
+  ['Meaning', (it) => muted([meaning(it), it.cause && `: ${firstLine(it.cause)}`]), 'text'],
 ]);

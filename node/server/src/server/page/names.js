@@ -25,7 +25,7 @@ const LISTS = {
 
 /** @type {(context: string | undefined, beside?: Content) => Content} */
 export const eventsHeading = (context, beside) => heading('Events', [
-  tabs(Object.entries({ events: 'Log', streams: 'Streams', types: 'Types' })
+  tabs(Object.entries({ events: 'Log', streams: 'Streams', types: 'Types', find: 'Find by id' })
     .map(([view, label]) => [label, href(view, { context }), view === route().view])),
   beside,
 ]);

@@ -8,6 +8,7 @@ import { h, render } from './dom.js';
 import { erasuresView } from './erasures.js';
 import { eventView } from './event.js';
 import { eventsView } from './events.js';
+import { findView } from './find.js';
 import { clock, joined } from './format.js';
 import { letterView } from './letter.js';
 import { lettersView } from './letters.js';
@@ -24,7 +25,7 @@ import { timersView } from './timers.js';
 const VIEWS = new Map(Object.entries({
   erasures: erasuresView, timers: timersView, streams: namesView('streams'), types: namesView('types'),
   overview: overviewView, processors: processorsView, processor: processorView, letters: lettersView,
-  letter: letterView, events: eventsView, event: eventView, actors: actorsView, cluster: clusterView,
+  letter: letterView, events: eventsView, event: eventView, actors: actorsView, cluster: clusterView, find: findView,
 }));
 
 /** The pause between refreshes is a multiple of the time that one took, so that the console spares a busy node. */
@@ -44,8 +45,8 @@ root.className = 'console';
 
 /** Identifies what the URL shows, apart from its filters. */
 function currentPlace() {
-  const { view, params: { name, sequence, component, position } } = route();
-  return JSON.stringify([view, name, sequence, component, position]);
+  const { view, params: { name, sequence, component, position, context } } = route();
+  return JSON.stringify([view, name, sequence, component, position, position && context]);
 }
 
 function draw() {

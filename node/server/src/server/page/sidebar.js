@@ -48,7 +48,7 @@ export function sidebar(session, isStale) {
   const sections = SECTIONS.filter(([view]) => view !== 'erasures' || (caller && isAdmin(caller)));
   const aside = overview?.processors.reduce((sum, it) => sum + it.set_aside.sequences, 0) ?? 0;
   const nextTheme = THEMES[(THEMES.indexOf(dataset.theme ?? '') + 1) % THEMES.length];
-  const current = ['streams', 'types'].includes(route().view) ? 'events' : route().view;
+  const current = ['streams', 'types', 'find'].includes(route().view) ? 'events' : route().view;
   return h('aside', {},
     button('Skip to content', () => document.querySelector('main')?.focus(), { class: 'skip' }),
     h('a.brand', { href: href('overview') }, h('img', { src: 'page/icon.svg', alt: '' }), 'evener'),

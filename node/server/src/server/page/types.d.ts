@@ -121,6 +121,21 @@ export interface Retention {
 }
 export interface Handling {
   processor: string; component: string | null; state: string; sequence: string | null; segment: number | null;
+  outcome?: string | null; cause?: string | null;
+}
+
+/** Its events are in depth-first order. */
+export interface Tree { events: TreeEvent[]; missing_cause: string | null; truncated: boolean }
+
+export interface TreeEvent {
+  context: string; position: number; type: string; stream: string | null; recorded: string; erased: boolean;
+  depth: number; selected: boolean; emitted_by: string | null; timer: string | null;
+  handling: Handling[]; timers: TreeTimer[];
+}
+
+export interface TreeTimer {
+  key: string; context: string; type: string | null; set_by: string | null; state: string; due: string | null;
+  detail: string | null;
 }
 
 export interface Actor {
