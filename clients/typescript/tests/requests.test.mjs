@@ -17,7 +17,7 @@ test("`handled` waits for its own append, and not for other keys", async ({ t, n
     if (event.subject === "slow") await held;
     seen.push(event.subject);
   };
-  work(t, client, name, handler, { create: { context, deadline: "5m" }, concurrency: 2 });
+  work(t, client, name, handler, { create: { context, deadline: "5m", segments: 16 } });
   await until(() => client.admin.processorShow(name));
   const slow = await client.append({ type: name, subject: "slow" }, { context });
   const fast = await client.append({ type: name, subject: "fast" }, { context });
@@ -49,7 +49,7 @@ test("`handled` repeats its call, on the next node if one fails", async ({ t }) 
 });
 
 test("an old node is named as the reason", async ({ t }) => {
-  const old = await mockNode(t, v1.Events, { read: (call) => call.end({ marker: 0 }) });
+  const old = await mockNode(t, v1.Events, { readPage: (_, done) => done(null, { marker: 0 }) });
   await assert.rejects(old.handled("p", { first: 0, next: 1 }, PATIENT), /too old for `handled`/);
   await assert.rejects(old.decide({ stream: "s", idempotencyKey: "k" }, never), /too old for `idempotencyKey`/);
 });

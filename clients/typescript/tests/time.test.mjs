@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { SetAside, Timer } from "evener";
 import { startNode } from "evener/testing";
 
-import { gate, test, until } from "./support.mjs";
+import { gate, test } from "./support.mjs";
 
 const DAY = 86_400_000;
 
@@ -41,7 +41,12 @@ test("`settle` reports a failure, a crash, and what it waits for", async ({ t })
   await assert.rejects(settle(), { code: "EV0312", message: /no mailbox/ });
   await settle({ allowFailures: true });
   await client.admin.processorDelete("mails");
-  assert.match(await until(() => settle().catch(String)), /the worker of mails has crashed/);
+  // An accepted worker fails only if it is refused after a lost connection.
+  const [work, crash] = [client.work.bind(client), gate(t)];
+  t.mock.method(client, "work", (...args) => Promise.race([work(...args), crash.then(assert.fail)]), { times: 1 });
+  await run("crashing", () => {}, { create: { types: ["none"] } });
+  crash.open("planned");
+  await assert.rejects(settle(), /the worker of crashing has crashed: planned/);
   await assert.rejects(run("missing", () => {}, { create: false }), { code: "EV0300" });
   await (await run("stopped", () => {})).stop();
   await client.append({ type: "placed" });
