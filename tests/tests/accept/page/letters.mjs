@@ -63,7 +63,7 @@ async function editAndSkip() {
   await change('Skip');
   await sees('This sequence is not set aside');
   await open('event?position=2');
-  await row(NAME, 'passed').waitFor();
+  await row(NAME, 'Its handler succeeded').waitFor();
   await open('event?position=999');
   await sees('there is no event at position 999');
 }

@@ -13,7 +13,8 @@ const tree = card('Causes and effects');
 const item = (type) => tree.getByRole('listitem').filter({ has: page.getByRole('link', { name: type, exact: true }) });
 
 /** @param {string[]} texts */
-const line = (...texts) => texts.reduce((lines, hasText) => lines.filter({ hasText }), tree.locator('p')).waitFor();
+const line = (...texts) =>
+  texts.reduce((lines, hasText) => lines.filter({ hasText }), tree.locator('.fates p')).waitFor();
 
 /** @param {string} type */
 const selects = (type) => control(type, tree.locator('[aria-current]')).waitFor();

@@ -65,5 +65,5 @@ const handlingTable = (rows) => table(rows, (it) => it.processor, [
   ['Sequence', ({ processor: name, state, sequence, component }) =>
     (state === 'set-aside' ? link(href('letter', { name, sequence, component }), sequence || '(unnamed)') : sequence),
   'long'],
-  ['Meaning', (it) => muted([meaning(it), it.cause && `: ${firstLine(it.cause)}`]), 'text'],
+  ['Meaning', (it) => muted(it.cause ? firstLine(it.cause) : meaning(it)), 'text'],
 ]);
