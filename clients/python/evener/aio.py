@@ -22,7 +22,7 @@ from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
 from .checkpoint.database import Database
 from .client import Client
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision, State
-from .error import EvenerError
+from .error import ErasedError, EvenerError
 from .handled import HANDLED_TIMEOUT, HandledWait
 from .listing import Entry, ListedStream, ListedType, Listing
 from .reading import AsyncReading, Cursor, Erased, Reader
@@ -88,7 +88,12 @@ class AsyncClient(Reader[AsyncReading]):
         basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
         decision = Decision(basis, attempts, idempotency_key)
         while True:
-            await self._update(basis)
+            try:
+                await self._update(basis)
+            except ErasedError:
+                if decision.lookup and (first := await self._call(decision.lookup, None)):
+                    return first
+                raise
             if decision.lookup and (first := await self._call(decision.lookup, None)):
                 return first
             if decision.is_due():

@@ -137,9 +137,9 @@ class Admin:
         """`evener processor list`: list processors."""
         return cast('list[Processor]', self._send("GET", "/processors", {}, timeout))
 
-    def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, deadline: str | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
+    def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, deadline: str | None = None, dry_run: bool | None = None, emit_to: str | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
         """`evener processor create`: create a processor."""
-        return cast('Operation', self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "deadline": deadline, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
+        return cast('Operation', self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "deadline": deadline, "dry_run": dry_run, "emit_to": emit_to, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
 
     def processor_delete(self, name: str, *, operation: str | UUID | None = None, reason: str | None = None, dry_run: bool | None = None, timeout: float | None = None) -> Operation:
         """`evener processor delete`: delete a processor and its progress."""
@@ -252,6 +252,10 @@ class Admin:
     def streams(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> StreamPage:
         """`evener streams`: list the streams of a context, with their revisions."""
         return cast('StreamPage', self._send("GET", "/streams", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
+
+    def timer_advance(self, *, allow_failures: bool | None = None, skipped_ms: int | None = None, timeout: float | None = None) -> AdvancedTime:
+        """`evener timer advance`: advance the time of a test node, and wait until its processors are idle."""
+        return cast('AdvancedTime', self._send("POST", "/test/advance", {"allow_failures": allow_failures, "skipped_ms": skipped_ms}, timeout))
 
     def timer_list(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> TimerPage:
         """`evener timer list`: list the pending timers of a context."""
@@ -404,9 +408,9 @@ class AsyncAdmin:
         """`evener processor list`: list processors."""
         return cast('list[Processor]', await self._send("GET", "/processors", {}, timeout))
 
-    async def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, deadline: str | None = None, dry_run: bool | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
+    async def processor_create(self, name: str, *, components: dict[str, str | list[str]] | None = None, concurrency: int | None = None, context: str | None = None, criteria: list[CriteriaItem] | None = None, deadline: str | None = None, dry_run: bool | None = None, emit_to: str | None = None, exec: str | None = None, on_error: Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None = None, operation: str | UUID | None = None, promote: bool | None = None, reason: str | None = None, remote: bool | None = None, retry: RetryPolicy | None = None, segments: int | None = None, sequencing: str | list[str] | None = None, start: Literal["beginning"] | Literal["head"] | StartPosition | StartTime | None = None, stubs: bool | None = None, tags: list[str] | None = None, types: list[str] | None = None, version: int | None = None, webhook: str | None = None, webhook_batch: int | None = None, webhook_headers: dict[str, str] | None = None, timeout: float | None = None) -> Operation:
         """`evener processor create`: create a processor."""
-        return cast('Operation', await self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "deadline": deadline, "dry_run": dry_run, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
+        return cast('Operation', await self._send("POST", "/processors", {"name": name, "components": components, "concurrency": concurrency, "context": context, "criteria": criteria, "deadline": deadline, "dry_run": dry_run, "emit_to": emit_to, "exec": exec, "on_error": on_error, "operation": operation, "promote": promote, "reason": reason, "remote": remote, "retry": retry, "segments": segments, "sequencing": sequencing, "start": start, "stubs": stubs, "tags": tags, "types": types, "version": version, "webhook": webhook, "webhook_batch": webhook_batch, "webhook_headers": webhook_headers}, timeout))
 
     async def processor_delete(self, name: str, *, operation: str | UUID | None = None, reason: str | None = None, dry_run: bool | None = None, timeout: float | None = None) -> Operation:
         """`evener processor delete`: delete a processor and its progress."""
@@ -520,6 +524,10 @@ class AsyncAdmin:
         """`evener streams`: list the streams of a context, with their revisions."""
         return cast('StreamPage', await self._send("GET", "/streams", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
 
+    async def timer_advance(self, *, allow_failures: bool | None = None, skipped_ms: int | None = None, timeout: float | None = None) -> AdvancedTime:
+        """`evener timer advance`: advance the time of a test node, and wait until its processors are idle."""
+        return cast('AdvancedTime', await self._send("POST", "/test/advance", {"allow_failures": allow_failures, "skipped_ms": skipped_ms}, timeout))
+
     async def timer_list(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> TimerPage:
         """`evener timer list`: list the pending timers of a context."""
         return cast('TimerPage', await self._send("GET", "/timers", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
@@ -596,6 +604,19 @@ class AdoptedArchive(TypedDict):
     missing: list[str]
     #: The objects that this cluster deletes next. The other copy may need them.
     obsolete: list[str]
+
+
+class AdvancedTime(TypedDict):
+    """How far a test node has come."""
+
+    #: Its time, in RFC 3339.
+    now: str
+    #: Whether the time is reached, no timer is due, and all processors that are not paused are idle.
+    settled: bool
+    #: The total time that it has skipped.
+    skipped_ms: int
+    #: What it still waits for.
+    waits_for: NotRequired[str | None]
 
 
 class Attempt(TypedDict):

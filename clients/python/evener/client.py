@@ -21,7 +21,7 @@ from .calls import Appended, Criteria
 from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
 from .checkpoint.database import Database
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision, State
-from .error import EvenerError
+from .error import ErasedError, EvenerError
 from .event import Event as Event  # Programs for earlier releases may import it from here.
 from .handled import HANDLED_TIMEOUT, HandledWait
 from .listing import Entry, ListedStream, ListedType, Listing
@@ -111,7 +111,12 @@ class Client(Reader[Reading]):
         basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
         decision = Decision(basis, attempts, idempotency_key)
         while True:
-            self._update(basis)
+            try:
+                self._update(basis)
+            except ErasedError:
+                if decision.lookup and (first := self._call(decision.lookup, None)):
+                    return first
+                raise
             if decision.lookup and (first := self._call(decision.lookup, None)):
                 return first
             if decision.is_due():
@@ -183,7 +188,7 @@ class Client(Reader[Reading]):
     def handled(
         self, processor: str, appended: Appended, *, context: str = "default", timeout: float = HANDLED_TIMEOUT
     ) -> None:
-        """Waits until a processor has handled the events of an append to `context`, whatever other sequences do.
+        """Waits until a processor has handled the events of an append to `context`.
 
         It fails with EV0312 and the cause if one of them is set aside or skipped, and with EV0606 at the timeout.
         """

@@ -102,6 +102,8 @@ def test_a_repetition_returns_the_first_result(call, evener_client, on):
     assert call("decide", never, idempotency_key="k", **on) == Appended(0, 1, True)
     assert error_of(call, "decide", never, idempotency_key="k", stream="elsewhere").code == "EV0211"
     assert "key" in str(error_of(call, "decide", never, idempotency_key="", **on))
+    evener_client.admin.erase(position=0, reason="test")
+    assert call("decide", never, idempotency_key="k", **on) == Appended(0, 1, True)
 
 
 def test_a_repetition_of_timers_alone_does_not_revive_them(call, evener_client):

@@ -158,7 +158,7 @@ export class Admin {
 
   /** `evener processor create`: create a processor. */
   processorCreate(name: string, options: ProcessorCreateOptions = {}): Promise<Operation> {
-    return this.send({ method: "POST", path: "/processors", known: ["components", "concurrency", "context", "criteria", "deadline", "dry_run", "exec", "on_error", "operation", "promote", "reason", "remote", "retry", "segments", "sequencing", "start", "stubs", "tags", "types", "version", "webhook", "webhook_batch", "webhook_headers"] }, {name}, options);
+    return this.send({ method: "POST", path: "/processors", known: ["components", "concurrency", "context", "criteria", "deadline", "dry_run", "emit_to", "exec", "on_error", "operation", "promote", "reason", "remote", "retry", "segments", "sequencing", "start", "stubs", "tags", "types", "version", "webhook", "webhook_batch", "webhook_headers"] }, {name}, options);
   }
 
   /** `evener processor delete`: delete a processor and its progress. */
@@ -301,6 +301,11 @@ export class Admin {
     return this.send({ method: "GET", path: "/streams", known: ["after", "context", "limit", "prefix"] }, {}, options);
   }
 
+  /** `evener timer advance`: advance the time of a test node, and wait until its processors are idle. */
+  timerAdvance(options: TimerAdvanceOptions = {}): Promise<AdvancedTime> {
+    return this.send({ method: "POST", path: "/test/advance", known: ["allow_failures", "skipped_ms"] }, {}, options);
+  }
+
   /** `evener timer list`: list the pending timers of a context. */
   timerList(options: TimerListOptions = {}): Promise<TimerPage> {
     return this.send({ method: "GET", path: "/timers", known: ["after", "context", "limit", "prefix"] }, {}, options);
@@ -385,6 +390,18 @@ export interface AdoptedArchive {
   missing: Array<string>;
   /** The objects that this cluster deletes next. The other copy may need them. */
   obsolete: Array<string>;
+}
+
+/** How far a test node has come. */
+export interface AdvancedTime {
+  /** Its time, in RFC 3339. */
+  now: string;
+  /** Whether the time is reached, no timer is due, and all processors that are not paused are idle. */
+  settled: boolean;
+  /** The total time that it has skipped. */
+  skipped_ms: number;
+  /** What it still waits for. */
+  waits_for?: string | null;
 }
 
 /** A failed attempt to handle an event. */
@@ -1341,6 +1358,8 @@ export interface ProcessorCreateOptions {
   /** The time for one attempt at an event, such as `45s`; the node's `answer_wait` if there is none. */
   deadline?: string | null;
   dry_run?: boolean;
+  /** The context of its emitted events and timers; by default its own, or `default` if that is a merged one. */
+  emit_to?: string | null;
   /** The command that handles events, run by `sh -c`. */
   exec?: string | null;
   /** What to do with events that fail: `set-aside`, `stop` or `skip`. */
@@ -1954,6 +1973,15 @@ export interface TimeReset {
   from: string;
   /** The time of the majority's clocks. */
   to: string;
+}
+
+export interface TimerAdvanceOptions {
+  /** Whether to continue although events are set aside. Otherwise it fails with EV0312 and their cause. */
+  allow_failures?: boolean;
+  /** The total time to have skipped since the node's start. With 0, it only waits. */
+  skipped_ms?: number;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
 }
 
 export interface TimerCancelOptions {

@@ -58,7 +58,14 @@ export async function decide<State>(
   const { attempts = DECISION_ATTEMPTS_MAX } = fold.basis;
   // A stale state could use up the only attempt.
   fold.allowsStale = attempts > 1;
-  await fold.update();
+  try {
+    await fold.update();
+  } catch (error) {
+    // Its events may have been erased since the first request.
+    const first = hasCode(error, "EV0111") && (await lookUpKey(fold))?.decided;
+    if (first) return repeated(first);
+    throw error;
+  }
   for (let conflicts = 0; ; ) {
     // The lookup follows the read, so a state with the first request's events never reaches the function.
     const key = await lookUpKey(fold);

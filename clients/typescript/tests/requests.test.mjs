@@ -62,6 +62,8 @@ for (const [kind, on] of Object.entries({ stream: (stream) => ({ stream }), tags
     assert.deepEqual([first, event.tags], [{ first: 0, next: 2, alreadyStored: false }, [name]]);
     assert.equal((await client.decide({ ...basis, idempotencyKey: null }, () => event)).first, 2);
     assert.deepEqual(await client.typed().decide(basis, never), { ...first, alreadyStored: true });
+    await client.admin.erase({ context: name, position: 0, reason: "test" });
+    assert.deepEqual(await client.decide(basis, never), { ...first, alreadyStored: true });
     await assert.rejects(client.decide({ ...basis, ...on("other") }, never), { code: "EV0211" });
   });
 
