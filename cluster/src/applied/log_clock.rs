@@ -141,7 +141,8 @@ impl LogClock {
 
     /// Sets the log's time forward, for tests.
     pub(crate) fn advance(&self, by: Duration) {
-        let time = self.wall().after(by);
+        // Rounded up, or it would fall behind the timers by a fraction of a millisecond each time.
+        let time = self.wall().after(by + Duration::from_millis(1));
         let mut seen = self.seen.lock();
         *seen = (time, Instant::now(), seen.2);
     }

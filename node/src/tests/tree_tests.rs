@@ -174,6 +174,31 @@ async fn an_id_is_found_without_a_search_unless_its_source_is_rare() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn skipping_time_does_not_wait_for_reports_of_unselected_events() {
+    let node = Node::ephemeral().processor(Processor::new("p").on_any(publish).types(["due"])).start().await.unwrap();
+    for day in 1..=12 {
+        node.timer(Timer::raw_after(day.to_string(), day * DAY, event("due"))).await.unwrap();
+    }
+    let begun = tokio::time::Instant::now();
+    node.advance(13 * DAY).await.unwrap();
+    assert!(begun.elapsed() < Duration::from_secs(3), "{:?} of virtual time", begun.elapsed());
+    assert_eq!(node.read(Criteria::types(["public"])).await.unwrap().events.len(), 12);
+}
+
+/// Only a running clock has fractions of milliseconds.
+#[tokio::test]
+async fn no_event_is_recorded_before_its_timer_is_due() {
+    let node = Node::ephemeral().start().await.unwrap();
+    let due = |day: u32| (30_000 + day) * DAY;
+    for day in 0..20 {
+        node.timer(Timer::raw_at(day.to_string(), std::time::UNIX_EPOCH + due(day), event("due"))).await.unwrap();
+    }
+    node.advance(due(0)).await.unwrap();
+    let events = node.read(Criteria::ANY).await.unwrap().events;
+    assert!((0..20).all(|day| Duration::from_millis(events[day as usize].recorded.0) >= due(day)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_test_node_skips_time() {
     let cluster = TestCluster::start(1, |node| node).await.unwrap();
     assert!(cluster.node(1).advance(DAY).await.unwrap_err().is(&codes::REFUSED_BY_CLUSTER));

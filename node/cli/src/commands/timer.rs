@@ -187,7 +187,10 @@ impl Command {
             }
             Self::Advance { time, server } => {
                 let node = evener::Node::of_client(server.client()?);
-                super::block_on(node.advance(time))?;
+                let limit = server.timeout.unwrap_or(Duration::MAX);
+                let late =
+                    |_| ApiError::new(&codes::WAITED, "the node has not settled in time, and may have skipped less");
+                super::block_on(async { tokio::time::timeout(limit, node.advance(time)).await.map_err(late)? })?;
                 let advanced = server.get("failed to read the node's time", evener::engine::AdvanceTime::default())?;
                 server.format().show(&advanced, || format!("the node's time is {}\n", advanced.now))
             }

@@ -15,7 +15,8 @@ use super::Server;
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Position of the event
-    #[arg(required_unless_present = "id", conflicts_with = "id")]
+    #[arg(required_unless_present = "id", conflicts_with_all = ["id", "source"])]
+    #[arg(value_parser = |text: &str| text.parse::<u64>().map_err(|_| "it must be a position; for an id, use --id"))]
     position: Option<u64>,
     #[command(flatten)]
     by_id: IdArgs,
@@ -30,7 +31,7 @@ pub(super) struct Args {
 #[derive(Debug, clap::Args)]
 pub(super) struct IdArgs {
     /// The event with this id
-    #[arg(long)]
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     id: Option<String>,
     /// Source of the event with --id; without it, a rare source means a search of the whole log
     #[arg(long, requires = "id")]
@@ -48,8 +49,9 @@ impl IdArgs {
                 [only] => return Ok(Some(only)),
                 [] if found.before.is_none() => {
                     let context = context.unwrap_or("default");
+                    let source = if request.source.is_some() { " and this source" } else { "" };
                     break (
-                        format!("no event of the context {context} has the id {id:?}"),
+                        format!("no event of the context {context} has the id {id:?}{source}"),
                         "check --context and --source",
                     );
                 }
@@ -96,8 +98,9 @@ fn lines(event: &TreeEvent, own_context: &str) -> Vec<String> {
         format!(", {}{}", event.recorded, if event.erased { " (erased)" } else { "" }),
     ];
     let handling = event.handling.iter().map(|it| {
+        let cause = it.cause.as_ref().and_then(|cause| cause.lines().next()).map(String::from);
         let state = it.outcome.as_ref().unwrap_or(&it.state);
-        format!("{}{}: {state}{}", it.processor, after("/", &it.component), after(": ", &it.cause))
+        format!("{}{}: {state}{}", it.processor, after("/", &it.component), after(": ", &cause))
     });
     let timers = event.timers.iter().map(|it| {
         let more = after(", due ", &it.due) + &after(": ", &it.detail);

@@ -53,7 +53,7 @@ pub(super) enum Command {
     CaughtUp(caught_up::Args),
     /// Wait until a processor has handled the events of one append; fail if one is set aside or skipped
     Handled {
-        /// Name of the processor
+        /// Name of the processor, or NAME@VERSION for one of its versions
         name: String,
         /// Position of the first event
         first: u64,
@@ -118,6 +118,10 @@ impl Command {
                 wait_args.wait(&client, "enough members vote", async || enough_voters(&client, count).await).await
             }),
             Self::CaughtUp(args) => args.run(),
+            Self::Handled { first, next: Some(next), .. } if next <= first => {
+                let error = ApiError::new(&codes::USAGE, format!("there are no positions from {first} to {next}"));
+                Err(error.hint("NEXT is exclusive; leave it out for one event"))
+            }
             Self::Handled { name, first, next, context, wait_args } => block_on(async {
                 let (client, mut request) = (wait_args.client()?, AwaitHandled::default());
                 (request.name, request.context, request.wait_ms) = (name, context, Some(500));

@@ -12,6 +12,7 @@ use evener_core::{
     processor::{Handler, Processor},
     skips::Passed,
     state::{Fate, Routed, State},
+    version::Role,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
@@ -48,6 +49,13 @@ impl Answer<AwaitHandled> for Engine {
         let until = begun + request.wait_ms.map_or(HANDLED_WAIT_MAX, Duration::from_millis).min(HANDLED_WAIT_MAX);
         let (context, range) = (context_of(request.context.as_ref()), Position(request.first)..Position(request.next));
         self.wait_for_level(FeatureLevel::PROCESSES, "does not record which events are skipped").await?;
+        // An application's first request may overtake the start of its worker.
+        if self.cluster().state().id_of(name).is_none() {
+            let mut changes = self.cluster().changes();
+            while self.cluster().state().id_of(name).is_none()
+                && matches!(timeout_at(until, changes.changed()).await, Ok(Ok(())))
+            {}
+        }
         let (id, mut events) = self.awaited_events(name, context, range).await?;
         let owners = owners(&self.cluster().state(), id, &events);
         let mut answers: FuturesUnordered<_> =
@@ -168,7 +176,9 @@ fn check(
     let (own, max) = (processor.definition.context, state.limits.append_events_max);
     if own != context && state.sources_of(own).all(|source| source != context) {
         let why = format!("processor {name} handles the events of the context {}", state.context_name(own));
-        return Err(ApiError::new(&codes::BAD_QUERY, why).hint("name the context of the append"));
+        return Err(
+            ApiError::new(&codes::BAD_QUERY, why).hint("name the context of the append, with `context` or --context")
+        );
     }
     if range.end.0.checked_sub(range.start.0).is_none_or(|count| count > u64::from(max)) {
         let why = format!("`next` must be from 0 to {max} positions after `first` (append_events_max)");
@@ -212,6 +222,10 @@ fn remove_handled(
             }
             (_, Some(cause)) => return Err(failed(name, event.position, &cause)),
             (Fate::NotSelected | Fate::Passed(Passed::Handled), None) => done.push(*mark),
+            // Under its plain name, the next request waits for its successor.
+            _ if processor.role == Role::Previous && name.contains('@') => {
+                return Err(failed(name, event.position, "another version has replaced it"));
+            }
             _ => {}
         }
     }

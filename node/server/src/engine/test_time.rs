@@ -1,8 +1,14 @@
 //! Skips time on a test node, from one timer to the next, so that handlers react to each as they would in real time.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use evener_core::{processor::Processor, state::State, time::Timestamp};
+use evener_core::{
+    id::{Position, ProcessorId},
+    processor::Processor,
+    state::State,
+    time::Timestamp,
+};
+use evener_store::events::Query;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -39,6 +45,19 @@ impl Answer<AdvanceTime> for Engine {
 }
 
 impl Engine {
+    /// Returns the positions ahead of each processor that have none of its events. It takes a second to report those.
+    fn quiet_ranges(&self) -> Result<BTreeMap<ProcessorId, Range<Position>>, ApiError> {
+        let of = |it: &Processor| {
+            (it.id, it.definition.context, it.definition.criteria.clone(), it.low().unwrap_or_default())
+        };
+        let all = Vec::from_iter(self.cluster().state().processors.values().map(of));
+        let ranges = all.iter().map(|&(id, context, ref criteria, from)| {
+            let page = self.cluster().events().read(&Query { from, criteria, ..Query::all(context) });
+            page.map(|page| (id, from..page.events.first().map_or(page.next, |first| first.position)))
+        });
+        ranges.collect::<Result<_, _>>().map_err(super::read::unread)
+    }
+
     /// Skips to the next timer if all is idle. Returns what is left to wait for.
     fn advance_once(&self, total: Duration, allows_failures: bool) -> Result<Option<String>, ApiError> {
         let cluster = self.cluster();
@@ -48,14 +67,18 @@ impl Engine {
             return Err(error.hint("start one on an empty directory with `evener serve --bootstrap --test-node`"));
         };
         if total > SKIP_MAX {
-            return Err(ApiError::new(&codes::BAD_BODY, "a test node skips at most 100 years (test_skip_max)"));
+            return Err(ApiError::new(&codes::BAD_BODY, "a test node skips at most 100 years (test_skip_max)")
+                .hint("skip less, or start another node"));
         }
         let _turn = turn.lock();
         let Some(now) = cluster.time_for_firing() else { return Ok(Some("the node is starting".into())) };
+        let quiet = self.quiet_ranges()?;
         let due = {
             let state = cluster.state();
             let running = state.processors.values().filter(|it| !it.paused && !it.role.is_released());
-            let busy = running.map(|it| activity(&state, it, allows_failures)).collect::<Result<Vec<_>, _>>()?;
+            let busy = running
+                .map(|it| activity(&state, it, quiet.get(&it.id), allows_failures))
+                .collect::<Result<Vec<_>, _>>()?;
             let promotion = state.processors.values().any(|it| it.role == evener_core::version::Role::Leaving);
             if let Some(busy) =
                 busy.into_iter().flatten().next().or(promotion.then(|| "a promotion is under way".into()))
@@ -73,9 +96,20 @@ impl Engine {
 }
 
 /// Returns what a processor has yet to do.
-fn activity(state: &State, processor: &Processor, allows_failures: bool) -> Result<Option<String>, ApiError> {
+fn activity(
+    state: &State,
+    processor: &Processor,
+    quiet: Option<&Range<Position>>,
+    allows_failures: bool,
+) -> Result<Option<String>, ApiError> {
     let name = state.address(processor);
-    let fails = |position, cause| if allows_failures { Ok(()) } else { Err(failed(&name, position, cause)) };
+    let fails = |position, cause| {
+        if allows_failures {
+            Ok(())
+        } else {
+            Err(failed(&name, position, cause).hint("fix the handler, or pass `allow_failures`"))
+        }
+    };
     let is_resetting = state.resets.contains_key(&processor.id) || processor.replay.iter().any(|it| it.awaits_hook());
     let mut activity = is_resetting.then(|| "is being reset".to_owned());
     for aside in processor.set_aside.values() {
@@ -85,8 +119,9 @@ fn activity(state: &State, processor: &Processor, allows_failures: bool) -> Resu
             fails(aside.first().position, &aside.cause)?;
         }
     }
-    let head = state.readable_until(processor);
-    for share in processor.segments.values().filter(|share| share.token.low() < head) {
+    let head = state.head(processor.definition.context);
+    let is_idle = |token| token >= head || quiet.is_some_and(|it| it.start <= token && it.end >= head);
+    for share in processor.segments.values().filter(|share| !is_idle(share.token.low())) {
         match share.stalled.as_deref() {
             Some(it) if it.failure.attempt > 0 && (it.failure.last || it.failure.wait_ms > RETRY_WAIT_MAX_MS) => {
                 fails(it.position, &it.failure.cause)?;

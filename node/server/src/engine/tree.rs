@@ -10,6 +10,7 @@ use evener_core::{
     causation::{self, CORRELATION},
     id::{ContextId, Position},
     process::Origin,
+    version::Role,
 };
 use evener_store::{EventReader, Stored, events::ReadError};
 
@@ -111,7 +112,8 @@ impl Search<'_> {
                 .extend(self.events.position_in(reader.context, context, stored.position)?.map(|at| (reader.id, at)));
         }
         let mut handling = handlings(&self.cluster.state(), event, readers);
-        handling.retain(|it| it.state != "not-selected");
+        let is_replaced = |name: &str| self.cluster.state().processor(name).is_some_and(|it| it.role == Role::Previous);
+        handling.retain(|it| it.state != "not-selected" && !(it.state == "pending" && is_replaced(&it.processor)));
         let is_own =
             |of_timer: &str| id.strip_prefix(of_timer).is_some_and(|rest| rest.is_empty() || rest.starts_with('@'));
         let timer = self.timers.iter().find(|(of_timer, _)| is_own(of_timer)).map(|(_, key)| key.clone());
