@@ -25,7 +25,9 @@ impl FaultInjector {
         machine.disk_speed.delay_syncs(SYNC_DELAY);
         let garbles_footer = |seed: &u64| {
             let (image, sectors) = machine.disk().image().crash_garbling(*seed);
-            sectors.iter().all(|it| !it.had_synced_bytes) && self.cluster.damage_on(&disk_of(image)).is_some()
+            // The last frames may be in flight too. They begin before the chunk is full, and the footer after that.
+            sectors.iter().all(|it| !it.had_synced_bytes)
+                && self.cluster.damage_on(&disk_of(image)).is_some_and(|it| it.offset >= node.chunk_bytes())
         };
         let is_sealing = || node.chunks().iter().any(|it| it.hash.is_none() && it.bytes >= node.chunk_bytes());
         let find = || {
