@@ -77,7 +77,15 @@ async fn archive_open_chunk(node: &Cluster, id: Uuid) -> Option<()> {
 
 fn progress(node: &Cluster) -> String {
     let (status, state) = (node.storage_status(), node.state());
-    format!("{:?}, {:?}, {status:?}", state.losses, state.safeguards.compaction.step)
+    let awaited = |it: &evener_core::erasure::Erasure| match it.stage {
+        Stage::Complete(_) => None,
+        Stage::Examining(round) => {
+            Some(format!("{} awaits {:?}", it.index, Vec::from_iter(state.storage.awaited_by(round))))
+        }
+        ref stage => Some(format!("{} is {stage:?}", it.index)),
+    };
+    let erasures = Vec::from_iter(state.storage.erasures.iter().filter_map(awaited));
+    format!("{:?}, {:?}, erasures {erasures:?}, {status:?}", state.losses, state.safeguards.compaction.step)
 }
 
 async fn abandon(
