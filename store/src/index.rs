@@ -129,8 +129,8 @@ struct Shared {
     fitting: Mutex<()>,
     /// Held while catalogs are built from the log.
     cataloguing: Mutex<()>,
-    /// Whether it only builds a file of another index again.
-    is_rebuild: bool,
+    /// The damaged file of another index, if this one only builds that again.
+    rebuilds: Option<Arc<FilePart>>,
 }
 
 #[derive(Default)]

@@ -49,8 +49,7 @@ use crate::{
 };
 
 pub(super) const MAGIC: &[u8; 8] = b"EVNRINDX";
-/// The version of the format. A file of another version is built again. It changes whenever the same events give other
-/// bytes, because a damaged file is replaced while it is read.
+/// The version of the format. A file of another version is built again.
 pub(super) const VERSION: u32 = 7;
 const EXTENSION: &str = ".index";
 const CATALOG_EXTENSION: &str = ".names";
@@ -303,7 +302,8 @@ impl FilePart {
         self.file.pages * PAGE_BYTES as u64
     }
 
-    /// Makes all reads fail as if they had found damage, before a file with other tables takes its name.
+    /// Makes all reads fail as if they had found damage, before another file takes its name. That has other tables if
+    /// events were dropped, or if an earlier release wrote this one.
     pub(super) fn retire(&self) {
         self.file.is_retired.store(true, SeqCst);
     }

@@ -259,6 +259,8 @@ impl Index {
             let in_memory = |part: &CompletePart| matches!(part, CompletePart::Memory(_));
             let Some(nth) = complete.iter().position(in_memory) else { return Ok(()) };
             let CompletePart::Memory(part) = &complete[nth] else { return Ok(()) };
+            let is_replaced = |old: &&Arc<FilePart>| (old.contents.first, old.contents.next) == (part.first, part.next);
+            self.0.rebuilds.iter().filter(is_replaced).for_each(|old| old.retire());
             let file = Arc::new(files.write_part(part, &complete[..nth])?);
             self.fit_filters(Some(&file))?;
             self.replace(file);
@@ -401,13 +403,11 @@ impl Index {
         let heads = damaged.contexts.iter().map(|context| (context.contents.context, context.contents.first));
         let recent = MemoryPart::starting_at(first);
         let compaction = self.0.parts.read().compaction.clone();
-        if !compaction.floors.is_empty() || compaction.base().is_some() {
-            damaged.retire();
-        }
+        let rebuilds = Some(damaged.clone());
         let parts =
             Parts { compaction, heads: heads.collect(), complete: complete[..nth].into(), recent, ..Parts::default() };
         let again = Self(
-            Arc::new(Shared { parts: parts.into(), files: Some(files.clone()), is_rebuild: true, ..Shared::default() }),
+            Arc::new(Shared { parts: parts.into(), files: Some(files.clone()), rebuilds, ..Shared::default() }),
             OnDamage::Repair,
         );
         let revisions = again.index_entries(first, next)?;
@@ -430,6 +430,7 @@ impl Index {
         let file = match pieces[..] {
             [piece] if piece.contents.next == next => FilePart::open(files.disk.clone(), first, next)?,
             _ => {
+                damaged.retire();
                 let file = files.merge(&pieces, first, damaged.contents.level, &Floors::new())?;
                 pieces.iter().for_each(|piece| piece.remove_later());
                 file

@@ -20,7 +20,7 @@ impl Index {
     /// the parts for its entries.
     pub(super) fn fit_filters(&self, added: Option<&Arc<FilePart>>) -> io::Result<()> {
         let Some(files) = &self.0.files else { return Ok(()) };
-        if self.0.is_rebuild {
+        if self.0.rebuilds.is_some() {
             // The other files belong to the index that is repaired.
             return added.map_or(Ok(()), |file| file.load_filters());
         }

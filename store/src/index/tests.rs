@@ -462,6 +462,27 @@ fn p8_an_index_file_of_another_range_is_built_again() {
 }
 
 #[test]
+fn p8_a_reader_of_a_damaged_file_does_not_read_its_replacement() {
+    let log = one_by_one(12, |nth| vec![nth.to_string()]);
+    let ((index, disk, journal), mut levels) = (in_files(&log), Vec::new());
+    let held = index.0.parts.read().complete.clone();
+    for part in held.iter() {
+        let CompletePart::File(part) = part else { continue };
+        let file = file::file_name(part.contents.first, part.contents.next);
+        disk.perform(vec![Op::Write { file, offset: 0, bytes: vec![0xaa; 16].into() }]).unwrap();
+        let mut offset = 0;
+        while let (bytes @ 1.., _) = index.scrub(offset).unwrap() {
+            offset += bytes;
+        }
+        assert_eq!(verify_files(&*disk).unwrap().2.len(), 0);
+        assert!(part.verify().is_err(), "level {}", part.contents.level);
+        levels.push(part.contents.level);
+    }
+    assert!(levels.contains(&0) && levels.contains(&1), "{levels:?}");
+    assert_eq!(answers(&log, &index, &journal), answers(&log, &log.index(), &journal));
+}
+
+#[test]
 fn an_event_that_repeats_a_tag_is_found_once() {
     let criteria = Criteria(vec![Criterion { types: vec![], tags: vec!["0".into()] }]);
     let wanted = Wanted { context: ContextId::DEFAULT, criteria: &criteria, stream: None, backwards: false };
