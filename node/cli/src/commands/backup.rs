@@ -175,7 +175,7 @@ fn words(done: &Backup) -> String {
         deleted => format!("  deleted {}\n", some(*deleted, "older backup")),
     };
     format!(
-        "{directory}: backup of cluster {cluster} as of {}\n  {} up to entry {} of the log; {}, {} bytes, \
+        "{directory}: backup of cluster {cluster} as of {}\n  {} up to entry {} of the log; {}, {} bytes stored, \
          {} copied now\n{deleted}",
         cut.recorded,
         stored_events(&cut.heads),
