@@ -147,7 +147,7 @@ async fn a_new_command_line_backs_up_the_previous_node() {
 #[tokio::test]
 async fn with_d405399_a_tree_has_the_effects_from_before_and_after_the_upgrade() {
     let mut cluster = TestCluster::new(&previous());
-    cluster.add_node("n1", &[&SHORT_CHUNKS[..], &["--allow-exec"]].concat()).await;
+    cluster.add_node("n1", &SHORT_CHUNKS).await;
     let bill = r#"sed -uE 's/.*"delivery":([0-9]+).*/{"delivery":\1,"ok":true,"emit":[{"type":"billed"}]}/'"#;
     cluster.run_ok(&["processor", "create", "billing", "--type", "placed", "--exec", bill]).await;
     for id in ["before", "after"] {
