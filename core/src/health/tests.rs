@@ -10,9 +10,13 @@ fn assessed(ignored: &[Code], change: impl FnOnce(&mut Facts)) -> Assessment {
     let members = (1..=3).map(|nth| MemberFacts { name: format!("n{nth}"), ..member.clone() }).collect();
     let mut facts = Facts { members, ..Facts::default() };
     change(&mut facts);
+    assess(&facts, &thresholds(ignored))
+}
+
+fn thresholds(ignored: &[Code]) -> Thresholds {
     let [lag_max, fsync_max, disk_time_min, certificate_time_min, backup_age_max] = [LIMIT; 5];
     let ignored = ignored.into();
-    assess(&facts, &Thresholds { lag_max, fsync_max, disk_time_min, certificate_time_min, backup_age_max, ignored })
+    Thresholds { lag_max, fsync_max, disk_time_min, certificate_time_min, backup_age_max, ignored }
 }
 
 fn node(facts: &mut Facts) -> &mut NodeFacts {
@@ -139,4 +143,53 @@ fn held_timers_are_not_also_overdue_and_kept_stubs_name_their_process() {
     });
     let remedies = Vec::from_iter(found.findings.iter().map(|it| it.remedy.as_str()));
     assert_eq!(remedies, ["evener timer resume --dry-run", "evener read --context c --stream 'p/a b'"]);
+}
+
+fn waiting_for(wait: Wait, lag: Duration) -> ProcessorFacts {
+    let segments = [SegmentFacts { wait, lag, ..SegmentFacts::default() }].into();
+    ProcessorFacts { name: "p".into(), segments, ..ProcessorFacts::default() }
+}
+
+/// Returns the remedy of `why` for a processor with one segment, and the remedies of `doctor`.
+fn remedies(of: &ProcessorFacts, ignored: &[Code]) -> (Option<String>, Vec<String>) {
+    let why = of.advise(&of.segments[0], of.dead + of.retrying.0, of.dead, &thresholds(ignored));
+    let doctor = assessed(ignored, |facts| facts.processors.push(of.clone())).findings;
+    (why.remedy, doctor.into_iter().map(|it| it.remedy).collect())
+}
+
+#[test]
+fn why_passes_over_the_findings_that_are_ignored() {
+    let late = waiting_for(Wait::Handler, 2 * LIMIT);
+    let all = ProcessorFacts { dead: 1, retrying: (1, 1), retrying_time: 2 * LIMIT, has_hung_worker: true, ..late };
+    let codes = [Code::DeadSequences, Code::Lagging, Code::Failing, Code::WorkerHung];
+    for count in 0..=codes.len() {
+        let (why, doctor) = remedies(&all, &codes[..count]);
+        assert_eq!((why.as_ref(), doctor.len()), (doctor.first(), codes.len() - count));
+    }
+}
+
+#[test]
+fn a_hung_worker_concerns_only_the_segments_that_have_events_for_it() {
+    let is_advised = |wait, retrying| {
+        let hung = ProcessorFacts { has_hung_worker: true, retrying, ..waiting_for(wait, LIMIT) };
+        remedies(&hung, &[]).0.is_some()
+    };
+    assert_eq!([Wait::Events, Wait::Replaced, Wait::Move].map(|wait| is_advised(wait, (0, 0))), [false; 3]);
+    assert_eq!([Wait::Handler, Wait::Replay].map(|wait| is_advised(wait, (0, 0))), [true; 2]);
+    assert!(is_advised(Wait::Events, (1, 1)));
+}
+
+#[test]
+fn a_wait_keeps_its_own_command_unless_doctor_advises_only_others() {
+    for wait in [Wait::Handler, Wait::Hook, Wait::Resume, Wait::Locks, Wait::Worker, Wait::Event(1), Wait::Flood] {
+        for (lag, dead) in [(Duration::ZERO, 0), (Duration::ZERO, 1), (2 * LIMIT, 0), (2 * LIMIT, 1)] {
+            let processor = ProcessorFacts { dead, is_throttled: true, ..waiting_for(wait.clone(), lag) };
+            let own = processor.explain(&processor.segments[0]).remedy.unwrap();
+            for ignored in Code::ALL {
+                let (why, doctor) = remedies(&processor, &[*ignored]);
+                let expected = if doctor.is_empty() || doctor.contains(&own) { &own } else { &doctor[0] };
+                assert_eq!(why.as_ref(), Some(expected), "{processor:?} without {ignored:?}");
+            }
+        }
+    }
 }
