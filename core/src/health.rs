@@ -84,6 +84,14 @@ pub struct Thresholds {
     pub ignored: Vec<Code>,
 }
 
+impl Thresholds {
+    /// Returns whether findings of this kind are reported.
+    #[must_use]
+    pub fn reports(&self, code: Code) -> bool {
+        !self.ignored.contains(&code)
+    }
+}
+
 /// How bad a finding is. The verdict is the worst of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -260,7 +268,7 @@ pub fn assess_with(facts: &Facts, thresholds: &Thresholds, of_applications: Vec<
     all.extend(erasures(facts));
     all.extend(time::findings(facts));
     all.extend(time::timers(facts, thresholds));
-    all.retain(|finding| !thresholds.ignored.contains(&finding.code));
+    all.retain(|finding| thresholds.reports(finding.code));
     all.sort_by_cached_key(|finding| (Reverse(finding.code.severity()), finding.code, finding.message.clone()));
     all.dedup_by(|next, kept| {
         let is_equal = (next.code, &next.message) == (kept.code, &kept.message);

@@ -44,6 +44,18 @@ pub struct SegmentFacts {
 }
 
 impl SegmentFacts {
+    /// Returns the finding that its wait amounts to, if any.
+    fn blocked_by(&self, thresholds: &Thresholds) -> Option<Code> {
+        Some(match self.wait {
+            Wait::Owner(_) => Code::Unowned,
+            Wait::Reset => Code::TokenBeyondHead,
+            Wait::Database => Code::DatabaseBehind,
+            Wait::Locks if self.lag > thresholds.lag_max.min(CONTENTION_LAG) => Code::Contention,
+            Wait::Worker | Wait::Event(_) | Wait::Room | Wait::Flood | Wait::Callable => Code::Stalled,
+            _ => return None,
+        })
+    }
+
     fn is_late(&self, thresholds: &Thresholds) -> bool {
         // The leader may be back by the time of the verdict, which then has no finding about it.
         matches!(self.wait, Wait::Handler | Wait::Hook | Wait::Move | Wait::Resume | Wait::Leader)
@@ -173,24 +185,30 @@ impl ProcessorFacts {
         Explained { waits_for: text.into(), remedy, last_resort }
     }
 
-    /// Explains a segment that has `set_aside` sequences, of which `dead` wait for an operator. If its wait has no
-    /// remedy, the advice is that of the first finding that concerns it, so `why` and `doctor` agree.
+    /// Explains a segment that has `set_aside` sequences, of which `dead` wait for an operator. If the verdict
+    /// has findings that concern the segment, the remedy is one of theirs, so `why` and `doctor` agree.
     #[must_use]
     pub fn advise(&self, segment: &SegmentFacts, set_aside: u64, dead: u64, thresholds: &Thresholds) -> Explained {
         let mut explained = self.explain(segment);
-        if explained.remedy.is_some() {
+        // Without a leader, the verdict has no findings about processors.
+        if segment.wait == Wait::Leader || segment.blocked_by(thresholds).is_some_and(|code| thresholds.reports(code)) {
             return explained;
         }
-        if set_aside > dead {
+        let is_retrying = set_aside > dead;
+        if is_retrying && explained.remedy.is_none() {
             explained.waits_for += ", and for the next attempt at the sequences that are set aside";
         }
-        let warning = self.warnings(thresholds).into_iter().find(|(code, ..)| match code {
+        let concerns = |code: Code| match code {
             Code::DeadSequences => dead > 0,
-            Code::Failing => set_aside > dead,
+            Code::Failing => is_retrying,
             Code::Lagging | Code::Hot => segment.is_late(thresholds),
-            _ => true,
-        });
-        if let Some((_, message, remedy)) = warning {
+            Code::WorkerHung => is_retrying || matches!(segment.wait, Wait::Handler | Wait::Replay | Wait::Hook),
+            _ => false,
+        };
+        let mut warnings = self.warnings(thresholds);
+        warnings.retain(|(code, ..)| thresholds.reports(*code) && concerns(*code));
+        let agrees = warnings.iter().any(|(.., remedy)| explained.remedy.as_ref() == Some(remedy));
+        if !agrees && let Some((_, message, remedy)) = warnings.into_iter().next() {
             explained.waits_for = format!("{}. {}", explained.waits_for, message.trim_end_matches('.'));
             explained.remedy = Some(remedy);
         }
@@ -200,14 +218,7 @@ impl ProcessorFacts {
     pub(super) fn findings(&self, thresholds: &Thresholds) -> Vec<Finding> {
         let mut blocked = BTreeMap::new();
         for segment in &self.segments {
-            let code = match segment.wait {
-                Wait::Owner(_) => Code::Unowned,
-                Wait::Reset => Code::TokenBeyondHead,
-                Wait::Database => Code::DatabaseBehind,
-                Wait::Locks if segment.lag > thresholds.lag_max.min(CONTENTION_LAG) => Code::Contention,
-                Wait::Worker | Wait::Event(_) | Wait::Room | Wait::Flood | Wait::Callable => Code::Stalled,
-                _ => continue,
-            };
+            let Some(code) = segment.blocked_by(thresholds) else { continue };
             let Explained { waits_for, remedy, last_resort } = self.explain(segment);
             blocked.entry((code, waits_for)).or_insert((0, remedy.unwrap_or_default(), last_resort)).0 += 1;
         }
