@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path, time::Instant};
 
-use evener::engine::{Finding, GetHealth};
+use evener::engine::{BackupRequest, Finding, GetHealth, ask};
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
 use tokio::process::{Child, Command};
 
@@ -337,4 +337,31 @@ async fn a_slow_disk_a_wrong_clock_and_another_version_are_reported() {
             wait(&cluster, code, is_wanted).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_with_bootstrap_is_reported_unless_the_node_cannot_create_a_cluster() {
+    let mut cluster = one_node(&[]).await;
+    cluster.add_node("n2", &[]).await;
+    clears(&cluster, "bootstrap-enabled").await;
+    restart(&mut cluster, "n1", 0, &[]).await;
+    let finding = appears(&cluster, "bootstrap-enabled").await;
+    assert_eq!(finding.subject, "node/n1");
+    let (own, other) = (cluster.peer("n1"), cluster.peer("n2"));
+    restart(&mut cluster, "n1", 0, &["--join", &own]).await;
+    appears(&cluster, "bootstrap-enabled").await;
+    restart(&mut cluster, "n1", 1, &[&other]).await;
+    clears(&cluster, "bootstrap-enabled").await;
+    // This drops `--bootstrap` as well.
+    restart(&mut cluster, "n1", 3, &[]).await;
+    clears(&cluster, "bootstrap-enabled").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_by_an_earlier_release_is_reported_until_this_one_has_made_one() {
+    let cluster = one_node(&[]).await;
+    clears(&cluster, "backup-overdue").await;
+    let completed = BackupRequest { offset: BackupRequest::COMPLETED, ..BackupRequest::default() };
+    cluster.client().get(ask::Backup(completed)).await.unwrap();
+    remedy(&cluster, "backup-overdue", "").await;
 }
