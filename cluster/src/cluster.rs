@@ -88,6 +88,8 @@ pub struct Cluster(Arc<Inner>);
 pub struct Inner {
     pub(crate) config: Config,
     pub(crate) identity: Identity,
+    /// Whether this node was a member before this start.
+    pub(crate) is_restarted: bool,
     /// The address at which peers reach this node.
     pub(crate) peer: String,
     pub(crate) consensus: Consensus,
@@ -487,6 +489,14 @@ impl Cluster {
     /// Returns the display names of these members.
     pub(crate) fn names_of<'w>(&self, nodes: impl IntoIterator<Item = &'w NodeId>) -> Vec<String> {
         nodes.into_iter().map(|member| self.name_of(*member)).collect()
+    }
+
+    /// Returns whether this node was restarted with settings that create a cluster in an empty directory without
+    /// asking any other node.
+    #[must_use]
+    pub fn would_bootstrap(&self) -> bool {
+        let Config { bootstrap, cluster, join, .. } = &self.config;
+        self.is_restarted && *bootstrap && cluster.is_none() && join.iter().all(|at| *at == self.peer)
     }
 
     /// Returns whether the entry that creates the cluster is applied here.

@@ -169,7 +169,7 @@ impl Cluster {
             // No other member has counted on this node yet.
             Origin::New | Origin::Restored => (Guard::open(), BTreeSet::new()),
         };
-        let cluster = parts.into_cluster(identity, applied_state, journal, guard, responders).await?;
+        let cluster = parts.into_cluster(identity, origin, applied_state, journal, guard, responders).await?;
         cluster.enter(origin).await?;
         if origin == Origin::Restored {
             cluster.identity.replace(&*disk)?;
@@ -343,6 +343,7 @@ impl Parts {
     async fn into_cluster(
         self,
         identity: Identity,
+        origin: Origin,
         applied_state: AppliedState,
         journal: Journal,
         guard: Guard,
@@ -383,6 +384,7 @@ impl Parts {
             long_checks: Searches::new(crate::config::Searches { running_max: 1, ..config.searches }),
             isolation: Mutex::new(Isolation::new(identity.node, config.isolation_timeout())),
             identity,
+            is_restarted: origin == Origin::Known,
             consensus,
             journal,
             disk,

@@ -45,6 +45,8 @@ pub struct Facts {
     pub storage: StorageFacts,
     /// The age of the last backup.
     pub backup_age: Option<Duration>,
+    /// Whether release 0.3.0 or an earlier one has made that backup.
+    pub is_backup_by_older: bool,
     /// Whether a command line has been too old for the log since that backup.
     pub is_backup_refused: bool,
     /// The age of the first event.
@@ -181,6 +183,7 @@ codes! {
     TimersHeld "timers-held" Warning;
     StubsKept "stubs-kept" Warning;
     BackupRefused "backup-refused" Warning;
+    Bootstrap "bootstrap-enabled" Warning;
 }
 
 /// Something that needs attention.
@@ -263,7 +266,7 @@ pub fn assess_with(facts: &Facts, thresholds: &Thresholds, of_applications: Vec<
     all.extend(facts.bridges.iter().filter(|_| facts.trouble.is_none()).filter_map(|it| it.finding(thresholds)));
     all.extend(facts.undecided.iter().map(|name| processors::added_events(name)));
     all.extend(facts.storage.findings());
-    all.extend(backup(facts, thresholds));
+    all.extend(backup(facts, thresholds).or_else(|| facts.is_backup_by_older.then(older_backup)));
     all.extend(facts.is_backup_refused.then(refused_backup));
     all.extend(erasures(facts));
     all.extend(time::findings(facts));
@@ -288,6 +291,13 @@ fn backup(facts: &Facts, thresholds: &Thresholds) -> Option<Finding> {
         None => format!("No backup is known, and the first event was stored {} ago.", span(age)),
     };
     Some(Finding::new(Code::Backup, "cluster", message, "evener backup evener-backup"))
+}
+
+fn older_backup() -> Finding {
+    let message = "The last backup was made by release 0.3.0 or earlier, so its target cannot tell this cluster from a \
+                   clone at the same addresses. Upgrade `evener` on the machine that runs the backups, and back up to \
+                   the usual target.";
+    Finding::new(Code::Backup, "cluster", message, "evener backup evener-backup")
 }
 
 fn refused_backup() -> Finding {

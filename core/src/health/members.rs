@@ -39,7 +39,8 @@ impl MemberFacts {
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let down = facts.members.iter().filter(|member| !member.is_up()).map(|member| down(facts, member));
-    down.chain([no_leader(facts), single_voter(facts), zones(facts), versions(facts)].into_iter().flatten()).collect()
+    let each = down.chain(facts.members.iter().filter_map(|member| bootstrap(facts, member)));
+    each.chain([no_leader(facts), single_voter(facts), zones(facts), versions(facts)].into_iter().flatten()).collect()
 }
 
 /// Describes how many more failures the cluster tolerates.
@@ -109,6 +110,14 @@ fn down(facts: &Facts, member: &MemberFacts) -> Finding {
     };
     let message = format!("The member {state}, and {}. {advice}.", tolerance(facts));
     Finding { last_resort, ..Finding::new(Code::MemberDown, &format!("node/{}", member.name), message, remedy) }
+}
+
+fn bootstrap(facts: &Facts, member: &MemberFacts) -> Option<Finding> {
+    let message = "The node would create a second cluster if it lost its disk. Remove `bootstrap` from its settings, \
+                   and list the other members in `join`. Then restart it as it is usually started, or on its machine \
+                   with DATA set to its data directory.";
+    (member.node.as_ref()?.would_bootstrap && facts.members.len() > 1)
+        .then(|| Finding::new(Code::Bootstrap, &format!("node/{}", member.name), message, restart(facts, member)))
 }
 
 fn single_voter(facts: &Facts) -> Option<Finding> {

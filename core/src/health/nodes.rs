@@ -39,6 +39,8 @@ pub struct NodeFacts {
     pub certificate_time: Option<Duration>,
     /// The time until the first of the CAs above its certificate expires.
     pub ca_time: Option<Duration>,
+    /// Whether it was restarted with settings that create a cluster in an empty directory without asking any node.
+    pub would_bootstrap: bool,
     /// The ways in which it can be used without credentials: a name and a description of each.
     pub risks: Vec<(&'static str, &'static str)>,
 }

@@ -193,3 +193,24 @@ fn a_wait_keeps_its_own_command_unless_doctor_advises_only_others() {
         }
     }
 }
+
+#[test]
+fn bootstrap_is_a_finding_only_if_other_members_would_outlive_the_disk() {
+    let found = |members| {
+        let change = |facts: &mut Facts| {
+            node(facts).would_bootstrap = true;
+            facts.members.truncate(members);
+        };
+        assessed(&[], change).findings
+    };
+    assert_eq!(found(1), []);
+    assert!(matches!(&found(3)[..], [only] if only.code == Code::Bootstrap && only.subject() == "node/n1"));
+}
+
+#[test]
+fn a_backup_by_an_earlier_release_is_one_finding_at_any_age() {
+    for (age, text) in [(LIMIT, "0.3.0 or earlier"), (2 * LIMIT, "2 minutes ago")] {
+        let found = assessed(&[], |facts| (facts.backup_age, facts.is_backup_by_older) = (Some(age), true)).findings;
+        assert!(matches!(&found[..], [only] if only.code == Code::Backup && only.message.contains(text)), "{found:?}");
+    }
+}

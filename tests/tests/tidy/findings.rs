@@ -121,7 +121,13 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
     (
         Code::Backup,
         "operate/backup.md#schedule-backups",
-        "The last backup, or without one the first event, is older than {health.backup_age_max}.",
+        "The last backup, or without one the first event, is older than {health.backup_age_max}; or release 0.3.0 or \
+         earlier made the last backup.",
+    ),
+    (
+        Code::Bootstrap,
+        "operate/runbook.md#deploy",
+        "One of several members was restarted with settings that would create a second cluster if it lost its disk.",
     ),
     (
         Code::BackupRefused,
