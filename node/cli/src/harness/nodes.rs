@@ -274,7 +274,7 @@ impl Nodes {
         command.args(["--listen", &node.http, "--peer-listen", &node.peer]);
         command.args(node.relay.iter().flat_map(|relay| ["--peer-advertise", relay]));
         match nth {
-            0 => command.arg("--bootstrap"),
+            0 => command.args((!folder.join(&node.name).join("identity").exists()).then_some("--bootstrap")),
             _ => command.args(["--join", self.nodes[0].relay.as_ref().unwrap_or(&self.nodes[0].peer)]),
         };
         command.args(self.is_secure.then_some("--secure"));

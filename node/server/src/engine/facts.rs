@@ -47,6 +47,7 @@ pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> No
         restarts: vitals.restarts,
         certificate_time: until(|security| &security.certificate_expires),
         ca_time: until(|security| &security.ca_expires),
+        would_bootstrap: details.as_ref().is_some_and(|details| details.would_bootstrap),
         risks: risks.filter_map(|(name, applies, effect)| applies.then_some((name, effect))).collect(),
     }
 }

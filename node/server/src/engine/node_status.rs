@@ -81,6 +81,7 @@ pub(super) fn report(engine: &Engine) -> Report {
     let details = Details {
         vitals,
         is_full: engine.cluster().status().disk.low,
+        would_bootstrap: monitor.is_real && engine.cluster().would_bootstrap(),
         data: monitor.data.clone(),
         directory: engine.cluster().directory_id(),
         last_backup: monitor.last_backup.time(),

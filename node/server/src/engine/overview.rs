@@ -113,6 +113,7 @@ async fn overview(engine: &Engine) -> Overview {
         processors: processors.iter().map(|it| facts::of_processor(engine, it, &owners)).collect(),
         bridges: bridges.iter().map(bridges::facts).collect(),
         backup_age: last_backup.map(|time| now.since(Timestamp(time))),
+        is_backup_by_older: last_backup.is_some() && last_backup == monitor.last_backup.older(),
         is_backup_refused,
         log_age: first_event.map(|time| now.since(time)),
     };

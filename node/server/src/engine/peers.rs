@@ -56,6 +56,7 @@ impl Report {
 pub(crate) struct Details {
     pub vitals: Vitals,
     pub is_full: bool,
+    pub would_bootstrap: bool,
     /// The absolute path of its data directory.
     pub data: String,
     pub directory: Option<u64>,

@@ -54,7 +54,8 @@ pub(in crate::engine) fn explain(
         ),
         _ => ("the application to handle the waiting events", None, None),
     };
-    let is_late = segment.lag_seconds > thresholds.lag_max.as_secs_f64()
+    let is_late = thresholds.reports(Code::Lagging)
+        && segment.lag_seconds > thresholds.lag_max.as_secs_f64()
         && matches!(segment.state.as_str(), "running" | "moving" | "paused" | "unowned");
     let code = code.or(is_late.then_some(Code::Lagging));
     let remedy = remedy.or_else(|| run("processor show").filter(|_| is_late));
