@@ -246,6 +246,9 @@ impl Run {
     fn run(self) -> Result<(), ApiError> {
         let message = "this program was built without support for brokers";
         let error = ApiError::new(&evener::codes::USAGE, message);
-        Err(error.hint("install it with `cargo install --locked --path node/cli --features brokers`"))
+        Err(error.hint(
+            "use the archive, Debian package or container image of a release, or install it from a checkout with \
+             `cargo install --locked --path node/cli --features brokers`",
+        ))
     }
 }
