@@ -28,9 +28,10 @@ jobs:
   artifacts:
     needs: version
     runs-on: ubuntu-24.04
-    # Debian 12, as in the image. A binary built on the runner itself would need a newer glibc than Debian 12 has.
+    # Debian 12, as in the image. A binary built on the runner itself would need a newer glibc than Debian 12 has,
+    # and the wheel would get a newer manylinux tag.
     container: rust:1.95.0-bookworm
-    timeout-minutes: 180
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5

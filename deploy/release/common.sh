@@ -23,13 +23,15 @@ usage() {
     exit "$1"
 }
 
-# Sets the file names of the artifacts for a version. npm and Helm would both choose evener-VERSION.tgz.
+# name_artifacts VERSION [LISTING]: sets the file names of the artifacts. The tag of the binary's wheel depends on the
+# glibc that it needs, so it is taken from a listing of the files. npm and Helm would both choose evener-VERSION.tgz.
 name_artifacts() {
-    local machine
+    local machine tag=manylinux
+    [[ ! ${2:-} =~ manylinux_[0-9]+_[0-9]+ ]] || tag=${BASH_REMATCH[0]}
     machine=$(uname -m)
     archive=evener-$1-linux-$machine.tar.gz
     deb=evener_$1-1_$(sed 's/x86_64/amd64/; s/aarch64/arm64/' <<<"$machine").deb
-    binary_wheel=evener_cli-$1-py3-none-linux_$machine.whl
+    binary_wheel=evener_cli-$1-py3-none-${tag}_$machine.whl
     client_wheel=evener-$1-py3-none-any.whl
     client_sdist=evener-$1.tar.gz
     npm_tarball=evener-npm-$1.tgz
