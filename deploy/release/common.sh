@@ -32,12 +32,13 @@ name_artifacts() {
     archive=evener-$1-linux-$machine.tar.gz
     deb=evener_$1-1_$(sed 's/x86_64/amd64/; s/aarch64/arm64/' <<<"$machine").deb
     binary_wheel=evener_cli-$1-py3-none-${tag}_$machine.whl
+    full_wheel=evener_cli-$1-py3-none-linux_$machine.whl
     client_wheel=evener-$1-py3-none-any.whl
     client_sdist=evener-$1.tar.gz
     npm_tarball=evener-npm-$1.tgz
     chart=evener-chart-$1.tgz
     # shellcheck disable=SC2034
-    artifacts=("$archive" "$deb" "$binary_wheel" "$client_wheel" "$client_sdist" "$npm_tarball" "$chart")
+    artifacts=("$archive" "$deb" "$binary_wheel" "$full_wheel" "$client_wheel" "$client_sdist" "$npm_tarball" "$chart")
 }
 
 # Prints the manifests of the workspace as JSON.
