@@ -50,6 +50,7 @@ mod older_api;
 mod older_data;
 mod older_names;
 mod older_release;
+mod older_timers;
 mod openapi;
 mod orders;
 mod page;

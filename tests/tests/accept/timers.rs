@@ -17,16 +17,16 @@ async fn one_node(args: &[&str]) -> TestCluster {
     cluster
 }
 
-async fn run(cluster: &TestCluster, line: &str) -> String {
+pub(super) async fn run(cluster: &TestCluster, line: &str) -> String {
     cluster.run_ok(&line.split(' ').collect::<Vec<_>>()).await
 }
 
-async fn events(cluster: &TestCluster, flags: &str) -> Vec<Value> {
+pub(super) async fn events(cluster: &TestCluster, flags: &str) -> Vec<Value> {
     let lines = run(cluster, &format!("read {flags}")).await;
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-async fn until_pending(cluster: &TestCluster, count: u64) {
+pub(super) async fn until_pending(cluster: &TestCluster, count: u64) {
     let mut progress = Progress::begin();
     while let pending = cluster.client().get(ListTimers::default()).await.ok().map(|page| page.pending)
         && pending != Some(count)
