@@ -132,11 +132,13 @@
 #[cfg(test)]
 extern crate self as evener;
 
-use evener_api::{api, model};
+use evener_api::{api, internal::model};
 
 pub mod stores;
 
 pub mod integration;
+#[doc(hidden)]
+pub mod internal;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
@@ -148,9 +150,6 @@ pub use evener_api::exports::*;
 pub use evener_handles::{Node, Process, node, prelude};
 #[doc(inline)]
 pub use evener_server::{VERSION, engine, object_storage, protocol, settings};
-// These serve the command line and the tests.
-#[cfg(feature = "testing")]
+// Released programs name these paths.
 #[doc(hidden)]
-pub use evener_server::fuzz;
-#[doc(hidden)]
-pub use evener_server::{actors, backup, backup as storage, metrics, process::logs, security};
+pub use evener_server::{actors, metrics};

@@ -49,7 +49,7 @@ mod in_context;
 mod sequence;
 
 pub mod append;
-mod copy;
+pub(crate) mod copy;
 mod follow;
 
 #[doc(hidden)]
@@ -59,8 +59,6 @@ mod postgres;
 
 use evener_handles::stores::event_store;
 
-#[doc(hidden)]
-pub use copy::copy_in_history;
 pub use copy::{Copied, copy};
 #[doc(inline)]
 pub use database::RunningProcessor;

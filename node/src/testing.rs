@@ -18,7 +18,8 @@ use evener_store::disk::{DiskImage, FaultyDisk, Scheduler};
 use crate::{
     ResetAt, ResetRequest,
     error::ApiError,
-    node::{Environment, Node, NodeBuilder},
+    node::Environment,
+    node::{Node, NodeBuilder},
     settings::{Address, Settings},
 };
 

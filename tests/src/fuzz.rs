@@ -13,7 +13,7 @@ pub fn decoders() -> Vec<Decoder> {
     [
         evener_store::fuzz::decoders(),
         evener_cluster::fuzz::decoders(),
-        evener::fuzz::decoders(),
+        evener::internal::fuzz::decoders(),
         evener_cli::fuzz::decoders(),
         #[cfg(feature = "axon")]
         evener_axon::fuzz::decoders(),

@@ -5,21 +5,14 @@
 //! appends.
 
 mod decision;
-mod several;
-mod snapshots;
+pub(crate) mod several;
+pub(crate) mod snapshots;
 
 pub use decision::{Decision, DecisionError, Timed};
 pub use several::{Decide, States};
-#[doc(hidden)]
-pub use snapshots::{Format, Unsaved};
 pub use snapshots::{SNAPSHOT_EVENTS, Snapshots};
 
-use crate::{
-    codes,
-    error::ApiError,
-    event::Stored,
-    handler::{Encoded, Event},
-};
+use crate::handler::Event;
 
 /// A value that is derived from events, and on which decisions about further events are based: a bank account, or the
 /// seats of a course. It has no code for reading, appending and retrying: `Node::decide` does
@@ -100,15 +93,4 @@ pub trait Aggregate: Default + Send + Sync + 'static {
         events.into_iter().for_each(|event| aggregate.evolve(event));
         aggregate
     }
-}
-
-/// Applies a stored event to an aggregate, if the event is one of its types.
-#[doc(hidden)]
-pub fn apply<A: Aggregate>(aggregate: &mut A, stored: &Stored) -> Result<(), ApiError> {
-    if A::Event::READS.contains(&stored.event.kind.as_str()) {
-        let decoded = Encoded::from(stored).decode();
-        let events = decoded.map_err(|error| ApiError::new(&codes::UNDECODABLE, error.to_string()))?;
-        events.for_each(|event| aggregate.evolve(event));
-    }
-    Ok(())
 }

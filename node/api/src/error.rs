@@ -272,18 +272,20 @@ impl From<Refusal> for ApiError {
 
 impl From<OnlyStubs> for ApiError {
     fn from(found: OnlyStubs) -> Self {
-        only_stubs(found.stubs)
+        Self::only_stubs(found.stubs)
     }
 }
 
-/// Returns the error for events of an append that match only the stubs at these positions.
-#[doc(hidden)]
-pub fn only_stubs(stubs: Vec<(Uuid, Position)>) -> ApiError {
-    let first = stubs.first().map(|(id, at)| format!(": the first is {id} at position {at}")).unwrap_or_default();
-    let (count, were) = (stubs.len(), if stubs.len() == 1 { "was" } else { "were" });
-    let message = format!("{count} of the append's events {were} erased, and cannot be stored again{first}");
-    let conflict = ApiError::from(Refusal::Duplicate { stored: stubs, other: Vec::new() }).conflict;
-    ApiError { conflict, ..ApiError::new(&codes::ONLY_STUBS, message) }
+impl ApiError {
+    /// Returns the error for events of an append that match only the stubs at these positions.
+    #[doc(hidden)]
+    pub fn only_stubs(stubs: Vec<(Uuid, Position)>) -> Self {
+        let first = stubs.first().map(|(id, at)| format!(": the first is {id} at position {at}")).unwrap_or_default();
+        let (count, were) = (stubs.len(), if stubs.len() == 1 { "was" } else { "were" });
+        let message = format!("{count} of the append's events {were} erased, and cannot be stored again{first}");
+        let conflict = Self::from(Refusal::Duplicate { stored: stubs, other: Vec::new() }).conflict;
+        Self { conflict, ..Self::new(&codes::ONLY_STUBS, message) }
+    }
 }
 
 impl From<LimitExceeded> for ApiError {

@@ -24,12 +24,7 @@ pub use crate::model::snapshot::Snapshot;
 pub use crate::model::start::Start;
 pub use crate::{aggregate, codes, error, event, handler, status};
 #[doc(hidden)]
-pub use crate::{
-    client, cloudevent,
-    model::{deadline, definition, definition_edit, promotion, reset, sequencing, start},
-    text::{json_text, masking, printable},
-    trace, wire,
-};
+pub use crate::{client, cloudevent, text::masking, trace, wire};
 pub use evener_core::{
     criteria::{Criteria, Criterion},
     event::Event as RawEvent,

@@ -6,109 +6,87 @@
 //! the [`Reset`], which replay hooks receive.
 
 mod diagnostics;
-mod event;
+pub(crate) mod event;
 mod payload;
-#[doc(hidden)]
-pub mod tags;
+pub(crate) mod tags;
 mod timer;
 
-mod deadline;
-mod delivery;
+pub(crate) mod deadline;
+pub(crate) mod delivery;
 
-#[doc(hidden)]
-pub mod checkpoint;
-mod emit;
+pub(crate) mod checkpoint;
+pub(crate) mod emit;
 mod error;
 mod extract;
 mod managed;
-mod own_stream;
+pub(crate) mod own_stream;
 
 mod batch;
-mod codec;
+pub(crate) mod codec;
 mod context_ref;
 mod function;
 
-mod function_runner;
+pub(crate) mod function_runner;
 mod incomplete;
-#[doc(hidden)]
-pub mod inline;
+pub(crate) mod inline;
 mod processor;
 mod reset;
 
-mod letters;
-mod pool;
+pub(crate) mod letters;
+pub(crate) mod pool;
 #[cfg(feature = "postgres")]
-#[doc(hidden)]
-pub mod pooler;
-mod run;
+pub(crate) mod pooler;
+pub(crate) mod run;
 #[cfg(feature = "postgres")]
-#[doc(hidden)]
-pub mod search_path;
-mod sequence_lock;
-mod spans;
-#[doc(hidden)]
-pub mod stubs;
-mod watch;
+pub(crate) mod search_path;
+pub(crate) mod sequence_lock;
+pub(crate) mod spans;
+pub(crate) mod stubs;
+pub(crate) mod watch;
 mod wrap;
 
 #[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
-pub mod sample;
+pub(crate) mod sample;
 #[cfg(test)]
 mod tests;
 
 pub use batch::{BATCH_EVENTS_MAX, Batch, Delivered};
-#[doc(hidden)]
-pub use checkpoint::{Cause, ClaimRule, Failure, OpenTransaction, SegmentCheckpoint, Store, Tables};
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use checkpoint::{Checkpoint, CheckpointDatabase, HasPool};
+pub(crate) use checkpoint::{OpenTransaction, SegmentCheckpoint, Store, Tables};
 pub use codec::{Bincode, Codec, CodecError, Protobuf, RawBytes};
-#[doc(hidden)]
-pub use codec::{EncodedPayload, encode_with};
 pub use context_ref::ContextRef;
 pub use deadline::Deadline;
-#[doc(hidden)]
-pub use deadline::{Timing, missed};
+pub(crate) use deadline::{Timing, missed};
 pub use delivery::{CAUSE_BYTES_MAX, Delivery, Row, Runner, SequenceNames, Verdict};
-#[doc(hidden)]
-pub use delivery::{MissingComponent, cause};
+pub(crate) use delivery::{MissingComponent, cause};
 pub use emit::Emit;
-#[doc(hidden)]
-pub use emit::{EmittedEvents, TimerSink};
+pub(crate) use emit::{EmittedEvents, TimerSink};
 /// Deprecated: the former name of [`DurationExt`].
 // A second trait would make `30.secs()` ambiguous, and `#[deprecated]` has no effect on a re-export.
 #[doc(hidden)]
 pub use error::DurationExt as Every;
 pub use error::{DurationExt, Error, Outcome, Result};
 pub use event::{Decode, Event, Raw, decode, encode};
-#[doc(hidden)]
-pub use event::{Encoded, all_names, names_len};
 pub use extract::{Attempt, Claim, FromDelivery, Meta, ReplayContext, Replaying, State};
 pub use function::{BlockingHandler, Handler, Handling};
-#[doc(hidden)]
-pub use function_runner::sequence_of;
+pub(crate) use function_runner::sequence_of;
 pub use incomplete::Incomplete;
-#[doc(hidden)]
-pub use letters::{LetterHost, Letters, NextLetter};
-#[doc(hidden)]
-pub use own_stream::{Loader, OwnStream, OwnStreams};
-#[doc(hidden)]
-pub use pool::{Handlers, Running};
+pub(crate) use own_stream::{Loader, OwnStream, OwnStreams};
+pub(crate) use pool::CREDITS_MAX;
 pub use processor::{Component, Processor, Ready, SEGMENTS};
 pub use reset::{FromState, Reset};
-#[doc(hidden)]
-pub use run::{Emitted, Host, Ran, Run, fault_of};
-#[doc(hidden)]
-pub use sequence_lock::{SequenceGuard, SequenceLocks};
-#[doc(hidden)]
-pub use spans::Spans;
+pub(crate) use run::{Emitted, Host};
+pub(crate) use sequence_lock::{SequenceGuard, SequenceLocks};
+pub(crate) use spans::Spans;
 pub use tags::{Tagged, tag_of};
 pub use timer::Timer;
 pub(crate) use watch::HandlerTimer;
-#[doc(hidden)]
-pub use watch::{BlockedThread, HandlerWatch};
 pub use wrap::Next;
 
-/// Maximum number of unanswered events of one program.
+// Released programs name these paths.
 #[doc(hidden)]
-pub const CREDITS_MAX: u32 = 1_024;
+pub use self::{
+    pool::{Handlers, Running},
+    watch::HandlerWatch,
+};

@@ -8,18 +8,14 @@ extern crate self as evener;
 
 // Each module imports only those before it, which `tidy` checks.
 
-#[doc(hidden)]
-pub mod literal;
-#[doc(hidden)]
-pub mod log;
+mod literal;
+mod log;
 
 pub mod codes;
-#[doc(hidden)]
-pub mod connector;
+mod connector;
 pub mod event;
 pub mod status;
-#[doc(hidden)]
-pub mod text;
+mod text;
 
 pub mod error;
 
@@ -29,10 +25,8 @@ pub mod settings;
 #[doc(hidden)]
 pub mod trace;
 
-#[doc(hidden)]
-pub mod model;
-#[doc(hidden)]
-pub mod process;
+mod model;
+mod process;
 
 pub mod api;
 pub mod handler;
@@ -45,6 +39,8 @@ pub mod wire;
 pub mod client;
 
 pub mod exports;
+#[doc(hidden)]
+pub mod internal;
 pub mod prelude;
 
 pub use exports::*;

@@ -28,8 +28,9 @@ pub const fn within_facade<const N: usize>(rest: &str) -> [u8; N] {
 #[macro_export]
 macro_rules! log_target {
     () => {{
-        const REST: &str = $crate::log::within_crate(module_path!());
-        const BYTES: &[u8; $crate::log::FACADE.len() + REST.len()] = &$crate::log::within_facade(REST);
+        const REST: &str = $crate::internal::log::within_crate(module_path!());
+        const BYTES: &[u8; $crate::internal::log::FACADE.len() + REST.len()] =
+            &$crate::internal::log::within_facade(REST);
         const {
             match ::core::str::from_utf8(BYTES) {
                 Ok(target) => target,

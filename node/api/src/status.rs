@@ -1,8 +1,9 @@
 //! The status board: each actor of this node publishes a plain value, and the status endpoint reads it. Actors are
 //! never queried, so a stuck actor still shows its last status.
 
-mod database;
-mod handled;
+pub(crate) mod blocker;
+pub(crate) mod database;
+pub(crate) mod handled;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,9 +11,9 @@ use evener_core::{id::ProcessorId, time::Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use self::{
-    database::{Checked, Found, SharedDatabase},
+pub(crate) use self::{
+    blocker::Blocker,
+    database::{Found, SharedDatabase},
     handled::LatelyHandled,
 };
 use crate::event::LogEvent;
@@ -58,24 +59,6 @@ pub struct Standstill {
     /// When it is retried, in milliseconds since the Unix epoch.
     #[schemars(with = "Option<u64>")]
     pub retry_at: Option<Timestamp>,
-}
-
-/// The cause of a standstill that has a remedy of its own.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Blocker {
-    /// The log has no room for more letters.
-    Limit,
-    /// The token in the program's database is beyond the head.
-    TokenBeyondHead,
-    /// The program's database is behind the log, and is not repaired without an operator.
-    DatabaseBehind,
-    /// Transactions in the program's database keep conflicting.
-    Locks,
-    /// One that only a later release knows.
-    #[serde(other)]
-    Other,
 }
 
 /// A processor for which the program on this node requests a different number of segments than it was created with.
@@ -125,7 +108,6 @@ struct Board {
 
 impl StatusBoard {
     /// Returns the events that this node has handled lately.
-    #[doc(hidden)]
     #[must_use]
     pub fn handled(&self) -> &LatelyHandled {
         &self.0.handled
@@ -193,7 +175,6 @@ impl StatusBoard {
     }
 
     /// Sets the events that an actor's texts may quote. They are hidden from the moment when one of them is erased.
-    #[doc(hidden)]
     pub fn set_quoted(&self, actor: &str, events: Vec<LogEvent>) {
         self.0.quoted.lock().insert(actor.to_owned(), events);
     }

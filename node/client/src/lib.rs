@@ -19,3 +19,7 @@ pub use {
     evener_api::{api as engine, exports::*, settings},
     evener_handles::{Node, Process, node, prelude},
 };
+
+#[cfg(not(feature = "node"))]
+#[doc(hidden)]
+pub use evener_api::internal;

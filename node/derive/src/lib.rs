@@ -306,9 +306,9 @@ impl EventAttributes {
         let Some(codec) = &self.codec else { return Tokens::new() };
         quote! {
             fn encode_with_codec(&self) -> ::core::option::Option<
-                ::core::result::Result<::evener::handler::EncodedPayload, ::evener::CodecError>,
+                ::core::result::Result<::evener::internal::EncodedPayload, ::evener::CodecError>,
             > {
-                ::core::option::Option::Some(::evener::handler::encode_with::<#codec, Self>(self))
+                ::core::option::Option::Some(::evener::internal::encode_with::<#codec, Self>(self))
             }
             fn decode_with_codec(
                 payload: &[u8],
@@ -331,11 +331,11 @@ impl EventAttributes {
                     #(<#from as ::evener::Event>::READS,)*
                     #(<#split_from as ::evener::Event>::READS,)*
                 ];
-                const ALL: [&str; ::evener::handler::names_len(PARTS)] = ::evener::handler::all_names(PARTS);
+                const ALL: [&str; ::evener::internal::names_len(PARTS)] = ::evener::internal::all_names(PARTS);
                 &ALL
             };
             fn from_earlier(
-                stored: &::evener::handler::Encoded<'_>,
+                stored: &::evener::internal::Encoded<'_>,
             ) -> ::core::option::Option<::core::result::Result<Self, ::evener::Error>> {
                 #(if let ::core::option::Option::Some(read) = stored.convert::<#from, Self>() {
                     return ::core::option::Option::Some(read);
@@ -343,7 +343,7 @@ impl EventAttributes {
                 ::core::option::Option::None
             }
             fn several_from_earlier(
-                stored: &::evener::handler::Encoded<'_>,
+                stored: &::evener::internal::Encoded<'_>,
             ) -> ::core::option::Option<::core::result::Result<::std::vec::Vec<Self>, ::evener::Error>> {
                 #(if let ::core::option::Option::Some(read) = stored.split::<#split_from, Self>() {
                     return ::core::option::Option::Some(read);

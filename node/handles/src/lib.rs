@@ -2,7 +2,11 @@
 //!
 //! Use it through `evener` or `evener-client`. Only what those crates export is a stable interface.
 
-use evener_api::{api, exports::*, log, model, process};
+use evener_api::{
+    api,
+    exports::*,
+    internal::{log, model, process},
+};
 
 pub mod node;
 pub mod prelude;

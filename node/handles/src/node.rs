@@ -28,6 +28,7 @@ mod start;
 
 use std::{sync::Arc, time::Duration};
 
+use evener_api::internal::{RETRY_TIME, Service};
 use evener_core::{
     append::Appended,
     criteria::Criteria,
@@ -37,7 +38,7 @@ use evener_core::{
 use crate::{
     RawEvent,
     aggregate::{Aggregate, Decide, Decision, DecisionError},
-    api::{Ask, Context, Operation, OperationFilter, Reply, Request, Service, ask, retry::RETRY_TIME},
+    api::{Ask, Context, Operation, OperationFilter, Reply, Request, ask},
     client::{Client, Credentials},
     error::ApiError,
     handler::Event,
@@ -52,7 +53,7 @@ pub use decide::{DECISION_ATTEMPTS_MAX, Idempotent, Loaded};
 pub use deprecated::Outside;
 #[doc(hidden)]
 #[cfg(feature = "server")]
-pub use evener_server::node::environment::Environment;
+pub use evener_server::internal::node::environment::Environment;
 pub use operate::{DeadLetters, ProcessorHandle, caused_by, failed_before, of_type, sequence};
 pub use process::Process;
 pub use read::Reading;

@@ -3,41 +3,38 @@
 //! Use it through `evener`. Only what that crate exports is a stable interface.
 
 use evener_api::{
-    api, client, cloudevent, codes, connector, error, event, handler, literal, log, model, status, text, trace, wire,
+    api, client, cloudevent, codes, error, event, handler,
+    internal::{connector, literal, log, model, text},
+    status, trace, wire,
 };
 
-// Each module imports only those before it, which `tidy` checks. The hidden ones serve the handles, the command line
-// and the tests.
+// Each module imports only those before it, which `tidy` checks.
 
 pub mod object_storage;
 pub mod settings;
 
-#[doc(hidden)]
-pub mod process;
+mod process;
 
 #[doc(hidden)]
 pub mod metrics;
 
-#[doc(hidden)]
-pub mod runners;
-#[doc(hidden)]
-pub mod security;
+mod runners;
+mod security;
 
 #[doc(hidden)]
 pub mod actors;
-#[doc(hidden)]
-pub mod backup;
+mod backup;
 pub mod engine;
 
 mod server;
 
-#[doc(hidden)]
-pub mod node;
+mod node;
 pub mod protocol;
 
 #[cfg(any(test, feature = "testing"))]
+mod fuzz;
 #[doc(hidden)]
-pub mod fuzz;
+pub mod internal;
 
 /// The version of Evener and, if it is known, the commit that it was built from: `0.2.0+1a2b3c4d`.
 ///

@@ -1,6 +1,4 @@
 //! The interface to object storage, for the archive and for backups. The crate `evener-s3` implements it; see
 //! `NodeBuilder::object_storage`.
 
-#[doc(hidden)]
-pub use evener_store::archive::Archive;
 pub use evener_store::archive::{Bucket, Reply};

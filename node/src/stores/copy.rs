@@ -8,8 +8,8 @@ use evener_core::{
 
 use super::EventStore;
 use crate::{
-    RawEvent,
-    api::{Consistency, Read, history::History},
+    History, RawEvent,
+    api::{Consistency, Read},
     cloudevent, codes,
     error::ApiError,
     event::Stored,

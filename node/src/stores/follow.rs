@@ -23,7 +23,8 @@ use super::{
     copy::{Destination, EVENTS_MAX, Presence, presence, unread, with_hint},
 };
 use crate::{
-    api::{Read, history::History},
+    History,
+    api::Read,
     codes,
     error::{ApiError, Class},
     event::Stored,

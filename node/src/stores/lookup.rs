@@ -4,12 +4,12 @@ use evener_core::{
     append::{Condition, Refusal, Request},
     id::{ContextId, Revision},
 };
+use evener_server::internal::given_ids;
 
 use super::EventStore;
 use crate::{
     RawEvent,
     api::{Page, Read},
-    engine::given_ids,
     error::ApiError,
     event::Stored,
 };

@@ -204,7 +204,7 @@ impl Inner {
                 };
                 let list = |ids: &[StoredId]| ids.iter().filter_map(place).collect();
                 if error.is(&codes::ONLY_STUBS) {
-                    return refused(crate::error::only_stubs(list(stored)), &request.events);
+                    return refused(ApiError::only_stubs(list(stored)), &request.events);
                 }
                 Refusal::Duplicate { stored: list(stored), other: list(other) }
             }

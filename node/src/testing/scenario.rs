@@ -2,6 +2,7 @@
 
 use std::{fmt::Debug, future::IntoFuture, time::Duration};
 
+use evener_api::internal::Encoded;
 use evener_core::{append::Request, criteria::Criteria};
 use futures::future::BoxFuture;
 use uuid::Uuid;
@@ -12,7 +13,7 @@ use crate::{
     codes, engine,
     error::ApiError,
     event::Stored,
-    handler::{Encoded, Event, encode},
+    handler::{Event, encode},
     node::Node,
     stores::EventStore,
 };

@@ -159,7 +159,7 @@ fn two() -> Processor {
 async fn a_program_that_has_other_components_than_its_processor_handles_nothing() {
     let (_, runner) = two().into_parts().unwrap();
     assert!(runner.component("a").is_some() && runner.component("c").is_none());
-    let verdict = runner.run(crate::handler::sample::delivery(0, 0)).await;
+    let verdict = runner.run(evener_api::internal::sample::delivery(0, 0)).await;
     assert!(matches!(verdict, Verdict::Unable { .. }), "{verdict:?}");
 }
 

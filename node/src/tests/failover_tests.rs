@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_api::text::describe::time_text;
+use evener_api::internal::text::describe::time_text;
 use evener_core::{command::Selection, id::ComponentId};
 use sqlx::{AssertSqlSafe, Sqlite, SqlitePool, sqlite::SqlitePoolOptions};
 use tokio::time::{Instant, timeout};

@@ -19,7 +19,8 @@ use crate::{
     ResetRequest, Result, Snapshots, Timer,
     engine::{Erase, ListDroppedTimers, ListErasures, ListTimers, Retain},
     handler::Raw,
-    node::{Environment, NodeBuilder},
+    node::Environment,
+    node::NodeBuilder,
     stores::EventStore,
     testing::Scenario,
 };

@@ -239,7 +239,7 @@ async fn a_processor_that_starts_at_a_time_handles_the_later_events_and_none_as_
         cluster.node(1).append("orders", [Paid { order }]).await.unwrap();
     }
     let second = cluster.node(1).read(Criteria::ANY).await.unwrap().events[1].recorded;
-    *time.lock().unwrap() = Some(evener_api::text::describe::time_text(second));
+    *time.lock().unwrap() = Some(evener_api::internal::text::describe::time_text(second));
     cluster.crash(1).await;
     cluster.restart(1).await.unwrap();
     cluster.node(1).caught_up("p").await.unwrap();

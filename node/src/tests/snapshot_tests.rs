@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use evener_cluster::{sim_wire, transport::PausableClock};
+use evener_server::internal::backup::RestorePoint;
 use evener_store::{
     Disk, JournalSettings,
     disk::{FileDisk, MemoryDisk, Op},
 };
 
 use super::{Environment, Node};
-use crate::{RawEvent, api::Page, backup::RestorePoint, codes, prelude::*};
+use crate::{RawEvent, api::Page, codes, prelude::*};
 
 #[derive(Event, Serialize, Deserialize)]
 #[event(name = "account.credited.v1")]
@@ -222,7 +223,7 @@ async fn snapshots_survive_a_restart_and_are_in_backups() {
     let home = tempfile::tempdir().unwrap();
     let [backup, data] = ["backup", "data"].map(|name| home.path().join(name));
     node.backup(&backup).await.unwrap();
-    let restored = crate::backup::restore(&backup, &data, RestorePoint::End, false).unwrap();
+    let restored = evener_server::internal::backup::restore(&backup, &data, RestorePoint::End, false).unwrap();
     assert_eq!((restored.cut.heads["default"], restored.cut.heads["snapshots"]), (10, 1));
     let node = node_on(FileDisk::open(&data).unwrap()).await;
     assert_eq!(found(&node.snapshot("a").read("sum.v1").await.unwrap()), (at(7, "28"), 2));

@@ -22,7 +22,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use evener_server::runners::remote::CONNECT_WAIT;
+use evener_server::internal::runners::remote::CONNECT_WAIT;
 
 use super::{Node, sequence};
 use crate::{

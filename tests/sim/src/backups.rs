@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener::{
     codes,
-    engine::{Answers, AnyReply, AnyRequest, Ask, Cut, Pending, Reply, Request, Service, ask},
+    engine::{Answers, Ask, Cut, Pending, Reply, Request, ask},
     error::ApiError,
-    storage::on_disks,
+    internal::{AnyReply, AnyRequest, Service, backup::on_disks},
 };
 use evener_cluster::{
     Cluster, Config,

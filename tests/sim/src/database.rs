@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use evener::handler::checkpoint::{AnyTransaction, Cause, ClaimRule, CommitError, Store, Tables};
+use evener::internal::checkpoint::{AnyTransaction, Cause, ClaimRule, CommitError, Store, Tables};
 use evener_core::{
     checkpoint::{Changes, Record, Row, Save},
     id::Position,

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use evener::storage::in_bucket;
+use evener::internal::backup::in_bucket;
 use evener_cluster::{Cluster, Error, Selector};
 use evener_core::{
     command::{Change, LetterChange, Selection},

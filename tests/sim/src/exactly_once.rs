@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use evener::{
     actors::Embedded,
-    handler::{Delivery, Emit, Error, FromDelivery, Processor, Raw, Result, checkpoint::Store},
+    handler::{Delivery, Emit, Error, FromDelivery, Processor, Raw, Result},
+    internal::checkpoint::Store,
 };
 use evener_core::{context, processor::Definition};
 use tokio::time::sleep;

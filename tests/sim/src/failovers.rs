@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener::handler::checkpoint::LogView;
+use evener::internal::checkpoint::LogView;
 use evener_core::{
     checkpoint::{Receipts, Shortfall, compare},
     command::Change,

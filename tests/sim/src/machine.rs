@@ -9,9 +9,9 @@ use std::{
 
 use evener::{
     actors::{Actors, Embedded, NodeServices, Settings},
-    engine::Service,
-    engine::{Engine, Permissions, measure_paces, report_older_backups},
+    engine::Engine,
     handler::Handlers,
+    internal::{Permissions, Service, measure_paces, report_older_backups},
     metrics::Metrics,
     settings::OperatingSettings,
     status::StatusBoard,

@@ -8,7 +8,7 @@ use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 use evener::{
     codes,
     error::ApiError,
-    storage::{Restore, RestoreOptions, in_bucket, on_disks},
+    internal::backup::{Restore, RestoreOptions, in_bucket, on_disks},
 };
 use evener_cluster::{
     Config,

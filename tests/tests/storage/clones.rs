@@ -4,7 +4,7 @@ use std::{fs, num::NonZeroUsize, path::Path, sync::Arc};
 
 use evener::{
     codes,
-    storage::{backup_and_keep, in_bucket},
+    internal::backup::{backup_and_keep, in_bucket},
 };
 use evener_store::archive::MemoryBucket;
 use evener_tests::test_cluster::{TestCluster, copy_folder};

@@ -10,7 +10,7 @@ use evener::{
     Node, codes,
     engine::{Answers, BackupRequest, Reply, Request},
     error::ApiError,
-    storage::{backup, verify},
+    internal::backup::{backup, verify},
 };
 use evener_tests::test_cluster::{TestCluster, copy_folder};
 use futures::future::BoxFuture;

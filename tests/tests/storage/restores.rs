@@ -4,7 +4,7 @@ use std::{fs, path::Path, sync::Arc};
 
 use evener::{
     codes,
-    storage::{RestoreOptions, in_bucket, on_disks::restore_from_bucket_with},
+    internal::backup::{RestoreOptions, in_bucket, on_disks::restore_from_bucket_with},
 };
 use evener_cluster::restore::NewCluster;
 use evener_core::id::{ClusterId, Incarnation};

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use evener::{
     codes,
-    storage::in_bucket::{backup, verify},
+    internal::backup::in_bucket::{backup, verify},
 };
 use evener_store::archive::MemoryBucket;
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};

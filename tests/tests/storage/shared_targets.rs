@@ -4,7 +4,7 @@ use std::{fs, num::NonZeroUsize, path::Path, sync::Arc};
 
 use evener::{
     codes,
-    storage::{backup_and_keep, in_bucket, verify},
+    internal::backup::{backup_and_keep, in_bucket, verify},
 };
 use evener_store::{
     FileDisk,

@@ -156,9 +156,8 @@ fn a_crate_behind_the_facade_logs_under_its_name() {
 
 #[test]
 fn integrations_use_no_hidden_module() {
-    const HIDDEN: &str = "actors backup client cloudevent definition logs masking metrics security storage trace wire \
-                          engine::ask engine::gateway engine::Applications engine::Engine engine::Host \
-                          stores::database";
+    const HIDDEN: &str = "internal actors client cloudevent masking metrics trace wire engine::ask engine::gateway \
+                          engine::Applications engine::Engine engine::Host stores::database";
     let hidden = |file: &str, text: &str| {
         let names = Source::new(file, text, Kind::Product).unwrap().names.into_iter();
         let mut paths = names.filter(|named| named.kind == Kind::Product).map(|named| named.path.join("::"));
@@ -168,6 +167,31 @@ fn integrations_use_no_hidden_module() {
         assert_eq!(hidden(file, text), None, "{file} must use `evener::integration`");
     }
     assert!(hidden("a.rs", "use evener::{Node, wire::binding};").is_some());
+}
+
+#[test]
+fn the_library_hides_items_only_in_internal() {
+    // A release documented or recommended these names, or its integrations used them.
+    const RELEASED: &str = "actors ask client cloudevent database gateway masking metrics trace wire Answers \
+                            Applications Engine Environment Every HandlerWatch Handlers Host Incomplete MakeChange \
+                            Outside Pending Runner Running Setting StatusBoard TABLE TimedAppend Verb";
+    let strays = |text: &str| {
+        let mut names = Vec::new();
+        for after in text.split("\n#[doc(hidden)]\n").skip(1) {
+            let item: String = after.lines().skip_while(|line| line.starts_with("#[")).collect();
+            let Some(item) = item.strip_prefix("pub ") else { continue };
+            let ends = if item.starts_with("use ") { ";" } else { ";:<({=" };
+            let paths = item.split(|c| ends.contains(c)).next().unwrap().split(',');
+            let last = paths.filter_map(|path| path.rsplit([' ', ':', '{', '}']).find(|word| !word.is_empty()));
+            names.extend(last.map(String::from));
+        }
+        names.retain(|name| name != "internal" && !RELEASED.split(' ').any(|released| released == name));
+        names.join(", ")
+    };
+    for (file, text) in files_in(&["node/api", "node/server", "node/handles", "node/src", "node/client"]) {
+        assert_eq!(strays(&text), "", "{file} must export these through `internal`");
+    }
+    assert_eq!(strays("\n#[doc(hidden)]\npub use a::{B, Verb};\n#[doc(hidden)]\n#[inline]\npub fn c() {}"), "B, c");
 }
 
 #[test]

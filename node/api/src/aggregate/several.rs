@@ -2,8 +2,13 @@
 
 use evener_core::criteria::Criterion;
 
-use super::{Aggregate, Decision, apply};
-use crate::{error::ApiError, event::Stored, handler::Event};
+use super::{Aggregate, Decision};
+use crate::{
+    codes,
+    error::ApiError,
+    event::Stored,
+    handler::{Encoded, Event},
+};
 
 /// A function of the states of `N` aggregates, one to four, that returns a [`Decision`].
 #[diagnostic::on_unimplemented(
@@ -79,3 +84,13 @@ several!(1: A 0);
 several!(2: A 0 B 1);
 several!(3: A 0 B 1 C 2);
 several!(4: A 0 B 1 C 2 D 3);
+
+/// Applies a stored event to an aggregate, if the event is one of its types.
+pub fn apply<A: Aggregate>(aggregate: &mut A, stored: &Stored) -> Result<(), ApiError> {
+    if A::Event::READS.contains(&stored.event.kind.as_str()) {
+        let decoded = Encoded::from(stored).decode();
+        let events = decoded.map_err(|error| ApiError::new(&codes::UNDECODABLE, error.to_string()))?;
+        events.for_each(|event| aggregate.evolve(event));
+    }
+    Ok(())
+}

@@ -30,28 +30,23 @@ pub struct Snapshots<A> {
 }
 
 /// The name of the snapshots, and how they are written and read.
-#[doc(hidden)]
 pub struct Format<A> {
-    #[doc(hidden)]
+    /// The name under which they are stored.
     pub name: &'static str,
-    #[doc(hidden)]
+    /// Encodes a state.
     pub write: fn(&A) -> serde_json::Result<Vec<u8>>,
-    #[doc(hidden)]
+    /// Decodes a state.
     pub read: fn(&[u8]) -> serde_json::Result<A>,
 }
 
 /// What was read since the last snapshot.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Unsaved {
     /// The number of events.
-    #[doc(hidden)]
     pub events: u64,
     /// The time it took to read them.
-    #[doc(hidden)]
     pub loading: Duration,
     /// Whether an event has the type at which a snapshot is taken.
-    #[doc(hidden)]
     pub has_kind: bool,
 }
 

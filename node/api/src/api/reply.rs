@@ -23,7 +23,6 @@ mod cluster_report;
 mod sequences;
 mod status_report;
 
-#[doc(hidden)]
 pub use backup::Rewrites;
 pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
 pub use cluster_report::{ClusterReport, Worker};

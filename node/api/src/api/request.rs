@@ -140,7 +140,6 @@ pub const OPERATIONS_PAGE_MAX: u64 = 1_000;
 pub const OPERATIONS_PAGE: u64 = 100;
 
 /// Maximum number of operations that are shown with a processor.
-#[doc(hidden)]
 pub const HISTORY_OPERATIONS_MAX: usize = 5;
 
 /// Selects the operations to list.

@@ -16,7 +16,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The attempts of one request.
-#[doc(hidden)]
 pub struct Retry {
     begun: Instant,
     time: Duration,
@@ -24,13 +23,12 @@ pub struct Retry {
 }
 
 impl Retry {
-    #[doc(hidden)]
+    /// Allows attempts for `time` from `begun`.
     pub fn new(begun: Instant, time: Duration) -> Self {
         Self { begun, time, unknown: UnknownOutcome::default() }
     }
 
     /// Makes attempts until one succeeds, or fails for good.
-    #[doc(hidden)]
     pub async fn run<T, F: Future<Output = Result<T, ApiError>>>(
         mut self,
         mut attempt: impl FnMut() -> F,
@@ -45,7 +43,6 @@ impl Retry {
     }
 
     /// Waits until the next attempt is due, or returns the error of the whole request.
-    #[doc(hidden)]
     pub async fn pause_after(&mut self, error: ApiError) -> Result<(), ApiError> {
         let error = self.unknown.apply(error);
         if !error.may_repeat() || self.begun.elapsed() >= self.time {

@@ -18,10 +18,8 @@ const NANOSECONDS_END: usize = "2026-01-31T08:00:00.123456789".len();
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimeRange {
     /// The start (inclusive).
-    #[doc(hidden)]
     pub since: Option<SystemTime>,
     /// The end (exclusive).
-    #[doc(hidden)]
     pub until: Option<SystemTime>,
 }
 
@@ -40,7 +38,6 @@ impl TimeRange {
     }
 
     /// Returns whether it has a start or an end.
-    #[doc(hidden)]
     pub const fn is_bounded(&self) -> bool {
         self.since.is_some() || self.until.is_some()
     }
@@ -83,7 +80,6 @@ impl TimeRange {
     }
 
     /// Returns the position of a processor's first event whose `time` is this one or later. `fetch` reads a page.
-    #[doc(hidden)]
     pub async fn first_since<E: Into<PackedEvents>, F: Future<Output = Result<Page<E>, ApiError>>>(
         time: &str,
         of: &Definition,

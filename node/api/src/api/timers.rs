@@ -25,9 +25,10 @@ const SOURCE: &str = "/evener/timers";
 
 /// An append, which may have no events, together with changes of timers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct TimedAppend {
+    /// The events and their conditions.
     pub append: append::Request,
+    /// The timers to set or cancel.
     pub timers: Vec<TimerChange>,
 }
 
@@ -73,7 +74,6 @@ impl TimedAppend {
 }
 
 /// Checks the key of a timer.
-#[doc(hidden)]
 pub fn check_key(key: &str) -> Result<(), &'static str> {
     match key {
         "" => Err("the key is empty"),
@@ -85,7 +85,6 @@ pub fn check_key(key: &str) -> Result<(), &'static str> {
 }
 
 /// Checks the event of a timer.
-#[doc(hidden)]
 pub fn check_event(event: &mut Event) -> Result<(), String> {
     cloudevent::without_empty(event);
     if event.is_erased() {
@@ -109,7 +108,6 @@ fn identify(event: &mut Event, new_id: impl FnOnce() -> String) {
 
 /// The answer to an append with timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
-#[doc(hidden)]
 pub struct TimersChanged {
     /// The position of the first event; the head if the request has none.
     pub first: u64,
@@ -188,7 +186,6 @@ pub(super) fn number_in_query<'de, D: Deserializer<'de>>(from: D) -> Result<Opti
 }
 
 /// Returns the context that a request about timers names.
-#[doc(hidden)]
 #[must_use]
 pub fn context_of(name: Option<&String>) -> ContextId {
     name.map_or(ContextId::DEFAULT, |name| context::of(name))

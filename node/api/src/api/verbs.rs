@@ -252,7 +252,6 @@ impl VerbEntry {
     }
 
     /// Returns the names of its path parameters.
-    #[doc(hidden)]
     pub fn parameters(&self) -> impl Iterator<Item = &'static str> {
         self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
     }

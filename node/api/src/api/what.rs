@@ -227,7 +227,6 @@ pub fn kinds() -> Vec<&'static str> {
 }
 
 /// An argument of a change, with the parts that the change's log line shows.
-#[doc(hidden)]
 pub trait Argument {
     /// Returns a processor name, a member name, or an address.
     fn name(&self) -> Option<&str> {

@@ -101,15 +101,13 @@ impl Credentials {
     }
 
     /// Reads the CAs, if any are given.
-    #[doc(hidden)]
-    pub fn roots(&self) -> Result<Option<RootCertStore>, ApiError> {
+    pub(super) fn roots(&self) -> Result<Option<RootCertStore>, ApiError> {
         let hint = "--ca or EVENER_CA must name a copy of tls/ca.pem in the data directory of a node";
         self.ca.as_ref().map(|ca| ca.parse("CA", roots).map_err(|error| error.hint(hint))).transpose()
     }
 
     /// Reads the token, if one is given, and returns its `Authorization` header.
-    #[doc(hidden)]
-    pub fn bearer(&self) -> Result<Option<HeaderValue>, ApiError> {
+    pub(super) fn bearer(&self) -> Result<Option<HeaderValue>, ApiError> {
         let hint = "put the line that `evener token create` prints into EVENER_TOKEN, or into the file that \
                     --token-file or EVENER_TOKEN_FILE names";
         self.token.as_ref().map(|token| token.parse("token", bearer).map_err(|error| error.hint(hint))).transpose()

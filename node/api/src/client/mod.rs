@@ -166,7 +166,6 @@ impl Client {
     }
 
     /// Appends the events of a decision.
-    #[doc(hidden)]
     pub fn append_on(
         &self,
         basis: Option<Basis>,

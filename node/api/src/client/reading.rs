@@ -95,14 +95,12 @@ impl Reading {
     }
 
     /// Makes it a load. If that has more than one page, it may include events that were appended meanwhile.
-    #[doc(hidden)]
     #[must_use]
     pub fn short(self, may_be_short: bool) -> Self {
         Self { may_be_short, ..self }
     }
 
     /// Returns the basis of the first page, if that is unconfirmed.
-    #[doc(hidden)]
     #[must_use]
     pub const fn basis(&self) -> Option<Basis> {
         self.basis

@@ -2,7 +2,7 @@
 
 use evener_core::append::Refusal;
 
-use super::{ApiError, only_stubs};
+use super::ApiError;
 use crate::codes;
 
 impl From<evener_cluster::Error> for ApiError {
@@ -10,7 +10,7 @@ impl From<evener_cluster::Error> for ApiError {
         use evener_cluster::{Class as Theirs, ErrorReason};
         let evener_cluster::Error { class, reason, message, retry_after, refusal, why, .. } = error;
         let refused = refusal.map(|refusal| match *refusal {
-            Refusal::Duplicate { stored, .. } if reason == Some(ErrorReason::OnlyStubs) => only_stubs(stored),
+            Refusal::Duplicate { stored, .. } if reason == Some(ErrorReason::OnlyStubs) => Self::only_stubs(stored),
             refusal => refusal.into(),
         });
         let refused = refused.or_else(|| why.map(|why| Self::from(*why)));

@@ -16,7 +16,6 @@ mod connection;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod sql;
 
-#[doc(hidden)]
 pub use self::{
     failure::{Failure, unusable},
     log_view::LogView,

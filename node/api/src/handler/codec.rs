@@ -104,7 +104,6 @@ impl<E: AsRef<[u8]> + From<Vec<u8>>> Codec<E> for RawBytes {
 }
 
 /// A payload with its content type.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct EncodedPayload {
     pub(super) content_type: &'static str,
@@ -112,7 +111,6 @@ pub struct EncodedPayload {
 }
 
 /// Writes a payload with a codec.
-#[doc(hidden)]
 pub fn encode_with<C: Codec<E>, E>(event: &E) -> Result<EncodedPayload, CodecError> {
     C::encode(event).map(|data| EncodedPayload { content_type: C::CONTENT_TYPE, data })
 }

@@ -160,7 +160,6 @@ impl fmt::Debug for Deadline {
 
 /// The time limit of the deliveries of one run, or of one try of letters. Clones share whether one was abandoned.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Timing {
     /// The processor's own deadline.
     pub allowed: Option<Duration>,
@@ -170,6 +169,7 @@ pub struct Timing {
 }
 
 impl Timing {
+    /// Creates the limit from the processor's own deadline.
     #[must_use]
     pub fn new(allowed: Option<Duration>) -> Self {
         Self { allowed, deadline: Deadline::default(), abandoned: Some(Arc::default()) }
@@ -180,6 +180,7 @@ impl Timing {
         self.abandoned.iter().for_each(|abandoned| abandoned.store(true, Relaxed));
     }
 
+    /// Returns whether a delivery was abandoned.
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
         self.abandoned.as_ref().is_some_and(|abandoned| abandoned.load(Relaxed))
@@ -187,7 +188,6 @@ impl Timing {
 }
 
 /// Returns the cause of an attempt that has missed its deadline.
-#[doc(hidden)]
 #[must_use]
 pub fn missed(who: &str, allowed: Duration) -> String {
     format!("{who} did not answer within its deadline ({allowed:?}); raise the processor's deadline, or extend it")

@@ -301,11 +301,10 @@ pub trait Runner: Send + Sync + 'static {
 
 /// Stands for a component that the program of this node does not have: since it started, its processor was deleted and
 /// created with other components. Nothing is handled here until the program is restarted.
-#[doc(hidden)]
 pub struct MissingComponent;
 
 impl MissingComponent {
-    #[doc(hidden)]
+    /// The cause that its deliveries report.
     pub const CAUSE: &str =
         "the processor has other components than the program of this node: restart the node with the present program";
 }
@@ -317,7 +316,6 @@ impl Runner for MissingComponent {
 }
 
 /// Returns the cause to store: truncated, and with a placeholder if it is blank.
-#[doc(hidden)]
 pub fn cause(mut text: String) -> String {
     if text.trim().is_empty() {
         return "the handler gave no reason".to_owned();

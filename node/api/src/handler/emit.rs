@@ -84,15 +84,16 @@ impl<S> FromDelivery<S> for Emit {
 
 /// What handlers have emitted for one delivery. It allocates nothing until a handler takes [`Emit`].
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct EmittedEvents {
     output: OnceLock<Arc<Mutex<Output>>>,
+    /// Where their timers go.
     pub timers: TimerSink,
     /// The stream with the state of its sequence, if the processor has a process manager.
     pub own_stream: Option<Arc<super::OwnStream>>,
 }
 
 impl EmittedEvents {
+    /// Creates one without events.
     #[must_use]
     pub fn new(timers: TimerSink, own_stream: Option<Arc<super::OwnStream>>) -> Self {
         Self { output: OnceLock::new(), timers, own_stream }
@@ -117,7 +118,6 @@ impl EmittedEvents {
 /// Carries the timers of handlers to whatever takes their verdicts, because [`Verdict`] is released and cannot grow.
 /// The default refuses them.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct TimerSink(Option<Arc<Mutex<ByPosition>>>);
 
 type ByPosition = BTreeMap<Position, Vec<TimerChange>>;

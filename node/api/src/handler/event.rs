@@ -191,7 +191,6 @@ impl<E> Iterator for Decoded<E> {
 }
 
 /// The payload of a stored event with what is needed to decode it.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Encoded<'a> {
     pub(crate) position: Position,
@@ -214,7 +213,6 @@ impl<'a> From<&'a Stored> for Encoded<'a> {
 
 impl Encoded<'_> {
     /// See [`decode`].
-    #[doc(hidden)]
     pub fn decode<E: Event>(&self) -> Result<Decoded<E>, error::Error> {
         EventType::of::<E>().register();
         match E::several_from_earlier(self) {
@@ -246,7 +244,6 @@ impl Encoded<'_> {
     }
 
     /// Decodes an event as `Earlier`, and converts it; returns `None` if it has another event type.
-    #[doc(hidden)]
     pub fn convert<Earlier: Event, E>(&self) -> Option<Result<E, error::Error>>
     where
         E: Event + TryFrom<Earlier, Error: Display>,
@@ -257,7 +254,6 @@ impl Encoded<'_> {
 
     /// Decodes an event that `Earlier` was split from, and converts the parts; returns `None` if it has another event
     /// type.
-    #[doc(hidden)]
     pub fn convert_split<Earlier: Event, E>(&self) -> Option<Result<Vec<E>, error::Error>>
     where
         E: Event + TryFrom<Earlier, Error: Display>,
@@ -268,7 +264,6 @@ impl Encoded<'_> {
     }
 
     /// Decodes an event as `Earlier`, and splits it; returns `None` if it has another event type.
-    #[doc(hidden)]
     pub fn split<Earlier: Event, E: Event>(&self) -> Option<Result<Vec<E>, error::Error>>
     where
         Vec<E>: From<Earlier>,
@@ -279,7 +274,6 @@ impl Encoded<'_> {
 }
 
 /// Returns the number of names in all lists.
-#[doc(hidden)]
 #[must_use]
 pub const fn names_len(lists: &[&[&str]]) -> usize {
     let (mut len, mut list) = (0, 0);
@@ -291,7 +285,6 @@ pub const fn names_len(lists: &[&[&str]]) -> usize {
 }
 
 /// Joins lists of `N` names in all.
-#[doc(hidden)]
 #[must_use]
 pub const fn all_names<const N: usize>(lists: &[&[&'static str]]) -> [&'static str; N] {
     let (mut all, mut len, mut list) = ([""; N], 0, 0);

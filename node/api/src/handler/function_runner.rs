@@ -463,7 +463,6 @@ pub(crate) fn message(panic: &(dyn Any + Send)) -> &str {
 
 /// Returns the name that a function of this program gives the sequence of an event. It is empty if the function panics:
 /// the other events must not wait for that.
-#[doc(hidden)]
 pub fn sequence_of(runner: &dyn Runner, event: &LogEvent) -> String {
     match catch_unwind(AssertUnwindSafe(|| runner.sequence(event))) {
         Ok(name) => truncate(&name.unwrap_or_default(), PAYLOAD_NAME_BYTES_MAX),

@@ -8,13 +8,11 @@ tokio::task_local! {
 }
 
 /// Returns whether the present task or thread runs an inline handler.
-#[doc(hidden)]
 pub fn runs() -> bool {
     RUNS.try_with(|()| ()).is_ok()
 }
 
 /// Marks a task that runs an inline handler.
-#[doc(hidden)]
 pub fn marked<F: Future>(handling: F) -> impl Future<Output = F::Output> {
     RUNS.scope((), handling)
 }

@@ -21,7 +21,6 @@ const TRY_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// A letter to try.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct NextLetter {
     /// The position of its event.
     pub position: Position,
@@ -33,7 +32,6 @@ pub struct NextLetter {
 
 impl NextLetter {
     /// Returns the letter after the one at `position`, if `node` may still try it by this right.
-    #[doc(hidden)]
     pub fn after(
         processor: &Processor,
         node: NodeId,
@@ -50,7 +48,6 @@ impl NextLetter {
 }
 
 /// Where letters come from.
-#[doc(hidden)]
 pub trait LetterHost: Host {
     /// Returns the event of a letter, with its payload if that was edited.
     fn letter(
@@ -64,13 +61,18 @@ pub trait LetterHost: Host {
 }
 
 /// See the [module](self).
-#[doc(hidden)]
 pub struct Letters<H, D> {
+    /// The source of the letters.
     pub host: H,
+    /// The pool on which handlers run.
     pub handlers: Handlers,
+    /// The processor's handlers.
     pub runner: Arc<dyn Runner>,
+    /// The processor's name.
     pub processor: Arc<str>,
+    /// The right by which the letters are tried.
     pub right: Right,
+    /// The time limit of the deliveries.
     pub timing: Timing,
     /// Makes the delivery of an event from its attempt and whether it is a replay.
     pub deliver: D,
@@ -79,7 +81,6 @@ pub struct Letters<H, D> {
 impl<H: LetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Letters<H, D> {
     /// Passes the first letter of a sequence to the handler, and then the following ones until one is not handled or
     /// emits events. Adds what they emitted. Returns the positions that were tried, and the fault of the last one.
-    #[doc(hidden)]
     pub async fn handle(
         &self,
         sequence: &SequenceKey,

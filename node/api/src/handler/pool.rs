@@ -24,6 +24,9 @@ use super::{
 };
 use crate::process::threads::Threads;
 
+/// Maximum number of unanswered events of one program.
+pub const CREDITS_MAX: u32 = 1_024;
+
 /// How long a node that stops waits for segments to be closed. A handler program is killed sooner.
 const CLOSE_WAIT: Duration = Duration::from_secs(10);
 
@@ -78,7 +81,6 @@ impl Handlers {
 
     /// Starts a task that calls handlers of this segment, one after the other. Dropping the returned value cancels the
     /// task at its next `.await`.
-    #[doc(hidden)]
     pub fn spawn<F>(
         &self,
         processor: Arc<str>,
@@ -100,7 +102,6 @@ impl Handlers {
     }
 
     /// Runs what ends a phase of a reset: the survey of the program's database, whose result it returns, or a hook.
-    #[doc(hidden)]
     pub async fn end_phase(&self, runner: Arc<dyn Runner>, phase: ReplayPhase, reset: Reset) -> Result<Committed> {
         if phase != ReplayPhase::Surveying {
             return self.run_hook(runner, phase, reset).await.map(|()| Committed::default());
@@ -115,7 +116,6 @@ impl Handlers {
     }
 
     /// Waits until all segments are closed that were to be.
-    #[doc(hidden)]
     pub async fn closed(&self) {
         self.closing.close();
         if timeout(CLOSE_WAIT, self.closing.wait()).await.is_err() {
@@ -127,7 +127,6 @@ impl Handlers {
     }
 
     /// Returns the sequences that are being handled on this node.
-    #[doc(hidden)]
     pub const fn sequence_locks(&self) -> &SequenceLocks {
         &self.sequence_locks
     }

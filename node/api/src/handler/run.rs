@@ -39,11 +39,9 @@ const ROW_GROWTH: usize = 4;
 const LEASE_CHECK: Duration = Duration::from_millis(1);
 
 /// Events to be appended, each with the position of the event that was handled.
-#[doc(hidden)]
 pub type Emitted = evener_core::worker::EmittedFor;
 
 /// What a run needs of the node or program that handles the events.
-#[doc(hidden)]
 pub trait Host: Send + Sync + 'static {
     /// Returns while the lease is held, which entitles to handle events. Otherwise it never returns: the caller is
     /// about to be cancelled.
@@ -114,7 +112,6 @@ pub(crate) fn unless_unwanted(host: &impl Host, event: &LogEvent, verdict: Verdi
 
 /// The results of a run: of as many events from the first one on, and of those that follow if one failed.
 #[derive(Debug, Default, PartialEq)]
-#[doc(hidden)]
 pub struct Ran {
     /// The number of events before the first one that failed or was not handled.
     pub handled: usize,
@@ -131,10 +128,12 @@ impl Ran {
 }
 
 /// See the [module](self).
-#[doc(hidden)]
 pub struct Run<H, D> {
+    /// The node or program that handles the events.
     pub host: H,
+    /// The processor's handlers.
     pub runner: Arc<dyn Runner>,
+    /// The locks of sequences.
     pub locks: SequenceLocks,
     /// The processor's part of these locks.
     pub processor: u64,
@@ -155,7 +154,6 @@ pub struct Run<H, D> {
 impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H, D> {
     /// Handles the events, the first at this attempt, until one fails or the run is to end. Adds the events that they
     /// emitted.
-    #[doc(hidden)]
     pub async fn handle(
         &self,
         timer: &HandlerTimer,
@@ -448,7 +446,6 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
 }
 
 /// Converts a verdict for the state machine; `None` means that the event is done. `random` varies its wait.
-#[doc(hidden)]
 pub fn fault_of(verdict: Verdict, random: u16) -> Option<Fault> {
     let (cause, kind, after) = match verdict {
         Verdict::Handled | Verdict::Emitted { .. } => return None,

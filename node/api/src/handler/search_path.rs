@@ -13,15 +13,14 @@ use sqlx::{AssertSqlSafe, Error, PgConnection};
 use crate::process::once::OnceEach;
 
 /// Makes programs that start together create tables one after the other.
-#[doc(hidden)]
 pub const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtextextended('evener/tables', 0))";
 
 /// The start of the comment. A JSON array follows.
 const GUESTS: &str = "Evener (v1): also used from the schemas ";
 
 /// The schema of a program's tables.
-#[doc(hidden)]
 pub struct Place {
+    /// Its name.
     pub schema: String,
     /// Whether the tables exist.
     pub exists: bool,
@@ -48,7 +47,6 @@ const WITHOUT_TABLE: &str = r"
     ORDER BY nspname";
 
 /// Returns the schema in which `table` is, or is to be created. Fails if the path does not clearly select one.
-#[doc(hidden)]
 pub async fn locate(transaction: &mut PgConnection, table: &str) -> Result<Place, Error> {
     let columns = sqlx::query_as::<_, Columns>(FIND).bind(table).fetch_one(&mut *transaction).await?;
     let (path, role, usable, found, comment, may_comment) = columns;
@@ -89,7 +87,6 @@ pub async fn locate(transaction: &mut PgConnection, table: &str) -> Result<Place
 }
 
 /// Records the guests of a table. A new table must get an empty list.
-#[doc(hidden)]
 pub async fn set_guests(transaction: &mut PgConnection, table: &str, guests: &[String]) -> Result<(), Error> {
     let comment = literal(&format!("{GUESTS}{}", serde_json::Value::from(guests)));
     sqlx::query(AssertSqlSafe(format!("COMMENT ON TABLE {table} IS {comment}"))).execute(transaction).await.map(drop)
@@ -112,7 +109,6 @@ pub(crate) async fn ensure(transaction: &mut PgConnection, table: &str, create: 
 }
 
 /// Quotes a string for a statement that cannot have parameters.
-#[doc(hidden)]
 pub fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }

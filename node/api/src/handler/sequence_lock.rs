@@ -25,7 +25,6 @@ const TABLES: usize = 64;
 
 /// The sequences that are being handled on one node. Clones share them.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct SequenceLocks(Arc<[Arc<Table>; TABLES]>);
 
 /// Held locks, each with a notification for those that wait for it. It has a cache line of its own.
@@ -36,7 +35,6 @@ struct Table(Mutex<BTreeMap<u64, Option<Arc<Notify>>>>);
 /// The right to handle an event of a sequence on this node. It is released with the last clone, so that a handler that
 /// cannot be stopped keeps one.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct SequenceGuard {
     held: Option<Arc<HeldLock>>,
 }
@@ -49,7 +47,6 @@ struct HeldLock {
 
 impl SequenceGuard {
     /// Returns the hash of the sequence.
-    #[doc(hidden)]
     pub fn sequence(&self) -> u64 {
         self.held.as_ref().map_or(0, |held| held.sequence)
     }
@@ -57,13 +54,11 @@ impl SequenceGuard {
 
 impl SequenceLocks {
     /// Returns the part of a lock's key that all sequences of a processor share.
-    #[doc(hidden)]
     pub fn of_processor(processor: &str) -> u64 {
         hash::sequence(processor.as_bytes())
     }
 
     /// Waits until nothing handles an event of the sequence with this hash.
-    #[doc(hidden)]
     pub async fn lock(&self, processor: u64, sequence: u64) -> SequenceGuard {
         let (table, key) = self.place(processor, sequence);
         if let Err(released) = table.try_lock(key) {

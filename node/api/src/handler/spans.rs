@@ -6,19 +6,16 @@ use super::{Delivery, Verdict};
 use crate::trace::{self, TraceContext};
 
 /// The span of each delivery of a call.
-#[doc(hidden)]
 pub struct Spans(Vec<Span>);
 
 impl Spans {
     /// Begins the spans, if tracing is on.
     #[inline]
-    #[doc(hidden)]
     pub fn begin(deliveries: &[Delivery]) -> Option<Self> {
         trace::is_on().then(|| Self(deliveries.iter().map(span_of).collect()))
     }
 
     /// Runs a call whose verdict applies to all its events, inside the first span.
-    #[doc(hidden)]
     pub async fn around(self, call: impl Future<Output = Verdict>) -> Verdict {
         let first = self.0.iter().find(|span| !span.is_none()).cloned().unwrap_or_else(Span::none);
         let verdict = call.instrument(first).await;

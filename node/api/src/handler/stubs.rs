@@ -78,13 +78,11 @@ fn may_quote_erased(verdict: &Verdict, delivered: &[Arc<LogEvent>]) -> bool {
 }
 
 /// Returns whether an event was erased while its delivery waited for a program.
-#[doc(hidden)]
 pub fn is_outdated(delivery: &Delivery) -> bool {
     !delivery.stored.is_erased() && delivery.stored.stub().is_some()
 }
 
 /// Returns the verdict that repeats a delivery at once, and does not count as an attempt.
-#[doc(hidden)]
 pub fn again() -> Verdict {
     Verdict::Unable { cause: "an event was erased while it was being handled".into(), after: Some(Duration::ZERO) }
 }

@@ -34,7 +34,6 @@ pub trait Tagged {
 }
 
 /// Returns whether a tag is `name=…` for one of these names.
-#[doc(hidden)]
 pub fn is_declared(tag: &str, names: &[&str]) -> bool {
     tag.split_once('=').is_some_and(|(name, _)| names.contains(&name))
 }

@@ -214,7 +214,6 @@ impl RunningHandler {
 }
 
 /// Measures for how long the handlers of one task block its thread. Dropping it ends the registration.
-#[doc(hidden)]
 pub struct HandlerTimer {
     watch: HandlerWatch,
     row: Arc<RunningHandler>,

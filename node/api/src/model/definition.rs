@@ -121,7 +121,6 @@ pub struct RetryFields {
 
 impl Fields {
     /// Returns the fields as they are shown: without the secrets of URLs.
-    #[doc(hidden)]
     pub fn masked(self) -> Self {
         Self { exec: self.exec.as_deref().map(masked_urls), webhook: self.webhook.as_deref().map(masked_url), ..self }
     }
@@ -235,7 +234,6 @@ impl From<ReportedCriterion> for Criterion {
 
 /// Returns why a connected program with the definition `own` cannot handle the events of an existing processor, whose
 /// definition is in JSON; `None` if it can.
-#[doc(hidden)]
 pub fn differs_for_programs(known: &serde_json::Value, own: &Definition) -> Option<&'static str> {
     let ReportedFields { item, criteria, sequencing, components } = ReportedFields::deserialize(known).ok()?;
     let policies = |words| serde_json::to_string(&words).expect("words are plain values");
@@ -255,12 +253,10 @@ pub fn differs_for_programs(known: &serde_json::Value, own: &Definition) -> Opti
 }
 
 /// The reason with which Rust workers of all releases send their failure policy. A node recognizes it by this.
-#[doc(hidden)]
 pub const DECLARED_REASON: &str = "a program that handles its events has started";
 
 /// Returns the edit that gives an existing processor, whose definition is in JSON, the `retry` and `on_error` of `own`;
 /// `None` if it has them.
-#[doc(hidden)]
 pub fn failure_policy_edit(known: &serde_json::Value, own: &Definition) -> Option<DefinitionEdit> {
     let wanted = serde_json::to_value(Fields::from(own)).expect("fields are plain values");
     let Backoff { first_ms, max_ms, attempts } = own.backoff;
@@ -369,7 +365,6 @@ impl RetryFields {
 }
 
 /// Checks that the first wait of a retry policy is not longer than the longest.
-#[doc(hidden)]
 pub fn check_waits(Backoff { first_ms, max_ms, .. }: Backoff) -> Result<(), ApiError> {
     if first_ms > max_ms {
         return Err(wrong(&format!("`retry.first` ({first_ms} ms) is longer than `retry.max` ({max_ms} ms)")));

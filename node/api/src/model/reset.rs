@@ -207,7 +207,6 @@ impl ResetAt {
 }
 
 /// A place, or the time from which it follows.
-#[doc(hidden)]
 pub enum Place {
     Known(ResetTo),
     At(Timestamp),

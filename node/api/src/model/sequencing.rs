@@ -60,7 +60,6 @@ impl From<&Sequencing> for Words {
 
 /// Returns the names of the functions that name the sequences of events, by the component that has each. If there are
 /// no components, the name of the component is empty.
-#[doc(hidden)]
 pub fn functions(policy: &Sequencing) -> BTreeMap<String, String> {
     let function = |(component, own): (ComponentId, &Sequencing)| match own {
         Sequencing::Function(name) => {

@@ -26,7 +26,6 @@ use serde::de::DeserializeOwned;
 use crate::{cloudevent, event::Stored};
 
 /// The name of the context that snapshots are stored in.
-#[doc(hidden)]
 pub const CONTEXT: &str = "snapshots";
 /// The producer of the events that hold snapshots.
 const SOURCE: &str = "/evener/snapshots";
@@ -81,26 +80,22 @@ impl Snapshot {
 }
 
 /// Returns the context that snapshots are stored in.
-#[doc(hidden)]
 pub fn context() -> ContextId {
     context::of(CONTEXT)
 }
 
 /// Returns the criteria of the snapshots with this name of all streams of a context.
-#[doc(hidden)]
 pub fn criteria(name: &str, of: ContextId) -> Criteria {
     Criteria(vec![Criterion { types: vec![name.to_owned()], tags: vec![tag(of)] }])
 }
 
 /// Returns the position and the revision of the last event that a snapshot includes.
-#[doc(hidden)]
 pub fn last_included(snapshot: &Event) -> Option<(Position, Revision)> {
     TakenAt::of(snapshot).map(|last| (last.position, last.revision))
 }
 
 /// Returns whether a snapshot was taken at this event. It may have been copied from another cluster, or its context may
 /// have been deleted and created again.
-#[doc(hidden)]
 pub fn was_taken_at(snapshot: &Stored, last: &Stored) -> bool {
     let is_later = last.recorded > snapshot.recorded;
     let is_last = |at: TakenAt| at.position == last.position && at.is(&last.event, last.revision, is_later);
@@ -108,7 +103,6 @@ pub fn was_taken_at(snapshot: &Stored, last: &Stored) -> bool {
 }
 
 /// Returns whether two snapshots of one name and stream have the same data and were taken at the same event.
-#[doc(hidden)]
 pub fn are_equal(one: &Event, other: &Event) -> bool {
     (&one.extensions, one.data_kind, &one.data) == (&other.extensions, other.data_kind, &other.data)
 }
@@ -118,7 +112,6 @@ pub fn are_equal(one: &Event, other: &Event) -> bool {
 /// `after` is the position that follows the previous snapshot of this name and stream. The id follows from it and from
 /// the content: programs that take the same snapshot at the same time store it once, but one that was replaced can be
 /// saved again.
-#[doc(hidden)]
 pub fn event(request: SaveSnapshot, last: &Event, revision: Revision, after: Position) -> Event {
     let SaveSnapshot { context, stream, name, position, data_kind, data } = request;
     let extensions = TakenAt::extensions(position, revision, last);

@@ -26,9 +26,10 @@ const VERSION_2: &str = "webhook/2\n";
 const REDACTED_BYTES_MIN: usize = 4;
 
 /// Where a node posts events. It is displayed without secrets.
-#[doc(hidden)]
 pub struct Target {
+    /// The address of each request.
     pub uri: Uri,
+    /// The headers of each request.
     pub headers: HeaderMap,
     /// The secrets of both, the longest first.
     secrets: Vec<String>,
@@ -36,7 +37,6 @@ pub struct Target {
 
 impl Target {
     /// Returns the target for a node with these allowed hosts and variables, or why that node cannot post to it.
-    #[doc(hidden)]
     pub fn new(stored: &str, hosts: &[String], variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let uri = parse(stored)?;
         if !is_allowed(hosts, &uri) {
@@ -55,7 +55,6 @@ impl Target {
     }
 
     /// Removes the secrets that a response quotes, since the cause of a failure is stored in the log.
-    #[doc(hidden)]
     pub fn redact(&self, text: &str) -> String {
         self.secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, MASK))
     }
@@ -96,7 +95,6 @@ pub(crate) fn decode(stored: &str) -> (&str, Headers) {
 /// # Errors
 ///
 /// What is wrong with it.
-#[doc(hidden)]
 pub fn parse(stored: &str) -> Result<Uri, String> {
     let (url, _) = decode(stored);
     let wrong =
@@ -113,7 +111,6 @@ pub fn parse(stored: &str) -> Result<Uri, String> {
 }
 
 /// Returns whether one of these hosts is that of the URL: `host` allows all its ports, `host:port` one of them.
-#[doc(hidden)]
 pub fn is_allowed(hosts: &[String], target: &Uri) -> bool {
     let (host, with_port) = (target.host().unwrap_or_default(), host_and_port(target));
     hosts
@@ -122,7 +119,6 @@ pub fn is_allowed(hosts: &[String], target: &Uri) -> bool {
 }
 
 /// Returns `host:port`, with the default port of the scheme if none is given.
-#[doc(hidden)]
 pub fn host_and_port(target: &Uri) -> String {
     let port = target.port_u16().unwrap_or(if target.scheme_str() == Some("https") { 443 } else { 80 });
     format!("{}:{port}", target.host().unwrap_or_default())

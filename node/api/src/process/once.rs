@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 pub struct OnceEach<T>(Mutex<BTreeSet<T>>);
 
 impl<T: Ord> OnceEach<T> {
+    /// Creates an empty set.
     pub const fn new() -> Self {
         Self(Mutex::new(BTreeSet::new()))
     }

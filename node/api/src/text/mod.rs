@@ -1,6 +1,5 @@
 //! Text for people: descriptions, and what must be hidden or escaped before it is shown.
 
-#[doc(hidden)]
 pub mod certificate;
 pub mod describe;
 pub mod json_text;

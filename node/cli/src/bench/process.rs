@@ -13,8 +13,8 @@ use evener::{
     codes,
     engine::{Change, Request, What, ask},
     handler::{SEGMENTS, encode},
+    internal::reset::{ResetAt, ResetRequest},
     prelude::{Emit, Event, Processor},
-    reset::{ResetAt, ResetRequest},
 };
 use evener_core::append;
 use futures::{StreamExt, TryStreamExt, stream};

@@ -9,7 +9,7 @@ use super::{
 };
 use evener::{
     error::ApiError,
-    storage::{AcceptedLoss, accept_loss},
+    internal::backup::{AcceptedLoss, accept_loss},
 };
 
 /// Let a stopped node vote even though a crash destroyed the end of its log

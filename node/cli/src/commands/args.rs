@@ -26,7 +26,7 @@ use evener::{
     codes,
     engine::{Ask, Change, Consistency, MakeChange, Operation, OperationState, Read, What, ask},
     error::{ApiError, Class},
-    printable::printable,
+    internal::printable::printable,
     settings::Value,
 };
 
@@ -412,7 +412,7 @@ pub(super) fn number_from_1<N: TryFrom<u64> + Default + PartialEq>(text: &str) -
 
 /// Parses a time in the format of RFC 3339, for clap.
 pub(super) fn time(text: &str) -> Result<Timestamp, String> {
-    evener::reset::time(text).map_err(|error| error.message.to_string())
+    evener::internal::reset::time(text).map_err(|error| error.message.to_string())
 }
 
 /// Parses a duration with its unit, for clap.

@@ -16,8 +16,8 @@ use super::{
 use evener::{
     codes,
     error::{ApiError, Class},
+    internal::backup::{Backup, BackupOptions, BackupOutcome, backup_with_options, in_bucket, is_tar},
     settings::{Size, Value},
-    storage::{Backup, BackupOptions, BackupOutcome, backup_with_options, in_bucket, is_tar},
 };
 
 /// Back up the cluster into a directory, a file or a bucket
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn the_documented_rate_is_the_default() {
-        assert_eq!(Size::parse("64MiB"), Ok(Size(evener::storage::BACKUP_RATE)));
+        assert_eq!(Size::parse("64MiB"), Ok(Size(evener::internal::backup::BACKUP_RATE)));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use evener::{error::ApiError, object_storage::Archive};
+use evener::{error::ApiError, internal::Archive};
 #[cfg(feature = "s3")]
 pub(super) use evener_s3::open;
 

@@ -50,7 +50,10 @@ impl Args {
             ApiError::new(&codes::FILE, message).hint("name a new file in a directory that you can write to")
         })?;
         for (name, error) in parts.iter().filter_map(|(name, part)| Some((name, part.as_ref().err()?))) {
-            eprintln!("warning: the bundle lacks the {name}: {}", evener::printable::printable(&error.message));
+            eprintln!(
+                "warning: the bundle lacks the {name}: {}",
+                evener::internal::printable::printable(&error.message)
+            );
         }
         let file = file.display().to_string();
         self.server.format().show_done(&json!({"file": file}), || format!("wrote {file}\n"))

@@ -17,8 +17,8 @@ use evener::{
     codes,
     engine::{Answers, ClusterReport, GetCluster, GetHealth, Member, Unowned, What},
     error::ApiError,
+    internal::backup::{Comparison, Difference, compare},
     settings::Address,
-    storage::{Comparison, Difference, compare},
 };
 
 /// The time between two lines about the progress of a verification.

@@ -5,7 +5,7 @@ use super::{
     output::{say, table},
     serve::Flags,
 };
-use evener::{error::ApiError, logs, settings::TABLE};
+use evener::{error::ApiError, internal::logs, settings::TABLE};
 
 /// Show every setting that `evener serve` would use with the same flags, and its origin
 #[derive(Debug, clap::Args)]

@@ -21,7 +21,8 @@ use evener::{
     client::{Client, without_secrets},
     codes,
     error::ApiError,
-    stores::{Copied, EventStore, InContext, Source, copy_in_history, follow_all, recorded_name},
+    internal::copy_in_history,
+    stores::{Copied, EventStore, InContext, Source, follow_all, recorded_name},
 };
 
 /// The time between two lines about the progress.

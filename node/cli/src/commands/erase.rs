@@ -10,7 +10,7 @@ use evener::{
     codes,
     engine::{Erase, Erasure},
     error::ApiError,
-    printable::printable,
+    internal::printable::printable,
 };
 use evener_core::erasure::orders::Mark;
 use tokio::time::{Instant, sleep};

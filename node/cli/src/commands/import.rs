@@ -55,7 +55,7 @@ use evener::{
     cloudevent, codes,
     engine::{Reply, Request as Asked},
     error::ApiError,
-    printable::printable,
+    internal::printable::printable,
 };
 
 /// The most bytes of events per append: well below the limit of an append.

@@ -7,7 +7,8 @@ use evener_core::{context, id::ContextId};
 use super::{args::ReadArgs, output::some};
 use evener::{
     client::Client,
-    engine::{Context, ListTimers, ask, timers::context_of},
+    engine::{Context, ListTimers, ask},
+    internal::timers::context_of,
 };
 
 /// The longest time by which the note delays a command.

@@ -10,10 +10,9 @@ use super::{
 };
 use evener::{
     codes,
-    engine::{
-        Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState, Subject, ask, kinds,
-    },
+    engine::{Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState, Subject, ask},
     error::ApiError,
+    internal::kinds,
 };
 
 /// List the latest changes with their outcomes and reasons, newest first

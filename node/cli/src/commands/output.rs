@@ -10,7 +10,7 @@ use super::exact_json::ExactJson;
 use evener::{
     codes,
     error::ApiError,
-    printable::{printable, printable_json},
+    internal::printable::{printable, printable_json},
 };
 
 /// An output format.

@@ -18,9 +18,9 @@ use evener::{
     Erased, History,
     client::Line,
     codes,
-    engine::{FindDecision, TimeRange},
+    engine::FindDecision,
     error::ApiError,
-    printable::printable,
+    internal::{TimeRange, printable::printable},
 };
 
 /// Read events

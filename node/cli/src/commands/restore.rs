@@ -15,12 +15,14 @@ use super::{
 };
 use evener::{
     error::ApiError,
-    reset,
-    settings::{Size, Value},
-    storage::{
-        Restore, RestoreDetails, RestoreOptions, RestoreOutcome, RestorePoint, RestoredProcessor, in_bucket,
-        restore_with_options,
+    internal::{
+        backup::{
+            Restore, RestoreDetails, RestoreOptions, RestoreOutcome, RestorePoint, RestoredProcessor, in_bucket,
+            restore_with_options,
+        },
+        reset,
     },
+    settings::{Size, Value},
 };
 
 /// Restore a backup as a new cluster

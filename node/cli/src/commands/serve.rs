@@ -97,7 +97,7 @@ impl Args {
         let Loaded { settings, security, operating, .. } = self.flags.load()?;
         settings.check_with(&security)?;
         let telemetry = telemetry::start(&settings)?;
-        let first_start = evener::storage::is_unused(&settings.data);
+        let first_start = evener::internal::backup::is_unused(&settings.data);
         if self.test_node && !(first_start && settings.bootstrap && settings.join.is_empty()) {
             let why = "--test-node needs --bootstrap and an empty data directory, and cannot join a cluster";
             return Err(

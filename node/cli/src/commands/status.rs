@@ -5,8 +5,9 @@ use super::{
     output::{count, maybe, span, table},
 };
 use evener::{
-    engine::{GetStatus, Security, StatusReport, clock_words},
+    engine::{GetStatus, Security, StatusReport},
     error::ApiError,
+    internal::clock_words,
     status::ActorStatus,
 };
 

@@ -2,7 +2,7 @@
 //!
 //! A node that cannot export traces warns and starts, because platforms set the `OTEL_` variables for all programs.
 
-use evener::{error::ApiError, logs, settings::Settings};
+use evener::{error::ApiError, internal::logs, settings::Settings};
 
 /// Flushes the traces and then the log when it is dropped.
 pub(super) struct Telemetry {

@@ -3,7 +3,7 @@
 use clap::{CommandFactory, Parser};
 
 use super::{Cli, usage};
-use evener::engine::{Effect, TABLE};
+use evener::{engine::TABLE, internal::Effect};
 
 #[test]
 fn clap_accepts_the_definition() {

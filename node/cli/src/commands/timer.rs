@@ -7,9 +7,10 @@ use evener::{
     cloudevent, codes,
     engine::{
         CancelTimer, ListDroppedTimers, ListTimers, PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE_MAX,
-        TimedAppend, TimerPage, TimerSummary, timers::context_of,
+        TimedAppend, TimerPage, TimerSummary,
     },
     error::ApiError,
+    internal::timers::context_of,
 };
 use evener_core::{
     append::{Condition, Request},

@@ -8,7 +8,7 @@ use std::{
 
 use evener::{
     error::ApiError,
-    security::{is_recovery_pending, recover_admin_token},
+    internal::security::{is_recovery_pending, recover_admin_token},
 };
 use serde_json::json;
 

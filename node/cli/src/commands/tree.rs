@@ -4,7 +4,7 @@ use evener::{
     codes,
     engine::{EventTree, FindEvent, ShowTree, TREE_EFFECTS_MAX, TreeEvent},
     error::ApiError,
-    printable::printable,
+    internal::printable::printable,
 };
 
 use super::Server;

@@ -9,7 +9,7 @@ use super::{
 use evener::{
     codes,
     error::ApiError,
-    storage::{Report, in_bucket, verify_with},
+    internal::backup::{Report, in_bucket, verify_with},
 };
 
 /// Verify every byte of a backup, or of a stopped node's data

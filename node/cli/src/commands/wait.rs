@@ -24,7 +24,7 @@ use evener::{
     codes,
     engine::{AwaitHandled, Cluster, ClusterReport, Consistency, GetCluster, Member, Processor, ask},
     error::ApiError,
-    printable::printable,
+    internal::printable::printable,
 };
 
 /// How often the condition is checked.

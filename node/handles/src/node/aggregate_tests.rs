@@ -5,10 +5,11 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::Adapter;
 use futures::future::{BoxFuture, join_all};
 
 use super::*;
-use crate::api::{Adapter, Answers};
+use crate::api::Answers;
 use crate::codes;
 use crate::{
     api::Page,

@@ -2,6 +2,7 @@
 
 use std::future::IntoFuture;
 
+use evener_api::internal::NAMED_SOURCE;
 use evener_core::{
     append::{Appended, Condition, Expect, Expected, Request},
     basis::Basis,
@@ -17,7 +18,7 @@ use uuid::Uuid;
 use super::Node;
 use crate::{
     RawEvent,
-    api::{FoundDecision, NAMED_SOURCE, TimedAppend},
+    api::{FoundDecision, TimedAppend},
     cloudevent, codes,
     error::ApiError,
     handler::{ContextRef, Event, Timer, encode},

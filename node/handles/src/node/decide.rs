@@ -14,6 +14,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
+use evener_api::internal::inline;
 use evener_core::{append::Appended, basis::Basis as Unconfirmed, id::Position};
 use futures::future::join;
 
@@ -23,7 +24,7 @@ use crate::{
     api::{FindDecision, FoundDecision},
     codes::{self, Class},
     error::ApiError,
-    handler::{Event, inline},
+    handler::Event,
 };
 
 pub use idempotent::Idempotent;

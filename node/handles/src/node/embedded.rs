@@ -2,6 +2,7 @@
 
 use std::{ops::Deref, path::Path, sync::Arc};
 
+use evener_api::internal::RETRY_TIME;
 use evener_core::{
     append::{Appended, Request},
     basis::Basis,
@@ -9,19 +10,17 @@ use evener_core::{
     interest::Interest,
 };
 use evener_server::{
-    backup::{self, Backup},
     engine::Applications,
-    node::running_node::RunningNode,
-    process::logs::Log,
+    internal::{
+        backup::{self, Backup},
+        node::running_node::RunningNode,
+        process::logs::Log,
+    },
 };
 use tokio::{sync::Notify, time::Instant};
 
 use super::{Inner, Node};
-use crate::{
-    api::{Pending, retry::RETRY_TIME},
-    cloudevent::Identified,
-    error::ApiError,
-};
+use crate::{api::Pending, cloudevent::Identified, error::ApiError};
 
 pub(super) struct Embedded {
     node: RunningNode,

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::{AnyReply, AnyRequest, EmittedEvents, OpenTransaction, ReadEvents, SequenceGuard, inline};
 use evener_core::{
     append::{Appended, Request as AppendRequest},
     backoff::Backoff,
@@ -24,11 +25,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, wait};
 use crate::{
-    api::{AnyReply, AnyRequest, Page, Read, ReadEvents, ask},
+    api::{Page, Read, ask},
     codes,
     error::ApiError,
     event::LogEvent,
-    handler::{Delivery, EmittedEvents, OpenTransaction, Ready, Runner, SequenceGuard, Verdict, inline},
+    handler::{Delivery, Ready, Runner, Verdict},
 };
 
 /// The delay before the next request after one that has failed.
@@ -419,7 +420,7 @@ impl Driver {
             guard: SequenceGuard::default(),
             timing: Default::default(),
         };
-        let spans = crate::handler::Spans::begin(std::slice::from_ref(&delivery));
+        let spans = evener_api::internal::Spans::begin(std::slice::from_ref(&delivery));
         let call = inline::marked(self.runner.run(delivery));
         let verdict = if let Some(spans) = spans { spans.around(call).await } else { call.await };
         match verdict {

@@ -2,16 +2,16 @@
 
 use std::{any::Any, fmt, ops::Deref, sync::Arc, time::Duration};
 
+use evener_api::internal::{Loader, OwnStream, Service};
 use evener_core::{context, event::Event as RawEvent, id::Position, process::END_TYPE};
 use futures::future::BoxFuture;
 
 use super::{Node, decide::OfStream};
 use crate::{
-    aggregate::{self, Aggregate},
-    api::Service,
+    aggregate::Aggregate,
     codes,
     event::Stored,
-    handler::{Delivery, Emit, Error, FromDelivery, Loader, OwnStream, Result, encode},
+    handler::{Delivery, Emit, Error, FromDelivery, Result, encode},
 };
 
 /// How long a load is retried before its segment may move to another node.
@@ -124,7 +124,10 @@ impl<S, A: Aggregate> FromDelivery<S> for Process<A> {
         // Other handlers of the same event may have recorded some.
         for event in delivery.emitted.in_stream(&stream.name) {
             let recorded = delivery.stored.recorded;
-            aggregate::apply(&mut state, &Stored { position: Position(0), revision: None, recorded, event })?;
+            evener_api::internal::apply(
+                &mut state,
+                &Stored { position: Position(0), revision: None, recorded, event },
+            )?;
         }
         Ok(Self { state, stream, emit: Emit::from_delivery(delivery, of_processor)? })
     }

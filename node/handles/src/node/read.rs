@@ -2,6 +2,7 @@
 
 use std::{future::IntoFuture, time::SystemTime};
 
+use evener_api::internal::{PageSize, ReadEvents};
 use evener_core::{
     basis::Basis,
     criteria::Criteria,
@@ -15,7 +16,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{Node, operate::timestamp};
 use crate::{
-    api::{Consistency, Erased, Page, PageSize, Read, ReadEvents, history::History},
+    History,
+    api::{Consistency, Erased, Page, Read},
     client,
     error::ApiError,
     event::PackedEvents,

@@ -4,13 +4,15 @@ use std::{ffi::OsString, path::Path, sync::Arc};
 
 use axum::Router;
 use evener_server::{
-    node::{
-        arguments::{self, Arguments, Flags},
-        environment::Environment,
-        running_node,
+    internal::{
+        node::{
+            arguments::{self, Arguments, Flags},
+            environment::Environment,
+            running_node,
+        },
+        process::logs::{self, Log},
     },
     object_storage::Bucket,
-    process::logs::{self, Log},
     protocol::Protocol,
     settings::{Loaded, OperatingSettings, SecuritySettings, Settings, Sources},
 };

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::ReadEvents;
 use evener_core::{criteria::Criteria, id::Position};
 use futures::{FutureExt, Stream, future::BoxFuture};
 use parking_lot::Mutex;
@@ -18,7 +19,8 @@ use super::{
     read::{continued, initial_history},
 };
 use crate::{
-    api::{Erased, Page, Read, ReadEvents, history::History},
+    History,
+    api::{Erased, Page, Read},
     client,
     error::ApiError,
     event::Stored,

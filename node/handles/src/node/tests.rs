@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use evener_api::internal::{Adapter, RETRY_TIME};
 use evener_core::{
     append::{self, Appended, Expected},
     command::Selection,
@@ -12,13 +13,10 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::api::{Adapter, Answers};
+use crate::api::Answers;
 use crate::codes;
 use crate::{
-    api::{
-        Change, Consistency, Operation, OperationState, Page, Processor, Read, Segment, SetAside, What,
-        retry::RETRY_TIME,
-    },
+    api::{Change, Consistency, Operation, OperationState, Page, Processor, Read, Segment, SetAside, What},
     event::Stored,
     prelude::{Criterion, Deserialize, NoStream, Revision, Serialize},
 };

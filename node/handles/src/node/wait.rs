@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_api::literal::Literal;
+use evener_api::internal::{ReadEvents, literal::Literal};
 use evener_core::{
     append::Appended,
     id::{ContextId, Position},
@@ -14,7 +14,7 @@ use tokio::{
 
 use super::{ContextHandle, DEFAULT, Node};
 use crate::{
-    api::{AdvanceTime, AwaitHandled, Read, ReadEvents},
+    api::{AdvanceTime, AwaitHandled, Read},
     codes,
     error::ApiError,
 };

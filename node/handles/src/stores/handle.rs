@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use evener_api::internal::{AnyReply, AnyRequest, ReadEvents, Service};
 use evener_core::{
     append::{self, Appended},
     limits::Limits,
@@ -10,7 +11,7 @@ use futures::future::join_all;
 
 use super::EventStore;
 use crate::{
-    api::{AnyReply, AnyRequest, Erased, Pending, ReadEvents, Service, Tracked, ask},
+    api::{Erased, Pending, Tracked, ask},
     codes,
     error::ApiError,
     node::Node,

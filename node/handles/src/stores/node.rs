@@ -1,5 +1,6 @@
 //! A node as a store: in memory, on disk or replicated, in this process or remote.
 
+use evener_api::internal::ReadEvents;
 use evener_core::{
     append::{self, Appended},
     id::{ContextId, Position},
@@ -8,7 +9,7 @@ use futures::future::BoxFuture;
 
 use super::{EventStore, event_store::without_stubs};
 use crate::{
-    api::{Erased, Page, Read, ReadEvents, SaveSnapshot, SavedSnapshot, ask},
+    api::{Erased, Page, Read, SaveSnapshot, SavedSnapshot, ask},
     cloudevent,
     error::ApiError,
     node::{Node, limited_page},

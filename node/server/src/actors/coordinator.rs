@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use evener_api::internal::Blocker;
 use evener_core::{
     command::{Command, HandOver, Outcome},
     coordinator::{Coordinator, Effect, Halt, Hook, Input, PREPARING, ProcessorView, STALLED, SegmentStatus, WorkerId},
@@ -40,7 +41,7 @@ use super::{
 use crate::{
     event::LogEvent,
     handler::{Reset, Runner},
-    status::{Blocker, Standstill},
+    status::Standstill,
     text::describe,
 };
 use evener_store::events::BLOCK_BYTES_MAX;

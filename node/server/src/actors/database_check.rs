@@ -8,6 +8,7 @@ mod inspection;
 
 use std::{collections::VecDeque, future::pending, sync::Arc, time::Duration};
 
+use evener_api::internal::{Blocker, Checked, Found, SharedDatabase};
 use evener_core::{
     coordinator::{Input, ProcessorView},
     id::{Epoch, ProcessorId, SegmentId},
@@ -21,10 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::inspection::{Inspection, Problem};
 use super::{NodeServices, coordinator_message::CoordinatorMessage};
-use crate::{
-    handler::Runner,
-    status::{Blocker, Checked, Found, SharedDatabase},
-};
+use crate::handler::Runner;
 
 /// The time between two checks that nobody has requested.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -9,6 +9,7 @@ mod timers;
 
 use std::{sync::Arc, time::Duration};
 
+use evener_api::internal::{Emitted, Host, LetterHost, NextLetter, OwnStream, OwnStreams, TimerSink, fault_of};
 use evener_core::{
     append::{self, History, Request},
     command::{Output, Right},
@@ -32,9 +33,7 @@ use super::NodeServices;
 use crate::{
     cloudevent,
     event::LogEvent,
-    handler::{
-        Delivery, Emitted, Host, LetterHost, NextLetter, OwnStream, OwnStreams, Runner, TimerSink, Verdict, fault_of,
-    },
+    handler::{Delivery, Runner, Verdict},
     metrics::HandlerMetrics,
     text::describe,
     trace::{self, TraceContext},
@@ -50,7 +49,7 @@ pub(super) struct HandlingNode {
     pub processor: Arc<str>,
     pub processor_id: ProcessorId,
     pub version: u32,
-    /// See [`LatelyHandled::first_mark`](crate::status::LatelyHandled::first_mark).
+    /// See [`LatelyHandled::first_mark`](evener_api::internal::LatelyHandled::first_mark).
     pub first_mark: u64,
     /// The name of the component, if the processor has several.
     pub component: String,

@@ -6,6 +6,10 @@ use std::sync::{
     atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
 };
 
+use evener_api::internal::{
+    EmittedEvents, Host, LetterHost, Letters, NextLetter, OpenTransaction, Ran, Run, SegmentCheckpoint, SequenceGuard,
+    SequenceLocks, Timing,
+};
 use evener_core::{
     command::Right,
     coordinator::ProcessorView,
@@ -20,10 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{failures::Failures, skips::Skips};
 use crate::{
     event::LogEvent,
-    handler::{
-        Delivery, EmittedEvents, Handlers, Host, LetterHost, Letters, NextLetter, OpenTransaction, Ran, Run, Runner,
-        SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing,
-    },
+    handler::{Delivery, Handlers, Runner},
 };
 
 /// See the [module](self).

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use evener_api::internal::MissingComponent;
 use evener_core::{
     criteria::Criteria,
     id::{Position, ProcessorId},
@@ -19,7 +20,7 @@ use super::{
     routing::{Unrouted, route},
     services::{error_chain, is_archived},
 };
-use crate::handler::{MissingComponent, Runner};
+use crate::handler::Runner;
 
 /// How long the log is read for letters of a sequence before what was found is reported.
 const LIST_TIME_MAX: Duration = Duration::from_millis(100);

@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
+use evener_api::internal::{MissingComponent, sequence_of};
 use evener_core::{
     criteria::Matcher, id::Position, processor::Definition, segment::SegmentSet, sequence::Sequencing, worker::Work,
 };
 use evener_store::events::Block;
 
 use super::{NodeServices, services::error_chain};
-use crate::{
-    event::LogEvent,
-    handler::{MissingComponent, Runner, sequence_of},
-};
+use crate::{event::LogEvent, handler::Runner};
 
 /// Why the events of a block are given to no segment.
 pub(super) enum Unrouted {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
+use evener_api::internal::SegmentCheckpoint;
 use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock};
 use evener_core::{
     command::{Command, Emit, Outcome},
@@ -26,13 +27,7 @@ use tokio::{
 use uuid::{Builder, Uuid};
 
 use super::tick::Slots;
-use crate::{
-    event::LogEvent,
-    handler::{Handlers, SegmentCheckpoint},
-    metrics::Metrics,
-    settings::OperatingSettings,
-    status::StatusBoard,
-};
+use crate::{event::LogEvent, handler::Handlers, metrics::Metrics, settings::OperatingSettings, status::StatusBoard};
 
 /// How often a node whose session ended looks whether a late answer extended it.
 const RENEWAL_WAIT: Duration = Duration::from_millis(10);

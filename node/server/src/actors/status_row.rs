@@ -1,8 +1,9 @@
 //! An actor's row on the status board: published when it changes, removed when the actor stops.
 
+use evener_api::internal::Blocker;
 use evener_core::time::Timestamp;
 
-use crate::status::{ActorStatus, Blocker, Standstill, StatusBoard};
+use crate::status::{ActorStatus, Standstill, StatusBoard};
 
 /// An actor's row.
 #[derive(Debug)]

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use evener_api::internal::{MissingComponent, NextLetter, SegmentCheckpoint};
 use evener_core::{
     command::Right,
     coordinator::{self, WorkerId},
@@ -32,12 +33,7 @@ use super::{
     status_row::StatusRow,
     timer::Timer,
 };
-use crate::{
-    event::LogEvent,
-    handler::{MissingComponent, NextLetter, Runner, SegmentCheckpoint},
-    metrics::HandlerMetrics,
-    status::Standstill,
-};
+use crate::{event::LogEvent, handler::Runner, metrics::HandlerMetrics, status::Standstill};
 
 /// See the [module](self).
 pub(super) struct WorkerActor;
@@ -256,7 +252,7 @@ impl State {
             version: *version,
             first_mark: services.look(|state, _| {
                 let Arguments { processor_id, reset, .. } = &self.arguments;
-                crate::status::LatelyHandled::first_mark(
+                evener_api::internal::LatelyHandled::first_mark(
                     state,
                     *processor_id,
                     reset.generation,
@@ -268,7 +264,7 @@ impl State {
             metrics: self.handler_metrics.clone(),
             session: *services.session().borrow(),
             failed: None,
-            timers: crate::handler::TimerSink::open(),
+            timers: evener_api::internal::TimerSink::open(),
             own_streams: None,
             awaited: None,
         };

@@ -3,13 +3,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use evener_api::internal::Adapter;
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::sleep;
 
 use super::source::rewrites;
 use crate::{
-    api::{Adapter, Answers, Ask, BackupPart, BackupRequest, VerifiedChunk, VerifiedFiles, ask},
+    api::{Answers, Ask, BackupPart, BackupRequest, VerifiedChunk, VerifiedFiles, ask},
     codes,
     error::ApiError,
 };

@@ -12,6 +12,7 @@ use std::{
     path::Path,
 };
 
+use evener_api::internal::{Adapter, BackupPurpose, Service};
 use evener_core::id::LogIndex;
 use evener_store::{
     Disk, FileDisk,
@@ -35,7 +36,7 @@ use super::{
     tar_file::{TarFile, check_new, is_tar},
 };
 use crate::{
-    api::{Adapter, Answers, BackupPurpose, BackupRequest, Cut, Service},
+    api::{Answers, BackupRequest, Cut},
     codes,
     error::ApiError,
 };
@@ -97,7 +98,6 @@ pub async fn backup(answers: &dyn Answers, target: &Path, rate: u64) -> Result<B
 }
 
 /// Does what [`backup`] does, for a handle.
-#[doc(hidden)]
 pub async fn backup_of(service: &dyn Service, target: &Path, rate: u64) -> Result<Backup, ApiError> {
     update(service, target, &BackupOptions { rate, ..BackupOptions::default() }).await.map(|outcome| outcome.backup)
 }

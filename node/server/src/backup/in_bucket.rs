@@ -13,6 +13,7 @@
 
 use std::{collections::BTreeSet, io, num::NonZeroUsize, path::Path, sync::Arc};
 
+use evener_api::internal::{Adapter, Service};
 use evener_cluster::restore::RestorePoint;
 use evener_core::time::Timestamp;
 use evener_store::{Disk, archive::Bucket, disk::Op};
@@ -31,11 +32,7 @@ use super::{
     source::Source,
     verify::verify_backup,
 };
-use crate::{
-    api::{Adapter, Answers, Service},
-    codes,
-    error::ApiError,
-};
+use crate::{api::Answers, codes, error::ApiError};
 
 /// Splits the URL of a backup into the prefix that it was made to and, if it is a kept one, its name.
 #[must_use]

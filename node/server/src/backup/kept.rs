@@ -20,6 +20,7 @@ use std::{
     sync::Arc,
 };
 
+use evener_api::internal::{Adapter, Service};
 use evener_store::{Disk, FileDisk, OpenError, chunk::CHUNK_DIR, disk::Op};
 
 use super::{
@@ -31,7 +32,7 @@ use super::{
     pruning::{self, Collection, new_name, prune, read_kept},
 };
 use crate::{
-    api::{Adapter, Answers, Ask, Service, ask},
+    api::{Answers, Ask, ask},
     codes,
     error::ApiError,
 };

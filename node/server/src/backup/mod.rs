@@ -35,13 +35,10 @@ mod tests;
 
 use std::{fs, path::Path, sync::Arc};
 
+use evener_api::internal::Adapter;
 use evener_store::{Disk, FileDisk, archive::Unavailable, chunk::CHUNK_DIR, error::OpenError};
 
-use crate::{
-    api::{Adapter, Answers},
-    codes,
-    error::ApiError,
-};
+use crate::{api::Answers, codes, error::ApiError};
 
 use manifest::{MANIFEST, Manifest};
 use tar_file::TarFile;

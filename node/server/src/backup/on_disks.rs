@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use evener_api::internal::Adapter;
 use evener_cluster::restore::NewCluster;
 use evener_core::time::Timestamp;
 use evener_store::{Disk, archive::Bucket};
@@ -13,11 +14,7 @@ use super::{
     manifest::Manifest,
     restore::{Target, check_backup, open_node, restore_as},
 };
-use crate::{
-    api::{Adapter, Answers},
-    codes,
-    error::ApiError,
-};
+use crate::{api::Answers, codes, error::ApiError};
 
 /// Does what [`backup`](fn@super::backup) does with a directory.
 ///

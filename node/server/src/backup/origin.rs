@@ -11,9 +11,11 @@ use std::{
     path::Path,
 };
 
+use evener_api::internal::Service;
+
 use super::{BackupOptions, Damage, Report, location::Location};
 use crate::{
-    api::{Ask, GetCluster, Member, Service},
+    api::{Ask, GetCluster, Member},
     codes,
     error::ApiError,
 };

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use evener_api::internal::{BackupPurpose, BackupStep, Rewrites, Service};
 use evener_core::id::{FeatureLevel, LogIndex};
 use evener_store::{
     chunk::{chunk_file, chunk_file_bytes_max},
@@ -15,7 +16,7 @@ use super::{
     chunk_copy::{ChunkCopy, FOOTER_END_BYTES, footer_hash},
 };
 use crate::{
-    api::{Ask, BackupPart, BackupPurpose, BackupRequest, BackupStep, Cut, Rewrites, Service, ask},
+    api::{Ask, BackupPart, BackupRequest, Cut, ask},
     codes,
     error::ApiError,
 };

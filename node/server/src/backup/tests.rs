@@ -12,6 +12,7 @@ use std::{
 };
 
 use evener::{Node, Processor, Raw, State, node::Environment};
+use evener_api::internal::Adapter;
 use evener_cluster::{sim_wire, transport::PausableClock, verify::verify_directory};
 use evener_core::{
     event::{DataKind, Event},
@@ -33,7 +34,7 @@ use super::{
     *,
 };
 use crate::{
-    api::{Adapter, Answers, Reply, Request},
+    api::{Answers, Reply, Request},
     settings::Size,
 };
 

@@ -1,6 +1,7 @@
 //! Answers requests from the cluster's log, the replicated state as applied on this node, and the status that actors
 //! publish.
 
+use evener_api::internal::{Answer, AnyReply, AnyRequest, HISTORY_OPERATIONS_MAX, ReadEvents, Service};
 use evener_core::{
     append::{self, Appended},
     limits::Limits,
@@ -14,10 +15,7 @@ use super::{
     node_status, operations, peers, read, snapshots,
 };
 use crate::{
-    api::{
-        self, Answer, AnyReply, AnyRequest, Erased, HISTORY_OPERATIONS_MAX, MakeChange, Operation, Page, Pending,
-        ReadEvents, Reply, Request, Service, StatusReport, ask,
-    },
+    api::{self, Erased, MakeChange, Operation, Page, Pending, Reply, Request, StatusReport, ask},
     error::{ApiError, Class},
     event::PackedEvents,
     literal::Literal,
@@ -231,8 +229,8 @@ impl Answer<ask::Operation> for Engine {
     }
 }
 
-impl Answer<api::BackupStep> for Engine {
-    async fn answer(&self, step: &api::BackupStep) -> Result<api::BackupPart, ApiError> {
+impl Answer<evener_api::internal::BackupStep> for Engine {
+    async fn answer(&self, step: &evener_api::internal::BackupStep) -> Result<api::BackupPart, ApiError> {
         backup::part(self, *step).await
     }
 }

@@ -49,7 +49,6 @@ impl Engine {
     }
 
     /// Answers the append of a decision.
-    #[doc(hidden)]
     pub async fn append_on(&self, basis: Option<Basis>, request: &Request) -> Answer {
         self.append_with(request, &AppendOptions { basis, ..AppendOptions::default() }).await
     }
@@ -72,7 +71,6 @@ impl Engine {
     }
 
     /// Returns whether an append passes all checks as it is, so that [`Self::start_append`] may take it.
-    #[doc(hidden)]
     pub fn can_start_append(&self, request: &Request) -> bool {
         self.check(request, &AppendOptions::default()).is_ok_and(|needs| needs == Needs::default())
     }
@@ -105,7 +103,6 @@ impl Engine {
 
     /// Answers an append that began at `begun`, and whose events have their ids, without keeping it meanwhile. A copy
     /// is returned with an error, to be repeated.
-    #[doc(hidden)]
     pub fn start_append(
         &self,
         begun: Instant,
@@ -200,7 +197,6 @@ fn check_context(context: ContextId) -> Result<(), ApiError> {
 }
 
 /// Returns the source and id that the sender gave to each event.
-#[doc(hidden)]
 pub fn given_ids<E: EventContent>(events: &[E]) -> BTreeMap<Uuid, (String, String)> {
     let named = |event: &E| Some((event.id(), (event.source().to_owned(), event.given_id()?.into())));
     events.iter().filter_map(named).collect()

@@ -3,6 +3,7 @@
 use std::{io, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use evener_api::internal::Answer;
 use evener_cluster::{Adoption, Loss};
 use evener_core::{
     erasure::Stage,
@@ -15,7 +16,7 @@ use serde_json::json;
 use super::local::Engine;
 use crate::{
     api::{
-        AbandonObject, AbandonedObject, AdoptArchive, AdoptedArchive, Answer, DamagedObject, LostEvents, NodeSummary,
+        AbandonObject, AbandonedObject, AdoptArchive, AdoptedArchive, DamagedObject, LostEvents, NodeSummary,
         RepairArchive,
     },
     codes,

@@ -3,6 +3,7 @@
 
 use std::io;
 
+use evener_api::internal::{BackupPurpose, BackupStep, Rewrites};
 use evener_cluster::Cluster;
 use evener_core::id::{FeatureLevel, LogIndex};
 use evener_store::{archive::Unavailable, journal::ChunkPart};
@@ -14,7 +15,7 @@ use super::{
     older_clients::{begins_first_release, is_expected, refusal},
 };
 use crate::{
-    api::{BackupPart, BackupPurpose, BackupRequest, BackupStep, Cut, Rewrites, VerifiedChunk, VerifiedFiles},
+    api::{BackupPart, BackupRequest, Cut, VerifiedChunk, VerifiedFiles},
     codes,
     error::ApiError,
     text::describe::time_text,

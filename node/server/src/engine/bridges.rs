@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
 use evener_core::{
     append, context,
@@ -28,7 +29,7 @@ use super::{
     system_events::event,
 };
 use crate::{
-    api::{Answer, Bridge, BridgeReported, ForgetBridge, ListBridges, Read, ReportBridge},
+    api::{Bridge, BridgeReported, ForgetBridge, ListBridges, Read, ReportBridge},
     codes,
     error::ApiError,
     literal::Literal,

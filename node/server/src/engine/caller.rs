@@ -1,5 +1,6 @@
 //! Lists where the roles of a caller apply, so that clients need not repeat the rules of access.
 
+use evener_api::internal::Answer;
 use evener_core::{
     access::{AccessToken, Grant, Role},
     state::{Scope, State},
@@ -11,7 +12,7 @@ use super::{
     local::Engine,
 };
 use crate::{
-    api::{Answer, CallerRoles, WhoAmI},
+    api::{CallerRoles, WhoAmI},
     error::ApiError,
     literal::Literal,
 };

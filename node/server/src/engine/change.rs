@@ -44,7 +44,7 @@ use crate::{
 
 #[cfg(test)]
 pub(in crate::engine) use change_log::passes_over;
-pub use change_log::watch_unowned;
+pub(crate) use change_log::watch_unowned;
 use position_at::position_at;
 pub(super) use reset::reset_waits_for;
 

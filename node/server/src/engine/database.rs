@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use evener_api::internal::Found;
 use evener_core::{
     checkpoint::ClaimError,
     id::{Epoch, LogIndex, NodeId, ProcessorId},
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{lag, local::Engine};
-use crate::{api::Processor, status::Found};
+use crate::api::Processor;
 
 /// How long a request waits for the database, beyond the usual time of a check.
 const CONFIRM_WAIT: Duration = Duration::from_millis(500);

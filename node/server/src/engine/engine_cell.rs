@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use evener_api::internal::{AnyReply, AnyRequest, Service};
 use evener_core::{
     append::{self, Appended},
     limits::Limits,
@@ -10,7 +11,7 @@ use evener_core::{
 
 use super::Engine;
 use crate::{
-    api::{AnyReply, AnyRequest, Pending, Service},
+    api::Pending,
     codes,
     error::ApiError,
     process::health::{Check, Health},
@@ -18,23 +19,23 @@ use crate::{
 
 /// A cell for the engine of a node that is starting. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct EngineCell(Arc<OnceLock<Engine>>);
+pub(crate) struct EngineCell(Arc<OnceLock<Engine>>);
 
 impl EngineCell {
     /// Sets the engine that answers from now on. A second call has no effect.
-    pub fn set(&self, engine: Engine) {
+    pub(crate) fn set(&self, engine: Engine) {
         let _ = self.0.set(engine);
     }
 
     /// Returns the engine once it is set.
     #[must_use]
-    pub fn engine(&self) -> Option<&Engine> {
+    pub(crate) fn engine(&self) -> Option<&Engine> {
         self.0.get()
     }
 
     /// Returns the health of the node, which may still be starting.
     #[must_use]
-    pub fn health(&self) -> Health {
+    pub(crate) fn health(&self) -> Health {
         let cell = self.clone();
         Arc::new(move || match cell.engine() {
             Some(engine) => engine.health(),

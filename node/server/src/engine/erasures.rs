@@ -5,6 +5,7 @@ mod losses;
 
 use std::time::Duration;
 
+use evener_api::internal::Answer;
 use evener_cluster::{SearchPhase, Selector};
 use evener_core::{
     context,
@@ -24,7 +25,7 @@ use super::{
     peers, read,
 };
 use crate::{
-    api::{Answer, Erase, Erasure},
+    api::{Erase, Erasure},
     codes,
     error::ApiError,
     literal::Literal,

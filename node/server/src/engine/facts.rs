@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use evener_api::internal::Blocker;
 use evener_core::{
     checkpoint::ClaimError,
     claim::BarCause,
@@ -22,7 +23,6 @@ use super::{
 use crate::{
     api::{Processor, Security, Segment},
     model::reset::time,
-    status::Blocker,
 };
 
 pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> NodeFacts {

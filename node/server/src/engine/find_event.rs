@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use evener_api::internal::{Answer, PageSize, timers::context_of};
 use evener_cluster::SearchPhase;
 use evener_core::{
     criteria::Criteria,
@@ -18,7 +19,7 @@ use evener_store::{
 use super::{local::Engine, read};
 use crate::{
     actors::shown_id,
-    api::{Answer, FindEvent, FoundEvents, PageSize, Read, timers::context_of},
+    api::{FindEvent, FoundEvents, Read},
     cloudevent::derived_id,
     error::ApiError,
     literal::Literal,

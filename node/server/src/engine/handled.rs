@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use bytes::Bytes;
+use evener_api::internal::{Answer, LatelyHandled, PageSize, timers::context_of};
 use evener_cluster::SearchPhase;
 use evener_core::{
     id::{ContextId, FeatureLevel, NodeId, Position, ProcessorId},
@@ -24,11 +25,10 @@ use super::{
     read,
 };
 use crate::{
-    api::{Answer, AwaitHandled, Consistency, HANDLED_WAIT_MAX, HandledState, PageSize, Read, timers::context_of},
+    api::{AwaitHandled, Consistency, HANDLED_WAIT_MAX, HandledState, Read},
     codes,
     error::ApiError,
     literal::Literal,
-    status::LatelyHandled,
 };
 
 /// How long an owner holds one question, which its asker cannot withdraw.

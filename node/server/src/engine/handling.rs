@@ -1,5 +1,6 @@
 //! Describes how far each processor is with one event.
 
+use evener_api::internal::{Answer, PageSize};
 use evener_core::{
     event::Event,
     id::{ContextId, Position, ProcessorId},
@@ -9,7 +10,7 @@ use evener_core::{
 
 use super::local::Engine;
 use crate::{
-    api::{Answer, Consistency, Handling, PageSize, Read, ShowHandling},
+    api::{Consistency, Handling, Read, ShowHandling},
     codes,
     error::ApiError,
     event::Stored,

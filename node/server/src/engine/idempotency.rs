@@ -1,11 +1,12 @@
 //! Answers the request for the decision with an idempotency key.
 
+use evener_api::internal::{Answer, timers::context_of};
 use evener_cluster::SearchPhase;
 use evener_core::id::ContextId;
 
 use super::{local::Engine, read};
 use crate::{
-    api::{Answer, FindDecision, FoundDecision, timers::context_of},
+    api::{FindDecision, FoundDecision},
     error::ApiError,
 };
 

@@ -1,5 +1,6 @@
 //! Creates invitations, and audits their use.
 
+use evener_api::internal::Answer;
 use evener_core::{
     access::{AccessChange, AccessRefusal, Authority},
     command::RefusalReason,
@@ -7,7 +8,7 @@ use evener_core::{
 
 use super::{local::Engine, tokens::expiry};
 use crate::{
-    api::{Answer, Invitation, Invite},
+    api::{Invitation, Invite},
     error::ApiError,
     literal::Literal,
     security::{Audit, InvitationSecret},

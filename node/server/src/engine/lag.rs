@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evener_api::internal::Blocker;
 use evener_core::{
     claim::Motion,
     id::{NodeId, Position, SegmentId},
@@ -29,7 +30,7 @@ use crate::{
     codes,
     error::ApiError,
     model::definition::Fields,
-    status::{Blocker, SegmentsWanted, Standstill},
+    status::{SegmentsWanted, Standstill},
     text::describe::time_text,
 };
 

@@ -39,7 +39,6 @@ pub(super) fn list(engine: &Engine, name: &str, sequence: Option<&str>) -> Resul
 }
 
 /// Lists those of a processor. The functions return the text of a time and the name of a node.
-#[doc(hidden)]
 pub fn of_processor(
     processor: &Processor,
     sequence: Option<&str>,

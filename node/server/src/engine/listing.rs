@@ -1,14 +1,12 @@
 //! Answers the requests for the streams and the event types of a context.
 
+use evener_api::internal::{Answer, timers::context_of};
 use evener_core::{command::RefusalReason, reason::NotFound};
 use evener_store::index::{Listed, Listing};
 
 use super::{local::Engine, read};
 use crate::{
-    api::{
-        Answer, ListStreams, ListTypes, ListedStream, ListedType, NAMES_PAGE, NAMES_PAGE_MAX, StreamPage, TypePage,
-        timers::context_of,
-    },
+    api::{ListStreams, ListTypes, ListedStream, ListedType, NAMES_PAGE, NAMES_PAGE_MAX, StreamPage, TypePage},
     codes,
     error::ApiError,
     literal::Literal,

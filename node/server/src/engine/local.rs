@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::Blocker;
 use evener_cluster::Cluster;
 use evener_core::{id::NodeId, state::State, time::Timestamp};
 use tokio::{sync::Semaphore, time::Instant};
@@ -24,7 +25,7 @@ use crate::{
     metrics::Metrics,
     security::OwnCa,
     settings::{OperatingSettings, SecuritySettings, Settings},
-    status::{Blocker, SegmentsWanted, Standstill, StatusBoard},
+    status::{SegmentsWanted, Standstill, StatusBoard},
     text::describe::time_text,
 };
 
@@ -133,7 +134,6 @@ impl Engine {
     }
 
     /// Sets the settings of the verdict for an engine without a node, as in the simulator.
-    #[doc(hidden)]
     pub fn set_operating(&self, settings: &OperatingSettings) {
         let groups = (&Settings::default(), &SecuritySettings::default(), settings);
         self.set_monitor(Monitor::new(groups, false, Default::default()));
@@ -145,7 +145,6 @@ impl Engine {
     }
 
     /// Lets clients advance the time of this node.
-    #[doc(hidden)]
     pub fn become_test_node(&self) {
         self.0.test_time.get_or_init(Default::default);
     }
@@ -215,13 +214,12 @@ impl Engine {
         &self.0.lag_counter
     }
 
-    #[doc(hidden)]
+    /// Returns the board on which this node's actors publish.
     pub fn board(&self) -> &StatusBoard {
         &self.0.board
     }
 
     /// Returns the metrics of this node.
-    #[doc(hidden)]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }

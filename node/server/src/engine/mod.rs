@@ -5,14 +5,14 @@ mod engine_cell;
 #[doc(hidden)]
 pub mod gateway;
 mod lag_counter;
-mod local;
+pub(crate) mod local;
 
 mod answers;
-mod appends;
+pub(crate) mod appends;
 mod applications;
 mod archive;
 mod audit;
-mod backup;
+pub(crate) mod backup;
 mod bridge_reports;
 mod bridges;
 mod busiest;
@@ -21,7 +21,7 @@ mod caller;
 mod change;
 mod database;
 mod drop_stubs;
-mod erasures;
+pub(crate) mod erasures;
 mod facts;
 mod find_event;
 mod handled;
@@ -29,10 +29,10 @@ mod handling;
 mod health;
 mod idempotency;
 mod invitations;
-mod lag;
+pub(crate) mod lag;
 mod last_backup;
-mod leader;
-mod letters;
+pub(crate) mod leader;
+pub(crate) mod letters;
 mod listing;
 mod monitor;
 mod node_status;
@@ -46,8 +46,7 @@ mod replay;
 mod retention;
 mod rotation;
 mod sampler;
-#[doc(hidden)]
-pub mod snapshot_rules;
+pub(crate) mod snapshot_rules;
 mod snapshots;
 mod standstills;
 mod system_events;
@@ -65,29 +64,22 @@ pub(crate) mod tests;
 
 pub use crate::api::*;
 pub(crate) use appends::AppendOptions;
-#[doc(hidden)]
-pub use appends::given_ids;
-#[doc(hidden)]
-pub use applications::{Applications, Host};
-#[doc(hidden)]
-pub use backup::report_older_backups;
+pub(crate) use backup::report_older_backups;
 pub(crate) use caller::roles_of;
 pub(crate) use change::declarations::Declarations;
-#[doc(hidden)]
-pub use change::watch_unowned;
-#[doc(hidden)]
-pub use engine_cell::EngineCell;
-#[doc(hidden)]
-pub use erasures::audit_erasures;
-#[doc(hidden)]
-pub use lag::measure_paces;
-#[doc(hidden)]
-pub use leader::clock_words;
-#[doc(hidden)]
-pub use letters::of_processor as dead_letters_of;
-#[doc(hidden)]
-pub use local::{Engine, Permissions};
+pub(crate) use change::watch_unowned;
+pub(crate) use engine_cell::EngineCell;
+pub(crate) use erasures::audit_erasures;
+pub(crate) use lag::measure_paces;
+pub(crate) use local::Permissions;
 pub(crate) use monitor::Monitor;
 pub(crate) use node_status::segments_wanted;
 pub(crate) use sampler::take_samples;
 pub(crate) use system_events::report as report_system_events;
+
+// Released programs name these paths.
+#[doc(hidden)]
+pub use self::{
+    applications::{Applications, Host},
+    local::Engine,
+};

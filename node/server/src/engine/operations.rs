@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use evener_api::internal::{HISTORY_OPERATIONS_MAX, kinds};
 use evener_core::{
     command::Outcome,
     state::{self, ChangeKind, State},
@@ -11,10 +12,7 @@ use uuid::Uuid;
 
 use super::{change::waits_for, local::Engine};
 use crate::{
-    api::{
-        HISTORY_OPERATIONS_MAX, Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState,
-        Subject, kinds,
-    },
+    api::{Note, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, Operation, OperationFilter, OperationState, Subject},
     codes,
     error::ApiError,
     settings,

@@ -2,6 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 
+use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
 use evener_core::{
     access::Authority,
@@ -22,7 +23,7 @@ use super::{
 };
 use crate::{
     api::{
-        Answer, ClusterReport, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, Member, NodeActors,
+        ClusterReport, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, Member, NodeActors,
         NodeSettings, NodeSummary, Overview, Processor, ProcessorSummary,
     },
     error::ApiError,

@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use evener_api::internal::Blocker;
 use evener_cluster::{Cluster, status::STATUS_BYTES_MAX};
 use evener_core::{checkpoint::ClaimError, id::NodeId};
 use futures::future::join_all;
@@ -12,10 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{bridge_reports::Heard, gateway::GatewayReport};
-use crate::{
-    api::{NodeActors, Status, Vitals, Worker},
-    status::Blocker,
-};
+use crate::api::{NodeActors, Status, Vitals, Worker};
 
 /// Time for which a status is cached: the page's refresh interval.
 const REMEMBERED: Duration = Duration::from_secs(1);

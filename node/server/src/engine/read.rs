@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::PageSize;
 use evener_cluster::{Error, SearchPhase, Watcher};
 use evener_core::{
     command::RefusalReason,
@@ -30,7 +31,7 @@ use tokio::{sync::Notify, time::timeout};
 pub(super) use self::first_at::first_at;
 use super::{leader, local::Engine};
 use crate::{
-    api::{Consistency, Page, PageSize, Read, Tracked},
+    api::{Consistency, Page, Read, Tracked},
     codes,
     error::ApiError,
     model::snapshot::Snapshot,

@@ -2,6 +2,7 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
+use evener_api::internal::Answer;
 use evener_core::{command::Outcome, erasure::StorageChange, id::ContextId};
 use serde_json::json;
 use tokio::time::timeout;
@@ -11,7 +12,7 @@ use super::{
     local::{ANSWER_WAIT, Engine},
 };
 use crate::{
-    api::{Answer, Erasures, ListErasures, Retain, Retention},
+    api::{Erasures, ListErasures, Retain, Retention},
     codes,
     error::ApiError,
     literal::Literal,

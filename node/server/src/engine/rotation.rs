@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use evener_api::internal::Answer;
 use evener_core::{access::AccessChange, id::FeatureLevel};
 use tokio::time::{Instant, sleep};
 
 use super::local::Engine;
 use crate::{
-    api::{Answer, RotateCa, RotatedCa},
+    api::{RotateCa, RotatedCa},
     codes,
     error::ApiError,
     literal::Literal,

@@ -24,7 +24,7 @@ const SEARCHED_SNAPSHOTS_MAX: usize = 256;
 /// The bytes of snapshots after which a read examines no further one.
 const SEARCHED_BYTES_MAX: usize = 16 << 20;
 
-#[doc(hidden)]
+/// Checks that a snapshot has a stream, a name and data.
 pub fn check(request: &SaveSnapshot) -> Result<(), ApiError> {
     let missing = match request {
         SaveSnapshot { stream, .. } if stream.is_empty() => "stream",
@@ -36,7 +36,7 @@ pub fn check(request: &SaveSnapshot) -> Result<(), ApiError> {
     Err(ApiError::new(&codes::BAD_SNAPSHOT, format!("the snapshot has no {missing}")))
 }
 
-#[doc(hidden)]
+/// Checks that a read from a snapshot names its stream and goes forwards.
 pub fn check_read(read: &Read) -> Result<(), ApiError> {
     if read.snapshot.is_some() && (read.stream.is_none() || read.backwards) {
         let why = "a read that begins with a snapshot needs its stream, and cannot be backwards";
@@ -48,7 +48,6 @@ pub fn check_read(read: &Read) -> Result<(), ApiError> {
 /// Returns the answer to a request, and the append that saves its snapshot unless that equals the previous one.
 ///
 /// `last` is the event at the snapshot's position, and `after` the position that follows the previous snapshot.
-#[doc(hidden)]
 pub fn to_append(
     request: SaveSnapshot,
     last: Option<Stored>,
@@ -93,7 +92,6 @@ fn last_included(request: &SaveSnapshot, found: Option<Stored>, head: Position) 
 /// Finds the snapshot with this name that matches the stream and includes the most events, but none that the read
 /// excludes. Of equal ones, the last saved wins. `first` returns the first result of a read. After an error, `best` is
 /// the best one so far.
-#[doc(hidden)]
 pub async fn search<E, F: Future<Output = Result<Option<Stored>, E>>>(
     first: impl Fn(Read) -> F,
     read: &Read,
@@ -128,14 +126,12 @@ pub async fn search<E, F: Future<Output = Result<Option<Stored>, E>>>(
 }
 
 /// Returns the read of a stream's snapshots before a position of the context `snapshots`, the latest first.
-#[doc(hidden)]
 pub fn saved_before(of: ContextId, stream: &str, name: &str, to: Option<Position>) -> Read {
     let (criteria, stream) = (snapshot::criteria(name, of), Some(stream.to_owned()));
     Read { context: snapshot::context(), to, criteria, stream, backwards: true, ..Read::default() }
 }
 
 /// Returns the read of one event.
-#[doc(hidden)]
 pub fn event_at(context: ContextId, position: Position) -> Read {
     Read { context, from: position, to: Some(Position(position.0.saturating_add(1))), ..Read::default() }
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
+use evener_api::internal::Answer;
 use evener_core::{
     id::{Position, ProcessorId},
     processor::Processor,
@@ -16,7 +17,7 @@ use super::{
     local::{ANSWER_WAIT, Engine},
 };
 use crate::{
-    api::{AdvanceTime, AdvancedTime, Answer},
+    api::{AdvanceTime, AdvancedTime},
     codes,
     error::ApiError,
     literal::Literal,

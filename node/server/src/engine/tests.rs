@@ -6,6 +6,7 @@ mod verdict;
 
 use std::sync::Arc;
 
+use evener_api::internal::PageSize;
 use evener_cluster::{
     Cluster as Members, Config,
     transport::{SystemClock, TcpTransport},

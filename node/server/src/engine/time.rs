@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
 use evener_core::{
     clocks::LOG_AHEAD_MAX,
@@ -20,7 +21,7 @@ use super::{
     sampler::own_contexts,
 };
 use crate::{
-    api::{Answer, ConfirmExpiry, ConfirmedExpiry, ResetTime, TimeReset},
+    api::{ConfirmExpiry, ConfirmedExpiry, ResetTime, TimeReset},
     codes,
     error::ApiError,
     literal::Literal,

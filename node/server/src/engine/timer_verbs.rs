@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use evener_api::internal::{Answer, TimersChanged, timers::context_of};
 use evener_cluster::{ListedTimer, SearchPhase, first_due};
 use evener_core::{
     append::Request,
@@ -25,9 +26,8 @@ use super::{appends::AppendOptions, local::Engine, read};
 use crate::{
     actors::add_cause,
     api::{
-        Answer, CancelTimer, CancelledTimer, DroppedTimer, DroppedTimerPage, ListDroppedTimers, ListTimers,
-        PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX, TimedAppend, TimerPage, TimerSummary,
-        TimersChanged, timers::context_of,
+        CancelTimer, CancelledTimer, DroppedTimer, DroppedTimerPage, ListDroppedTimers, ListTimers, PauseTimers,
+        PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX, TimedAppend, TimerPage, TimerSummary,
     },
     codes,
     error::ApiError,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use evener_api::internal::Answer;
 use evener_core::{
     access::{AccessChange, AccessToken, Grant, Sha256},
     command::{Command, Outcome, RefusalReason},
@@ -11,7 +12,7 @@ use evener_core::{
 
 use super::local::Engine;
 use crate::{
-    api::{Answer, CreateToken, ListTokens, NewToken, RevokeToken, SecretText, Token},
+    api::{CreateToken, ListTokens, NewToken, RevokeToken, SecretText, Token},
     codes,
     error::ApiError,
     literal::Literal,

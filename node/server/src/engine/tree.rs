@@ -5,6 +5,7 @@ mod timers;
 
 use std::collections::BTreeSet;
 
+use evener_api::internal::{Answer, timers::context_of};
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
     causation::{self, CORRELATION},
@@ -21,7 +22,7 @@ use super::{
 };
 use crate::{
     actors::shown_id,
-    api::{Answer, EventTree, ShowTree, TREE_CAUSES_MAX, TREE_EFFECTS_MAX, TreeEvent, timers::context_of},
+    api::{EventTree, ShowTree, TREE_CAUSES_MAX, TREE_EFFECTS_MAX, TreeEvent},
     error::ApiError,
     literal::Literal,
     text::describe::time_text,

@@ -1,10 +1,11 @@
 //! Explains who owns the segments of a processor, what they wait for, and what to do.
 
+use evener_api::internal::Answer;
 use evener_core::health::{Explained, SegmentFacts, Wait};
 
 use super::{applications, facts, local::Engine};
 use crate::{
-    api::{Answer, Ask, Explain, Explanation, Segment, ask},
+    api::{Ask, Explain, Explanation, Segment, ask},
     codes,
     error::ApiError,
     literal::Literal,

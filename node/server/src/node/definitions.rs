@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
+use evener_api::internal::{RETRY_TIME, Retry};
 use evener_cluster::Cluster;
 use evener_core::{id::FeatureLevel, processor::Definition};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::{
-    api::{
-        Ask, Change, MakeChange, OperationState, What,
-        retry::{RETRY_TIME, Retry},
-    },
+    api::{Ask, Change, MakeChange, OperationState, What},
     codes,
     engine::Engine,
     error::ApiError,

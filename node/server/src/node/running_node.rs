@@ -43,10 +43,15 @@ const DRAIN_MARGIN: Duration = Duration::from_secs(2);
 
 /// A running node. If it has its own threads, dropping it is equivalent to killing its process.
 pub struct RunningNode {
+    /// Its member of the cluster.
     pub cluster: Cluster,
+    /// The engine that answers requests.
     pub engine: Engine,
+    /// Its name.
     pub name: String,
+    /// The listener for clients, if any.
     pub listener: Option<ClientListener>,
+    /// Its actors.
     pub actors: Actors,
     /// The tasks that watch for blocked handlers and for segments without an owner, and that inform applications.
     watching: Vec<JoinHandle<()>>,

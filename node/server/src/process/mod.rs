@@ -7,4 +7,4 @@ pub(crate) mod open_files;
 pub(crate) mod thread_progress;
 pub(crate) mod usage;
 
-pub(crate) use evener_api::process::{once, threads};
+pub(crate) use evener_api::internal::process::{once, threads};

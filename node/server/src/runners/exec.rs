@@ -56,13 +56,14 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::stubs;
 use evener_core::id::SegmentId;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
-use crate::handler::{Delivery, Row, Runner, Verdict, stubs};
+use crate::handler::{Delivery, Row, Runner, Verdict};
 use limit::ProgramLimit;
 use program::{Fault, Program};
 use retry_programs::RetryPrograms;

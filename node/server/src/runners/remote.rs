@@ -27,6 +27,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::{CREDITS_MAX, SequenceGuard, Tables, Timing, missed};
 use evener_core::{id::SegmentId, processor::CONCURRENCY_MAX, replay::ReplayPhase, responsiveness::Standing};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -48,10 +49,7 @@ pub(crate) use self::{
 };
 use crate::{
     event::LogEvent,
-    handler::{
-        CREDITS_MAX, Delivery, Reset, Result as Handled, Row, Runner, SequenceGuard, SequenceNames, Tables, Timing,
-        Verdict, missed,
-    },
+    handler::{Delivery, Reset, Result as Handled, Row, Runner, SequenceNames, Verdict},
 };
 
 /// The permits for the events of a segment. An event takes an equal part of them: all, if its program handles one at a
@@ -249,7 +247,7 @@ impl Remote {
                     continue;
                 }
             }
-            if tasks.iter().filter_map(Task::delivery).any(crate::handler::stubs::is_outdated) {
+            if tasks.iter().filter_map(Task::delivery).any(evener_api::internal::stubs::is_outdated) {
                 return Err(NoAnswer::Unable("an event was erased while it waited for a worker".into()));
             }
             match program.give(tasks, credits, std::mem::take(&mut guards), allowed) {

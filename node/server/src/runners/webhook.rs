@@ -42,6 +42,7 @@ mod tests;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::{body::Bytes, http::Request};
+use evener_api::internal::Timing;
 use evener_core::{
     id::{ClusterId, Position, ProcessorId, SegmentId},
     processor::CONCURRENCY_MAX,
@@ -65,7 +66,7 @@ use self::{
 use crate::{
     connector::{Connector, root_cause},
     event::LogEvent,
-    handler::{Delivery, Runner, Timing, Verdict},
+    handler::{Delivery, Runner, Verdict},
     model::webhook_target::Target,
     settings::Secret,
 };

@@ -5,9 +5,10 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::Response,
 };
+use evener_api::internal::AnyReply;
 
 use crate::{
-    api::{AnyReply, Operation, OperationState, Verb},
+    api::{Operation, OperationState, Verb},
     error::ApiError,
     wire,
 };

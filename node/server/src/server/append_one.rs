@@ -5,11 +5,12 @@ use axum::{
     http::HeaderMap,
     response::{IntoResponse as _, Response},
 };
+use evener_api::internal::{AnyReply, AnyRequest, mismatch};
 use serde_json::Value;
 
 use super::{Caller, answer::reply, traces};
 use crate::{
-    api::{AnyReply, AnyRequest, Verb, ask, mismatch},
+    api::{Verb, ask},
     cloudevent,
     error::ApiError,
     wire::{self, Call},

@@ -1,13 +1,9 @@
 //! The forms in which the pages of a read or a tail are sent: lines of JSON, and server-sent events.
 
+use evener_api::History;
 use evener_core::id::Position;
 
-use crate::{
-    api::{Page, history::History},
-    cloudevent,
-    error::ApiError,
-    wire::snapshot,
-};
+use crate::{api::Page, cloudevent, error::ApiError, wire::snapshot};
 
 /// The media type of lines of JSON.
 pub(super) const NDJSON: &str = "application/x-ndjson";

@@ -12,19 +12,14 @@ mod tests;
 
 use std::sync::Arc;
 
+use evener_api::internal::Service;
 use tokio_util::sync::CancellationToken;
 
 use super::{body::Budget, connections::Origin, hosts::Hosts};
 pub(super) use crate::engine::AppendOptions;
 use crate::{
-    api::{SecretText, Service},
-    codes,
-    engine::EngineCell,
-    error::ApiError,
-    metrics::Metrics,
-    process::health::Health,
-    runners::remote::RemotePrograms,
-    settings::SecuritySettings,
+    api::SecretText, codes, engine::EngineCell, error::ApiError, metrics::Metrics, process::health::Health,
+    runners::remote::RemotePrograms, settings::SecuritySettings,
 };
 pub(super) use caller::Caller;
 use caller::Identity;

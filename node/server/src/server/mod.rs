@@ -37,9 +37,10 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{MethodFilter, MethodRouter, get, on, post},
 };
+use evener_api::internal::{Service, VerbEntry};
 
 use crate::{
-    api::{Service, TABLE, Verb, VerbEntry},
+    api::{TABLE, Verb},
     codes,
     error::ApiError,
     wire::{Call, binding, protobuf::is_grpc},

@@ -11,6 +11,7 @@ use axum::{
     response::Response,
     routing::{MethodRouter, get},
 };
+use evener_api::internal::HISTORY_OPERATIONS_MAX;
 use evener_core::state::Scope;
 use futures::stream;
 use serde_json::json;
@@ -23,7 +24,7 @@ use super::{
 };
 use crate::server::body::StreamKind;
 use crate::{
-    api::{HISTORY_OPERATIONS_MAX, Operation, OperationFilter, Role, ask},
+    api::{Operation, OperationFilter, Role, ask},
     codes,
     error::ApiError,
 };

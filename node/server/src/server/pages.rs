@@ -1,6 +1,10 @@
 //! The pages of a read or a tail, in whatever form they are sent. Each is fetched when the client has taken the one
 //! before it, and counts against a budget ([`ANSWERS_BYTES_MAX`](super::body::ANSWERS_BYTES_MAX)).
 
+use evener_api::{
+    History,
+    internal::{ReadEvents, Service},
+};
 use evener_cluster::tenant::Place;
 use evener_core::id::Position;
 
@@ -9,7 +13,7 @@ use super::{
     body::{Share, StreamKind},
 };
 use crate::{
-    api::{Consistency, Page, Read, ReadEvents, Service, history::History},
+    api::{Consistency, Page, Read},
     codes,
     error::ApiError,
     event::PackedEvents,

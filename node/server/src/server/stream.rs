@@ -10,6 +10,10 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
+use evener_api::{
+    History,
+    internal::{AnyRequest, mismatch},
+};
 use evener_core::id::Position;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use tokio::time::timeout;
@@ -22,7 +26,7 @@ use super::{
     pages::{Pages, Wait, Written},
 };
 use crate::{
-    api::{AnyRequest, Page, Verb, history::History, mismatch},
+    api::{Page, Verb},
     cloudevent::likely_mistakes,
     codes,
     error::ApiError,

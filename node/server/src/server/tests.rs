@@ -11,13 +11,14 @@ mod stalls;
 use std::{collections::BTreeSet, sync::Arc};
 
 use evener::Node;
+use evener_api::internal::Adapter;
 use evener_core::{append::Appended, id::Position};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::{
-    api::{Adapter, Answers, Read, Reply, Request as Asked},
+    api::{Answers, Read, Reply, Request as Asked},
     client::{Client, Line},
     cloudevent,
     engine::{Engine, EngineCell},

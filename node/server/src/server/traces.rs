@@ -3,11 +3,11 @@
 //! A request without `traceparent` begins no trace, because an import must store its events as they are.
 
 use axum::http::HeaderMap;
+use evener_api::internal::{Service, mismatch};
 use evener_core::append::{Appended, Request};
 
 use super::Caller;
 use crate::{
-    api::{Service, mismatch},
     error::ApiError,
     server::gate::AppendOptions,
     trace::{self, AppendSpan, TraceContext},

@@ -1,10 +1,10 @@
 //! Snapshots in a database: events of the context `snapshots`, with the format and the rules of a node.
 
 use evener_core::id::Position;
+use evener_server::internal::snapshot_rules::{self as rules, event_at, saved_before};
 
 use crate::{
     api::{Erased, Page, Read, SaveSnapshot, SavedSnapshot},
-    engine::snapshot_rules::{self as rules, event_at, saved_before},
     error::ApiError,
     stores::{EventStore, lookup::first},
 };

@@ -11,6 +11,7 @@ mod transaction;
 
 use std::{sync::Arc, time::Duration};
 
+use evener_api::internal::search_path::literal;
 use futures::FutureExt;
 use sqlx::{
     AssertSqlSafe, Decode, Error, Executor, FromRow, PgConnection, PgPool, Postgres, Row, Type,
@@ -24,7 +25,6 @@ use tokio::{
 
 pub(super) use self::transaction::{PoolTransaction, unless};
 use super::hosts::{Hosts, rereading_files};
-use crate::handler::search_path::literal;
 
 /// How long a connection may take for an answer that needs no work.
 pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(3);

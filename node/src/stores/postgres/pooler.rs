@@ -1,9 +1,9 @@
 //! Adapts the connections of a store to a pooler that shares server sessions among its clients.
 
+use evener_api::internal::pooler::Pooler;
 use sqlx::Error;
 
 use super::pool::Pool;
-use crate::handler::pooler::Pooler;
 
 /// Returns the connections for a store in the database of the program's pool. `is_pooled` skips the detection.
 pub(super) async fn adapt(pool: Pool, is_pooled: bool) -> Result<Pool, Error> {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use evener_api::internal::search_path::literal;
 use sqlx::{AssertSqlSafe, Executor, PgConnection};
 use tokio::sync::Mutex;
 
 use super::pool::Pool;
-use crate::handler::search_path::literal;
 
 /// The connection by which all leases of this process are renewed: those of the pool may all be in use.
 pub(super) struct Renewals {

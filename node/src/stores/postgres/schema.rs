@@ -1,12 +1,13 @@
 //! The tables, and their versions.
 
+use evener_api::internal::search_path;
 use uuid::Uuid;
 
 use super::{
     connection::unavailable,
     pool::{Pool, PoolTransaction, unless},
 };
-use crate::{codes, error::ApiError, handler::search_path};
+use crate::{codes, error::ApiError};
 
 /// The statements that lead from each version of the tables to the next one, beginning with none. Those that were
 /// released never change.

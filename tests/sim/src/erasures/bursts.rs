@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use evener::engine::{Ask, Erase, audit_erasures};
+use evener::{
+    engine::{Ask, Erase},
+    internal::audit_erasures,
+};
 use evener_cluster::Cluster;
 use evener_core::{erasure::Stage, id::ContextId};
 use futures::future::join_all;

@@ -1,6 +1,9 @@
 //! Decisions whose loads skip the quorum, on any node: it may lag, or be a deposed leader.
 
-use evener::engine::{Ask, Consistency, Read, ReadEvents};
+use evener::{
+    engine::{Ask, Consistency, Read},
+    internal::ReadEvents,
+};
 use evener_cluster::{Class, Cluster, ErrorReason, Selector};
 use evener_core::{
     append::{Expect, Expected as At, Request},

@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
-use evener::{codes, error::ApiError, storage::in_bucket};
+use evener::{codes, error::ApiError, internal::backup::in_bucket};
 use evener_cluster::{
     Cluster,
     sim_wire::{Settings, SimNet},

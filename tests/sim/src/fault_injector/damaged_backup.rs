@@ -9,7 +9,7 @@ use std::sync::{
 use evener::{
     engine::{Answers, Engine, Reply, Request},
     error::ApiError,
-    storage::on_disks,
+    internal::backup::on_disks,
 };
 use evener_core::id::LogIndex;
 use evener_store::{

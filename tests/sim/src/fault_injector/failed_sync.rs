@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener::storage::on_disks;
+use evener::internal::backup::on_disks;
 use evener_store::disk::{DiskImage, FaultyDisk};
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 use evener::{
     ContextId, Criteria, Erased, Position, Promotion, RawEvent, ResetAt, ResetOptions, ResetRequest,
     engine::{ConfirmExpiry, Erase, OperationState, PauseTimers, Read, ResumeTimers, Retain},
-    storage::on_disks,
+    internal::backup::on_disks,
     stores::{self, EventStore},
 };
 use evener_cluster::restore::NewCluster;

@@ -71,7 +71,6 @@ pub struct Cut {
 
 /// What the erasures up to the last entry of a backup have rewritten.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Rewrites {
     /// Whether the files of the node may still have bytes that they erase.
     pub is_pending: bool,

@@ -8,7 +8,6 @@ use super::Cause;
 use crate::handler::Error;
 
 /// Why handlers had no effect, or perhaps none.
-#[doc(hidden)]
 pub enum Failure {
     /// A handler failed.
     Handler(Error),
@@ -62,7 +61,6 @@ pub(in super::super) fn is_conflict(error: &(dyn StdError + 'static)) -> bool {
 }
 
 /// Describes why a processor can handle nothing, and what to do.
-#[doc(hidden)]
 pub fn unusable(processor: &str, cause: &(dyn StdError + Send + Sync + 'static)) -> String {
     let reset = format!("evener processor reset {processor} --to");
     match cause.downcast_ref::<ClaimError>() {

@@ -10,9 +10,10 @@ use evener_core::{
 };
 
 /// See the [module](self).
-#[doc(hidden)]
 pub struct LogView {
+    /// The processor's state in the log.
     pub processor: Processor,
+    /// What the log expects the database to hold.
     pub expected: Option<Expected>,
     /// Whether the log takes receipts.
     pub takes_receipts: bool,

@@ -45,7 +45,6 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(crate) type ProcessorState = Arc<dyn Fn(&mut dyn FnMut(&State, ProcessorId)) + Send + Sync>;
 
 /// See the [module](self).
-#[doc(hidden)]
 pub struct SegmentCheckpoint {
     processor: Arc<str>,
     state: ProcessorState,
@@ -88,7 +87,7 @@ enum Purpose {
 }
 
 impl SegmentCheckpoint {
-    #[doc(hidden)]
+    /// Creates the checkpoint of one claim.
     pub fn new(processor: Arc<str>, state: ProcessorState, segment: Segment, epoch: Epoch) -> Self {
         let checkpoint = Checkpoint::new(segment, epoch);
         let known = Known {
@@ -105,7 +104,6 @@ impl SegmentCheckpoint {
     }
 
     /// Shares its receipts and conflicts with the other segments of its processor on this node.
-    #[doc(hidden)]
     #[must_use]
     pub fn sharing(self, database: Arc<SharedDatabase>) -> Self {
         Self { database, ..self }
@@ -128,7 +126,6 @@ impl SegmentCheckpoint {
     }
 
     /// Learns what the worker reports to the log, before it handles later events.
-    #[doc(hidden)]
     pub fn report(&self, report: &Report) {
         if report.letters.is_empty() {
             return;
@@ -171,7 +168,6 @@ impl SegmentCheckpoint {
 
     /// Handles events, except those of which the database has the effects already, with a function that commits their
     /// effects together with the progress.
-    #[doc(hidden)]
     pub async fn handle_by<'a>(
         &self,
         store: &dyn Tables,
@@ -237,7 +233,6 @@ impl SegmentCheckpoint {
     }
 
     /// Prepares a replay with a function that commits the effects of its hook together with the progress.
-    #[doc(hidden)]
     pub async fn prepare_replay_by<'a>(
         &self,
         store: &dyn Tables,
@@ -266,7 +261,6 @@ impl SegmentCheckpoint {
     }
 
     /// Prepares a replay for a program without a hook: only the progress in its database moves back.
-    #[doc(hidden)]
     pub async fn rewind(&self, store: &dyn Tables, from: Position) -> Result {
         let failed = |cause: Cause| Error::retry(self.unusable(&*cause));
         self.claim(store, Purpose::Reset).await.map_err(failed)?;
@@ -421,7 +415,6 @@ impl SegmentCheckpoint {
     }
 
     /// Notes that the transaction is about to be committed, if it is not known when.
-    #[doc(hidden)]
     pub fn commits(&self) {
         self.known.lock().is_committing = true;
     }

@@ -6,8 +6,9 @@ use evener::{
     Credentials, Criteria, Position, RawEvent,
     client::{Client, Reading},
     codes,
-    engine::{Read, ReadEvents},
+    engine::Read,
     error::ApiError,
+    internal::ReadEvents,
 };
 use evener_core::{
     append::{Expect, Expected, Request},

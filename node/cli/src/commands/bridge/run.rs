@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener::{ContextId, Node, Processor, Start, codes, error::ApiError, logs, settings::Sources};
+use evener::{ContextId, Node, Processor, Start, codes, error::ApiError, internal::logs, settings::Sources};
 use evener_brokers::{self as brokers, Broker, Inbound, Outbound, Rejected, Retried, Security};
 use evener_core::context;
 use tokio::signal::unix::{SignalKind, signal};

@@ -182,7 +182,7 @@ fn behind(count: u64, letters: &[Letter], events: &[Option<String>]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use evener::json_text::JsonText;
+    use evener::internal::json_text::JsonText;
 
     use super::*;
 

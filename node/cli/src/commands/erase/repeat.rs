@@ -7,7 +7,7 @@ use evener::{
     codes,
     engine::{Erase, Erasure, Erasures},
     error::ApiError,
-    printable::printable,
+    internal::printable::printable,
     wire::without_bom,
 };
 use evener_core::erasure::COMPLETED_KEPT;

@@ -53,7 +53,7 @@ impl WaitReporter {
     /// Prints a line above the bar, or to stderr if there is none.
     fn say(&self, line: &str) {
         if self.bar.is_hidden() {
-            eprintln!("{}", evener::printable::printable(line));
+            eprintln!("{}", evener::internal::printable::printable(line));
         } else {
             self.bar.println(line);
         }

@@ -8,10 +8,12 @@ use evener_core::{processor::OnError, version::full_name};
 use crate::commands::args::{ChangeArgs, name, number_from_1, outcome_line};
 use evener::{
     Start, codes,
-    definition::{Fields, RetryFields},
     engine::{Operation, OperationState, What},
     error::ApiError,
-    sequencing::Words,
+    internal::{
+        definition::{Fields, RetryFields},
+        sequencing::Words,
+    },
 };
 
 const EXAMPLE: &str = r#"Example, with this as totals.py in the directory where each `evener serve` was started:
@@ -167,7 +169,7 @@ pub(in crate::commands) struct Create {
 
 impl Create {
     pub(super) fn run(mut self) -> Result<(), ApiError> {
-        self.changing.new_deadline = self.deadline.as_deref().map(evener::deadline::parse).transpose()?;
+        self.changing.new_deadline = self.deadline.as_deref().map(evener::internal::deadline::parse).transpose()?;
         self.changing.emit_target = self.emit_to;
         let retry = RetryFields { first: self.retry_first, max: self.retry_max, attempts: self.retry_attempts };
         let name = full_name(&self.name, self.version.unwrap_or(1));

@@ -5,7 +5,11 @@ use evener_core::{criteria::Criteria, processor::OnError};
 
 use super::create::{headers, on_error};
 use crate::commands::args::{ChangeArgs, name, number_from_1};
-use evener::{definition::RetryFields, definition_edit::EditFields, engine::What, error::ApiError};
+use evener::{
+    engine::What,
+    error::ApiError,
+    internal::{definition::RetryFields, definition_edit::EditFields},
+};
 
 /// The arguments of `edit`.
 #[derive(Debug, Args)]
@@ -67,7 +71,7 @@ pub(in crate::commands) struct Edit {
 
 impl Edit {
     pub(super) fn run(mut self) -> Result<(), ApiError> {
-        self.changing.new_deadline = self.deadline.as_deref().map(evener::deadline::parse).transpose()?;
+        self.changing.new_deadline = self.deadline.as_deref().map(evener::internal::deadline::parse).transpose()?;
         let retry = RetryFields { first: self.retry_first, max: self.retry_max, attempts: self.retry_attempts };
         let fields = EditFields {
             exec: self.exec,

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::commands::args::{ChangeArgs, name, number_from_1};
-use evener::{engine::What, error::ApiError, promotion::Promotion};
+use evener::{engine::What, error::ApiError, internal::promotion::Promotion};
 
 /// The arguments of `promote`.
 #[derive(Debug, Args)]

@@ -5,7 +5,7 @@ use evener::{
     codes,
     engine::{Operation, What},
     error::ApiError,
-    reset::{ResetAt, ResetOptions, ResetRequest},
+    internal::reset::{ResetAt, ResetOptions, ResetRequest},
 };
 
 use crate::commands::args::{DestructiveArgs, name, outcome_line};

@@ -7,8 +7,10 @@ use evener::{
     codes,
     engine::{AbandonObject, AbandonedObject, AdoptArchive, AdoptedArchive, DamagedObject, LostEvents, RepairArchive},
     error::ApiError,
-    printable::printable,
-    storage::{RepairSource, in_bucket},
+    internal::{
+        backup::{RepairSource, in_bucket},
+        printable::printable,
+    },
 };
 use serde_json::json;
 use tokio::time::{Instant, sleep};

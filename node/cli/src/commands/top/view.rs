@@ -2,7 +2,7 @@
 
 use evener::{
     engine::{Finding, NodeSummary, Overview, Sample},
-    printable::printable,
+    internal::printable::printable,
 };
 use ratatui::{
     Frame,

@@ -88,7 +88,7 @@ impl Args {
             wait_args.wait(&client, "caught up", check).await
         })?;
         for note in processors.iter().filter_map(note).chain(unserved) {
-            eprintln!("{}", evener::printable::printable(&note));
+            eprintln!("{}", evener::internal::printable::printable(&note));
         }
         processors.iter().filter(|_| strict).find_map(not_all_handled).map_or(Ok(()), Err)
     }

@@ -1,6 +1,6 @@
 //! Decisions with an idempotency key.
 
-use evener_api::literal::Literal;
+use evener_api::internal::literal::Literal;
 use evener_core::{append::Appended, context};
 
 use super::{OfStream, OfTags, decide_on};

@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 
+use evener_api::internal::{Format, Unsaved};
 use evener_core::{
     criteria::Criteria,
     event::DataKind,
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{Basis, Confirmed, Update};
 use crate::{
-    aggregate::{self, Aggregate, Format, Unsaved},
+    aggregate::Aggregate,
     api::{Ask, SaveSnapshot, ask},
     error::ApiError,
     handler::Event,
@@ -114,7 +115,7 @@ impl<A: Aggregate> OfStream<A> {
                 if stored.event.kind == END_TYPE {
                     self.loaded.state = A::default();
                 }
-                aggregate::apply(&mut self.loaded.state, stored)?;
+                evener_api::internal::apply(&mut self.loaded.state, stored)?;
                 (self.loaded.revision, self.last) = (stored.revision, Some(stored.position));
                 self.loaded.events += 1;
                 self.unsaved.events += 1;

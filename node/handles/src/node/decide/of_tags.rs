@@ -3,6 +3,7 @@
 //! A tag that the aggregate's event type does not declare may be a mistake, or may be added to events by hand. If no
 //! stored event has it, it is logged.
 
+use evener_api::internal::tags::is_declared;
 use evener_core::{
     criteria::{Criteria, Criterion},
     id::{ContextId, Position},
@@ -14,7 +15,7 @@ use crate::{
     aggregate::States,
     codes,
     error::ApiError,
-    handler::{Event, encode, tags::is_declared},
+    handler::{Event, encode},
     node::{Append, Node},
     process::once::OnceEach,
 };

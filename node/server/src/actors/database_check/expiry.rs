@@ -1,10 +1,10 @@
 //! Whether retention has erased events that a repair needs.
 
+use evener_api::internal::checkpoint::LogView;
 use evener_core::{checkpoint::Repair, id::Position};
 use evener_store::events::{BLOCK_BYTES_MAX, EventReader, Query, ReadError};
 
 use super::NodeServices;
-use crate::handler::checkpoint::LogView;
 
 /// The events that are read at a time.
 const PAGE_EVENTS: usize = 512;

@@ -2,6 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use evener_api::internal::{
+    Blocker, Cause, ClaimRule, Found, Tables,
+    checkpoint::{LogView, unusable},
+};
 use evener_core::{
     checkpoint::{Changes, ClaimError, Doubt, Receipts, Repair, Row, Shortfall, beyond_head, compare},
     command::{Command, Outcome, WorkerChange},
@@ -12,13 +16,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{NodeServices, expiry::first_expired};
-use crate::{
-    handler::{
-        Cause, ClaimRule, Tables,
-        checkpoint::{LogView, unusable},
-    },
-    status::{Blocker, Found},
-};
 
 /// The most repairs within this time. Workers with different databases would cause them without end.
 const REPAIRS_MAX: (usize, Duration) = (3, Duration::from_secs(15));

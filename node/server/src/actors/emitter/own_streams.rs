@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use evener_api::internal::OwnStreams;
 use evener_core::{
     id::{Epoch, SegmentId},
     process,
@@ -13,7 +14,7 @@ use evener_core::{
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::HandlingNode;
-use crate::{event::LogEvent, handler::OwnStreams};
+use crate::event::LogEvent;
 
 /// How long a run waits before it ends empty, and is begun again. The log may refuse emissions for any time, and the
 /// worker must still be able to pause or drain.

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use evener_api::internal::OwnStream;
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::{Command, Output},
@@ -19,7 +20,7 @@ use evener_store::{
 use super::{HandlingNode, cause_id};
 use crate::{
     cloudevent,
-    handler::{Delivery, OwnStream, Verdict},
+    handler::{Delivery, Verdict},
     model::emit_to::MANAGER_EMITS_ELSEWHERE,
 };
 

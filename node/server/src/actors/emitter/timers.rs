@@ -1,5 +1,6 @@
 //! Prepares the timers that a handler sets and cancels for the log.
 
+use evener_api::internal::timers::{check_event, check_key};
 use evener_cluster::first_due;
 use evener_core::{
     event::Event,
@@ -9,10 +10,7 @@ use evener_core::{
 };
 
 use super::{Cause, HandlingNode, identify};
-use crate::{
-    api::timers::{check_event, check_key},
-    text::describe,
-};
+use crate::text::describe;
 
 impl HandlingNode {
     /// Gives the events of timers their ids, or returns why the timers cannot be set together with `events`.

@@ -6,6 +6,7 @@
 //!
 //! A named append pays one index lookup for each node name. Other appends pay one string comparison.
 
+use evener_api::internal::NAMED_SOURCE;
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
     append::{History, Request},
@@ -17,7 +18,7 @@ use evener_store::{
     history::HistorySearch,
 };
 
-use crate::{api::NAMED_SOURCE, cloudevent::derived_id, engine::local::Engine};
+use crate::{cloudevent::derived_id, engine::local::Engine};
 
 /// The number of removed members whose names are tried, the oldest first. It bounds the lookups of an append.
 const REMOVED_MAX: usize = 16;

@@ -36,7 +36,7 @@ pub enum Host {
 pub struct Applications(WeakEngine);
 
 impl Engine {
-    #[doc(hidden)]
+    /// Returns the applications behind a gateway.
     pub fn applications(&self) -> Applications {
         Applications(self.downgrade())
     }

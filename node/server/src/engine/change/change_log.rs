@@ -53,7 +53,7 @@ pub(in crate::engine) fn passes_over(state: &State, what: &What) -> Option<Posit
 type Group = (String, String);
 
 /// Logs on the leader when segments lose their owner and when they have one again. Runs forever.
-pub async fn watch_unowned(engine: Engine) {
+pub(crate) async fn watch_unowned(engine: Engine) {
     let mut known = Unowned::default();
     loop {
         tokio::time::sleep(LOOK).await;

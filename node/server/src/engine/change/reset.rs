@@ -1,5 +1,6 @@
 //! Resets, and the number of events that a reset affects.
 
+use evener_api::internal::{PageSize, TimeRange};
 use evener_cluster::SearchPhase;
 use evener_core::{
     command,
@@ -21,7 +22,7 @@ use super::{
     perform, position_at,
 };
 use crate::{
-    api::{Change, PageSize, TimeRange},
+    api::Change,
     codes,
     engine::{
         local::Engine,

@@ -2,12 +2,13 @@
 
 use std::{sync::Barrier, time::Duration};
 
+use evener_api::internal::PageSize;
 use evener_cluster::SearchPhase;
 use evener_core::{append, event::Event};
 use futures::future::try_join_all;
 
 use super::*;
-use crate::api::{PageSize, Read};
+use crate::api::Read;
 
 #[tokio::test]
 async fn hundreds_of_loads_are_neither_refused_nor_delayed_by_long_searches() {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use evener_api::internal::Blocker;
 use evener_core::{checkpoint::ClaimError, replay::ResetTo};
 use tokio::time::Instant;
 
@@ -9,7 +10,6 @@ use super::*;
 use crate::{
     api::{Ask, GetHealth},
     engine::{node_status, peers::Report},
-    status::Blocker,
 };
 
 async fn advises_a_reset(engine: &Engine) -> bool {

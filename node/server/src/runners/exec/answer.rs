@@ -112,7 +112,7 @@ fn emitted(events: &[&RawValue]) -> Result<Vec<RawEvent>, String> {
 
 /// Returns the verdict on a failed attempt.
 pub(crate) fn failed(cause: String, name: Option<VerdictName>) -> Verdict {
-    let cause = crate::handler::cause(cause);
+    let cause = evener_api::internal::cause(cause);
     match name {
         None | Some(VerdictName::Retry) => Verdict::Retry { cause, after: None },
         Some(VerdictName::SetAside) => Verdict::SetAside { cause },

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use evener_api::internal::{Cause, ClaimRule, Failure, Tables};
 use evener_core::{
     checkpoint::{Changes, Save},
     id::SegmentId,
@@ -16,7 +17,7 @@ use evener_core::{
 use futures::future::BoxFuture;
 
 use super::{Guard, Needed, NoAnswer, Program, Remote, Reply, Task};
-use crate::handler::{Cause, ClaimRule, Delivery, Error, Failure, Tables, Verdict};
+use crate::handler::{Delivery, Error, Verdict};
 
 /// How often a claim is tried while others change the tables.
 const CLAIM_TRIES: usize = 10;

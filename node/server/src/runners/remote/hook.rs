@@ -1,10 +1,11 @@
 //! The hooks of a replay in connected programs.
 
+use evener_api::internal::{Failure, SequenceGuard};
 use evener_core::{checkpoint::Save, replay::ReplayPhase};
 use futures::future::BoxFuture;
 
 use super::{Guard, Needed, Remote, Task};
-use crate::handler::{Error, Failure, Reset, Result as Handled, SequenceGuard};
+use crate::handler::{Error, Reset, Result as Handled};
 
 impl Remote {
     /// Runs a hook in a program that has hooks, unless none is connected that has.

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::SequenceLocks;
 use evener_core::{command::Announcement, id::SegmentId, responsiveness::Standing};
 use parking_lot::Mutex;
 use tokio::{
@@ -20,11 +21,7 @@ use super::{
     Abilities, CONNECT_WAIT, Connection, Needed, NeededTypes, NoAnswer, PROGRAMS_MAX, Program, Remote, RemotePrograms,
     SEGMENT_PERMITS, Task,
 };
-use crate::{
-    api::Worker,
-    handler::{SequenceLocks, Verdict},
-    literal::Literal,
-};
+use crate::{api::Worker, handler::Verdict, literal::Literal};
 
 /// The back-off of a segment that is about to move to a node with a program.
 const MOVE_WAIT: Duration = Duration::from_millis(100);
@@ -136,7 +133,6 @@ impl RemotePrograms {
 
     /// Does the same with a handler that takes time. It handles the events that it has received concurrently.
     #[cfg(feature = "testing")]
-    #[doc(hidden)]
     pub async fn work_async<F: Future>(&self, processor: &str, mut handle: impl FnMut(crate::handler::Delivery) -> F) {
         use futures::{FutureExt, StreamExt, future::OptionFuture, stream::FuturesUnordered};
         let Some(mut connection) = self.connect(processor, 16, Abilities::default()) else { return };

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::TimerSink;
 use evener_core::{
     command::DEADLINES,
     id::{Position, SegmentId},
@@ -25,7 +26,7 @@ use super::{
     answers::{Answers, Place},
     task::TABLE_ROWS_MAX,
 };
-use crate::handler::{TimerSink, Verdict};
+use crate::handler::Verdict;
 
 /// Maximum number of unanswered events of a segment if its program handles one after the other.
 const ROW_MAX: u32 = 64;

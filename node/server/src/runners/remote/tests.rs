@@ -1,5 +1,6 @@
 //! Tests of programs that are connected, as the stream uses them.
 
+use evener_api::internal::{SequenceLocks, sample::delivery};
 use evener_core::id::Position;
 use tokio::{
     task::JoinHandle,
@@ -7,7 +8,6 @@ use tokio::{
 };
 
 use super::{task::TABLE_ROWS_MAX, *};
-use crate::handler::{SequenceLocks, sample::delivery};
 
 mod deadlines;
 

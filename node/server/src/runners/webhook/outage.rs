@@ -16,7 +16,7 @@ use evener_core::id::Position;
 use tokio::time::Instant;
 
 use super::answer::{Answer, Failure};
-use crate::handler::{self, Delivery, Verdict};
+use crate::handler::{Delivery, Verdict};
 
 /// The number of events that fail in a row before the endpoint counts as down.
 const OUTAGE_EVENTS_MIN: usize = 5;
@@ -53,7 +53,9 @@ impl OutageDetector {
                 }
                 verdict
             }
-            Answer::Unavailable { cause, after } => Verdict::Unable { cause: handler::cause(cause), after },
+            Answer::Unavailable { cause, after } => {
+                Verdict::Unable { cause: evener_api::internal::cause(cause), after }
+            }
             Answer::Failed { failure, cause, after } => {
                 let is_final = match deliveries {
                     [delivery] => self.record(now, delivery, failure),
@@ -61,11 +63,14 @@ impl OutageDetector {
                     _ => failure != Failure::Other,
                 };
                 if self.waits(now, deliveries) {
-                    Verdict::Unable { cause: handler::cause(format!("every event is refused: {cause}")), after }
+                    Verdict::Unable {
+                        cause: evener_api::internal::cause(format!("every event is refused: {cause}")),
+                        after,
+                    }
                 } else if is_final && self.outage.is_none() {
-                    Verdict::SetAside { cause: handler::cause(cause) }
+                    Verdict::SetAside { cause: evener_api::internal::cause(cause) }
                 } else {
-                    Verdict::Retry { cause: handler::cause(cause), after: after.filter(|_| !is_final) }
+                    Verdict::Retry { cause: evener_api::internal::cause(cause), after: after.filter(|_| !is_final) }
                 }
             }
         }
@@ -110,7 +115,7 @@ impl OutageDetector {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::handler::sample::delivery;
+    use evener_api::internal::sample::delivery;
 
     /// An endpoint that takes a millisecond for each request.
     struct Endpoint(OutageDetector, Instant);

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::{AnyReply, AnyRequest, Service, mismatch};
 use evener_cluster::tenant::{Place, work_for};
 use evener_core::{
     append::{self, Appended},
@@ -26,10 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Gate, audit, guard::Pass, needs::Rights, visible};
 use crate::{
-    api::{
-        AnyReply, AnyRequest, Ask, Consistency, MakeChange, Pending, Processor, Read, Role, Service, Verb, ask,
-        mismatch,
-    },
+    api::{Ask, Consistency, MakeChange, Pending, Processor, Read, Role, Verb, ask},
     codes,
     engine::{AppendOptions, Declarations, Engine},
     error::ApiError,

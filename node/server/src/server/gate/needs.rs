@@ -1,5 +1,6 @@
 //! What each request needs: the role from the table of verbs, in the scope that its arguments name.
 
+use evener_api::internal::{AnyRequest, timers};
 use evener_core::{
     access::{AccessToken, Role},
     append::{self, Expected},
@@ -10,10 +11,7 @@ use evener_core::{
 };
 
 use crate::{
-    api::{
-        AnyRequest, FindDecision, FindEvent, ListDroppedTimers, ListStreams, ListTimers, ListTypes, ShowTree, What,
-        ask, timers,
-    },
+    api::{FindDecision, FindEvent, ListDroppedTimers, ListStreams, ListTimers, ListTypes, ShowTree, What, ask},
     codes,
     engine::gateway::{context_of, permits},
     error::ApiError,

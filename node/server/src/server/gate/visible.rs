@@ -1,10 +1,11 @@
 //! Removes from a reply what its caller may not see: other contexts, and texts that may quote events.
 
+use evener_api::internal::{AnyReply, AnyRequest};
 use evener_core::{access::Role, id::ContextId, state::Scope};
 
 use super::needs::Rights;
 use crate::{
-    api::{AnyReply, AnyRequest, EventTree, Operation, Processor, Status},
+    api::{EventTree, Operation, Processor, Status},
     codes,
     engine::{gateway::context_of, roles_of},
     error::ApiError,

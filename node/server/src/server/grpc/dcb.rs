@@ -15,6 +15,7 @@
 
 use std::collections::BTreeSet;
 
+use evener_api::internal::{ReadEvents, Service as _};
 use evener_core::{
     append::{self, Appended, Condition},
     criteria::{Criteria, Criterion},
@@ -35,14 +36,14 @@ use super::{
     events::{head, messages},
 };
 use crate::{
-    api::{Page, Read, ReadEvents, Role, Service as _, ask},
+    api::{Page, Read, Role, ask},
     cloudevent::{self, derived_id, unique_tags},
     codes,
     error::{ApiError, Class},
     event::Stored,
-    server::gate::AppendOptions,
     server::{
         Caller,
+        gate::AppendOptions,
         pages::{Pages, Wait, decoded_page},
     },
     wire::protobuf::{

@@ -2,6 +2,10 @@
 
 use std::{sync::Arc, task::Poll};
 
+use evener_api::{
+    History,
+    internal::{ReadEvents, mismatch},
+};
 use evener_core::append::{self, Appended};
 use futures::{FutureExt, Stream, StreamExt, stream, stream::BoxStream};
 use prost::Message;
@@ -11,14 +15,14 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{caller, messages::Received, read_pages};
 use crate::server::body::StreamKind;
 use crate::{
-    api::{Page, Read, ReadEvents, Role, ask, history::History, mismatch},
+    api::{Page, Read, Role, ask},
     codes,
     error::ApiError,
     event::PackedEvents,
     literal::Literal,
-    server::gate::AppendOptions,
     server::{
         Caller,
+        gate::AppendOptions,
         pages::{Pages, Wait, Written},
         traces,
     },

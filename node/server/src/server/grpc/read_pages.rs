@@ -1,12 +1,13 @@
 //! The beginning of a read, and the calls that return only its first page.
 
+use evener_api::{History, internal::ReadEvents};
 use futures::{Stream, StreamExt, stream};
 use prost::Message;
 use tonic::{Status, Streaming};
 
 use super::messages::Received;
 use crate::{
-    api::{Consistency, Page, ReadEvents, history::History},
+    api::{Consistency, Page},
     error::ApiError,
     event::PackedEvents,
     server::{

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::sample::delivery;
 use futures::{Stream, StreamExt, stream};
 use prost::Message;
 use tokio::sync::mpsc;
@@ -17,7 +18,6 @@ use tonic::{Code, Request, Status, transport::Channel};
 
 use super::METADATA_BYTES_MAX;
 use crate::{
-    handler::sample::delivery,
     handler::{Runner, Verdict},
     server::tests::{Small, serve_node, serve_small, serve_with_remote},
     wire::{

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use evener_api::internal::cause;
 use evener_cluster::tenant::Place;
 use evener_core::{checkpoint::Save, replay::ReplayPhase};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream, stream::BoxStream};
@@ -15,7 +16,7 @@ use crate::{
     cloudevent::Error,
     codes,
     error::ApiError,
-    handler::{Delivery, Verdict, cause},
+    handler::{Delivery, Verdict},
     literal::Literal,
     runners::remote::{self, Abilities, Reply, Task},
     server::Caller,

@@ -2,6 +2,7 @@
 
 use std::{future::ready, sync::OnceLock, time::Duration};
 
+use evener_api::internal::{ReadEvents, Retry, Service};
 use evener_core::{
     append::{self, Appended},
     id::{ContextId, Position},
@@ -11,7 +12,7 @@ use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::Worker;
 use crate::{
-    api::{Ask, Page, Processor, Read, ReadEvents, Role, Service, retry::Retry},
+    api::{Ask, Page, Processor, Read, Role},
     codes,
     error::ApiError,
     server::{

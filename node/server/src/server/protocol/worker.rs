@@ -1,5 +1,6 @@
 //! A client of another protocol as a worker of a remote processor.
 
+use evener_api::internal::CREDITS_MAX;
 use evener_cluster::tenant::Place;
 use evener_core::id::SegmentId;
 use tokio::sync::watch;
@@ -7,7 +8,7 @@ use tokio::sync::watch;
 use crate::{
     error::ApiError,
     event::Stored,
-    handler::{CREDITS_MAX, Verdict},
+    handler::Verdict,
     runners::remote::{self, Abilities, Connection, Reply},
     server::{body::StreamKind, gate},
 };

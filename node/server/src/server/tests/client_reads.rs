@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use evener_api::internal::{AnyReply, AnyRequest};
 use evener_core::{
     criteria::{Criteria, Criterion},
     id::ContextId,
@@ -11,7 +12,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::{
-    api::{self, AnyReply, AnyRequest, Page, Pending},
+    api::{self, Page, Pending},
     event::PackedEvents,
 };
 
@@ -124,7 +125,7 @@ async fn a_node_that_stops_ends_its_streams_of_appends_without_an_unknown_outcom
 /// A log whose first event was written by a newer build.
 struct Newer(Adapter<Box<Small>>);
 
-impl api::Service for Newer {
+impl evener_api::internal::Service for Newer {
     fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
         const FLAGS: usize = 45;
         Box::pin(async move {
@@ -146,7 +147,7 @@ impl api::Service for Newer {
     }
 
     fn limits_in_force(&self) -> evener_core::limits::Limits {
-        api::Service::limits_in_force(&self.0)
+        evener_api::internal::Service::limits_in_force(&self.0)
     }
 }
 

@@ -8,7 +8,9 @@ pub(crate) async fn serve_small(small: Arc<dyn Answers>) -> String {
 }
 
 /// Serves an engine, whose requests pass through `service`.
-pub(crate) async fn serve_engine<S: crate::api::Service + 'static>(service: impl FnOnce(Engine) -> S) -> String {
+pub(crate) async fn serve_engine<S: evener_api::internal::Service + 'static>(
+    service: impl FnOnce(Engine) -> S,
+) -> String {
     let (engine, cell) = (crate::engine::tests::alone().await, EngineCell::default());
     cell.set(engine.clone());
     let (remote, metrics, hosts) = Default::default();
@@ -44,7 +46,7 @@ pub(crate) fn router(small: Arc<dyn Answers>) -> Router {
     crate::server::router(gate(Adapter(small), RemotePrograms::default()))
 }
 
-pub(super) fn gate(service: impl crate::api::Service + 'static, remote: RemotePrograms) -> Gate {
+pub(super) fn gate(service: impl evener_api::internal::Service + 'static, remote: RemotePrograms) -> Gate {
     let trouble = Some("no leader".to_owned());
     let health: Health = Arc::new(move || {
         let storage = Check { name: "storage", vital: true, trouble: None, note: None };

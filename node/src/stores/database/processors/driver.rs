@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::sequence_of;
 use evener_core::{
     coordinator::{Bounds, Coordinator, Effect, Hook, Input, ProcessorView, WorkerId},
     hash,
@@ -36,7 +37,7 @@ use crate::{
     api::Read,
     error::ApiError,
     event::LogEvent,
-    handler::{Reset, sequence_of},
+    handler::Reset,
     stores::database::{events::failure, page},
 };
 

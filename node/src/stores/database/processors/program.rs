@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use evener_api::internal::{Emitted, Host, LetterHost, NextLetter, SegmentCheckpoint, fault_of};
 use evener_core::{
     command::Right,
     criteria::Criteria,
@@ -28,7 +29,7 @@ use crate::{
     api::Read,
     error::ApiError,
     event::LogEvent,
-    handler::{Emitted, Handlers, Host, LetterHost, NextLetter, Runner, SegmentCheckpoint, Verdict, fault_of},
+    handler::{Handlers, Runner, Verdict},
     metrics::count_dropped_emits,
     stores::database::{append::check_payload, backend::Database, page},
 };

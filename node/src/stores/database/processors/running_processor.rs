@@ -2,12 +2,14 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use evener_api::internal::TimeRange;
 use evener_core::{
     command::{Change, LetterChange, Selection},
     id::SegmentId,
     replay::ResetTo,
     state::State,
 };
+use evener_server::internal::dead_letters_of;
 use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
@@ -16,10 +18,9 @@ use super::{
     table::{BEYOND, Table},
 };
 use crate::{
-    api::{DeadLetter, TimeRange},
+    api::DeadLetter,
     cloudevent::rfc3339,
     codes,
-    engine::dead_letters_of,
     error::ApiError,
     model::{
         promotion::Promotion,

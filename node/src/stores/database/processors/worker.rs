@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use evener_api::internal::NextLetter;
 use evener_core::{
     coordinator::{
         Input::{Report, WorkerPaused},
@@ -24,7 +25,6 @@ use crate::{
         handling::{Handling, LatestReset},
     },
     event::LogEvent,
-    handler::NextLetter,
 };
 
 /// A worker and its tasks, which end with it.

@@ -1,11 +1,12 @@
 //! Tests of UmaDB's protocol over a node that is alone, as its clients use it.
 
+use evener_api::internal::Adapter;
 use futures::{StreamExt, future::BoxFuture};
 use tonic::transport::Channel;
 
 use super::*;
 use crate::{
-    api::{Adapter, Answers, Reply, Request as Asked},
+    api::{Answers, Reply, Request as Asked},
     engine::Engine,
     server::tests::serve_engine,
     wire::protobuf::generated::umadb::{AppendCondition, Query, QueryItem, TrackingInfo, dcb_client::DcbClient},

@@ -1,0 +1,7 @@
+//! What derived code, the command line and the tests need. It may change in any release.
+
+pub use evener_api::internal::{model::*, text::*, *};
+// The API has a module `process` too.
+pub use evener_server::internal::{process, *};
+
+pub use crate::stores::copy::copy_in_history;
