@@ -18,8 +18,7 @@ use evener_store::disk::{DiskImage, FaultyDisk, Scheduler};
 use crate::{
     ResetAt, ResetRequest,
     error::ApiError,
-    node::Environment,
-    node::{Node, NodeBuilder},
+    node::{Environment, Node, NodeBuilder},
     settings::{Address, Settings},
 };
 

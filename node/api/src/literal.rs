@@ -3,6 +3,7 @@
 
 /// A type that has an exhaustive twin with the same fields. `evener-derive` derives it.
 pub trait HasLiteral {
+    /// The twin.
     type Literal;
 }
 

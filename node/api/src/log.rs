@@ -26,22 +26,6 @@ pub const fn within_facade<const N: usize>(rest: &str) -> [u8; N] {
 
 #[doc(hidden)]
 #[macro_export]
-macro_rules! log_target {
-    () => {{
-        const REST: &str = $crate::internal::log::within_crate(module_path!());
-        const BYTES: &[u8; $crate::internal::log::FACADE.len() + REST.len()] =
-            &$crate::internal::log::within_facade(REST);
-        const {
-            match ::core::str::from_utf8(BYTES) {
-                Ok(target) => target,
-                Err(_) => panic!("both parts are text"),
-            }
-        }
-    }};
-}
-
-#[doc(hidden)]
-#[macro_export]
 macro_rules! log_debug {
     ($($rest:tt)+) => { ::tracing::event!(target: $crate::log_target!(), ::tracing::Level::DEBUG, $($rest)+) };
 }
@@ -76,6 +60,6 @@ pub use {log_debug as debug, log_error as error, log_info as info, log_info_span
 mod tests {
     #[test]
     fn a_target_names_the_facade_and_the_module() {
-        assert_eq!(log_target!(), "evener::log::tests");
+        assert_eq!(crate::log_target!(), "evener::log::tests");
     }
 }

@@ -19,8 +19,7 @@ use crate::{
     ResetRequest, Result, Snapshots, Timer,
     engine::{Erase, ListDroppedTimers, ListErasures, ListTimers, Retain},
     handler::Raw,
-    node::Environment,
-    node::NodeBuilder,
+    node::{Environment, NodeBuilder},
     stores::EventStore,
     testing::Scenario,
 };

@@ -7,7 +7,7 @@ use crate::{
     codes,
     error::ApiError,
     event::Stored,
-    handler::{Encoded, Event},
+    handler::{Event, event::Encoded},
 };
 
 /// A function of the states of `N` aggregates, one to four, that returns a [`Decision`].

@@ -71,8 +71,7 @@ pub use timers::{
     PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX, TimerPage, TimerSummary,
 };
 pub use tree::{EventTree, FindEvent, FoundEvents, ShowTree, TREE_CAUSES_MAX, TREE_EFFECTS_MAX, TreeEvent, TreeTimer};
-pub(crate) use verbs::Effect;
-pub(crate) use verbs::verbs;
+pub(crate) use verbs::{Effect, verbs};
 pub use what::What;
 pub(crate) use what::kinds;
 

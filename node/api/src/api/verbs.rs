@@ -160,7 +160,7 @@ macro_rules! verbs {
                 api::ForgetBridge => api::Bridge;
             ChangeTimers: Appends(Append) POST "/timers", "timer set",
                 "set and cancel timers, atomically with any events",
-                api::TimedAppend => api::TimersChanged;
+                api::TimedAppend => api::timers::TimersChanged;
             CancelTimer: Appends(Append) DELETE "/timers/{key}", "timer cancel", "cancel a timer",
                 api::CancelTimer => api::CancelledTimer;
             Timers: Reads(Read) GET "/timers", "timer list", "list the pending timers of a context",

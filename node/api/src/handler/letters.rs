@@ -60,7 +60,7 @@ pub trait LetterHost: Host {
     fn next_letter(&self, right: Right, sequence: &SequenceKey, position: Position) -> Option<NextLetter>;
 }
 
-/// See the [module](self).
+/// See the module.
 pub struct Letters<H, D> {
     /// The source of the letters.
     pub host: H,

@@ -127,7 +127,7 @@ impl Ran {
     }
 }
 
-/// See the [module](self).
+/// See the module.
 pub struct Run<H, D> {
     /// The node or program that handles the events.
     pub host: H,

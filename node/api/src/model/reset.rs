@@ -208,8 +208,11 @@ impl ResetAt {
 
 /// A place, or the time from which it follows.
 pub enum Place {
+    /// A place that needs no search.
     Known(ResetTo),
+    /// A time by the clock of the log.
     At(Timestamp),
+    /// A time by the clocks of the producers.
     ProducedAt(String),
 }
 

@@ -15,7 +15,7 @@ const SLOTS: usize = 16_384;
 /// The waits that each handled event wakes at most. Further ones rely on the log.
 const WAITS_MAX: usize = 128;
 
-/// See the [module](self).
+/// See the module.
 #[derive(Debug)]
 pub struct LatelyHandled {
     marks: Box<[AtomicU64]>,

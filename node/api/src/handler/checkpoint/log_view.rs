@@ -9,7 +9,7 @@ use evener_core::{
     state::State,
 };
 
-/// See the [module](self).
+/// See the module.
 pub struct LogView {
     /// The processor's state in the log.
     pub processor: Processor,

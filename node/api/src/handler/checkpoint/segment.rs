@@ -44,7 +44,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// Passes the log's state, as this node has applied it, and the number of the processor to a function.
 pub(crate) type ProcessorState = Arc<dyn Fn(&mut dyn FnMut(&State, ProcessorId)) + Send + Sync>;
 
-/// See the [module](self).
+/// See the module.
 pub struct SegmentCheckpoint {
     processor: Arc<str>,
     state: ProcessorState,
