@@ -16,7 +16,6 @@ mod location;
 mod manifest;
 mod name;
 #[cfg(feature = "testing")]
-#[doc(hidden)]
 pub mod on_disks;
 mod options;
 mod origin;
