@@ -160,7 +160,7 @@ macro_rules! verbs {
                 api::ForgetBridge => api::Bridge;
             ChangeTimers: Appends(Append) POST "/timers", "timer set",
                 "set and cancel timers, atomically with any events",
-                api::TimedAppend => api::TimersChanged;
+                api::TimedAppend => api::timers::TimersChanged;
             CancelTimer: Appends(Append) DELETE "/timers/{key}", "timer cancel", "cancel a timer",
                 api::CancelTimer => api::CancelledTimer;
             Timers: Reads(Read) GET "/timers", "timer list", "list the pending timers of a context",
@@ -252,7 +252,6 @@ impl VerbEntry {
     }
 
     /// Returns the names of its path parameters.
-    #[doc(hidden)]
     pub fn parameters(&self) -> impl Iterator<Item = &'static str> {
         self.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'))
     }

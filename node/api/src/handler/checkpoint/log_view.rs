@@ -9,10 +9,11 @@ use evener_core::{
     state::State,
 };
 
-/// See the [module](self).
-#[doc(hidden)]
+/// See the module.
 pub struct LogView {
+    /// The processor's state in the log.
     pub processor: Processor,
+    /// What the log expects the database to hold.
     pub expected: Option<Expected>,
     /// Whether the log takes receipts.
     pub takes_receipts: bool,
