@@ -29,7 +29,7 @@ fn with_directory(release: &str) -> TestCluster {
 }
 
 async fn open_and_continue(mut cluster: TestCluster, release: &str) {
-    cluster.add_node("n1", &["--allow-exec", "--chunk-bytes", "64KiB"]).await;
+    cluster.add_node("n1", &["--chunk-bytes", "64KiB"]).await;
     for mut answer in lines(&fs::read_to_string(fixture(release, "answers.ndjson")).unwrap()) {
         // This depends on how long ago the fixture was written.
         if let Some(Value::Object(page)) = answer["lines"].get_mut(0) {
