@@ -123,7 +123,7 @@ impl Index {
             };
             index.index_entries(next, from)?;
             index.end_part(from);
-            index.repairing(|| index.write_complete_parts())?;
+            index.write_complete_parts()?;
             if index.adopt(part) {
                 next = to;
             } else {
@@ -160,7 +160,7 @@ impl Index {
             for (frame, verdict) in &frames {
                 if has_drops && frame.index == dropped_at {
                     self.end_part(dropped_at.next());
-                    self.repairing(|| self.write_complete_parts())?;
+                    self.write_complete_parts()?;
                 }
                 if verdict.events == 0 || verdict.first < first_position(&floors, verdict.context) {
                     continue;
@@ -173,12 +173,12 @@ impl Index {
                 self.apply_accepted(frame.index, verdict.recorded, verdict.first, &verdict.accepted, &frame.payload)
                     .map_err(io::Error::other)?;
                 if self.complete_recent_part(sizes.part_events) {
-                    self.repairing(|| self.write_complete_parts())?;
+                    self.write_complete_parts()?;
                 }
             }
         }
         if has_aliases && self.complete_recent_part(1) {
-            self.repairing(|| self.write_complete_parts())?;
+            self.write_complete_parts()?;
         }
         Ok(revisions)
     }
@@ -237,10 +237,8 @@ impl Index {
     ///
     /// The disk fails. The parts stay in memory, and the next call tries again.
     pub fn write_files(&self) -> io::Result<()> {
-        self.repairing(|| {
-            self.write_complete_parts()?;
-            self.merge_files()
-        })
+        self.write_complete_parts()?;
+        self.repairing(|| self.merge_files())
     }
 
     /// Ends a running [`write_files`](Self::write_files) with an error, and every later one.
@@ -252,6 +250,10 @@ impl Index {
 
     /// Does the first half of [`write_files`](Self::write_files): it merges nothing.
     pub fn write_complete_parts(&self) -> io::Result<()> {
+        self.repairing(|| self.write_parts())
+    }
+
+    fn write_parts(&self) -> io::Result<()> {
         let Some(files) = &self.0.files else { return Ok(()) };
         let _one_at_a_time = self.0.writing.lock();
         loop {
@@ -418,7 +420,7 @@ impl Index {
             }
         }
         again.end_part(next);
-        again.repairing(|| again.write_complete_parts())?;
+        again.write_complete_parts()?;
         let pieces = again.0.parts.read().complete[nth..].to_vec();
         let pieces: Vec<&Arc<FilePart>> = pieces
             .iter()

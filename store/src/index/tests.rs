@@ -483,6 +483,18 @@ fn p8_a_reader_of_a_damaged_file_does_not_read_its_replacement() {
 }
 
 #[test]
+fn p8_writing_a_part_repairs_the_files_with_its_earlier_revisions() {
+    let event = Event { kind: "it".into(), stream: Some("one".into()), ..Default::default() };
+    let log = Log::new((0..4).map(|_| (0, vec![samples::SampleCommand::Stored(vec![event.clone()])])).collect());
+    let (index, _, journal) = in_files(&log);
+    let CompletePart::File(earlier) = index.0.parts.read().complete[0].clone() else { panic!("it is in memory") };
+    earlier.retire();
+    assert!(index.complete_recent_part(1));
+    index.write_complete_parts().unwrap();
+    assert_eq!(answers(&log, &index, &journal), answers(&log, &log.index(), &journal));
+}
+
+#[test]
 fn an_event_that_repeats_a_tag_is_found_once() {
     let criteria = Criteria(vec![Criterion { types: vec![], tags: vec!["0".into()] }]);
     let wanted = Wanted { context: ContextId::DEFAULT, criteria: &criteria, stream: None, backwards: false };
