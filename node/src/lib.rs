@@ -100,7 +100,8 @@
 //! ```
 //!
 //! The first node writes `tls/ca.pem` and `admin.token` to its data directory. With these, `evener cluster invite`
-//! prints an invitation for each further node.
+//! prints an invitation for each further node. From its second start on, give the first node `--join` with the others'
+//! addresses instead of `--bootstrap`, so that it creates no second cluster if it loses its disk.
 //!
 //! A node whose directory belongs to a member continues as that member and ignores
 //! `--bootstrap` and `--join`. The folder `deploy` of the repository has a systemd unit, an image, a chart and alerts,
