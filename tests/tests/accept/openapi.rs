@@ -44,7 +44,7 @@ async fn the_document_keeps_its_names_and_lets_replies_grow() {
 async fn schemathesis_finds_no_difference_between_the_document_and_a_node() {
     let mut cluster = one_node(&[]).await;
     let exec = r#"while read -r line; do echo '{"delivery":1,"error":"no"}'; done"#;
-    cluster.run_ok(&["append", "s", "--type", "t", "--data", "1"]).await;
+    cluster.run_ok(&["append", "s", "--type", "t", "--data", "1", "--id", "first"]).await;
     cluster.run_ok(&["snapshot", "s", "--name", "v1", "--position", "0", "--data", "1"]).await;
     for name in ["shown", "changed"] {
         cluster
@@ -59,10 +59,26 @@ async fn schemathesis_finds_no_difference_between_the_document_and_a_node() {
     let (_, refusal) = cluster.run_err(&["processor", "create", "refused", "--exec", "true"]).await;
     assert!(refusal.contains("does not allow"), "{refusal}");
 
+    let mut succeeded = schemathesis(&cluster, &[]).await;
+    // Any other node refuses to skip time.
+    succeeded += &schemathesis(&one_node(&["--test-node"]).await, &["--include-operation-id", "AdvanceTime"]).await;
+
+    // Every type of reply was validated. The other changes have the reply of `Create`.
+    let changes = [Verb::Create, Verb::CreateToken, Verb::RevokeToken, Verb::Invite];
+    for row in TABLE.iter().filter(|row| row.verb != Verb::Tail && (!row.is_change() || changes.contains(&row.verb))) {
+        let route = format!("{} {}", row.method, row.path);
+        assert!(succeeded.lines().any(|line| line == route), "{route} never succeeded: give it an example");
+    }
+    assert!(!cluster.dead_letters("shown").await.is_empty(), "the replies had dead letters to the end");
+}
+
+/// Runs schemathesis, and returns the routes that succeeded, one on each line.
+async fn schemathesis(cluster: &TestCluster, flags: &[&str]) -> String {
     let (data, folder) = (cluster.folder().join("n1"), cluster.new_folder("schemathesis"));
     let output = Command::new("schemathesis")
         .args(["--config-file", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/accept/openapi.toml"), "run"])
         .arg(cluster.url("n1") + "/openapi.json")
+        .args(flags)
         .env("TOKEN", fs::read_to_string(data.join("admin.token")).unwrap().trim())
         .env("CA", data.join("tls/ca.pem"))
         .env("no_proxy", "*")
@@ -75,13 +91,5 @@ async fn schemathesis_finds_no_difference_between_the_document_and_a_node() {
         .expect("schemathesis is on PATH");
     println!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success());
-
-    // Every type of reply was validated. The other changes have the reply of `Create`.
-    let succeeded = fs::read_to_string(folder.join("succeeded")).unwrap();
-    let changes = [Verb::Create, Verb::CreateToken, Verb::RevokeToken, Verb::Invite];
-    for row in TABLE.iter().filter(|row| row.verb != Verb::Tail && (!row.is_change() || changes.contains(&row.verb))) {
-        let route = format!("{} {}", row.method, row.path);
-        assert!(succeeded.lines().any(|line| line == route), "{route} never succeeded: give it an example");
-    }
-    assert!(!cluster.dead_letters("shown").await.is_empty(), "the replies had dead letters to the end");
+    fs::read_to_string(folder.join("succeeded")).unwrap()
 }
