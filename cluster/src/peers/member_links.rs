@@ -137,6 +137,8 @@ struct Slot(tokio::sync::Mutex<SlotState>);
 struct SlotState {
     link: Option<(String, Link)>,
     failed: Option<(String, Instant, ConnectError)>,
+    /// The member's session before the last attempt to connect.
+    tried: Option<SessionId>,
 }
 
 impl SlotState {
@@ -229,7 +231,7 @@ impl Links {
         {
             return Err(why.clone());
         }
-        kept.link = None;
+        (kept.link, kept.tried) = (None, self.session_of(to));
         match self.connect(&address, Purpose::Peer, Some(to)).await {
             Ok(link) => {
                 kept.failed = None;
@@ -329,7 +331,7 @@ impl Links {
     }
 
     /// Sends a request to a member over the link that [`Self::watch`] keeps to it, and waits if that link is being
-    /// opened. Opens none itself, like [`Self::request_if_open`].
+    /// opened, or if the member has started since the last attempt. Opens none itself, like [`Self::request_if_open`].
     pub(crate) async fn ask_connected(
         &self,
         to: NodeId,
@@ -338,16 +340,24 @@ impl Links {
         within: Duration,
     ) -> Result<Bytes, RequestError> {
         let deadline = Instant::now() + within;
-        let slot = self.slots.lock().get(&(to, true)).cloned();
-        let link = match slot {
-            Some(slot) => timeout_at(deadline, slot.0.lock()).await.ok().and_then(|kept| kept.open()),
-            None => None,
-        };
-        let link = link.ok_or_else(|| RequestError {
+        let link = timeout_at(deadline, self.watched_link(to)).await.ok().flatten().ok_or_else(|| RequestError {
             may_have_happened: false,
             why: format!("no connection to node {to} is open"),
         })?;
         call_until(deadline, &link, kind, payload).await
+    }
+
+    /// Returns the link that [`Self::watch`] keeps, once it has tried to reach the member's present session.
+    async fn watched_link(&self, to: NodeId) -> Option<Link> {
+        let slot = self.slots.lock().get(&(to, true)).cloned()?;
+        loop {
+            let kept = slot.0.lock().await;
+            if kept.link.is_some() || self.session_of(to).is_none_or(|session| kept.tried == Some(session)) {
+                return kept.open();
+            }
+            drop(kept);
+            sleep(BROKEN_PAUSE).await;
+        }
     }
 
     /// Sends a request to the node at an address, as an unidentified peer.

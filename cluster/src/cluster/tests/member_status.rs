@@ -65,3 +65,22 @@ async fn a_status_request_to_an_unavailable_member_fails_in_time() {
     pass(Duration::from_millis(10)).await;
     assert!(cluster.status_of(2, 1).await.is_err());
 }
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn a_restarted_member_answers_as_soon_as_it_has_a_session() {
+    let mut cluster = TestCluster::bootstrapped(73, 3).await;
+    let is_alive = |cluster: &TestCluster| cluster.nodes[&2].state().sessions.contains_key(&NodeId(3));
+    // The restart falls into each part of the pause between two attempts to connect.
+    for downtime in (0..300).step_by(30) {
+        cluster.kill(3).await;
+        cluster.until("its session ends", |cluster| !is_alive(cluster)).await;
+        // Otherwise node 2 and the leader would try at the same moments.
+        cluster.kill(2).await;
+        cluster.revive(2).await;
+        pass(Duration::from_millis(1_000 + downtime)).await;
+        cluster.revive(3).await;
+        cluster.provide(3, 10);
+        cluster.until("it has a session", is_alive).await;
+        assert_eq!(cluster.status_of(2, 3).await, Ok(10), "after {downtime} ms");
+    }
+}

@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use evener_api::internal::Blocker;
 use evener_cluster::{Cluster, status::STATUS_BYTES_MAX};
-use evener_core::{checkpoint::ClaimError, id::NodeId};
+use evener_core::{
+    checkpoint::ClaimError,
+    id::{NodeId, SessionId},
+};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::Instant};
@@ -80,15 +83,30 @@ pub(crate) struct Peers {
 #[derive(Debug)]
 struct Answer {
     at: Instant,
+    /// The member's session before the request. The answer says nothing about a later process.
+    session: Option<SessionId>,
     status: Option<Arc<Report>>,
+}
+
+impl Answer {
+    async fn of(cluster: &Cluster, member: NodeId) -> Self {
+        let session = session_of(cluster, member);
+        let status = status(cluster, member).await.map(Arc::new);
+        Self { at: Instant::now(), session, status }
+    }
+}
+
+fn session_of(cluster: &Cluster, member: NodeId) -> Option<SessionId> {
+    cluster.state().sessions.get(&member).map(|live| live.session)
 }
 
 impl Peers {
     /// Requests the status of a member now, and caches it unless others are being requested.
     pub(super) async fn refresh(&self, cluster: &Cluster, member: NodeId) -> Option<Arc<Report>> {
-        let report = Arc::new(status(cluster, member).await?);
+        let answer = Answer::of(cluster, member).await;
+        let report = answer.status.clone()?;
         if let Ok(mut answers) = self.answers.try_lock() {
-            answers.insert(member, Answer { at: Instant::now(), status: Some(report.clone()) });
+            answers.insert(member, answer);
         }
         Some(report)
     }
@@ -98,15 +116,13 @@ impl Peers {
         // Requests that arrive meanwhile wait for the same answers.
         let mut answers = self.answers.lock().await;
         let now = Instant::now();
-        answers.retain(|_, answer| now.duration_since(answer.at) < REMEMBERED);
+        answers.retain(|node, it| now.duration_since(it.at) < REMEMBERED && it.session == session_of(cluster, *node));
         // A report from before an erasure may quote its events.
         let round = cluster.state().storage.round;
         answers.retain(|_, answer| answer.status.as_ref().is_none_or(|report| report.status.applied >= round.0));
         let unknown = members.iter().copied().filter(|node| !answers.contains_key(node));
-        let asked = join_all(unknown.map(async |node| (node, status(cluster, node).await))).await;
-        for (node, status) in asked {
-            answers.insert(node, Answer { at: Instant::now(), status: status.map(Arc::new) });
-        }
+        let asked = join_all(unknown.map(async |node| (node, Answer::of(cluster, node).await))).await;
+        answers.extend(asked);
         members.into_iter().filter_map(|node| Some((node, answers.get(&node)?.status.clone()?))).collect()
     }
 }
