@@ -295,9 +295,9 @@ fn backup(facts: &Facts, thresholds: &Thresholds) -> Option<Finding> {
 
 fn older_backup() -> Finding {
     let message = "The last backup was made by release 0.3.0 or earlier, so its target cannot tell this cluster from a \
-                   clone at the same addresses. Upgrade `evener` on the machine that runs the backups, and back up to \
-                   the usual target.";
-    Finding::new(Code::Backup, "cluster", message, "evener backup evener-backup")
+                   clone at the same addresses. Upgrade `evener` on the machine that runs the backups, and back up \
+                   with TARGET set to the usual target.";
+    Finding::new(Code::Backup, "cluster", message, r#"evener backup "${TARGET:?}""#)
 }
 
 fn refused_backup() -> Finding {

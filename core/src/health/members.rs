@@ -179,7 +179,7 @@ const fn invitation_hint(facts: &Facts) -> &'static str {
 }
 
 fn serve(facts: &Facts, name: &str) -> String {
-    let peers: Vec<&str> = facts.members.iter().filter(|it| it.node.is_some()).map(|it| it.peer.as_str()).collect();
+    let peers: Vec<&str> = facts.members.iter().filter(|it| it.name != name).map(|it| it.peer.as_str()).collect();
     let secure = if facts.members.iter().any(|member| member.http.starts_with("https:")) { " --secure" } else { "" };
     format!("evener serve --name {}{secure} --join {}", quoted(name), quoted(&peers.join(",")))
 }

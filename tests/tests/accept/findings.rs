@@ -348,6 +348,7 @@ async fn a_restart_with_bootstrap_is_reported_unless_the_node_cannot_create_a_cl
     let finding = appears(&cluster, "bootstrap-enabled").await;
     assert_eq!(finding.subject, "node/n1");
     let (own, other) = (cluster.peer("n1"), cluster.peer("n2"));
+    assert!(finding.remedy.contains(&format!(" --join {other} ")), "{finding:?}");
     restart(&mut cluster, "n1", 0, &["--join", &own]).await;
     appears(&cluster, "bootstrap-enabled").await;
     restart(&mut cluster, "n1", 1, &[&other]).await;
@@ -363,5 +364,7 @@ async fn a_backup_by_an_earlier_release_is_reported_until_this_one_has_made_one(
     clears(&cluster, "backup-overdue").await;
     let completed = BackupRequest { offset: BackupRequest::COMPLETED, ..BackupRequest::default() };
     cluster.client().get(ask::Backup(completed)).await.unwrap();
-    remedy(&cluster, "backup-overdue", "").await;
+    run(&cluster, &format!("TARGET=usual; {}", appears(&cluster, "backup-overdue").await.remedy)).await;
+    assert!(cluster.folder().join("usual/backup.json").exists());
+    clears(&cluster, "backup-overdue").await;
 }
