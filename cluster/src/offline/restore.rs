@@ -20,7 +20,7 @@ use evener_core::{
     command::{Change, Command, Entry, Operate, Outcome},
     erasure::{StorageChange, retention::RetentionChange},
     id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, Position, SegmentId, Term},
-    processor::Processor,
+    processor::{Handler, Processor},
     state::State,
     time::Timestamp,
 };
@@ -86,6 +86,8 @@ pub struct Restored {
     pub processors: Vec<RestoredProcessor>,
     /// Whether the new cluster runs only with TLS.
     pub is_secure: bool,
+    /// Whether a processor has a handler program.
+    pub runs_programs: bool,
 }
 
 /// The progress of a processor as of the restored moment.
@@ -442,6 +444,7 @@ fn describe(last: LogIndex, state: &State) -> Restored {
         heads: state.heads(),
         processors,
         is_secure: state.access.is_secure_after_restore(),
+        runs_programs: state.processors.values().any(|it| matches!(it.definition.handler, Handler::Exec(_))),
     }
 }
 

@@ -120,7 +120,10 @@ fn details(RestoreDetails { disk_bytes, archived_bytes, missing, .. }: &RestoreD
     let lines = lists.iter().filter(|(_, names)| !names.is_empty());
     let lines: Vec<_> = lines.map(|(what, names)| format!("  {what}: {}\n", names.join(", "))).collect();
     let (disk, archived) = (count(*disk_bytes), count(*archived_bytes));
-    format!("{}  about {disk} bytes on the disk, and {archived} in the archive\n", lines.concat())
+    format!(
+        "{}  needs about {disk} bytes on the disk with preallocated space, and {archived} in the archive\n",
+        lines.concat()
+    )
 }
 
 fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> String {
@@ -146,15 +149,18 @@ fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> Strin
         true => (" --secure", "Tokens and the CA are not restored. With a CA of your own, add your --tls flags.\n"),
         false => ("", ""),
     };
+    let exec = if done.runs_programs { " --allow-exec" } else { "" };
     let pause = if is_paused {
         "The backup's processors, timers and retention are paused. To continue, run `evener processor resume NAME`,\n\
          `evener timer resume` and `evener context confirm-expiry`."
+    } else if processors.is_empty() {
+        "Pending timers fire again. To inspect the data first, restore it with --paused."
     } else {
         "Processors continue and pending timers fire again. To inspect the data first, restore it with --paused."
     };
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\
-         {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME{secure}{archive}\n\n\
+         {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME{secure}{archive}{exec}\n\n\
          {pause}\nRetention periods start again for the restored events.\n{credentials}",
         cut.recorded,
         stored_events(&cut.heads),

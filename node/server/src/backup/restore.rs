@@ -96,6 +96,8 @@ pub struct RestoreOutcome {
     pub dry_run: bool,
     /// Whether the new cluster runs only with TLS, because the old one was secure.
     pub secure: bool,
+    /// Whether a processor has a handler program, so that nodes need `--allow-exec`.
+    pub runs_programs: bool,
     /// Its sizes and losses. They take another pass over the backup, which a whole restore onto a large disk saves.
     #[serde(flatten)]
     pub details: Option<RestoreDetails>,
@@ -345,7 +347,7 @@ pub(super) fn restore_as(
         let restored = if dry_run { plan.restored } else { plan.run(&target.open()?, new).map_err(failed)? };
         Ok::<_, ApiError>((restored, left_out, Some(details)))
     })?;
-    let Restored { last, recorded, heads, processors, is_secure } = restored;
+    let Restored { last, recorded, heads, processors, is_secure, runs_programs } = restored;
     let heads = heads.into_iter().map(|(context, head)| (context, head.0)).collect();
     let restore = Restore {
         directory: target.name(),
@@ -355,7 +357,7 @@ pub(super) fn restore_as(
         left_out,
         processors,
     };
-    Ok(RestoreOutcome { restore, dry_run, secure: is_secure, details })
+    Ok(RestoreOutcome { restore, dry_run, secure: is_secure, runs_programs, details })
 }
 
 /// Plans a restore, and checks that it fits.
