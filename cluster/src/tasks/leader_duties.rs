@@ -143,6 +143,7 @@ async fn step(node: &Cluster, dead: &[NodeId]) -> Result<bool, String> {
     }
     if let Some(least) = least.filter(|least| *least > level) {
         node.propose(Command::RaiseLevel(least)).await.map_err(|error| error.to_string())?;
+        tracing::info!("raised the feature level from {level} to {least}: builds with a lower one refuse this log");
         return Ok(true);
     }
     Ok(false)
