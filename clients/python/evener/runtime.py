@@ -24,9 +24,6 @@ log = logging.getLogger("evener")
 T = TypeVar("T")
 Job = Callable[[], Awaitable[object]]
 
-#: A thread without a job ends after this many seconds.
-THREAD_IDLE_TIME = 60.0
-
 #: Whether the code runs in a job, so that it must not wait for the worker to end.
 is_in_job = contextvars.ContextVar("evener.is_in_job", default=False)
 
@@ -98,9 +95,8 @@ class Threads(Runtime):
 
     def __init__(self) -> None:
         super().__init__()
-        #: The inboxes of idle threads. The last one gets the next job, so that spare threads stay idle and end.
-        self._idle: list[queue.SimpleQueue[Callable[[], Any] | None]] = []
-        self._lock, self._is_closed = threading.Lock(), False
+        self._jobs: queue.SimpleQueue[Callable[[], Any] | None] = queue.SimpleQueue()
+        self._idle = threading.Semaphore(0)
         #: Runs the result of an `async` function to its end.
         self.wait_for: Callable[[Any], Any] = lambda result: asyncio.run(resolved(result))
 
@@ -118,40 +114,21 @@ class Threads(Runtime):
         return bool(lock.acquire(timeout=timeout))
 
     def close(self) -> None:
-        with self._lock:
-            self._is_closed = True
-            while self._idle:
-                self._idle.pop().put(None)
+        self._jobs.put(None)
 
     def _start(self, run: Callable[[], Any]) -> None:
-        with self._lock:
-            inbox = self._idle.pop() if self._idle else None
-        if inbox is None:
-            inbox = queue.SimpleQueue()
-            threading.Thread(target=self._serve, args=[inbox], name="evener-handler", daemon=True).start()
-        inbox.put(run)
+        if not self._idle.acquire(blocking=False):
+            threading.Thread(target=self._serve, name="evener-handler", daemon=True).start()
+        self._jobs.put(run)
 
-    def _serve(self, inbox: queue.SimpleQueue[Callable[[], Any] | None]) -> None:
-        run = inbox.get()
-        while run is not None:
+    def _serve(self) -> None:
+        while (run := self._jobs.get()) is not None:
             with suppress(StopIteration):
                 run().send(None)
             del run
-            run = self._next_job(inbox)
-
-    def _next_job(self, inbox: queue.SimpleQueue[Callable[[], Any] | None]) -> Callable[[], Any] | None:
-        with self._lock:
-            if self._is_closed:
-                return None
-            self._idle.append(inbox)
-        with suppress(queue.Empty):
-            return inbox.get(timeout=THREAD_IDLE_TIME)
-        with self._lock:
-            if inbox in self._idle:
-                self._idle.remove(inbox)
-                return None
-        # A job has claimed this thread in the meantime.
-        return inbox.get()
+            self._idle.release()
+        # The next thread ends, too.
+        self._jobs.put(None)
 
 
 class Loop(Runtime):
