@@ -69,6 +69,9 @@ async def in_order(*steps):
 async def together(*steps):
     await asyncio.gather(*steps)
 
+async def stall():
+    threading.Event().wait(0.2)
+
 async def tick():
     while True:
         await asyncio.sleep(0.01)
@@ -111,6 +114,8 @@ def is_listed(client):
         ("in_loop(work_async(), asyncio.sleep(0.5))", INT, 0),
         ("in_loop(in_order(work_async(), asyncio.sleep(0.5)))", INT, 0),
         ("in_loop(in_order(together(work_async()), asyncio.sleep(0.5)))", INT, 0),
+        ("in_loop(in_order(work_async(), stall()), stall(), stall())", INT, 0),
+        ("in_loop(in_order(together(in_order(work_async(), stall())), asyncio.sleep(0.5)))", INT, 0),
         ("in_loop(together(in_order(work_async(), asyncio.sleep(0.5)), tick()))", INT, -INT),
         ("in_thread(forever); idle()", INT, -INT),
         ("in_thread(forever, daemon=True); idle()", INT, -INT),

@@ -22,6 +22,9 @@ _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
 #: How long a program may go on once a signal has ended its workers, and they once the program has ended, in seconds.
 EXIT_WAIT = 5.0
+#: For how many iterations an event loop must make no progress before it is interrupted. When a task ends, the loop
+#: needs a few to resume whatever waits for that task, or to return to its caller.
+_IDLE_ITERATIONS = 16
 
 
 class Listener:
@@ -144,10 +147,13 @@ def _waits(loop: asyncio.AbstractEventLoop) -> set[tuple[object, ...]]:
     return {tuple(stack(task.get_coro())) for task in asyncio.all_tasks(loop)}
 
 
-def _interrupt(loop: asyncio.AbstractEventLoop, earlier: set[tuple[object, ...]]) -> None:
+def _interrupt(loop: asyncio.AbstractEventLoop, earlier: set[tuple[object, ...]], idle: int = 0) -> None:
     # A server or a periodic task still waits where it did when `work` returned. A task that cleans up has moved on.
     if _waits(loop) - earlier:
         loop.call_later(EXIT_WAIT, _interrupt, loop, earlier)
+        return
+    if idle < _IDLE_ITERATIONS:
+        loop.call_soon(_interrupt, loop, earlier, idle + 1)
         return
     if threading.main_thread() in _state.interrupted and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         _state.interrupted.remove(threading.main_thread())
