@@ -17,16 +17,22 @@ JUDGED_AFTER = 20 * 60
 MEMORY_SHARE, MEMORY_MIB, THREADS, SOCKETS = 0.1, 16, 4, 12
 #: A node keeps up to 128 files open, and then closes them all. Their number has a bound, but no level.
 FILES_MAX = 128 + 32
+#: So do the handler threads of a worker, whose pool keeps its peak size: 2 processors, 5 nodes and 16 credits.
+HANDLERS_MAX = 2 * 5 * 16
+#: The name that a worker gives those threads.
+HANDLER = "soak-handler"
 
 
 class Sample(NamedTuple):
     seconds: float
     #: Without the pages of files, such as the binary's.
     memory_mib: float
+    #: Without the handler threads.
     threads: int
     #: All descriptors that are not files.
     sockets: int
     files: int
+    handlers: int = 0
 
 
 def judge(name: str, samples: list[Sample]) -> str | None:
@@ -46,7 +52,10 @@ def judge(name: str, samples: list[Sample]) -> str | None:
             raise Violation(f"{name} leaks: {levels[-1]} in {life / 120:.0f} minutes")
     if (files := max(it.files for it in samples)) > FILES_MAX:
         raise Violation(f"{name} leaks: it had {files} files open")
-    return f"{name} in {life / 60:.0f} minutes: {', '.join(levels)}, at most {files} files"
+    if (handlers := max(it.handlers for it in samples)) > HANDLERS_MAX:
+        raise Violation(f"{name} leaks: it had {handlers} threads for handlers")
+    peaks = f"{files} files" + (f" and {handlers} handler threads" if handlers else "")
+    return f"{name} in {life / 60:.0f} minutes: {', '.join(levels)}, at most {peaks}"
 
 
 def _working(samples: list[Sample]) -> list[Sample]:
@@ -88,4 +97,6 @@ class Resources:
         targets = open_files(pid)
         files = sum(target.startswith("/") for target in targets)
         seconds = time.monotonic() - self._began
-        return Sample(round(seconds, 1), round(memory, 1), int(status["Threads"]), len(targets) - files, files)
+        handlers = sum(name.read_text().strip() == HANDLER for name in Path(f"/proc/{pid}/task").glob("*/comm"))
+        threads = int(status["Threads"]) - handlers
+        return Sample(round(seconds, 1), round(memory, 1), threads, len(targets) - files, files, handlers)

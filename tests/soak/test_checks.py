@@ -57,7 +57,7 @@ class Projection(unittest.TestCase):
 
 class Levels(unittest.TestCase):
     def judge(self, field: str, growth: Callable[[int], int], seconds: int = 3600) -> str | None:
-        level = {"memory_mib": 100, "threads": 20, "sockets": 40, "files": 10}
+        level = {"memory_mib": 100, "threads": 20, "sockets": 40, "files": 10, "handlers": 8}
         rows = ({**level, field: level[field] + growth(second)} for second in range(0, seconds, 2))
         return judge("n1", [Sample(2 * nth, **row) for nth, row in enumerate(rows)])
 
@@ -65,6 +65,11 @@ class Levels(unittest.TestCase):
         self.assertIsNotNone(self.judge("memory_mib", lambda second: min(second, 600)))
         self.assertIsNotNone(self.judge("threads", lambda second: 50 * (second > 3400)))
         self.assertIsNotNone(self.judge("files", lambda second: second // 28))
+
+    def test_the_handler_pool_may_grow_up_to_its_bound(self) -> None:
+        self.assertIn("28 handler threads", str(self.judge("handlers", lambda second: 20 * (second > 2000))))
+        with self.assertRaisesRegex(Violation, "leaks.*handlers"):
+            self.judge("handlers", lambda second: second // 20)
 
     def test_each_leak(self) -> None:
         for field, each_hour in [("memory_mib", 64), ("threads", 12), ("sockets", 30), ("files", 160)]:

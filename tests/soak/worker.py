@@ -4,13 +4,16 @@ import logging
 import os
 import sys
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from pathlib import Path
 
 from projection import ADD, INSERT, PLANNED
+from resources import HANDLER
 
 from evener import Client, Delivery, Event, Retry, Sqlite
 
 
 def project(delivery: Delivery) -> None:
+    name_thread()
     event = delivery.event
     delivery.transaction.execute(INSERT, (event.position, event.id, event.subject, event.data["cents"]))
     delivery.transaction.execute(ADD, (event.subject, event.data["cents"]))
@@ -18,10 +21,16 @@ def project(delivery: Delivery) -> None:
 
 
 def emit(delivery: Delivery) -> None:
+    name_thread()
     event = delivery.event
     data = {"key": f"receipt-{event.id}", "cents": event.data["cents"]}
     delivery.emit(Event("receipted", data, subject=f"receipts-{event.subject}"))
     fail_sometimes(delivery)
+
+
+def name_thread() -> None:
+    """Lets the check of resources tell the threads of the handler pool from all others."""
+    Path("/proc/thread-self/comm").write_text(HANDLER)
 
 
 def fail_sometimes(delivery: Delivery) -> None:
