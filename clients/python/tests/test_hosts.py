@@ -72,6 +72,12 @@ async def together(*steps):
 async def stall():
     threading.Event().wait(0.2)
 
+async def spin():
+    while True:
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+
 async def tick():
     while True:
         await asyncio.sleep(0.01)
@@ -117,6 +123,7 @@ def is_listed(client):
         ("in_loop(in_order(work_async(), stall()), stall(), stall())", INT, 0),
         ("in_loop(in_order(together(in_order(work_async(), stall())), asyncio.sleep(0.5)))", INT, 0),
         ("in_loop(together(in_order(work_async(), asyncio.sleep(0.5)), tick()))", INT, -INT),
+        ("in_loop(together(work_async(), spin()))", INT, -INT),
         ("in_thread(forever); idle()", INT, -INT),
         ("in_thread(forever, daemon=True); idle()", INT, -INT),
         ("in_thread(forever); Client(url).work('idle', id)", INT, 0),

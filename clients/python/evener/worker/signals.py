@@ -22,9 +22,9 @@ _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
 #: How long a program may go on once a signal has ended its workers, and they once the program has ended, in seconds.
 EXIT_WAIT = 5.0
-#: For how many iterations an event loop must make no progress before it is interrupted. When a task ends, the loop
+#: For how many iterations an event loop is watched for progress before it is interrupted. When a task ends, the loop
 #: needs a few to resume whatever waits for that task, or to return to its caller.
-_IDLE_ITERATIONS = 16
+_WATCHED_ITERATIONS = 16
 
 
 class Listener:
@@ -78,7 +78,7 @@ def listening(*, is_async: bool) -> Iterator[Listener]:
         if listener.is_in_main_thread and not any(other.is_in_main_thread for other in list(_state.listeners)):
             _restore()
             if listener.is_interrupted and loop is not None and not loop.is_closed():
-                loop.call_later(EXIT_WAIT, _interrupt, loop, _waits(loop))
+                loop.call_later(EXIT_WAIT, _interrupt, loop, set(_waits(loop).values()), {})
         if _state.fatal is not None and not _state.listeners:
             again = threading.Timer(EXIT_WAIT, _kill, [_state.fatal])
             again.daemon = True
@@ -136,24 +136,32 @@ def _is_ending() -> bool:
     return is_interrupted or _state.is_exiting or _state.fatal is not None
 
 
-def _waits(loop: asyncio.AbstractEventLoop) -> set[tuple[object, ...]]:
-    """Returns the places in the code at which the tasks of a loop wait."""
+def _waits(loop: asyncio.AbstractEventLoop) -> dict[object, tuple[object, ...]]:
+    """Returns the place in the code at which each task of a loop waits."""
 
     def stack(coroutine: Any) -> Iterator[object]:
         while (frame := getattr(coroutine, "cr_frame", None)) is not None:
             yield frame.f_code, frame.f_lasti
             coroutine = coroutine.cr_await
 
-    return {tuple(stack(task.get_coro())) for task in asyncio.all_tasks(loop)}
+    return {task: tuple(stack(task.get_coro())) for task in asyncio.all_tasks(loop)}
 
 
-def _interrupt(loop: asyncio.AbstractEventLoop, earlier: set[tuple[object, ...]], idle: int = 0) -> None:
-    # A server or a periodic task still waits where it did when `work` returned. A task that cleans up has moved on.
-    if _waits(loop) - earlier:
-        loop.call_later(EXIT_WAIT, _interrupt, loop, earlier)
+def _interrupt(
+    loop: asyncio.AbstractEventLoop, earlier: set[tuple[object, ...]], is_back: dict[object, bool], iteration: int = 0
+) -> None:
+    # A server or a periodic task still waits where it did when `work` returned, or comes back there. A task that cleans
+    # up has moved on. `is_back` has the tasks that were seen elsewhere.
+    for task, place in _waits(loop).items():
+        if place not in earlier:
+            is_back.setdefault(task, False)
+        elif task in is_back:
+            is_back[task] = True
+    if iteration < _WATCHED_ITERATIONS:
+        loop.call_soon(_interrupt, loop, earlier, is_back, iteration + 1)
         return
-    if idle < _IDLE_ITERATIONS:
-        loop.call_soon(_interrupt, loop, earlier, idle + 1)
+    if not all(is_back.values()):
+        loop.call_later(EXIT_WAIT, _interrupt, loop, earlier, {})
         return
     if threading.main_thread() in _state.interrupted and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         _state.interrupted.remove(threading.main_thread())
