@@ -63,6 +63,13 @@ def _working(samples: list[Sample]) -> list[Sample]:
     return [it for it in samples if it.threads > 1] or samples
 
 
+def _is_handler(thread: Path) -> bool:
+    # The thread may have ended.
+    with suppress(OSError):
+        return (thread / "comm").read_text().strip() == HANDLER
+    return False
+
+
 class Resources:
     def __init__(self, file: Path) -> None:
         self._file, self._began = file, time.monotonic()
@@ -97,6 +104,6 @@ class Resources:
         targets = open_files(pid)
         files = sum(target.startswith("/") for target in targets)
         seconds = time.monotonic() - self._began
-        handlers = sum(name.read_text().strip() == HANDLER for name in Path(f"/proc/{pid}/task").glob("*/comm"))
+        handlers = sum(map(_is_handler, Path(f"/proc/{pid}/task").iterdir()))
         threads = int(status["Threads"]) - handlers
         return Sample(round(seconds, 1), round(memory, 1), threads, len(targets) - files, files, handlers)
