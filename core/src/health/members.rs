@@ -95,12 +95,13 @@ fn down(facts: &Facts, member: &MemberFacts) -> Finding {
     let (state, advice, remedy) = match (member.is_alive, member.node.is_some()) {
         (false, false) if is_spare => {
             last_resort = Some(format!("evener cluster leave {}", quoted(&member.name)));
-            let advice = "It has no vote. Restart it on its machine with DATA set to its data directory. Only if it is \
-                          gone for good, remove it";
+            let advice = "It has no vote. Restart it on its machine with its other flags and with DATA set to its data \
+                          directory. Only if it is gone for good, remove it";
             ("is down", advice, restart(facts, member))
         }
         (false, false) => {
-            let advice = "Restart it as it is usually started, or on its machine with DATA set to its data directory";
+            let advice = "Restart it as it is usually started, or on its machine with its other flags and with DATA \
+                          set to its data directory";
             ("is down", advice, restart(facts, member))
         }
         (is_alive, _) => {
@@ -115,7 +116,7 @@ fn down(facts: &Facts, member: &MemberFacts) -> Finding {
 fn bootstrap(facts: &Facts, member: &MemberFacts) -> Option<Finding> {
     let message = "The node would create a second cluster if it lost its disk. Remove `bootstrap` from its settings, \
                    and list the other members in `join`. Then restart it as it is usually started, or on its machine \
-                   with DATA set to its data directory.";
+                   with its other flags, such as --allow-exec, and with DATA set to its data directory.";
     (member.node.as_ref()?.would_bootstrap && facts.members.len() > 1)
         .then(|| Finding::new(Code::Bootstrap, &format!("node/{}", member.name), message, restart(facts, member)))
 }

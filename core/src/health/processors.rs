@@ -234,11 +234,12 @@ impl ProcessorFacts {
     /// Returns the code, message and remedy of each finding that blocks no segment, in the order of the verdict.
     fn warnings(&self, thresholds: &Thresholds) -> Vec<(Code, String, String)> {
         let dead = (self.dead > 0).then(|| {
-            let advice = "`evener dead-letter why NAME` shows the causes; fix them, then retry.";
+            let name = quoted(&self.name);
+            let advice = format!("`evener dead-letter why {name}` shows the causes; fix them, then retry.");
             (
                 Code::DeadSequences,
                 format!("{} will not be tried again. {advice}", some(self.dead, "dead sequence")),
-                format!("evener dead-letter retry {} --all", quoted(&self.name)),
+                format!("evener dead-letter retry {name} --all"),
             )
         });
         let hung = self.has_hung_worker.then(|| {

@@ -202,7 +202,8 @@ async fn failing_events_are_reported_and_explained_and_stay_out_of_a_bundle() {
     let why = cluster.run_ok(&["why", "stops/0"]).await;
     assert!(["owner:     n1", "keeps failing", &stalled.remedy].iter().all(|text| why.contains(text)), "{why}");
     assert!(cluster.run_err(&["why", "stops/7"]).await.1.contains("has no segment 7"));
-    appears(&cluster, "dead-sequences").await;
+    let dead = appears(&cluster, "dead-sequences").await;
+    run(&cluster, dead.message.split('`').nth(1).unwrap()).await;
     cluster.run_ok(&["dead-letter", "retry", name, "--sequence", "canary"]).await;
 
     run(&cluster, "evener bundle report.tar.gz").await;
