@@ -125,3 +125,19 @@ async fn p7_the_first_worker_gets_all_segments_without_waiting_for_their_back_of
     cluster.wait_passed("p").await;
     findings::clears(&cluster, "segments-stalled").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn segments_are_balanced_without_a_node_that_does_not_allow_their_handler() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &["--webhook-hosts", "127.0.0.1"]).await;
+    cluster.add_node("n2", &[]).await;
+    cluster.stop("n2").await;
+    cluster.args("n2").retain(|arg| arg != "--allow-exec");
+    cluster.start("n2").await;
+    cluster.run_ok(&["wait", "alive"]).await;
+    let url = cluster.url("n1");
+    for (name, flag, handler) in [("program", "--exec", "cat"), ("hook", "--webhook", &url)] {
+        cluster.run_ok(&["processor", "create", name, flag, handler, "--segments", "4", "--server", &url]).await;
+        cluster.run_ok(&["wait", "balanced", name]).await;
+    }
+}

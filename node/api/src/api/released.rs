@@ -142,9 +142,10 @@ macro_rules! conversions {
                     Reply::Page(page) => Self::Read(page.pack()),
                     Reply::Status(status) => Self::Status(Box::new(StatusReport { status: *status, security: None })),
                     Reply::Cluster(status) => {
-                        let (versions, zones, workers, bridges, directories, site) = Default::default();
+                        let (versions, zones, disallowed, workers, bridges, directories, site) = Default::default();
                         let status = *status;
-                        let report = ClusterReport { status, versions, zones, workers, bridges, directories, site };
+                        let report =
+                            ClusterReport { status, versions, zones, disallowed, workers, bridges, directories, site };
                         Self::ClusterStatus(Box::new(report))
                     }
                     Reply::Backup(part) => Self::Backup(part),

@@ -256,7 +256,8 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
         return Ok(condition);
     }
     let processors = client.get(ask::Processors).await?;
-    let ClusterReport { status: cluster, mut workers, versions, .. } = *client.get(GetCluster::default()).await?;
+    let ClusterReport { status: cluster, mut workers, versions, disallowed, .. } =
+        *client.get(GetCluster::default()).await?;
     // Segments follow their workers only once all members are upgraded.
     workers.retain(|_| versions.values().all(|version| !version.starts_with("0.1.")));
     if let Some(missing) = names.iter().find(|name| processors.iter().all(|processor| processor.name != **name)) {
@@ -276,6 +277,8 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
         }
         let embedded = ["exec", "webhook", "remote"].iter().all(|handler| processor.definition.get(handler).is_none());
         let able = cluster.members.iter().filter(|member| member.alive);
+        let has = |handler: &String| processor.definition.get(handler).is_some();
+        let able = able.filter(|member| !disallowed.get(&member.name).is_some_and(|kinds| kinds.iter().any(has)));
         // Nodes announce each version by its own name, whichever is in place.
         let announced = full_name(split(&processor.name).0, processor.version);
         let able = able.filter(|member| !embedded || member.capabilities.contains(&announced));

@@ -229,7 +229,22 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
     };
     let directory = |it: &Arc<Report>| Some((it.status.node.clone(), format!("{:x}", it.details.as_ref()?.directory?)));
     let (directories, site) = (reported.values().filter_map(directory).collect(), engine.monitor().site.clone());
-    Literal::<ClusterReport> { status, versions, zones, workers, bridges: Vec::new(), directories, site }.build()
+    let disallowed = state.sessions.iter().map(|(node, it)| (state.name_of(*node), disallowed(&state, it))).collect();
+    Literal::<ClusterReport> { status, versions, zones, disallowed, workers, bridges: Vec::new(), directories, site }
+        .build()
+}
+
+/// Returns the kinds of handlers that some processor has and that a node's settings do not allow.
+fn disallowed(state: &State, session: &Session) -> Vec<String> {
+    let kinds = state.processors.values().filter_map(|processor| {
+        let kind = match processor.definition.handler {
+            Handler::Exec(_) => "exec",
+            Handler::Webhook(_) | Handler::WebhookBatch(..) => "webhook",
+            Handler::Embedded | Handler::Remote => return None,
+        };
+        (!state.capable(session, processor)).then_some(kind)
+    });
+    kinds.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
 }
 
 /// Lists the contexts by name.
