@@ -142,7 +142,8 @@ def _waits(loop: asyncio.AbstractEventLoop) -> dict[object, tuple[object, ...]]:
     def stack(coroutine: Any) -> Iterator[object]:
         while (frame := getattr(coroutine, "cr_frame", None)) is not None:
             yield frame.f_code, frame.f_lasti
-            coroutine = coroutine.cr_await
+            # In Python 3.11 and 3.12, reading `cr_await` of a running coroutine can crash the process.
+            coroutine = None if coroutine.cr_running else coroutine.cr_await
 
     return {task: tuple(stack(task.get_coro())) for task in asyncio.all_tasks(loop)}
 
