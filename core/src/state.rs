@@ -362,10 +362,9 @@ impl State {
     /// Returns whether the process that `session` describes can run `processor`.
     #[must_use]
     pub fn capable(&self, session: &Session, processor: &Processor) -> bool {
-        let is_assumed = self.level < FeatureLevel::ABILITIES;
         match processor.definition.handler {
-            Handler::Exec(_) => is_assumed || session.runs_programs(),
-            Handler::Webhook(_) | Handler::WebhookBatch(..) => is_assumed || session.sends_webhooks(),
+            Handler::Exec(_) => self.allows_programs(session),
+            Handler::Webhook(_) | Handler::WebhookBatch(..) => self.allows_webhooks(session),
             // Without any worker the segments keep their owners, which report what they wait for.
             Handler::Remote => session.workers(processor.id) > 0 || self.workers(processor.id).next().is_none(),
             Handler::Embedded => session
@@ -373,6 +372,18 @@ impl State {
                 .get(&processor.definition.name)
                 .is_some_and(|versions| versions.contains(&processor.version)),
         }
+    }
+
+    /// Returns whether the node of `session` may start handler programs. That is assumed until nodes announce it.
+    #[must_use]
+    pub fn allows_programs(&self, session: &Session) -> bool {
+        self.level < FeatureLevel::ABILITIES || session.runs_programs()
+    }
+
+    /// Returns whether the node of `session` may send webhooks. That is assumed until nodes announce it.
+    #[must_use]
+    pub fn allows_webhooks(&self, session: &Session) -> bool {
+        self.level < FeatureLevel::ABILITIES || session.sends_webhooks()
     }
 
     /// Returns whether `node` may be given work of `processor`: it is active, is not leaving, and can run it.

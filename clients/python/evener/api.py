@@ -729,7 +729,7 @@ class ClusterReport(TypedDict):
     cluster: str
     #: An id of the data directory of each member that answers, by name. A copy of its files has another one.
     directories: NotRequired[dict[str, str]]
-    #: The kinds of handlers in use, `exec` or `webhook`, that the settings of each live member do not allow, by name.
+    #: The kinds of handlers, `exec` or `webhook`, that the settings of each live member do not allow, by name.
     disallowed: NotRequired[dict[str, list[str]]]
     #: The position that the next event will get.
     head: int

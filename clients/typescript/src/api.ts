@@ -577,7 +577,7 @@ export interface ClusterReport {
   cluster: string;
   /** An id of the data directory of each member that answers, by name. A copy of its files has another one. */
   directories?: Record<string, string>;
-  /** The kinds of handlers in use, `exec` or `webhook`, that the settings of each live member do not allow, by name. */
+  /** The kinds of handlers, `exec` or `webhook`, that the settings of each live member do not allow, by name. */
   disallowed?: Record<string, Array<string>>;
   /** The position that the next event will get. */
   head: number;

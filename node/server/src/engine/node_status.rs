@@ -234,17 +234,10 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
         .build()
 }
 
-/// Returns the kinds of handlers that some processor has and that a node's settings do not allow.
+/// Returns the kinds of handlers that a node's settings do not allow.
 fn disallowed(state: &State, session: &Session) -> Vec<String> {
-    let kinds = state.processors.values().filter_map(|processor| {
-        let kind = match processor.definition.handler {
-            Handler::Exec(_) => "exec",
-            Handler::Webhook(_) | Handler::WebhookBatch(..) => "webhook",
-            Handler::Embedded | Handler::Remote => return None,
-        };
-        (!state.capable(session, processor)).then_some(kind)
-    });
-    kinds.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
+    let kinds = [("exec", state.allows_programs(session)), ("webhook", state.allows_webhooks(session))];
+    kinds.into_iter().filter(|(_, is_allowed)| !is_allowed).map(|(kind, _)| kind.into()).collect()
 }
 
 /// Lists the contexts by name.

@@ -22,7 +22,7 @@ pub struct ClusterReport {
     /// The zone of each member that has one, by name.
     #[serde(default)]
     pub zones: BTreeMap<String, String>,
-    /// The kinds of handlers in use, `exec` or `webhook`, that the settings of each live member do not allow, by name.
+    /// The kinds of handlers, `exec` or `webhook`, that the settings of each live member do not allow, by name.
     #[serde(default)]
     pub disallowed: BTreeMap<String, Vec<String>>,
     /// The workers that are connected to members that answer.
