@@ -228,3 +228,14 @@ def test_mistakes_in_options_are_named(evener_client):
             evener_client.work(processor, handler, **options)
     with pytest.raises(ValueError, match="number of seconds"):
         evener.Retry(after="5s")
+
+
+def test_a_worker_of_a_deleted_version_is_advised_to_stop(evener_node, evener_client):
+    for version in (1, 2):
+        worker = evener_node.run("p", print, create={"version": version})
+        evener_node.settle()
+        worker.stop()
+    evener_client.admin.processor_promote("p")
+    evener_client.admin.processor_delete("p@1")
+    with pytest.raises(EvenerError, match="if that version was deleted, stop this worker"):
+        evener_client.work("p", print)

@@ -363,8 +363,9 @@ fn invalid(wrong: &Invalid) -> String {
             format!("the latest version of {processor} is already in place; --version names another one")
         }
         Invalid::LettersLeft { processor, letters } => format!(
-            "{processor} has {letters} events set aside, which another version does not take over: retry, skip or drop \
-             them (`evener dead-letter list {processor}`), or leave them with the replaced version (--leave-letters)"
+            "{processor} has {letters} {} set aside, which another version does not take over: retry, skip or drop \
+             them (`evener dead-letter list {processor}`), or leave them with the replaced version (--leave-letters)",
+            if *letters == 1 { "event" } else { "events" }
         ),
         Invalid::VersionContext(processor) => {
             format!("all versions of {processor} handle the events of one context: give the processor another name")

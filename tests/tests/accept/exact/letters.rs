@@ -64,7 +64,9 @@ async fn a_retry_says_that_a_paused_or_replaced_version_retries_nothing() {
     cluster.run_ok(&["processor", "pause", "p"]).await;
     let paused = cluster.run_ok(&["dead-letter", "retry", "p", "--all"]).await;
     create(&cluster, "p@2").await;
-    cluster.run_ok(&["processor", "promote", "p", "--force", "--leave-letters"]).await;
+    let (_, left) = cluster.run_err(&["processor", "promote", "p", "--force"]).await;
+    let kept = cluster.run_ok(&["processor", "promote", "p", "--force", "--leave-letters"]).await;
+    assert!([&left, &kept].iter().all(|text| text.contains(" 1 event set aside")), "{left}{kept}");
     let (_, refused) = cluster.run_err(&["dead-letter", "retry", "p@1", "--all"]).await;
     assert!(refused.contains("has replaced p@1") && refused.contains("promote p --version 1"), "{refused}");
     assert!(paused.contains("nothing is retried until `evener processor resume p`"), "{paused}");

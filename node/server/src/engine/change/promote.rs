@@ -9,7 +9,7 @@ use evener_core::{
 
 use uuid::Uuid;
 
-use super::{Done, added, decide, perform, propose};
+use super::{Done, added, decide, losses::some, perform, propose};
 use crate::{
     api::{Change, OperationState, What},
     engine::{local::Engine, versions::describe_added},
@@ -112,7 +112,7 @@ fn kept(state: &State, id: ProcessorId) -> Option<String> {
     let (address, version) = (state.address(previous), split(&previous.definition.name).1);
     let aside = match previous.letters {
         0 => String::new(),
-        letters => format!(" and {letters} events set aside (`evener dead-letter list {address}`)"),
+        letters => format!(" and {} set aside (`evener dead-letter list {address}`)", some(letters, "event")),
     };
     Some(format!(
         "version {version} has stopped; it keeps its progress{aside} until `evener processor delete {address}`"

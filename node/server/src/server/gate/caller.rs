@@ -141,7 +141,8 @@ impl Caller {
             found if found.version == version => found,
             present => ask::Processor(format!("{base}@{version}")).send(self.node()).await.map_err(|_| {
                 let message = format!("processor {base} has no version {version}, but version {}", present.version);
-                ApiError::new(&codes::INVALID_CHANGE, message).hint("declare the worker's version")
+                let hint = "if that version was deleted, stop this worker; otherwise declare the worker's version";
+                ApiError::new(&codes::INVALID_CHANGE, message).hint(hint)
             })?,
         };
         if found.definition["remote"] != true {
