@@ -90,3 +90,15 @@ def test_a_program_that_does_not_know_the_flag_starts_without_it(monkeypatch):
         assert client.head() == 0
         with pytest.raises(EvenerError, match="too old"):
             node.advance(1)
+
+
+def test_a_timer_without_a_delay_emits_on_a_condition(evener_node, evener_client):
+    def renew(delivery):
+        subject = delivery.event.subject
+        unless = {"types": ["cancelled"], "tags": [subject]}
+        delivery.emit(Timer.after(subject, 0, Event("renewed", subject=subject), unless=unless))
+
+    evener_client.append([Event("due", subject="a"), Event("due", subject="b"), Event("cancelled", tags=["a"])])
+    evener_node.run("renewals", renew, types=["due"])
+    evener_node.advance(timedelta(seconds=1))
+    assert [event.subject for event in evener_client.read(types=["renewed"])] == ["b"]
