@@ -362,11 +362,7 @@ fn invalid(wrong: &Invalid) -> String {
         Invalid::NothingToPromote(processor) => {
             format!("the latest version of {processor} is already in place; --version names another one")
         }
-        Invalid::LettersLeft { processor, letters } => format!(
-            "{processor} has {letters} {} set aside, which another version does not take over: retry, skip or drop \
-             them (`evener dead-letter list {processor}`), or leave them with the replaced version (--leave-letters)",
-            if *letters == 1 { "event" } else { "events" }
-        ),
+        Invalid::LettersLeft { processor, letters } => letters_left(processor, *letters),
         Invalid::VersionContext(processor) => {
             format!("all versions of {processor} handle the events of one context: give the processor another name")
         }
@@ -385,6 +381,14 @@ fn invalid(wrong: &Invalid) -> String {
             format!("{name} is the last member and cannot leave; to shut it down, stop it: its data is kept")
         }
     }
+}
+
+fn letters_left(processor: &str, letters: u64) -> String {
+    let events = if letters == 1 { "event" } else { "events" };
+    format!(
+        "{processor} has {letters} {events} set aside, which another version does not take over: retry, skip or drop \
+         them (`evener dead-letter list {processor}`), or leave them with the replaced version (--leave-letters)"
+    )
 }
 
 fn measured(of: &Measured) -> String {
