@@ -107,6 +107,11 @@ OTHERS = {
         tables.erasures, {"erasures": 'tests/archive/erasures.py "$BINARY" --erasures {1000|200}'}, needs=(minio,)
     ),
     "workers": Section(tables.workers, {"rates": f"{RATES} {CLIENTS}"}, needs=(typescript, postgres)),
+    "waits": Section(
+        tables.waits,
+        {"waits": 'python tests/workers/waits.py --evener evener --postgres "$POSTGRES" --appends {1000|20}'},
+        needs=(postgres,),
+    ),
     # These two come last, because the build of their programs takes as long as that of the binary.
     "databases": Section(
         tables.databases,

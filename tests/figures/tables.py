@@ -31,6 +31,7 @@ CONDITIONS = {
     "worst": "the longest such condition, which is refused on a log of this size",
 }
 HANDLERS = {"exec": "`--exec` program", "connected": "gRPC client", "emit": "Rust, emitting one event for each"}
+WAITED_FOR = {"empty": "does nothing", "projection": "inserts a row into PostgreSQL, exactly once"}
 SCENARIOS = {"segment-moved": "segment moved: its events", "other-segments": "segment moved: other events"}
 #: The figures in the output of `tests/archive/bench.py`.
 ARCHIVE = {
@@ -173,6 +174,15 @@ def workers(results: Results) -> str:
         for it in results["rates"]
     )
     return table("Worker | Events/s, without batches | Range | Events/s, batches of 256 | Range", rows)
+
+
+def waits(results: Results) -> str:
+    def line(it: Any) -> list[Cell]:
+        times = [it["append_ms"], it["handler_ms"], it["wait_ms"]]
+        return [WAITED_FOR[it["handler"]], *times, figure(it["wait_ms"] / it["handler_ms"], 2)]
+
+    heads = "Handler | Append is answered, ms | Handler ends, ms | Wait ends, ms | Wait to handler"
+    return table(heads, map(line, results["waits"]))
 
 
 def timers(results: Results) -> str:
