@@ -234,12 +234,12 @@ impl ProcessorFacts {
     /// Returns the code, message and remedy of each finding that blocks no segment, in the order of the verdict.
     fn warnings(&self, thresholds: &Thresholds) -> Vec<(Code, String, String)> {
         let dead = (self.dead > 0).then(|| {
-            let name = quoted(&self.name);
-            let advice = format!("`evener dead-letter why {name}` shows the causes; fix them, then retry.");
+            // Only findings with equal messages are folded, so this one does not name the processor.
+            let advice = "Run `evener dead-letter why` with the processor's name, fix the causes, then retry.";
             (
                 Code::DeadSequences,
                 format!("{} will not be tried again. {advice}", some(self.dead, "dead sequence")),
-                format!("evener dead-letter retry {name} --all"),
+                format!("evener dead-letter retry {} --all", quoted(&self.name)),
             )
         });
         let hung = self.has_hung_worker.then(|| {

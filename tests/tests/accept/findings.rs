@@ -203,7 +203,8 @@ async fn failing_events_are_reported_and_explained_and_stay_out_of_a_bundle() {
     assert!(["owner:     n1", "keeps failing", &stalled.remedy].iter().all(|text| why.contains(text)), "{why}");
     assert!(cluster.run_err(&["why", "stops/7"]).await.1.contains("has no segment 7"));
     let dead = appears(&cluster, "dead-sequences").await;
-    run(&cluster, dead.message.split('`').nth(1).unwrap()).await;
+    let advised: Vec<&str> = dead.message.split('`').nth(1).unwrap().split(' ').skip(1).chain([name]).collect();
+    cluster.run_ok(&advised).await;
     cluster.run_ok(&["dead-letter", "retry", name, "--sequence", "canary"]).await;
 
     run(&cluster, "evener bundle report.tar.gz").await;
