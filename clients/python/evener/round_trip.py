@@ -1,13 +1,15 @@
 """The check that an instance is read back as it was written.
 
 A value may take the one type that its field is annotated with, as a tuple does in a `list[int]`, or a string in a
-`UUID`. In a union, and without an annotation, the type is part of the value.
+`UUID`. In a union, and without an annotation, the type is part of the value. If such a value is read as its plain JSON,
+as a `UUID` in a `dict` is read as a string, only its form changes. That is a warning, because programs rely on it.
 """
 
 from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterator
+from enum import Enum
 from itertools import cycle
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
@@ -22,7 +24,7 @@ _HINT = (
     "`Literal` field that tells them apart"
 )
 _SETS = (set, frozenset)
-_COLLECTIONS = (list, tuple, *_SETS)
+_COLLECTIONS = (dict, list, tuple, *_SETS)
 
 
 def check_event(name: str, data: object, encoded: bytes | None = None) -> None:
@@ -31,8 +33,9 @@ def check_event(name: str, data: object, encoded: bytes | None = None) -> None:
     if (declared := EventType.of(cls)) is None or declared.name != name:
         return
     encoded = encoded or to_json(data).encode()
+    forms: list[str] = []
     try:
-        loss = next(_losses(data, read_as(cls, name, encoded), cls, ""), None)
+        loss = next(_losses(data, read_as(cls, name, encoded), cls, "", forms), None)
     except ValueError as error:
         loss = str(error)
     except NameError as error:
@@ -41,33 +44,46 @@ def check_event(name: str, data: object, encoded: bytes | None = None) -> None:
         return
     if loss is not None:
         raise ValueError(f"the {name} event would not be read back as a {cls.__name__}: {loss}; {_HINT}")
+    if forms:
+        warn_once(("form", name), f"in the {name} event, {forms[0]}; annotate it with its exact type, or convert it")
 
 
-def _losses(given: Any, read: Any, hint: Any, path: str) -> Iterator[str]:
-    """Describes the differences without their values, which may be personal data."""
+def _losses(given: Any, read: Any, hint: Any, path: str, forms: list[str]) -> Iterator[str]:
+    """Describes the losses, and adds the changes of form to `forms`. Values are left out: they may be personal data."""
     if given == read:
         return
     hint, is_same_type = _only_type(hint, read), type(given) is type(read)
     arguments = [it for it in get_args(hint) if it is not Ellipsis] or [Any]
     changed = f"field `{path}` would be read with another value"
     if not is_same_type and (hint is Any or _is_record(given)):
-        yield f"field `{path}` is a {type(given).__name__}, and would be read as a {type(read).__name__}"
-    elif _is_record(read) and (is_same_type or isinstance(given, dict)):
+        retyped = f"field `{path}` is a {type(given).__name__}, and would be read as a {type(read).__name__}"
+        if not _is_plain_form(given, read):
+            yield retyped
+        forms.append(retyped)
+        if not isinstance(given, _COLLECTIONS):
+            return
+    if _is_record(read) and (is_same_type or isinstance(given, dict)):
         fields = _fields(read)
         for name, value in ({name: getattr(given, name) for name in _fields(given)} if is_same_type else given).items():
             inner = f"{path}.{name}".lstrip(".")
             if hasattr(read, name):
-                yield from _losses(value, getattr(read, name), fields.get(name, Any), inner)
+                yield from _losses(value, getattr(read, name), fields.get(name, Any), inner, forms)
             else:
                 yield f"field `{inner}` would be lost"
-    elif isinstance(given, (dict, *_COLLECTIONS)) and isinstance(read, (dict, *_COLLECTIONS)):
+    elif isinstance(given, _COLLECTIONS) and isinstance(read, _COLLECTIONS):
         is_unordered = isinstance(given, _SETS) or isinstance(read, _SETS)
         if len(given) != len(read):
             yield changed
         for one, other, item in zip(_items(given, is_unordered), _items(read, is_unordered), cycle(arguments)):
-            yield from _losses(one, other, item, path)
+            yield from _losses(one, other, item, path, forms)
     elif not _is_same_scalar(given, read):
         yield changed
+
+
+def _is_plain_form(given: Any, read: Any) -> bool:
+    # Any other number has been converted by a decoder, and None may stand for NaN.
+    is_member = isinstance(given, Enum) and type(read) in (int, float) and given.value == read
+    return is_member or type(read) in (str, list, dict)
 
 
 def _is_same_scalar(given: Any, read: Any) -> bool:

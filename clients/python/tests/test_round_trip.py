@@ -1,8 +1,9 @@
-"""A typed event reads back equal, or is refused before it is stored."""
+"""A typed event reads back equal, is refused before it is stored, or warns that a value is read as plain JSON."""
 
+import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field, make_dataclass
-from datetime import date, datetime, timezone
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from random import Random
@@ -14,6 +15,7 @@ import pytest
 from typing_extensions import TypeAliasType
 
 from evener import Event, Process, Timer, aggregate, event_type
+from evener.values import to_json
 
 T = TypeVar("T")
 
@@ -91,7 +93,7 @@ class Shapes(Random):
 
 
 @pytest.mark.filterwarnings("ignore:Pydantic serializer")
-def test_generated_events_read_back_equal_or_are_refused(evener_client):
+def test_generated_events_read_back_equal_or_are_refused(evener_client, caplog):
     stored = 0
     for seed in range(400):
         shapes = Shapes(seed)
@@ -103,8 +105,13 @@ def test_generated_events_read_back_equal_or_are_refused(evener_client):
         except ValueError as error:
             assert shapes.is_ambiguous and "would not be read back" in str(error), f"seed {seed}"
             expected = []
-        assert [event.data for event in evener_client.read(types=[cls])] == expected, f"seed {seed}"
-        stored += len(expected)
+        read = [event.data for event in evener_client.read(types=[cls])]
+        if f"in the t{seed} event" in caplog.text:
+            assert shapes.is_ambiguous and read != expected, f"seed {seed}"
+            assert json.loads(to_json(read)) == json.loads(to_json(expected)), f"seed {seed}"
+        else:
+            assert read == expected, f"seed {seed}"
+            stored += len(expected)
     assert 250 < stored < 400
 
 
@@ -191,16 +198,39 @@ def test_an_event_whose_annotations_do_not_exist_at_run_time_is_stored(evener_cl
     assert "OnlyForTypeCheckers" in caplog.text
 
 
+def test_a_value_that_is_read_as_its_plain_json_is_stored_with_one_warning(evener_client, caplog):
+    model = pydantic.create_model("Model", meta=(dict, ...))
+    for hint, value, expected in [
+        (dict, {"id": UUID(int=1), "day": date.min}, {"id": str(UUID(int=1)), "day": "0001-01-01"}),
+        (dict[str, Any], {"price": Decimal("0.10")}, {"price": "0.10"}),
+        (dict, {1: "a"}, {"1": "a"}),
+        (list, [(1, 2), {3}], [[1, 2], [3]]),
+        (Any, Percent(1), {"amount": 1}),
+        (Any, Size.LARGE, 2),
+        (Any, Enum("Rate", {"HALF": 0.5}).HALF, 0.5),
+        (str | date, date.min, "0001-01-01"),
+        (model, model(meta={"wait": timedelta(days=1)}), model(meta={"wait": "P1D"})),
+    ]:
+        cls = holder(hint)
+        caplog.clear()
+        evener_client.append([cls(value), cls(value)])
+        assert [event.data.value for event in evener_client.read(types=[cls])] == [expected] * 2
+        assert ["field `value" in record.message for record in caplog.records] == [True]
+
+
 def test_a_loss_is_refused_with_the_name_of_its_field(evener_client):
     secret = pydantic.create_model("Secret", word=(pydantic.SecretStr, ...))
+    lax = pydantic.create_model("Lax", flag=(bool | Size, ...))
     for hint, value in [
         (Percent, Points(1)),
         (Percent, {"amount": 1, "currency": "EUR"}),
-        (dict[str, Any], {"day": date.min}),
+        (Any, ({1: 1, "1": 2},)),
+        (float | str, 2**70 + 1),
         (dict[str, int], {1: 1, "1": 2}),
         (float, 2**70 + 1),
         (str, None),
         (secret, secret(word="x")),
+        (lax, lax(flag=Size.SMALL)),
     ]:
         with pytest.raises(ValueError, match=r"would not be read back as a Holder: field `value"):
             read_back(evener_client, hint, value)
