@@ -119,6 +119,10 @@ fn arguments(command: &Command) -> Vec<Row> {
 
 fn argument(argument: &Arg) -> Row {
     let mut help = argument.get_long_help().or(argument.get_help()).map(ToString::to_string).unwrap_or_default();
+    // A cell has no paragraphs, so the summary needs a full stop.
+    if let Some(end) = help.find("\n\n").filter(|end| !help[..*end].ends_with('.')) {
+        help.insert(end, '.');
+    }
     let mut note = |what: &str, values: Vec<String>| {
         if argument.get_action().takes_values() && !values.is_empty() {
             help += &format!(" [{what}: {}]", values.join(", "));
