@@ -45,7 +45,7 @@ def check_event(name: str, data: object, encoded: bytes | None = None) -> None:
     if loss is not None:
         raise ValueError(f"the {name} event would not be read back as a {cls.__name__}: {loss}; {_HINT}")
     if forms:
-        warn_once(("form", name), f"in the {name} event, {forms[0]}; annotate it with its exact type, or convert it")
+        warn_once(("form", name), f"in the {name} event, {forms[0]}; to keep such types, name them in its annotation")
 
 
 def _losses(given: Any, read: Any, hint: Any, path: str, forms: list[str]) -> Iterator[str]:
@@ -56,10 +56,10 @@ def _losses(given: Any, read: Any, hint: Any, path: str, forms: list[str]) -> It
     arguments = [it for it in get_args(hint) if it is not Ellipsis] or [Any]
     changed = f"field `{path}` would be read with another value"
     if not is_same_type and (hint is Any or _is_record(given)):
-        retyped = f"field `{path}` is a {type(given).__name__}, and would be read as a {type(read).__name__}"
+        before, after = type(given).__name__, type(read).__name__
         if not _is_plain_form(given, read):
-            yield retyped
-        forms.append(retyped)
+            yield f"field `{path}` is a {before}, and would be read as a {after}"
+        forms.append(f"field `{path}` holds a value of type {before}, which is stored, but read back as {after}")
         if not isinstance(given, _COLLECTIONS):
             return
     if _is_record(read) and (is_same_type or isinstance(given, dict)):

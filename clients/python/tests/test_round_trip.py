@@ -215,7 +215,8 @@ def test_a_value_that_is_read_as_its_plain_json_is_stored_with_one_warning(evene
         caplog.clear()
         evener_client.append([cls(value), cls(value)])
         assert [event.data.value for event in evener_client.read(types=[cls])] == [expected] * 2
-        assert ["field `value" in record.message for record in caplog.records] == [True]
+        [warning] = caplog.messages
+        assert "field `value" in warning and "which is stored, but read back as" in warning
 
 
 def test_a_loss_is_refused_with_the_name_of_its_field(evener_client):
