@@ -273,15 +273,19 @@ pub fn assess_with(facts: &Facts, thresholds: &Thresholds, of_applications: Vec<
     all.extend(time::timers(facts, thresholds));
     all.retain(|finding| thresholds.reports(finding.code));
     all.sort_by_cached_key(|finding| (Reverse(finding.code.severity()), finding.code, finding.message.clone()));
-    all.dedup_by(|next, kept| {
-        let is_equal = (next.code, &next.message) == (kept.code, &kept.message);
-        if is_equal {
-            kept.subjects.append(&mut next.subjects);
-        }
-        is_equal
-    });
+    let all = Vec::from_iter(all.chunk_by(|a, b| (a.code, &a.message) == (b.code, &b.message)).map(fold));
     let verdict = all.first().map_or(Severity::Ok, |worst| worst.code.severity());
     Assessment { verdict, summary: summary(facts, &all), findings: all }
+}
+
+/// Makes one finding of several that have the same code and message.
+fn fold(equal: &[Finding]) -> Finding {
+    let subjects = equal.iter().flat_map(|it| it.subjects.iter().cloned()).collect();
+    let mut folded = Finding { subjects, ..equal[0].clone() };
+    if equal.iter().any(|it| it.remedy != folded.remedy) {
+        folded.message += " This applies to each one that is listed; the command is for the first.";
+    }
+    folded
 }
 
 fn backup(facts: &Facts, thresholds: &Thresholds) -> Option<Finding> {

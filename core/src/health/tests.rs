@@ -80,6 +80,7 @@ fn equal_findings_are_folded_and_the_worst_comes_first() {
     assert_eq!(summary, "1 critical finding and 1 warning. 3 of 3 members up; the cluster tolerates 1 failure.");
     assert!(findings[1].subject().ends_with("$p4, and 2 more"), "{findings:?}");
     assert_eq!(findings[1].remedy, r"evener dead-letter retry 'it'\''s-$p0' --all");
+    assert_eq!(Vec::from_iter(findings.iter().map(|it| it.message.ends_with("is for the first."))), [false, true]);
 }
 
 #[test]
