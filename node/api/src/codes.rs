@@ -394,7 +394,8 @@ codes! {
 
     USAGE = "EV0600" Invalid 400 "the command line is wrong",
         "see `evener help COMMAND`",
-        "An argument, a flag or a value is missing, unknown, or conflicts with the others. No request was sent.";
+        "An argument, a flag or a value is missing, unknown, or conflicts with the others, or it needs a feature that \
+         this program was built without. No request was sent.";
     NO_SERVER = "EV0601" Overloaded 503 "no server answers",
         "name a running server: --server URL[,URL…] or EVENER_SERVER (`Node::connect` in a program); `evener serve` \
          restarts one with its data directory, and `evener serve --bootstrap` creates a new cluster",

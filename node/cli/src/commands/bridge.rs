@@ -247,8 +247,8 @@ impl Run {
         let message = "this program was built without support for brokers";
         let error = ApiError::new(&evener::codes::USAGE, message);
         Err(error.hint(
-            "use the archive, Debian package or container image of a release, or install it from a checkout with \
-             `cargo install --locked --path node/cli --features brokers`",
+            "use the archive, Debian package, container image or `linux` wheel of a release, or install it from a \
+             checkout with `cargo install --locked --path node/cli --features brokers`",
         ))
     }
 }
