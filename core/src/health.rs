@@ -290,24 +290,30 @@ fn fold(equal: &[Finding]) -> Finding {
 
 fn backup(facts: &Facts, thresholds: &Thresholds) -> Option<Finding> {
     let age = facts.backup_age.or(facts.log_age).filter(|age| *age > thresholds.backup_age_max)?;
-    let message = match facts.backup_age {
-        Some(_) => format!("The last backup was made {} ago.", span(age)),
-        None => format!("No backup is known, and the first event was stored {} ago.", span(age)),
-    };
-    Some(Finding::new(Code::Backup, "cluster", message, "evener backup evener-backup"))
+    Some(if facts.backup_age.is_some() {
+        repeat_backup(Code::Backup, &format!("The last backup was made {} ago.", span(age)))
+    } else {
+        let message = format!("No backup is known, and the first event was stored {} ago.", span(age));
+        Finding::new(Code::Backup, "cluster", message, "evener backup evener-backup")
+    })
 }
 
 fn older_backup() -> Finding {
     let message = "The last backup was made by release 0.3.0 or earlier, so its target cannot tell this cluster from a \
-                   clone at the same addresses. Upgrade `evener` on the machine that runs the backups, and back up \
-                   with TARGET set to the usual target.";
-    Finding::new(Code::Backup, "cluster", message, r#"evener backup "${TARGET:?}""#)
+                   clone at the same addresses. Upgrade `evener` on the machine that runs the backups.";
+    repeat_backup(Code::Backup, message)
 }
 
 fn refused_backup() -> Finding {
     let message = "A backup has failed because its command line is too old for this log. Upgrade `evener` on the \
-                   machine that runs the backups, and back up again.";
-    Finding::new(Code::BackupRefused, "cluster", message, "evener backup evener-backup")
+                   machine that runs the backups.";
+    repeat_backup(Code::BackupRefused, message)
+}
+
+/// Returns a finding that asks for the usual target. A backup to a new one would clear it, and leave that target stale.
+fn repeat_backup(code: Code, message: &str) -> Finding {
+    let message = format!("{message} Back up with TARGET set to the usual target.");
+    Finding::new(code, "cluster", message, r#"evener backup "${TARGET:?}""#)
 }
 
 fn summary(facts: &Facts, findings: &[Finding]) -> String {
