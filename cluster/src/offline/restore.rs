@@ -88,6 +88,8 @@ pub struct Restored {
     pub is_secure: bool,
     /// Whether a processor has a handler program.
     pub runs_programs: bool,
+    /// Whether a processor has a webhook.
+    pub sends_webhooks: bool,
 }
 
 /// The progress of a processor as of the restored moment.
@@ -445,6 +447,10 @@ fn describe(last: LogIndex, state: &State) -> Restored {
         processors,
         is_secure: state.access.is_secure_after_restore(),
         runs_programs: state.processors.values().any(|it| matches!(it.definition.handler, Handler::Exec(_))),
+        sends_webhooks: state
+            .processors
+            .values()
+            .any(|it| matches!(it.definition.handler, Handler::Webhook(_) | Handler::WebhookBatch(..))),
     }
 }
 

@@ -150,6 +150,8 @@ fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> Strin
         false => ("", ""),
     };
     let exec = if done.runs_programs { " --allow-exec" } else { "" };
+    let webhooks = if done.sends_webhooks { " --webhook-hosts HOSTS" } else { "" };
+    let flags = format!("{secure}{archive}{exec}{webhooks}");
     let pause = if is_paused {
         "The backup's processors, timers and retention are paused. To continue, run `evener processor resume NAME`,\n\
          `evener timer resume` and `evener context confirm-expiry`."
@@ -160,7 +162,7 @@ fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> Strin
     };
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\
-         {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME{secure}{archive}{exec}\n\n\
+         {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME{flags}\n\n\
          {pause}\nRetention periods start again for the restored events.\n{credentials}",
         cut.recorded,
         stored_events(&cut.heads),

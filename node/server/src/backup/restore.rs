@@ -98,6 +98,8 @@ pub struct RestoreOutcome {
     pub secure: bool,
     /// Whether a processor has a handler program, so that nodes need `--allow-exec`.
     pub runs_programs: bool,
+    /// Whether a processor has a webhook, so that nodes need `--webhook-hosts`.
+    pub sends_webhooks: bool,
     /// Its sizes and losses. They take another pass over the backup, which a whole restore onto a large disk saves.
     #[serde(flatten)]
     pub details: Option<RestoreDetails>,
@@ -347,7 +349,7 @@ pub(super) fn restore_as(
         let restored = if dry_run { plan.restored } else { plan.run(&target.open()?, new).map_err(failed)? };
         Ok::<_, ApiError>((restored, left_out, Some(details)))
     })?;
-    let Restored { last, recorded, heads, processors, is_secure, runs_programs } = restored;
+    let Restored { last, recorded, heads, processors, is_secure, runs_programs, sends_webhooks } = restored;
     let heads = heads.into_iter().map(|(context, head)| (context, head.0)).collect();
     let restore = Restore {
         directory: target.name(),
@@ -357,7 +359,7 @@ pub(super) fn restore_as(
         left_out,
         processors,
     };
-    Ok(RestoreOutcome { restore, dry_run, secure: is_secure, runs_programs, details })
+    Ok(RestoreOutcome { restore, dry_run, secure: is_secure, runs_programs, sends_webhooks, details })
 }
 
 /// Plans a restore, and checks that it fits.
