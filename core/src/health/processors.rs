@@ -114,6 +114,21 @@ pub struct Explained {
     pub last_resort: Option<String>,
 }
 
+impl Explained {
+    /// Adds the finding about the added events of `version`, unless the segment has a remedy already.
+    pub fn advise_on_added_events(&mut self, version: &str, thresholds: &Thresholds) {
+        let Finding { code, message, remedy, .. } = added_events(version);
+        if self.remedy.is_none() && thresholds.reports(code) {
+            self.add_finding(&message, remedy);
+        }
+    }
+
+    fn add_finding(&mut self, message: &str, remedy: String) {
+        self.waits_for = format!("{}. {}", self.waits_for, message.trim_end_matches('.'));
+        self.remedy = Some(remedy);
+    }
+}
+
 impl ProcessorFacts {
     /// Returns the command that retries its set-aside sequences.
     #[must_use]
@@ -154,7 +169,7 @@ impl ProcessorFacts {
                 (text, run("processor show", ""))
             }
             Wait::Room => (
-                "room to set more events aside. Fix the cause and retry, or raise sequences_max",
+                "room to set more events aside. Fix the cause and retry, or raise the limit that the status names",
                 run("dead-letter retry", " --all"),
             ),
             Wait::Reset => (
@@ -209,8 +224,7 @@ impl ProcessorFacts {
         warnings.retain(|(code, ..)| thresholds.reports(*code) && concerns(*code));
         let agrees = warnings.iter().any(|(.., remedy)| explained.remedy.as_ref() == Some(remedy));
         if !agrees && let Some((_, message, remedy)) = warnings.into_iter().next() {
-            explained.waits_for = format!("{}. {}", explained.waits_for, message.trim_end_matches('.'));
-            explained.remedy = Some(remedy);
+            explained.add_finding(&message, remedy);
         }
         explained
     }

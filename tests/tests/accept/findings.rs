@@ -238,6 +238,53 @@ async fn a_handler_that_always_fails_is_reported_although_it_has_attempts_left()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn neither_doctor_nor_why_advises_a_skip_while_several_segments_fail() {
+    let cluster = one_node(&[]).await;
+    let exec = r#"n=0; while read -r e; do n=$((n + 1)); printf '{"delivery":%d,"error":"outage"}\n' $n; done"#;
+    cluster.run_ok(&["processor", "create", "p", "--exec", exec, "--on-error", "stop", "--segments", "2"]).await;
+    for stream in 'a'..='h' {
+        cluster.run_ok(&["append", &stream.to_string(), "--type", "t.v1"]).await;
+    }
+    while !appears(&cluster, "segments-stalled").await.message.starts_with("2 of 2") {}
+    assert_eq!(appears(&cluster, "segments-stalled").await.last_resort, None);
+    let why = cluster.run_ok(&["why", "p"]).await;
+    assert!(why.contains("outage") && !why.contains("skip-event"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_at_a_limit_names_no_other_limit() {
+    let cluster = one_node(&[]).await;
+    let folder = cluster.new_folder("seen");
+    fs::write(folder.join("fail-always"), "s").unwrap();
+    cluster.run_ok(&["cluster", "set-limit", "letters_max", "1"]).await;
+    cluster.run_ok(&["processor", "create", "p", "--exec", &format!("exec {RECORD} {}", folder.display())]).await;
+    for _ in 0..2 {
+        cluster.run_ok(&["append", "s", "--type", "t.v1"]).await;
+    }
+    appears(&cluster, "segments-stalled").await;
+    let why = cluster.run_ok(&["why", "p"]).await;
+    assert!(why.contains("letters_max") && !why.contains("sequences_max"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn why_has_the_remedy_for_added_events_until_it_is_applied() {
+    let cluster = one_node(&[]).await;
+    let exec = format!("exec {RECORD} {}", cluster.new_folder("seen").display());
+    for kind in ["added.v1", "t.v1"] {
+        cluster.run_ok(&["append", "s", "--type", kind]).await;
+    }
+    for (name, flags) in [("p", &[][..]), ("p@2", &["--version", "2", "--type", "added.v1"])] {
+        cluster.run_ok(&[&["processor", "create", "p", "--exec", &exec, "--type", "t.v1"], flags].concat()).await;
+        cluster.run_ok(&["wait", "caught-up", name]).await;
+    }
+    cluster.run_ok(&["processor", "promote", "p"]).await;
+    shared_remedy(&cluster, "added-events").await;
+    assert!(!cluster.run_ok(&["why", "p@1"]).await.contains("--handle-added"));
+    remedy(&cluster, "added-events", "").await;
+    assert!(!cluster.run_ok(&["why", "p"]).await.contains("--handle-added"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unowned_lagging_and_hot_segments_are_reported() {
     let mut cluster = one_node(&["--lag-max", "1s", "--segments-max", "0"]).await;
     let folder = cluster.new_folder("seen");

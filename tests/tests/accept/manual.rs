@@ -61,7 +61,7 @@ const INCIDENTS: [(&[&str], &str, &str); 7] = [
     (
         &["A segment is stalled by an event"],
         "evener processor create ledger --exec 'sh totals.sh' --segments 1 --on-error stop
-         until evener processor show ledger | grep skip-event; do sleep 0.1; done",
+         until evener why ledger | grep skip-event; do sleep 0.1; done",
         "",
     ),
     // Otherwise the replay could end before it is abandoned.

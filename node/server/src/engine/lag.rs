@@ -260,13 +260,12 @@ fn segment(
         segment.attempt = Some(stall.failure.attempt);
         segment.retry_at = (!stall.failure.last).then(|| now.due_text(stall.recorded.after(stall.failure.wait())));
         segment.waits_with = Some(stall.position.0);
-        let (position, name, id) = (stall.position, state.address(processor), share.segment.id);
+        let position = stall.position;
         let cause = stall.failure.cause.lines().next().unwrap_or_default();
         segment.reason = Some(match processor.definition.on_error {
             OnError::Stop => format!(
-                "the event at position {position} blocks it until that is handled: {cause}; fix the cause, make the \
-                 handler return `skip` or `set-aside` for such events, or skip this one: `evener processor skip-event \
-                 {name} --segment {id}`"
+                "the event at position {position} blocks it until that is handled: {cause}; fix the cause, or make \
+                 the handler return `skip` or `set-aside` for such events"
             ),
             OnError::SetAside | OnError::Skip => {
                 format!("it is waiting at the event at position {position} until its handler can be called: {cause}")

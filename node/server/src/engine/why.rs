@@ -3,7 +3,7 @@
 use evener_api::internal::Answer;
 use evener_core::health::{Explained, SegmentFacts, Wait};
 
-use super::{applications, facts, local::Engine};
+use super::{applications, change::added, facts, local::Engine};
 use crate::{
     api::{Ask, Explain, Explanation, Segment, ask},
     codes,
@@ -59,8 +59,13 @@ async fn waits(engine: &Engine, name: &str) -> Result<Vec<(Segment, Explained)>,
     }
     let processor = ask::Processor(name.to_owned()).send(engine).await?;
     let facts = facts::of_processor(engine, &processor, &engine.reported_by_owners(Some(name)).await);
+    let version = engine.cluster().state().processor(name).map(|it| it.definition.name.clone());
+    let undecided = added::undecided(engine).await.into_iter().find(|it| Some(it) == version.as_ref());
     let explain = |(mut segment, known): (Segment, &SegmentFacts)| {
-        let explained = facts.advise(known, segment.set_aside.sequences, segment.set_aside.dead, &thresholds);
+        let mut explained = facts.advise(known, segment.set_aside.sequences, segment.set_aside.dead, &thresholds);
+        if let Some(version) = &undecided {
+            explained.advise_on_added_events(version, &thresholds);
+        }
         segment.reason.take_if(|_| matches!(known.wait, Wait::Owner(_)));
         (segment, explained)
     };
