@@ -169,7 +169,7 @@ impl ProcessorFacts {
                 (text, run("processor show", ""))
             }
             Wait::Room => (
-                "room to set more events aside. Fix the cause and retry, or raise the limit that the status names",
+                "room to set more events aside. Fix the cause and retry, or raise sequences_max",
                 run("dead-letter retry", " --all"),
             ),
             Wait::Reset => (

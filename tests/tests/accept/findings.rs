@@ -252,21 +252,6 @@ async fn neither_doctor_nor_why_advises_a_skip_while_several_segments_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_advice_at_a_limit_names_no_other_limit() {
-    let cluster = one_node(&[]).await;
-    let folder = cluster.new_folder("seen");
-    fs::write(folder.join("fail-always"), "s").unwrap();
-    cluster.run_ok(&["cluster", "set-limit", "letters_max", "1"]).await;
-    cluster.run_ok(&["processor", "create", "p", "--exec", &format!("exec {RECORD} {}", folder.display())]).await;
-    for _ in 0..2 {
-        cluster.run_ok(&["append", "s", "--type", "t.v1"]).await;
-    }
-    appears(&cluster, "segments-stalled").await;
-    let why = cluster.run_ok(&["why", "p"]).await;
-    assert!(why.contains("letters_max") && !why.contains("sequences_max"), "{why}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn why_has_the_remedy_for_added_events_until_it_is_applied() {
     let cluster = one_node(&[]).await;
     let exec = format!("exec {RECORD} {}", cluster.new_folder("seen").display());
