@@ -20,7 +20,7 @@ use super::{
     condition::{self, ConditionResults},
     disk,
     load::{Load, RARE, failed, read_back, start_with},
-    meter::{Latencies, Meter, memory_mb, peak_memory_mb, rounded},
+    meter::{Latencies, Meter, memory_mb, metric, peak_memory_mb, rounded},
 };
 use crate::harness::{Nodes, TimeShares};
 
@@ -114,8 +114,12 @@ pub(crate) async fn run_growth(
     folder: &Path,
     mut report: impl FnMut(&GrowthRow),
 ) -> Result<GrowthResults, String> {
-    let node =
-        start_with(folder, |settings| settings.filter_bytes = filter_bytes.unwrap_or(settings.filter_bytes)).await?;
+    let node = start_with(folder, |settings| {
+        settings.filter_bytes = filter_bytes.unwrap_or(settings.filter_bytes);
+        // The queries are repeated, so the node's cache would answer them without the index or the files.
+        settings.cache_bytes = Size(0);
+    })
+    .await?;
     let (mut rows, mut cold, mut from, mut written) = (Vec::new(), Vec::new(), 0, 0);
     let mut random = SmallRng::seed_from_u64(u64::MAX);
     for percent in [1].into_iter().chain((10..=100).step_by(10)) {
@@ -159,6 +163,9 @@ pub(crate) async fn run_growth(
 }
 
 async fn measure_cold(node: &Node, events: u64, folder: &Path) -> Result<ColdRow, String> {
+    if metric(node.url().unwrap_or_default(), "evener_cache_bytes").await? != Some(0) {
+        return Err("the node's cache is not empty, so the queries would not be cold".into());
+    }
     let cold = async |query: &dyn Fn(u64) -> Reading| {
         let evicted = |nth| {
             disk::evict(folder);

@@ -3,6 +3,10 @@
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
 
 use super::TIME_US_MAX;
 use crate::harness::{MachineTime, TimeShares, cpu_seconds};
@@ -113,4 +117,18 @@ fn reported(process: u32, file: &str, name: &str) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or_default()
+}
+
+/// Returns the value of a series in the metrics of a node.
+pub(super) async fn metric(url: &str, series: &str) -> Result<Option<u64>, String> {
+    let address = url.trim_start_matches("http://");
+    let mut text = String::new();
+    let mut ask = async || {
+        let mut connection = TcpStream::connect(address).await?;
+        let request = format!("GET /metrics HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
+        connection.write_all(request.as_bytes()).await?;
+        connection.read_to_string(&mut text).await
+    };
+    ask().await.map_err(|error| error.to_string())?;
+    Ok(text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok()))
 }

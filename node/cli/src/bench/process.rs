@@ -19,14 +19,10 @@ use evener::{
 use evener_core::append;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    time::Instant,
-};
+use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::programs;
+use super::{meter::metric, programs};
 use crate::harness::{MachineTime, Nodes, TimeShares, cpu_seconds};
 
 /// The processor whose handler does nothing.
@@ -287,17 +283,7 @@ async fn passed(client: &Client, name: &str) -> Result<u64, String> {
 
 /// Returns how many events of a processor the handlers of a node have finished, from its metrics.
 async fn handled_by(url: &str, name: &str) -> Result<u64, String> {
-    let address = url.trim_start_matches("http://");
-    let mut text = String::new();
-    let mut ask = async || {
-        let mut connection = TcpStream::connect(address).await?;
-        let request = format!("GET /metrics HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
-        connection.write_all(request.as_bytes()).await?;
-        connection.read_to_string(&mut text).await
-    };
-    ask().await.map_err(|error| error.to_string())?;
-    let metric = format!("evener_events_handled_total{{processor=\"{name}\"}} ");
-    let counted = text.lines().find_map(|line| line.strip_prefix(&metric));
+    let counted = metric(url, &format!("evener_events_handled_total{{processor=\"{name}\"}}")).await?;
     // A node without a segment has handled nothing, and has no such line.
-    Ok(counted.and_then(|count| count.parse().ok()).unwrap_or_default())
+    Ok(counted.unwrap_or_default())
 }
