@@ -21,7 +21,7 @@ pub use nodes::NodeFacts;
 pub use processors::{Explained, ProcessorFacts, SegmentFacts, Wait};
 pub use storage::StorageFacts;
 
-use crate::erasure::retention::Hold;
+use crate::{erasure::retention::Hold, shell::quoted};
 
 /// The most subjects that a folded finding names.
 const SUBJECTS_MAX: usize = 5;
@@ -341,10 +341,4 @@ fn span(time: Duration) -> String {
         seconds @ 7_200..172_800 => some(seconds / 3_600, "hour"),
         seconds => some(seconds / 86_400, "day"),
     }
-}
-
-/// Quotes a text as one word for a POSIX shell.
-fn quoted(text: &str) -> String {
-    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@,".contains(c));
-    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

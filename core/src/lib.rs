@@ -16,6 +16,7 @@ pub mod id;
 pub mod name;
 pub mod rfc3339;
 pub mod shared_map;
+pub mod shell;
 pub mod time;
 
 pub mod clocks;

@@ -3,6 +3,7 @@
 use std::{io::Write, path::PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches};
+use evener_core::shell::quoted;
 use sd_notify::NotifyState;
 
 use super::{block_on, telemetry};
@@ -179,12 +180,13 @@ fn login_text(settings: &Settings, security: &SecuritySettings) -> String {
     let ca = security.tls_ca.clone().unwrap_or_else(|| settings.data.join("tls/ca.pem"));
     let first = if settings.join.is_empty() { settings.data.clone() } else { "FIRST_NODE_DATA".into() };
     let token = security.admin_token_file.clone().unwrap_or_else(|| first.join("admin.token"));
-    format!("    export EVENER_CA={ca:?} EVENER_TOKEN_FILE={token:?}\n")
+    let [ca, token] = [ca, token].map(|path| quoted(&path.to_string_lossy()));
+    format!("    export EVENER_CA={ca} EVENER_TOKEN_FILE={token}\n")
 }
 
 /// Returns the text for the first start of a node.
 fn welcome(settings: &Settings, login: &str, url: &str, peers: &str) -> String {
-    let server = if url == "http://127.0.0.1:4750" { String::new() } else { format!(" --server {url}") };
+    let server = if url == "http://127.0.0.1:4750" { String::new() } else { format!(" --server {}", quoted(url)) };
     let data = std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone());
     let program = match settings.allow_exec {
         true => {
@@ -218,5 +220,19 @@ fn welcome(settings: &Settings, login: &str, url: &str, peers: &str) -> String {
 fn notify_supervisor(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::debug!(%error, "failed to notify the service manager");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_suggested_commands_quote_paths_and_addresses() {
+        let (mut settings, mut security) = (Settings::default(), SecuritySettings::default());
+        (settings.data, security.secure) = ("$x".into(), true);
+        let text = welcome(&settings, &login_text(&settings, &security), "https://[::1]:4750", "[::1]:4751");
+        assert!(text.contains(" EVENER_CA='$x/tls/ca.pem' EVENER_TOKEN_FILE='$x/admin.token'\n"), "{text}");
+        assert!(text.contains(" read --server 'https://[::1]:4750'\n"), "{text}");
     }
 }

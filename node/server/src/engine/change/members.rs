@@ -2,6 +2,7 @@
 
 use evener_core::{
     command::Change as To,
+    shell::quoted,
     state::{ChangeKind, Goal},
 };
 
@@ -15,9 +16,9 @@ use crate::{
 
 /// Describes how to start a node so that it joins. It must do so itself, since it has to prove its identity.
 pub(super) fn how_to_join(engine: &Engine, peer: &str) -> String {
-    let (here, cluster) = (engine.cluster().peer_addr(), engine.cluster().id());
+    let (there, here, cluster) = (quoted(peer), quoted(engine.cluster().peer_addr()), engine.cluster().id());
     format!(
-        "the node at {peer} joins once it is started with: evener serve --peer-listen {peer} --join {here} --cluster \
+        "the node at {peer} joins once it is started with: evener serve --peer-listen {there} --join {here} --cluster \
          {cluster}"
     )
 }
