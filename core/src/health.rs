@@ -312,7 +312,7 @@ fn refused_backup() -> Finding {
 
 /// Returns a finding that asks for the usual target. A backup to a new one would clear it, and leave that target stale.
 fn repeat_backup(code: Code, message: &str) -> Finding {
-    let message = format!("{message} Back up with TARGET set to the usual target.");
+    let message = format!("{message} Back up with TARGET set to the usual target, and with the usual --keep, if any.");
     Finding::new(code, "cluster", message, r#"evener backup "${TARGET:?}""#)
 }
 

@@ -127,7 +127,10 @@ fn single_voter(facts: &Facts) -> Option<Finding> {
     let (advice, remedy) = match facts.members.iter().find(|member| !member.is_up()) {
         Some(down) => (format!("start {}, which is down, or add a node", down.name), restart(facts, down)),
         None if facts.members.len() > 2 => ("the others are catching up".into(), "evener wait voters 3".into()),
-        None => (format!("add a node on another machine{}", invitation_hint(facts)), add_node(facts)),
+        None => {
+            let flags = "with its own addresses and the members' other flags, such as --allow-exec";
+            (format!("add a node on another machine, {flags}{}", invitation_hint(facts)), add_node(facts))
+        }
     };
     let message = format!(
         "{} is the only voter: the cluster stops if it fails, and appends are acknowledged by its disk alone. Three \
