@@ -88,8 +88,8 @@ pub struct Restored {
     pub is_secure: bool,
     /// Whether a processor has a handler program.
     pub runs_programs: bool,
-    /// Whether a processor has a webhook.
-    pub sends_webhooks: bool,
+    /// The webhooks of the processors, as their definitions store them.
+    pub webhooks: Vec<String>,
 }
 
 /// The progress of a processor as of the restored moment.
@@ -439,7 +439,11 @@ impl RestoredLog {
 }
 
 fn describe(last: LogIndex, state: &State) -> Restored {
-    let processors = state.processors.values().map(progress).collect();
+    let processors = state.processors.values().map(|processor| progress(state, processor)).collect();
+    let webhook = |processor: &Processor| match &processor.definition.handler {
+        Handler::Webhook(target) | Handler::WebhookBatch(target, _) => Some(target.clone()),
+        _ => None,
+    };
     Restored {
         last,
         recorded: state.recorded,
@@ -447,16 +451,13 @@ fn describe(last: LogIndex, state: &State) -> Restored {
         processors,
         is_secure: state.access.is_secure_after_restore(),
         runs_programs: state.processors.values().any(|it| matches!(it.definition.handler, Handler::Exec(_))),
-        sends_webhooks: state
-            .processors
-            .values()
-            .any(|it| matches!(it.definition.handler, Handler::Webhook(_) | Handler::WebhookBatch(..))),
+        webhooks: state.processors.values().filter_map(webhook).collect(),
     }
 }
 
-fn progress(processor: &Processor) -> RestoredProcessor {
+fn progress(state: &State, processor: &Processor) -> RestoredProcessor {
     RestoredProcessor {
-        name: processor.definition.name.clone(),
+        name: state.address(processor),
         tokens: processor.segments.iter().map(|(segment, share)| (*segment, share.token.low())).collect(),
         set_aside: processor.set_aside.len() as u64,
     }

@@ -275,17 +275,6 @@ async fn a_killed_backup_leaves_no_file_under_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_prints_the_flag_that_webhooks_need() {
-    let mut cluster = TestCluster::new(EVENER);
-    cluster.add_node("n1", &["--webhook-hosts", "127.0.0.1"]).await;
-    let [backup, data] = ["backup", "r1"].map(|name| cluster.folder().join(name).display().to_string());
-    cluster.run_ok(&["processor", "create", "p", "--webhook", &cluster.url("n1")]).await;
-    cluster.run_ok(&["backup", &backup]).await;
-    let printed = cluster.run_ok(&["restore", &backup, "--data", &data]).await;
-    assert!(printed.contains("--name NAME --webhook-hosts HOSTS\n"), "{printed}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_restored_cluster_handles_nothing_while_its_processors_are_paused() {
     let (mut cluster, mut other) = (TestCluster::new(EVENER), TestCluster::new(EVENER));
     cluster.add_node("n1", &[]).await;
@@ -301,7 +290,7 @@ async fn a_restored_cluster_handles_nothing_while_its_processors_are_paused() {
     let data = other.folder().join("r1").display().to_string();
     let printed = cluster.run_ok(&["restore", &backup, "--data", &data, "--paused"]).await;
     assert!(printed.contains("are paused. To continue, run `evener processor resume NAME`"), "{printed}");
-    assert!(printed.contains("--name NAME --allow-exec\n"), "{printed}");
+    assert!(printed.contains("--name \"${NAME:?}\" --allow-exec\n"), "{printed}");
     other.add_node("r1", &[]).await;
     other.run_ok(&["append", "s", "--type", "t", "--data", "2"]).await;
     for name in ["p", "q"] {

@@ -67,6 +67,7 @@ mod remounts;
 mod replaced_tokens;
 mod replay;
 mod reshape;
+mod restore_output;
 mod resumed_reads;
 mod retention;
 mod scaling;

@@ -357,7 +357,7 @@ async fn secrets_stay_in_their_files_and_a_restore_replaces_them() {
     for source in [backup, path(&cluster, "n1")] {
         let mut restored = TestCluster::new(EVENER);
         let printed = cluster.run_ok(&["restore", &source, "--data", &path(&restored, "r1")]).await;
-        assert!(printed.contains("--name NAME --secure\n"), "{printed}");
+        assert!(printed.contains("--name \"${NAME:?}\" --secure\n"), "{printed}");
         restored.define_node("r1", &[]);
         start_fails(&restored, "r1", "never run without TLS").await;
         restored.args("r1").push("--secure".into());

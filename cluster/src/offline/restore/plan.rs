@@ -222,7 +222,7 @@ impl Losses {
         Self {
             erased_events: stubs.filter_map(|(id, stubs)| Some((name(id)?, *stubs))).collect(),
             later_contexts: contexts.map(|(_, context)| context.name.clone()).collect(),
-            later_processors: processors.map(|processor| processor.definition.name.clone()).collect(),
+            later_processors: processors.map(|processor| end.address(processor)).collect(),
             later_erasures: erasures
                 .filter(|it| then.storage.erasure(it.id).is_none())
                 .map(|it| it.id.to_string())

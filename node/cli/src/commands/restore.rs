@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use evener_core::{
     context,
     id::{ContextId, Position},
+    shell::quoted,
 };
 
 use super::{
@@ -98,12 +99,12 @@ impl Args {
     }
 }
 
-/// Describes from where a processor continues.
-fn continues(processor: &RestoredProcessor) -> String {
+/// Describes how far a processor has come.
+fn progress_line(processor: &RestoredProcessor) -> String {
     let RestoredProcessor { name, tokens, set_aside } = processor;
     let from = tokens.values().min().map_or(0, |position| position.0);
     let set_aside = some(*set_aside, "sequence");
-    format!("  processor {name} continues from position {}, with {set_aside} set aside\n", count(from))
+    format!("  processor {name} is at position {}, with {set_aside} set aside\n", count(from))
 }
 
 /// Describes what else is missing, and the sizes.
@@ -128,7 +129,7 @@ fn details(RestoreDetails { disk_bytes, archived_bytes, missing, .. }: &RestoreD
 
 fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> String {
     let Restore { directory, cluster, backup_of, cut, left_out, processors } = &done.restore;
-    let mut progress: String = processors.iter().map(continues).collect();
+    let mut progress: String = processors.iter().map(progress_line).collect();
     if !left_out.is_empty() {
         let events: Vec<_> =
             left_out.iter().map(|(name, events)| format!("{} in '{name}'", some(*events, "event"))).collect();
@@ -144,14 +145,21 @@ fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> Strin
             count(cut.entry),
         );
     }
-    let archive = archive.map(|url| format!(" --archive {url}")).unwrap_or_default();
+    let archive = archive.map(|url| format!(" --archive {}", quoted(url))).unwrap_or_default();
     let (secure, credentials) = match done.secure {
         true => (" --secure", "Tokens and the CA are not restored. With a CA of your own, add your --tls flags.\n"),
         false => ("", ""),
     };
     let exec = if done.runs_programs { " --allow-exec" } else { "" };
-    let webhooks = if done.sends_webhooks { " --webhook-hosts HOSTS" } else { "" };
-    let flags = format!("{secure}{archive}{exec}{webhooks}");
+    let (webhooks, secrets) = match Vec::from_iter(done.webhook_hosts.iter().cloned()).join(",") {
+        hosts if hosts.is_empty() => (hosts, ""),
+        hosts => (
+            format!(" --webhook-hosts {}", quoted(&hosts)),
+            "If the headers of webhooks refer to secrets, set their EVENER_SECRET_ variables too.\n",
+        ),
+    };
+    // The directory keeps the name of its first start, so the shell must refuse a placeholder.
+    let serve = format!(r#"--data {} --name "${{NAME:?}}"{secure}{archive}{exec}{webhooks}"#, quoted(directory));
     let pause = if is_paused {
         "The backup's processors, timers and retention are paused. To continue, run `evener processor resume NAME`,\n\
          `evener timer resume` and `evener context confirm-expiry`."
@@ -162,8 +170,8 @@ fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> Strin
     };
     format!(
         "{directory}: cluster {cluster}, restored from {backup_of} as of {}\n  {} up to entry {} of the log\n\
-         {progress}\nStart its first node:\n\n  evener serve --data {directory} --name NAME{flags}\n\n\
-         {pause}\nRetention periods start again for the restored events.\n{credentials}",
+         {progress}\nStart its first node, with NAME set to a name for that node:\n\n  evener serve {serve}\n\n\
+         {pause}\nRetention periods start again for the restored events.\n{credentials}{secrets}",
         cut.recorded,
         stored_events(&cut.heads),
         count(cut.entry),

@@ -1,7 +1,7 @@
 //! Makes a new cluster of a backup: its first node is started with the restored directory.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::Path,
     sync::Arc,
@@ -36,7 +36,13 @@ use super::{
     stopped_node::StoppedNode,
     without_archive,
 };
-use crate::{api::Cut, codes, error::ApiError, model::reset, text::describe::time_text};
+use crate::{
+    api::Cut,
+    codes,
+    error::ApiError,
+    model::{reset, webhook_target},
+    text::describe::time_text,
+};
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -98,8 +104,8 @@ pub struct RestoreOutcome {
     pub secure: bool,
     /// Whether a processor has a handler program, so that nodes need `--allow-exec`.
     pub runs_programs: bool,
-    /// Whether a processor has a webhook, so that nodes need `--webhook-hosts`.
-    pub sends_webhooks: bool,
+    /// The hosts of the processors' webhooks, with their ports, which nodes need in `--webhook-hosts`.
+    pub webhook_hosts: BTreeSet<String>,
     /// Its sizes and losses. They take another pass over the backup, which a whole restore onto a large disk saves.
     #[serde(flatten)]
     pub details: Option<RestoreDetails>,
@@ -349,7 +355,9 @@ pub(super) fn restore_as(
         let restored = if dry_run { plan.restored } else { plan.run(&target.open()?, new).map_err(failed)? };
         Ok::<_, ApiError>((restored, left_out, Some(details)))
     })?;
-    let Restored { last, recorded, heads, processors, is_secure, runs_programs, sends_webhooks } = restored;
+    let Restored { last, recorded, heads, processors, is_secure, runs_programs, webhooks } = restored;
+    let targets = webhooks.iter().filter_map(|stored| webhook_target::parse(stored).ok());
+    let webhook_hosts = targets.map(|target| webhook_target::host_and_port(&target)).collect();
     let heads = heads.into_iter().map(|(context, head)| (context, head.0)).collect();
     let restore = Restore {
         directory: target.name(),
@@ -359,7 +367,7 @@ pub(super) fn restore_as(
         left_out,
         processors,
     };
-    Ok(RestoreOutcome { restore, dry_run, secure: is_secure, runs_programs, sends_webhooks, details })
+    Ok(RestoreOutcome { restore, dry_run, secure: is_secure, runs_programs, webhook_hosts, details })
 }
 
 /// Plans a restore, and checks that it fits.
