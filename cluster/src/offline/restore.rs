@@ -88,14 +88,14 @@ pub struct Restored {
     pub is_secure: bool,
     /// Whether a processor has a handler program.
     pub runs_programs: bool,
-    /// The webhooks of the processors, as their definitions store them.
+    /// The webhooks of the processors, as their definitions store them. They may contain secrets.
     pub webhooks: Vec<String>,
 }
 
 /// The progress of a processor as of the restored moment.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct RestoredProcessor {
-    /// Its name.
+    /// The name by which commands address this version of it.
     pub name: String,
     /// The position from which each segment continues.
     pub tokens: BTreeMap<SegmentId, Position>,

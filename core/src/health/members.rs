@@ -128,8 +128,8 @@ fn single_voter(facts: &Facts) -> Option<Finding> {
         Some(down) => (format!("start {}, which is down, or add a node", down.name), restart(facts, down)),
         None if facts.members.len() > 2 => ("the others are catching up".into(), "evener wait voters 3".into()),
         None => {
-            let flags = "with its own addresses and the members' other flags, such as --allow-exec";
-            (format!("add a node on another machine, {flags}{}", invitation_hint(facts)), add_node(facts))
+            let flags = "Give it its own addresses and the members' other flags, such as --allow-exec";
+            (format!("add a node on another machine{}. {flags}", invitation_hint(facts)), add_node(facts))
         }
     };
     let message = format!(

@@ -289,7 +289,7 @@ async fn a_restored_cluster_handles_nothing_while_its_processors_are_paused() {
 
     let data = other.folder().join("r1").display().to_string();
     let printed = cluster.run_ok(&["restore", &backup, "--data", &data, "--paused"]).await;
-    assert!(printed.contains("are paused. To continue, run `evener processor resume NAME`"), "{printed}");
+    assert!(printed.contains("are paused. To continue, run\n`evener processor resume PROCESSOR`"), "{printed}");
     assert!(printed.contains("--name \"${NAME:?}\" --allow-exec\n"), "{printed}");
     other.add_node("r1", &[]).await;
     other.run_ok(&["append", "s", "--type", "t", "--data", "2"]).await;

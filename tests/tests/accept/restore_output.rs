@@ -43,7 +43,8 @@ async fn the_serve_line_allows_the_host_of_each_webhook_and_shows_no_secret() {
     let printed = restore(&cluster, &cluster.folder().join("r1").display().to_string()).await;
     let hosts = [url, other].join(",").replace("http://", "");
     assert_eq!(pasted(&printed, &[("NAME", "r1")]).await.unwrap()[5..], ["--webhook-hosts", &hosts]);
-    assert!(printed.contains("EVENER_SECRET_") && !printed.contains("hidden"), "{printed}");
+    assert!(printed.contains("processing.webhook_secrets") && printed.contains("EVENER_SECRET_"), "{printed}");
+    assert!(!printed.contains("hidden"), "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

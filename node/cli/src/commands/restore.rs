@@ -155,14 +155,15 @@ fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> Strin
         hosts if hosts.is_empty() => (hosts, ""),
         hosts => (
             format!(" --webhook-hosts {}", quoted(&hosts)),
-            "If the headers of webhooks refer to secrets, set their EVENER_SECRET_ variables too.\n",
+            "If webhooks are signed, set processing.webhook_secrets. If their headers refer to secrets, set those\n\
+             EVENER_SECRET_ variables.\n",
         ),
     };
     // The directory keeps the name of its first start, so the shell must refuse a placeholder.
     let serve = format!(r#"--data {} --name "${{NAME:?}}"{secure}{archive}{exec}{webhooks}"#, quoted(directory));
     let pause = if is_paused {
-        "The backup's processors, timers and retention are paused. To continue, run `evener processor resume NAME`,\n\
-         `evener timer resume` and `evener context confirm-expiry`."
+        "The backup's processors, timers and retention are paused. To continue, run\n\
+         `evener processor resume PROCESSOR`, `evener timer resume` and `evener context confirm-expiry`."
     } else if processors.is_empty() {
         "Pending timers fire again. To inspect the data first, restore it with --paused."
     } else {
