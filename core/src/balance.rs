@@ -95,7 +95,7 @@ impl State {
         let candidate = |(node, session): (&NodeId, &Session)| Candidate {
             node: *node,
             weight: session.weight,
-            draining: session.draining,
+            draining: !self.takes_work(session),
             segments_max: self.segments_max(session).map(|max| rest(*node, max)),
         };
         let capable = |processor: &Processor| -> BTreeSet<NodeId> {

@@ -153,8 +153,10 @@ impl FeatureLevel {
     /// From this level on retention spares live processes, timers can recur, lost objects can be given up, and appends
     /// confirm their loads.
     pub const PROCESSES: Self = Self(21);
+    /// From this level on operators can drain nodes, and nodes announce the instance numbers of their workers.
+    pub const BLAME: Self = Self(22);
     /// The level of this build.
-    pub const CURRENT: Self = Self::PROCESSES;
+    pub const CURRENT: Self = Self::BLAME;
 }
 
 /// A cluster, chosen once when it is created.

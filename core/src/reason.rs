@@ -162,7 +162,7 @@ pub enum Invalid {
         /// The position of the next event.
         head: Position,
     },
-    /// This node has no session, is leaving, or cannot run the processor.
+    /// This node has no session, is leaving or drained, or cannot run the processor.
     CannotRun {
         /// The node.
         node: NodeId,
@@ -304,6 +304,13 @@ pub enum Invalid {
     NeedsStubs(String),
     /// The context of this name has had timers, whose events only an erasure removes.
     ContextWithTimers(String),
+    /// The member cannot be drained, because no other node can run a processor that is not paused.
+    LastNode {
+        /// The member's name.
+        member: String,
+        /// The processor's name.
+        processor: String,
+    },
 }
 
 impl From<LimitExceeded> for RefusalReason {

@@ -4,7 +4,7 @@
 //! the entry alone: the same log gives the same state everywhere, and [`State::chain`] shows it.
 
 use alloc::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     format,
     string::String,
     vec::Vec,
@@ -50,6 +50,7 @@ mod bounds;
 mod contexts;
 mod databases;
 mod drain;
+mod drained_nodes;
 mod edit;
 mod emit;
 mod fate;
@@ -152,6 +153,10 @@ pub struct State {
     pub emit_targets: BTreeMap<ProcessorId, ContextId>,
     /// The events that each processor has passed without handling them.
     pub skips: BTreeMap<ProcessorId, Skips>,
+    /// The members that an operator has drained: they vote and serve, and are given no segments or loans.
+    pub drained: BTreeSet<NodeId>,
+    /// The instance numbers of the workers that each active node has announced for each processor.
+    pub instances: BTreeMap<NodeId, BTreeMap<ProcessorId, Vec<u32>>>,
 }
 
 /// An event store of its own.
@@ -184,6 +189,8 @@ pub enum Goal {
     Leads(NodeId, Term),
     /// The handlers that ran before a reset of the processor have ended.
     Reset(ProcessorId),
+    /// This node has no segments and no loans, or is not drained any more.
+    Drained(NodeId),
 }
 
 /// The last number assigned of each kind.
@@ -261,7 +268,7 @@ impl State {
             Command::Surveyed(surveyed) => self.surveyed(index, surveyed),
             Command::Announce(node, session, processor, workers) => {
                 let announcement = Announcement { workers: *workers, ..Announcement::default() };
-                self.announce(index, (*node, *session), *processor, &announcement)
+                self.announce(index, (*node, *session), *processor, &announcement, &[])
             }
             Command::Workers(change) => self.change_workers(index, change),
             Command::Access(change) => self.change_access(index, change),
@@ -386,10 +393,11 @@ impl State {
         self.level < FeatureLevel::ABILITIES || session.sends_webhooks()
     }
 
-    /// Returns whether `node` may be given work of `processor`: it is active, is not leaving, and can run it.
+    /// Returns whether `node` may be given work of `processor`: it is active, is neither leaving nor drained, and can
+    /// run it.
     #[must_use]
     pub fn can_run(&self, node: NodeId, processor: &Processor) -> bool {
-        let can = |session: &Session| !session.draining && self.capable(session, processor);
+        let can = |session: &Session| self.takes_work(session) && self.capable(session, processor);
         !processor.role.is_released() && self.sessions.get(&node).is_some_and(can)
     }
 

@@ -39,6 +39,8 @@ pub enum ChangeKind {
     Throttle = 24,
     Scale = 25,
     MergeContexts = 26,
+    Drain = 27,
+    Undrain = 28,
 }
 
 impl ChangeKind {

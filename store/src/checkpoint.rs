@@ -34,15 +34,16 @@ pub const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 /// which processors are scaled, version 11 had the type of each letter as a text, version 13 listed all letters, in
 /// version 14 commands and webhooks handled one event of a segment at a time, in version 15 the latest events
 /// always had digests, version 16 had no pending resets, version 17 no access tokens, and version 18 no erasures.
-pub const VERSION: u16 = 24;
+pub const VERSION: u16 = 25;
 
 /// The older versions that are converted, because replaying their log may mean downloading the whole archive.
-const CONVERTED: [SmallFile; 5] = [
+const CONVERTED: [SmallFile; 6] = [
     SmallFile { version: 19, ..FILE },
     SmallFile { version: 20, ..FILE },
     SmallFile { version: 21, ..FILE },
     SmallFile { version: 22, ..FILE },
     SmallFile { version: 23, ..FILE },
+    SmallFile { version: 24, ..FILE },
 ];
 
 /// Appends the fields that the state has gained at its end since an image of this version.
@@ -63,6 +64,10 @@ pub(crate) fn extend_image(image: &mut Vec<u8>, version: u16) {
     if version < 24 {
         let State { trusted_time, processes, losses, emit_targets, skips, .. } = State::default();
         crate::codec::put(image, &(trusted_time, processes, losses, emit_targets, skips));
+    }
+    if version < 25 {
+        let State { drained, instances, .. } = State::default();
+        crate::codec::put(image, &(drained, instances));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Random events, entries and criteria for tests, with few names, so that many of them match.
 
+pub(crate) mod blame;
 pub(crate) mod compaction;
 mod custody;
 mod orders;

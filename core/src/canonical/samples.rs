@@ -6,12 +6,20 @@ use std::{vec, vec::Vec};
 use super::*;
 use crate::{
     access::AccessRefusal,
+    backoff::Backoff,
+    command::{Change, LetterChange, Selection},
     criteria::{Criteria, Criterion},
+    event::DataKind,
     id::{ClusterId, Revision, SegmentId, SessionId, Term},
-    limits::LimitName,
+    letter::{LetterEdit, Payload},
+    limits::{LimitName, Limits},
+    processor::{Definition, DefinitionEdit, Handler, OnError, Start},
+    replay::ResetTo,
+    scale::Scale,
     sequence::{Component, SequencedBy, Sequencing},
     subject::ChangeKind,
     time::Timestamp,
+    version::Promote,
 };
 
 fn subject() -> Subject {
@@ -306,5 +314,7 @@ pub fn changes() -> Vec<Change> {
         Change::Promote(p(), Promote { version: Some(2), force: true, leave_letters: true }),
         definition(Handler::Embedded, Start::Beginning, Sequencing::Components(components), OnError::SetAside),
         Change::ResetAsNew(p(), ResetTo::Beginning, None),
+        Change::Drain(NodeId(2), true),
+        Change::Drain(NodeId(2), false),
     ]
 }

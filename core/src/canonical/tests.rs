@@ -4,7 +4,7 @@ use super::{
     samples::{changes, outcomes},
     *,
 };
-use crate::id::Term;
+use crate::{command::Change, id::Term};
 
 fn bytes(value: &impl Canonical) -> Vec<u8> {
     let mut out = Vec::new();
@@ -31,10 +31,11 @@ fn golden_bytes_of_every_outcome_and_change() {
     }
 }
 
-/// It is not among the samples, because the golden checkpoint that is converted has exactly those.
+/// They are not among the samples, because the golden checkpoint that is converted has exactly those.
 #[test]
-fn golden_number_of_a_context_that_needs_its_stubs() {
-    assert_eq!(bytes(&crate::reason::Invalid::NeedsStubs("c".into()))[0], 35);
+fn golden_numbers_of_later_refusals() {
+    assert_eq!(bytes(&Invalid::NeedsStubs("c".into()))[0], 35);
+    assert_eq!(bytes(&Invalid::LastNode { member: "m".into(), processor: "p".into() })[0], 37);
 }
 
 #[test]

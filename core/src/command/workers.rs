@@ -47,6 +47,9 @@ pub enum WorkerChange {
         /// The context.
         context: ContextId,
     },
+    /// Like `Announce`, with the instance numbers of the workers that get events, in order. A worker is listed once
+    /// however many connections it has to the node, and each worker without a number is listed as 0.
+    AnnounceInstances(NodeId, SessionId, ProcessorId, Announcement, Vec<u32>),
 }
 
 impl WorkerChange {
@@ -57,6 +60,7 @@ impl WorkerChange {
             Self::Deadline { .. } | Self::Announce(..) => FeatureLevel::DEADLINES,
             Self::Receipts(..) | Self::Repair(..) | Self::Declare(..) | Self::HandleAdded(_) => FeatureLevel::RECEIPTS,
             Self::EmitTo { .. } => FeatureLevel::PROCESSES,
+            Self::AnnounceInstances(..) => FeatureLevel::BLAME,
         }
     }
 }

@@ -36,7 +36,7 @@ pub struct ProcessorView {
     pub cause_bytes_max: u32,
     /// Whether the node is leaving: handlers that run longer than the bound are then stopped, not waited for.
     pub draining: bool,
-    /// Whether the node has to return its loans, because it is leaving or a reset is pending.
+    /// Whether the node has to return its loans, because it is leaving or drained, or a reset is pending.
     pub returns_loans: bool,
     /// The processor's generation, raised by each reset.
     pub generation: Generation,
@@ -163,7 +163,7 @@ impl ProcessorView {
             rate,
             cause_bytes_max,
             draining,
-            returns_loans: draining || pending.is_some(),
+            returns_loans: !state.takes_work(session) || pending.is_some(),
             generation: processor.generation,
             follows: processor.role == Role::Next,
             preparing: processor.is_preparing()

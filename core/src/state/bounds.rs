@@ -110,7 +110,7 @@ impl Change {
                 let mut names = [context].into_iter().chain(sources);
                 names.try_for_each(|context| name(limits, context, Measured::ContextName))
             }
-            Self::SetLimits(_) | Self::Leave(_) | Self::Lead(..) => Ok(()),
+            Self::SetLimits(_) | Self::Leave(_) | Self::Lead(..) | Self::Drain(..) => Ok(()),
         }
     }
 }

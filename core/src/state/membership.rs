@@ -109,9 +109,10 @@ impl State {
         Outcome::Done
     }
 
-    /// Ends a membership, and all pins to the node. Only the latest removals are remembered.
+    /// Ends a membership, its drain, and all pins to the node. Only the latest removals are remembered.
     fn dismiss(&mut self, node: NodeId) {
         self.programs.remove(&node);
+        self.drained.remove(&node);
         self.replacements.retain(|lost, by| *lost != node && *by != node);
         if let Some(Member { name, incarnation, .. }) = self.members.remove(&node) {
             self.dismiss_key(incarnation);
@@ -206,6 +207,7 @@ impl State {
         if self.sessions.remove(&node).is_none() {
             return;
         }
+        self.instances.remove(&node);
         let (mut returned, mut reshaped) = (Vec::new(), Vec::new());
         for processor in self.processors.values_mut() {
             if processor.segments.values().any(|share| share.reshape.is_some() && share.claim.owner == Some(node)) {
@@ -233,6 +235,7 @@ impl State {
             self.lend(index, processor, &sequence);
         }
         reshaped.into_iter().for_each(|processor| self.reshape(index, processor, None));
+        self.release_drained(index);
     }
 
     /// Applies the balancer's plan.

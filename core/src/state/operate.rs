@@ -115,6 +115,7 @@ impl State {
             },
             Change::Expect(_) => Outcome::Done,
             Change::Leave(node) => self.leave(index, *node),
+            Change::Drain(node, is_drained) => self.set_drained(index, *node, *is_drained),
             Change::Lead(node, _) if self.members.contains_key(node) => Outcome::Done,
             Change::Lead(node, _) => not_found(NotFound::Member(*node)),
             Change::SkipEvent(name, segment, position) => self.skip_event(index, name, *segment, *position),
@@ -146,6 +147,7 @@ impl State {
             }
             Change::Expect(peer) => Some(Goal::Joined(peer.clone())),
             Change::Leave(node) => Some(Goal::Left(*node)),
+            Change::Drain(node, true) => Some(Goal::Drained(*node)),
             Change::Lead(node, term) => Some(Goal::Leads(*node, *term)),
             _ => None,
         }
@@ -163,6 +165,7 @@ impl State {
             Goal::Left(node) => !self.members.contains_key(node),
             Goal::Promoted(id) => !self.promotions.contains_key(id),
             Goal::Reset(id) => !self.is_resetting(*id),
+            Goal::Drained(node) => !self.drained.contains(node) || self.work_of(*node) == (0, 0),
             Goal::Leads(..) => true,
         }
     }
@@ -271,6 +274,7 @@ impl State {
         self.added.remove(&id);
         self.emit_targets.remove(&id);
         self.skips.remove(&id);
+        self.instances.values_mut().for_each(|announced| drop(announced.remove(&id)));
         self.on_manager_deleted(index, base);
         self.mark_changed(index);
         Outcome::Changed(1)

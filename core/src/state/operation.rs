@@ -74,6 +74,8 @@ impl Change {
             Self::Throttle(..) => ChangeKind::Throttle,
             Self::Scale(..) => ChangeKind::Scale,
             Self::MergeContexts(..) => ChangeKind::MergeContexts,
+            Self::Drain(_, true) => ChangeKind::Drain,
+            Self::Drain(_, false) => ChangeKind::Undrain,
         }
     }
 
@@ -120,7 +122,7 @@ impl Change {
             },
             Self::SetLimits(_) => Subject::default(),
             Self::Expect(peer) => Subject { address: Some(peer.clone()), ..Subject::default() },
-            Self::Leave(to) | Self::Lead(to, _) => node(to),
+            Self::Leave(to) | Self::Lead(to, _) | Self::Drain(to, _) => node(to),
             Self::CreateContext(name) | Self::DeleteContext(name) | Self::MergeContexts(name, _) => of(name),
         }
     }

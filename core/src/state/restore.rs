@@ -42,6 +42,7 @@ impl State {
         active.into_iter().for_each(|node| self.end_session(index, node));
         self.members.clear();
         self.programs.clear();
+        self.drained.clear();
         self.removals.clear();
         self.trusted_time = None;
         self.restore_retention();

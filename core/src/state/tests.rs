@@ -7,6 +7,7 @@ mod claims;
 mod contexts;
 mod databases;
 mod drain;
+mod drained_nodes;
 mod edit;
 mod erasure;
 mod full_nodes;

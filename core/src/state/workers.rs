@@ -24,6 +24,12 @@ impl State {
         counts.filter(|(_, workers)| *workers > 0)
     }
 
+    /// Returns the instance numbers that a node has announced for the workers of a processor.
+    #[must_use]
+    pub fn instances_at(&self, node: NodeId, processor: ProcessorId) -> &[u32] {
+        self.instances.get(&node).and_then(|announced| announced.get(&processor)).map_or(&[], |numbers| numbers)
+    }
+
     /// Returns the time for one attempt, if the processor has its own.
     #[must_use]
     pub fn deadline(&self, processor: ProcessorId) -> Option<Duration> {
@@ -75,7 +81,10 @@ impl State {
                 Outcome::Done
             }
             WorkerChange::Announce(node, session, id, announced) => {
-                self.announce(index, (*node, *session), *id, announced)
+                self.announce(index, (*node, *session), *id, announced, &[])
+            }
+            WorkerChange::AnnounceInstances(node, session, id, announced, instances) => {
+                self.announce(index, (*node, *session), *id, announced, instances)
             }
             WorkerChange::EmitTo { operation, processor, context } => {
                 let last = self.operations.back().map(|last| (last.operation, last.index, &last.outcome));
@@ -124,6 +133,7 @@ impl State {
         (node, session): (NodeId, SessionId),
         id: ProcessorId,
         announced: &Announcement,
+        instances: &[u32],
     ) -> Outcome {
         let is_first = self.workers(id).next().is_none();
         let Some(live) = self.sessions.get_mut(&node).filter(|live| live.session == session) else {
@@ -138,6 +148,10 @@ impl State {
             }
         }
         live.announce(id, announced, |other| self.processors.contains_key(&other));
+        match &instances[..instances.len().min(announced.workers.into())] {
+            [] => self.instances.get_mut(&node).and_then(|known| known.remove(&id)),
+            instances => self.instances.entry(node).or_default().insert(id, instances.into()),
+        };
         self.mark_changed(index);
         Outcome::Done
     }

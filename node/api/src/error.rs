@@ -316,6 +316,10 @@ impl From<RefusalReason> for ApiError {
             RefusalReason::Invalid(Invalid::ContextWithEvents { .. } | Invalid::ContextWithTimers(_)) => error.hint(
                 "to erase them permanently, add --erase-events, or send POST /erasures with \"delete_context\": true",
             ),
+            RefusalReason::Invalid(Invalid::LastNode { processor, .. }) => error.hint(format!(
+                "start or undrain another node that has its handler or one of its workers, or pause it first with \
+                 `evener processor pause {processor}`"
+            )),
             _ => error,
         }
     }

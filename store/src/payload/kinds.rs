@@ -25,7 +25,7 @@
 //!
 //! ```text
 //! version 0           [body]
-//! version 1 to 14     [len v][len bytes of fields][body]
+//! version 1 to 15     [len v][len bytes of fields][body]
 //! ```
 //!
 //! A command has the lowest version that can represent it, so commands without new fields are written as before, at no
@@ -41,12 +41,13 @@
 //!   handler `WebhookBatch` and the policies `Function` and `Components` in version 5; the selections `FailedBefore`
 //!   and `OfType` in version 6; `List` of letters in version 7; `ResetAsNew` in version 9; the changes of storage and
 //!   access of level 17 in version 10; `Renew` of letters in version 11; the changes of workers of level 20 in
-//!   version 13.) Otherwise the older build would skip the command as unreadable, and its state would diverge.
+//!   version 13; `Drain` and `AnnounceInstances` in version 15.) Otherwise the older build would skip the command as
+//!   unreadable, and its state would diverge.
 //! - *The meaning of a field or the order changes*: a new kind.
 //! - *A feature level changes what existing commands do*: the commands that set it get the next version, and so do
 //!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8,
 //!   level 13 in version 9, level 17 in version 10, level 18 in version 11, level 19 in version 12, level 20 in
-//!   version 13, and level 21 in version 14.)
+//!   version 13, level 21 in version 14, and level 22 in version 15.)
 
 use evener_core::{
     append::Append,
@@ -78,7 +79,7 @@ const EMIT_HEAD: &str = "the head of emitted events";
 /// The version from which on a body has fields.
 const VERSION_FIELDS: u16 = 1;
 /// The latest version of every kind.
-pub(super) const VERSION: u16 = 14;
+pub(super) const VERSION: u16 = 15;
 
 /// Writes the body of a command and returns its row: kind and version.
 pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
@@ -152,6 +153,7 @@ fn version_needed(command: &Command) -> u16 {
         Command::Storage(change) if change.level() >= FeatureLevel::PROCESSES => 14,
         Command::Storage(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
         Command::Access(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
+        Command::Workers(change) if change.level() >= FeatureLevel::BLAME => 15,
         Command::Workers(change) if change.level() >= FeatureLevel::PROCESSES => 14,
         Command::Workers(change) if change.level() >= FeatureLevel::RECEIPTS => 13,
         Command::Operate(operate) => version_of_change(&operate.change),
@@ -161,7 +163,8 @@ fn version_needed(command: &Command) -> u16 {
 
 fn version_of_level(level: FeatureLevel) -> u16 {
     match level {
-        _ if level >= FeatureLevel::PROCESSES => 14,
+        _ if level >= FeatureLevel::BLAME => 15,
+        FeatureLevel::PROCESSES => 14,
         FeatureLevel::RECEIPTS => 13,
         FeatureLevel::TIMERS => 12,
         FeatureLevel::DEADLINES => 11,
@@ -212,6 +215,7 @@ fn version_of_change(change: &Change) -> u16 {
         Change::EditLetter(..) | Change::CreateContext(_) | Change::DeleteContext(_) => 3,
         Change::Edit(..) | Change::Promote(..) | Change::Throttle(..) => 4,
         Change::ResetAsNew(..) => 9,
+        Change::Drain(..) => 15,
     }
 }
 

@@ -135,6 +135,8 @@ changes! {
     MergeContexts(name: String, sources: Vec<String>);
     /// Since version 9.
     ResetAsNew(name: String, to: ResetTo, context: Option<String>);
+    /// Since version 15.
+    Drain(node: NodeId, is_drained: bool);
 }
 
 /// The limits of version 0.

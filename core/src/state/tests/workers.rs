@@ -32,6 +32,24 @@ fn p7_segments_are_shared_by_the_workers_of_the_nodes() {
 }
 
 #[test]
+fn instance_numbers_last_until_the_next_announcement_or_the_end_of_their_session_or_processor() {
+    let ends: [fn(&mut Log); 3] = [
+        |log| drop(log.apply(Command::Announce(NodeId(1), log.session(1).unwrap(), log.processor().id, 2))),
+        |log| _ = log.begin(1),
+        |log| drop(log.change(Change::Delete("p".into()))),
+    ];
+    for end in ends {
+        let mut log = set_up(OnError::SetAside, 0);
+        let (id, session) = (log.processor().id, log.session(1).unwrap());
+        let announced = Announcement { workers: 2, ..Announcement::default() };
+        log.apply(Command::Workers(WorkerChange::AnnounceInstances(NodeId(1), session, id, announced, vec![0, 7, 8])));
+        assert_eq!(log.state.instances_at(NodeId(1), id), [0, 7], "there are no more numbers than workers");
+        end(&mut log);
+        assert!(log.state.instances_at(NodeId(1), id).is_empty());
+    }
+}
+
+#[test]
 fn hung_workers_are_announced_and_forgotten() {
     let mut log = set_up(OnError::SetAside, 0);
     let (id, session) = (log.processor().id, log.session(1).unwrap());

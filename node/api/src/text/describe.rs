@@ -189,6 +189,8 @@ pub const fn kind_word(kind: ChangeKind) -> &'static str {
         ChangeKind::Promote => "promote",
         ChangeKind::Throttle => "throttle",
         ChangeKind::Scale => "scale",
+        ChangeKind::Drain => "drain",
+        ChangeKind::Undrain => "undrain",
     }
 }
 
@@ -306,7 +308,7 @@ fn invalid(wrong: &Invalid) -> String {
         Invalid::Backoff => "the retry policy needs at least one attempt and a wait of at least one millisecond".into(),
         Invalid::StartBeyondHead { start, head } => format!("the start position {start} is beyond the head, {head}"),
         Invalid::CannotRun { node, processor } => {
-            format!("node {node} is down, is leaving, or cannot run {processor}")
+            format!("node {node} is down, is leaving, is drained, or cannot run {processor}")
         }
         Invalid::WaitsWithOther { processor, segment, position, waits_with } => {
             let now = waits_with.map_or_else(|| "no event".into(), |at| format!("the event at position {at}"));
@@ -353,6 +355,7 @@ fn invalid(wrong: &Invalid) -> String {
              successor of a deleted context with that name"
         ),
         Invalid::ContextWithTimers(name) => format!("the context {name} has had timers, whose events are stored"),
+        Invalid::LastNode { member, processor } => format!("{member} is the last node that can run {processor}"),
         Invalid::SourceContext { name, merged } => {
             format!("{name} is or was a source of the merged context {merged}: remove it there, or delete {merged}")
         }

@@ -44,7 +44,7 @@ pub(super) fn since_level_10() -> Vec<Command> {
     let rotation = [AccessChange::PrepareCa([1; 32], [2; 32]), AccessChange::ActivateCa([2; 32])].map(Command::Access);
     [with_concurrency(), of_level_13(), of_level_14(), of_level_15, of_level_16(), rotation.into(), of_level_18()]
         .into_iter()
-        .chain([of_level_19(), of_level_20(), crate::samples::processes::commands()])
+        .chain([of_level_19(), of_level_20(), crate::samples::processes::commands(), crate::samples::blame::commands()])
         .flatten()
         .collect()
 }
