@@ -100,7 +100,7 @@ impl State {
         };
         let capable = |processor: &Processor| -> BTreeSet<NodeId> {
             let able = self.sessions.iter().filter(|(_, session)| self.capable(session, processor));
-            able.map(|(node, _)| *node).collect()
+            able.map(|(node, _)| *node).filter(|node| !self.is_ejected(*node, processor)).collect()
         };
         let table = |processor: &Processor| ProcessorClaims {
             processor: processor.id,

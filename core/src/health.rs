@@ -1,8 +1,9 @@
 //! The verdict on a cluster: [`assess`] turns what a node knows into findings, each with a command as its remedy.
 //! A remedy is always safe to run. A command that may lose something is a last resort, and the message says when.
 //!
-//! No text here quotes an event or a handler, so every caller that may observe the cluster may read it.
+//! Only a finding's detail may quote an event or a handler. Every caller that may observe the cluster may read the rest.
 
+mod blame;
 mod bridges;
 mod members;
 mod nodes;
@@ -15,13 +16,14 @@ mod time;
 use alloc::{format, string::String, vec::Vec};
 use core::{cmp::Reverse, time::Duration};
 
+pub use blame::Conclusion;
 pub use bridges::{BRIDGE_GRACE, BridgeFacts, BridgeState};
 pub use members::MemberFacts;
 pub use nodes::NodeFacts;
 pub use processors::{Explained, ProcessorFacts, SegmentFacts, Wait};
 pub use storage::StorageFacts;
 
-use crate::{erasure::retention::Hold, shell::quoted};
+use crate::{blame::Blame, erasure::retention::Hold, shell::quoted};
 
 /// The most subjects that a folded finding names.
 const SUBJECTS_MAX: usize = 5;
@@ -184,6 +186,22 @@ codes! {
     StubsKept "stubs-kept" Warning;
     BackupRefused "backup-refused" Warning;
     Bootstrap "bootstrap-enabled" Warning;
+    Outage "outage" Critical;
+    PlaceFailing "place-failing" Warning;
+    HandlerHung "handler-hung" Warning;
+    EventCrashes "event-crashes" Warning;
+}
+
+impl Code {
+    /// Returns who is at fault for all findings of this kind, if they are about failures of a handler.
+    const fn blame(self) -> Option<Blame> {
+        match self {
+            Self::DeadSequences | Self::Failing | Self::HandlerHung | Self::EventCrashes => Some(Blame::Event),
+            Self::PlaceFailing | Self::WorkerHung => Some(Blame::Place),
+            Self::Outage => Some(Blame::Outage),
+            _ => None,
+        }
+    }
 }
 
 /// Something that needs attention.
@@ -200,12 +218,26 @@ pub struct Finding {
     pub remedy: String,
     /// A command that cannot be undone, for the case that the message names.
     pub last_resort: Option<String>,
+    /// Who is at fault, if it is about failures of a handler.
+    pub blame: Option<Blame>,
+    /// A text that may quote an event or a handler. A finding that has one has a single subject.
+    pub detail: Option<String>,
 }
 
 impl Finding {
-    fn new(code: Code, subject: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+    /// Creates a finding about one subject.
+    #[must_use]
+    pub fn new(code: Code, subject: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         let (message, remedy) = (message.into(), remedy.into());
-        Self { code, subjects: [subject.into()].into(), message, remedy, last_resort: None }
+        Self {
+            code,
+            subjects: [subject.into()].into(),
+            message,
+            remedy,
+            last_resort: None,
+            blame: code.blame(),
+            detail: None,
+        }
     }
 
     fn or_else(self, last_resort: String) -> Self {
@@ -273,7 +305,9 @@ pub fn assess_with(facts: &Facts, thresholds: &Thresholds, of_applications: Vec<
     all.extend(time::timers(facts, thresholds));
     all.retain(|finding| thresholds.reports(finding.code));
     all.sort_by_cached_key(|finding| (Reverse(finding.code.severity()), finding.code, finding.message.clone()));
-    let all = Vec::from_iter(all.chunk_by(|a, b| (a.code, &a.message) == (b.code, &b.message)).map(fold));
+    let is_foldable = |it: &Finding| it.detail.is_none();
+    let are_equal = |a: &Finding, b: &Finding| (a.code, &a.message, a.blame) == (b.code, &b.message, b.blame);
+    let all = Vec::from_iter(all.chunk_by(|a, b| are_equal(a, b) && is_foldable(a) && is_foldable(b)).map(fold));
     let verdict = all.first().map_or(Severity::Ok, |worst| worst.code.severity());
     Assessment { verdict, summary: summary(facts, &all), findings: all }
 }

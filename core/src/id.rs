@@ -153,7 +153,8 @@ impl FeatureLevel {
     /// From this level on retention spares live processes, timers can recur, lost objects can be given up, and appends
     /// confirm their loads.
     pub const PROCESSES: Self = Self(21);
-    /// From this level on operators can drain nodes, and nodes announce the instance numbers of their workers.
+    /// From this level on operators can drain nodes, nodes announce the instance numbers of their workers and what they
+    /// conclude about failures, and the end of a session begins the search for an event that has caused it.
     pub const BLAME: Self = Self(22);
     /// The level of this build.
     pub const CURRENT: Self = Self::BLAME;

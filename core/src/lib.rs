@@ -4,7 +4,7 @@
 //! outside is an argument, and whatever it requests is its result.
 //!
 //! Read in this order: the terms ([`id`], [`time`], [`event`]), the log ([`criteria`], [`append`], [`tail`]), the
-//! segments ([`segment`], [`hash`], [`token`], [`claim`]), failures ([`backoff`], [`letter`]), the nodes ([`member`],
+//! segments ([`segment`], [`hash`], [`token`], [`claim`]), failures ([`backoff`], [`letter`], [`blame`]), the nodes ([`member`],
 //! [`session`], [`balance`]), the replicated [`state`] and the [`command`]s that change it, and finally the
 //! [`checkpoint`] in a user's database.
 #![no_std]
@@ -49,6 +49,7 @@ pub mod incident;
 pub mod letter;
 
 pub mod balance;
+pub mod blame;
 pub mod causation;
 pub mod declaration;
 pub mod host;
@@ -79,6 +80,8 @@ pub mod canonical;
 pub mod fairness;
 pub mod interest;
 pub mod spacing;
+
+pub mod evidence;
 
 pub mod worker;
 

@@ -13,6 +13,7 @@ use alloc::{
 use crate::{
     access::Access,
     append::{self, Append, Appended, Refusal},
+    blame::Troubles,
     canonical::Canonical,
     checkpoint::{Expected, Restored},
     command::{Announcement, Bootstrap, Command, Entry, Outcome, RefusalReason},
@@ -46,6 +47,7 @@ mod access;
 mod added;
 mod advance;
 mod basis;
+mod blame;
 mod bounds;
 mod contexts;
 mod databases;
@@ -157,6 +159,8 @@ pub struct State {
     pub drained: BTreeSet<NodeId>,
     /// The instance numbers of the workers that each active node has announced for each processor.
     pub instances: BTreeMap<NodeId, BTreeMap<ProcessorId, Vec<u32>>>,
+    /// What is known about the failures of each processor.
+    pub troubles: BTreeMap<ProcessorId, Troubles>,
 }
 
 /// An event store of its own.
@@ -393,10 +397,15 @@ impl State {
         self.level < FeatureLevel::ABILITIES || session.sends_webhooks()
     }
 
-    /// Returns whether `node` may be given work of `processor`: it is active, is neither leaving nor drained, and can
-    /// run it.
+    /// Returns whether `node` may be given work of `processor`: it is active, is neither leaving, drained nor ejected,
+    /// and can run it.
     #[must_use]
     pub fn can_run(&self, node: NodeId, processor: &Processor) -> bool {
+        self.is_available(node, processor) && !self.is_ejected(node, processor)
+    }
+
+    /// Returns whether `node` could be given work of `processor` if it were not ejected.
+    fn is_available(&self, node: NodeId, processor: &Processor) -> bool {
         let can = |session: &Session| self.takes_work(session) && self.capable(session, processor);
         !processor.role.is_released() && self.sessions.get(&node).is_some_and(can)
     }

@@ -16,6 +16,7 @@ mod message;
 mod sequences;
 #[cfg(test)]
 pub(crate) mod tests;
+mod weigh;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},

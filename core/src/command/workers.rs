@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::{Receipts, Repair};
 use crate::{
+    blame::{Crash, Trouble},
     declaration::{Policy, Types},
     id::{ContextId, FeatureLevel, NodeId, ProcessorId, SessionId},
 };
@@ -50,6 +51,10 @@ pub enum WorkerChange {
     /// Like `Announce`, with the instance numbers of the workers that get events, in order. A worker is listed once
     /// however many connections it has to the node, and each worker without a number is listed as 0.
     AnnounceInstances(NodeId, SessionId, ProcessorId, Announcement, Vec<u32>),
+    /// A node says what it has concluded about the failures of a processor in its session.
+    Trouble(NodeId, SessionId, ProcessorId, Trouble),
+    /// A node reports the calls that were in flight when its previous process ended.
+    Crash(NodeId, ProcessorId, Crash),
 }
 
 impl WorkerChange {
@@ -60,7 +65,7 @@ impl WorkerChange {
             Self::Deadline { .. } | Self::Announce(..) => FeatureLevel::DEADLINES,
             Self::Receipts(..) | Self::Repair(..) | Self::Declare(..) | Self::HandleAdded(_) => FeatureLevel::RECEIPTS,
             Self::EmitTo { .. } => FeatureLevel::PROCESSES,
-            Self::AnnounceInstances(..) => FeatureLevel::BLAME,
+            Self::AnnounceInstances(..) | Self::Trouble(..) | Self::Crash(..) => FeatureLevel::BLAME,
         }
     }
 }

@@ -364,7 +364,7 @@ impl Coordinator {
             }
         }
         let paused = self.view.as_ref().is_some_and(|before| before.paused != view.paused);
-        if is_reset {
+        if is_reset || self.view.as_ref().is_some_and(|before| before.loans_from != view.loans_from) {
             self.loans.reset(effects);
         }
         // Events that wait for a worker would be handled at the earlier rate.

@@ -38,6 +38,8 @@ pub struct ProcessorView {
     pub draining: bool,
     /// Whether the node has to return its loans, because it is leaving or drained, or a reset is pending.
     pub returns_loans: bool,
+    /// The epoch before which tries of lent letters are cancelled.
+    pub loans_from: Epoch,
     /// The processor's generation, raised by each reset.
     pub generation: Generation,
     /// Whether it is a version that follows the present one, so that all events are replays.
@@ -164,6 +166,7 @@ impl ProcessorView {
             cause_bytes_max,
             draining,
             returns_loans: !state.takes_work(session) || pending.is_some(),
+            loans_from: state.troubles.get(&id).map(|troubles| troubles.loans_from).unwrap_or_default(),
             generation: processor.generation,
             follows: processor.role == Role::Next,
             preparing: processor.is_preparing()

@@ -3,13 +3,17 @@
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use core::time::Duration;
 
-use super::{Code, Finding, Thresholds, quoted, some, span};
+use super::{Code, Conclusion, Finding, Thresholds, quoted, some, span};
+use crate::blame::Blame;
 
 /// A lagging segment is hot if it has this many waiting events, and [`HOT_FACTOR`] times as many as all others.
 const HOT_EVENTS_MIN: u64 = 100;
 const HOT_FACTOR: u64 = 2;
 /// The lag from which lock conflicts are a finding, unless the threshold for any lag is lower.
 const CONTENTION_LAG: Duration = Duration::from_secs(10);
+
+/// The most events that block segments of one processor and get a finding of their own.
+const EVENTS_NAMED_MAX: usize = 16;
 
 /// What is known of a processor.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +32,8 @@ pub struct ProcessorFacts {
     pub is_throttled: bool,
     /// Whether one of its workers has missed a deadline, and is not responsive since.
     pub has_hung_worker: bool,
+    /// What the nodes have concluded about its failures, each with a text that may quote an event.
+    pub conclusions: Vec<(Conclusion, Option<String>)>,
 }
 
 /// What is known of a segment.
@@ -210,6 +216,12 @@ impl ProcessorFacts {
             return explained;
         }
         let is_retrying = set_aside > dead;
+        let concluded = self.conclusions.iter().filter(|(it, _)| it.concerns(segment.id, is_retrying));
+        let mut concluded = concluded.map(|(it, _)| it.finding(&self.name, None));
+        if let Some(Finding { message, remedy, last_resort, .. }) = concluded.find(|it| thresholds.reports(it.code)) {
+            explained.add_finding(&message, remedy);
+            return Explained { last_resort, ..explained };
+        }
         if is_retrying && explained.remedy.is_none() {
             explained.waits_for += ", and for the next attempt at the sequences that are set aside";
         }
@@ -230,19 +242,49 @@ impl ProcessorFacts {
     }
 
     pub(super) fn findings(&self, thresholds: &Thresholds) -> Vec<Finding> {
-        let mut blocked = BTreeMap::new();
+        let (mut blocked, mut named) = (BTreeMap::new(), 0);
         for segment in &self.segments {
             let Some(code) = segment.blocked_by(thresholds) else { continue };
             let Explained { waits_for, remedy, last_resort } = self.explain(segment);
-            blocked.entry((code, waits_for)).or_insert((0, remedy.unwrap_or_default(), last_resort)).0 += 1;
+            let event = match segment.wait {
+                Wait::Event(position) if named < EVENTS_NAMED_MAX => Some((position, segment.id)),
+                _ => None,
+            };
+            named += usize::from(event.is_some());
+            let key = (code, waits_for, event, self.blame(&segment.wait));
+            blocked.entry(key).or_insert((0, remedy.unwrap_or_default(), last_resort)).0 += 1;
         }
         let subject = format!("processor/{}", self.name);
-        let blocked = blocked.into_iter().map(|((code, text), (count, remedy, last_resort))| {
-            let message = format!("{} waiting for {text}.", self.share(count));
-            Finding { last_resort, ..Finding::new(code, &subject, message, remedy) }
+        let blocked = blocked.into_iter().map(|((code, text, event, blame), (count, remedy, last_resort))| {
+            let event = event.map(|(position, id)| format!(" The event is at position {position}, in segment {id}."));
+            let message = format!("{} waiting for {text}.{}", self.share(count), event.unwrap_or_default());
+            Finding { last_resort, blame, ..Finding::new(code, &subject, message, remedy) }
         });
-        let others = self.warnings(thresholds).into_iter();
-        blocked.chain(others.map(|(code, message, remedy)| Finding::new(code, &subject, message, remedy))).collect()
+        let others = self.warnings(thresholds).into_iter().map(|(code, message, remedy)| {
+            let finding = Finding::new(code, &subject, message, remedy);
+            let blame = if code == Code::Failing && self.is_outage() { Some(Blame::Outage) } else { finding.blame };
+            Finding { blame, ..finding }
+        });
+        let concluded = self.conclusions.iter().map(|(it, detail)| it.finding(&self.name, detail.as_ref()));
+        blocked.chain(others).chain(concluded).collect()
+    }
+
+    /// Returns whether nothing succeeds on any node.
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        self.conclusions.iter().any(|(it, _)| *it == Conclusion::Outage)
+    }
+
+    /// Returns who is at fault for a wait, if a handler has failed.
+    fn blame(&self, wait: &Wait) -> Option<Blame> {
+        let has_bad_place = self.conclusions.iter().any(|(it, _)| matches!(it, Conclusion::Place { .. }));
+        match wait {
+            Wait::Event(_) => Some(Blame::Event),
+            Wait::Callable | Wait::Flood | Wait::Room if self.is_outage() => Some(Blame::Outage),
+            Wait::Callable | Wait::Flood if has_bad_place => Some(Blame::Place),
+            Wait::Callable | Wait::Worker => Some(Blame::Outage),
+            _ => None,
+        }
     }
 
     /// Returns the code, message and remedy of each finding that blocks no segment, in the order of the verdict.

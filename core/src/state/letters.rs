@@ -130,7 +130,7 @@ impl State {
                 let share = processor.held_by(node, *segment, *epoch, Some(sequence))?;
                 // The token passes it in this same entry, so that it is counted once however often it is reported.
                 if share.token.wants(sequence.hash(), *position) {
-                    self.skip(id, sequence, *position, SkippedBy::Handler);
+                    self.skip(id, sequence, *position, self.skipped_by(id, sequence.hash(), *position));
                 }
                 Ok(())
             }
@@ -138,7 +138,7 @@ impl State {
                 processor.may_change(node, *right, sequence, *position)?;
                 processor.pop(sequence, now);
                 if *skipped {
-                    self.skip(id, sequence, *position, SkippedBy::Handler);
+                    self.skip(id, sequence, *position, self.skipped_by(id, sequence.hash(), *position));
                 }
                 Ok(())
             }
@@ -384,8 +384,12 @@ impl State {
             } else if let Some(loan) = loan {
                 processor.recalled.insert(sequence.clone(), loan);
             }
-            if change != LetterChange::Retry {
-                self.expect_skipped(id, Span { from, until, part: Segment::of_hash(sequence.hash()) });
+            let part = Segment::of_hash(sequence.hash());
+            if change == LetterChange::Retry {
+                self.pardon(id, part);
+            } else {
+                self.expect_skipped(id, Span { from, until, part });
+                self.cancel_hung(index, id, |_, call| call.position == from);
             }
         }
         if let Some(processor) = self.processors.get_mut(&id) {

@@ -208,6 +208,7 @@ impl State {
             return;
         }
         self.instances.remove(&node);
+        self.end_troubles(index, node);
         let (mut returned, mut reshaped) = (Vec::new(), Vec::new());
         for processor in self.processors.values_mut() {
             if processor.segments.values().any(|share| share.reshape.is_some() && share.claim.owner == Some(node)) {

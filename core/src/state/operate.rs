@@ -83,6 +83,13 @@ impl State {
     }
 
     fn change(&mut self, index: LogIndex, change: &Change, reason: Option<&str>) -> Outcome {
+        match self.make_change(index, change, reason) {
+            Outcome::Changed(count) => Outcome::Changed(count.max(self.end_waits(index, change).into())),
+            other => other,
+        }
+    }
+
+    fn make_change(&mut self, index: LogIndex, change: &Change, reason: Option<&str>) -> Outcome {
         match change {
             Change::Create(definition) => self.create(index, definition),
             Change::Delete(name) => self.delete(index, name),
@@ -274,6 +281,7 @@ impl State {
         self.added.remove(&id);
         self.emit_targets.remove(&id);
         self.skips.remove(&id);
+        self.troubles.remove(&id);
         self.instances.values_mut().for_each(|announced| drop(announced.remove(&id)));
         self.on_manager_deleted(index, base);
         self.mark_changed(index);
@@ -359,6 +367,9 @@ impl State {
     /// Skips the event that blocks a segment. The request names the event, so that no other one is skipped; the claim
     /// is renewed, so that a running try of the event is fenced.
     fn skip_event(&mut self, index: LogIndex, name: &str, segment: SegmentId, position: Position) -> Outcome {
+        if self.id_of(name).is_some_and(|id| self.skip_hung(index, id, segment, position)) {
+            return Outcome::Changed(1);
+        }
         let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
             return processor_not_found(name);
         };

@@ -43,6 +43,7 @@ impl State {
         self.members.clear();
         self.programs.clear();
         self.drained.clear();
+        self.troubles.clear();
         self.removals.clear();
         self.trusted_time = None;
         self.restore_retention();

@@ -86,6 +86,10 @@ impl State {
             WorkerChange::AnnounceInstances(node, session, id, announced, instances) => {
                 self.announce(index, (*node, *session), *id, announced, instances)
             }
+            WorkerChange::Trouble(node, session, id, trouble) => {
+                self.set_trouble(index, (*node, *session), *id, trouble)
+            }
+            WorkerChange::Crash(node, id, crash) => self.add_crash(*node, *id, crash),
             WorkerChange::EmitTo { operation, processor, context } => {
                 let last = self.operations.back().map(|last| (last.operation, last.index, &last.outcome));
                 let id = self.issued.processor;

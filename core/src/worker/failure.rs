@@ -18,9 +18,9 @@ impl<T: EventNames + Clone> Worker<T> {
                 self.report_queued(work);
                 return true;
             }
-            FaultKind::Unable | FaultKind::NoHandler => true,
+            FaultKind::Unable | FaultKind::Outage | FaultKind::NoHandler => true,
             FaultKind::SetAside | FaultKind::Skip => false,
-            FaultKind::Retry | FaultKind::Left => self.settings.on_error == OnError::Stop,
+            FaultKind::Retry | FaultKind::Doubted | FaultKind::Left => self.settings.on_error == OnError::Stop,
         };
         if waits {
             self.stall(now, segment, epoch, work, attempt, fault);
@@ -54,7 +54,8 @@ impl<T: EventNames + Clone> Worker<T> {
 
     /// Blocks the segment at this event.
     fn stall(&mut self, now: Moment, segment: SegmentId, epoch: Epoch, work: Work<T>, attempt: u32, fault: Fault) {
-        let (unable, is_uncalled) = (fault.kind.is_unable(), fault.kind == FaultKind::Unable);
+        let stays = fault.kind == FaultKind::Outage;
+        let (unable, is_uncalled) = (fault.kind.is_unable() && !stays, stays || fault.kind == FaultKind::Unable);
         // Another node may have a handler for it, and takes the segment over at once.
         let is_first = fault.kind == FaultKind::NoHandler && attempt == 1;
         let after = if is_first { Some(NO_HANDLER_WAIT) } else { fault.after };
@@ -63,6 +64,10 @@ impl<T: EventNames + Clone> Worker<T> {
         let is_no_attempt = is_uncalled && self.settings.on_error == OnError::Stop;
         let attempt = attempt - u32::from(is_no_attempt);
         (failure.attempt, self.unable_stalls) = (attempt, self.unable_stalls + u32::from(is_no_attempt));
+        if stays {
+            // The log moves a claim after a few attempts.
+            failure.attempt = 0;
+        }
         let (position, until, cause) = (work.position, now.after(failure.wait()), failure.cause.clone());
         let stall = LetterMove::Stall { segment, epoch, position, failure, unable };
         if unable {
@@ -109,7 +114,11 @@ impl<T: EventNames + Clone> Worker<T> {
                 FaultKind::Retry | FaultKind::Left => {
                     self.settings.on_error != OnError::Stop && attempt >= backoff.attempts
                 }
-                FaultKind::Unable | FaultKind::NoHandler | FaultKind::Deferred => false,
+                FaultKind::Doubted
+                | FaultKind::Unable
+                | FaultKind::Outage
+                | FaultKind::NoHandler
+                | FaultKind::Deferred => false,
             },
         }
     }

@@ -112,6 +112,8 @@ pub struct Fault {
 pub enum FaultKind {
     /// Another attempt may help.
     Retry,
+    /// Like `Retry`, but the [evidence](crate::blame) does not point at the event, so this is not its last attempt.
+    Doubted,
     /// No further attempt is made automatically.
     SetAside,
     /// The event is skipped.
@@ -120,6 +122,8 @@ pub enum FaultKind {
     /// can call the handler, so that a missing handler makes no letter of a healthy event; and a letter does not come
     /// closer to its last attempt.
     Unable,
+    /// Like `Unable`, but no other node could do better, so the segment stays.
+    Outage,
     /// The program of this node has no handler for the event, and that of another node has: the segment moves there.
     NoHandler,
     /// The event was not handled, because an earlier one of its sequence failed in the same run.
@@ -133,7 +137,7 @@ impl FaultKind {
     /// Returns whether the handler could not be called, so that the event is not at fault.
     #[must_use]
     pub const fn is_unable(self) -> bool {
-        matches!(self, Self::Unable | Self::NoHandler)
+        matches!(self, Self::Unable | Self::Outage | Self::NoHandler)
     }
 }
 

@@ -32,12 +32,13 @@ pub use crate::{
         run::{Emitted, Host, Ran, Run, fault_of},
         sequence_lock::{SequenceGuard, SequenceLocks},
         spans::Spans,
-        watch::BlockedThread,
+        watch::{BlockedThread, LongCall},
     },
     status::{
         blocker::Blocker,
         database::{Checked, Found, SharedDatabase},
         handled::LatelyHandled,
+        suspicion::{Suspicion, SuspicionKind},
     },
 };
 

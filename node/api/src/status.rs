@@ -4,6 +4,7 @@
 pub(crate) mod blocker;
 pub(crate) mod database;
 pub(crate) mod handled;
+pub(crate) mod suspicion;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,6 +16,7 @@ pub(crate) use self::{
     blocker::Blocker,
     database::{Found, SharedDatabase},
     handled::LatelyHandled,
+    suspicion::Suspicion,
 };
 use crate::event::LogEvent;
 
@@ -100,6 +102,8 @@ struct Board {
     blockers: Mutex<BTreeMap<String, Vec<(u64, Blocker)>>>,
     /// The events that the error and the standstills of each actor may quote.
     quoted: Mutex<BTreeMap<String, Vec<LogEvent>>>,
+    /// Each with the event that its detail may quote.
+    suspicions: Mutex<Vec<(Suspicion, Option<LogEvent>)>>,
     /// By the processor for which this node's program has handlers.
     segments_wanted: Mutex<BTreeMap<String, u32>>,
     databases: Mutex<BTreeMap<ProcessorId, Arc<SharedDatabase>>>,
@@ -159,6 +163,21 @@ impl StatusBoard {
     #[must_use]
     pub fn blockers(&self) -> Vec<(u64, Blocker)> {
         self.0.blockers.lock().values().flatten().copied().collect()
+    }
+
+    /// Replaces what this node suspects, each with the event that its detail may quote.
+    pub fn set_suspicions(&self, suspicions: Vec<(Suspicion, Option<LogEvent>)>) {
+        *self.0.suspicions.lock() = suspicions;
+    }
+
+    /// Returns what this node suspects about the failures of its processors.
+    #[must_use]
+    pub fn suspicions(&self) -> Vec<Suspicion> {
+        let shown = |(suspicion, quoted): &(Suspicion, Option<LogEvent>)| {
+            let is_erased = quoted.as_ref().is_some_and(|event| event.stub().is_some());
+            Suspicion { detail: suspicion.detail.clone().filter(|_| !is_erased), ..suspicion.clone() }
+        };
+        self.0.suspicions.lock().iter().map(shown).collect()
     }
 
     /// Sets the number of segments that the program of this node requests.

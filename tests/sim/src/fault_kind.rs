@@ -90,6 +90,12 @@ pub enum FaultKind {
     StaleOwner,
     /// Copies of all directories erase every event while the original cluster is down.
     CopiedFiles,
+    /// After the other faults, every call of a handler fails on one node.
+    BadPlace,
+    /// After the other faults, an event ends the process that handles it.
+    CrashingEvent,
+    /// After the other faults, every call of a handler fails on all nodes.
+    Outage,
 }
 
 impl FaultKind {
@@ -143,6 +149,9 @@ impl FaultKind {
 
     /// The faults that workers draw themselves, while processes are killed or other faults strike.
     pub const OF_WORKERS: [Self; 3] = [Self::SlowWorker, Self::HungWorker, Self::LeavingWorker];
+
+    /// The failures of handlers with which a run may end.
+    pub const OF_HANDLERS: [Self; 3] = [Self::BadPlace, Self::CrashingEvent, Self::Outage];
 
     /// Returns its name on the command line.
     #[must_use]

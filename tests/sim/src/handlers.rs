@@ -64,7 +64,7 @@ pub fn definition(name: &str) -> Definition {
 /// Returns the capabilities of a node that can run all processors.
 #[must_use]
 pub fn capabilities() -> BTreeMap<String, Vec<u32>> {
-    PROCESSOR_NAMES.map(|name| (name.to_owned(), vec![1])).into()
+    PROCESSOR_NAMES.into_iter().chain([super::culprits::NAME]).map(|name| (name.to_owned(), vec![1])).collect()
 }
 
 /// The state that all handlers of a run share.
@@ -79,6 +79,7 @@ pub struct HandlerContext {
     /// The database of the processor with a `Checkpoint`.
     pub database: Database,
     pub(super) quoting: super::quoting::Quoting,
+    pub(super) culprits: super::culprits::Culprits,
     /// The node on which the processor that stops fails at every event.
     pub(super) failing: Arc<Mutex<Option<NodeId>>>,
     /// How the temporary processor is stuck at the end of the run.
@@ -98,6 +99,7 @@ impl HandlerContext {
             seed: rng.derive("handlers").number(),
             database,
             quoting: Default::default(),
+            culprits: Default::default(),
             failing: Arc::default(),
             stuck: Arc::default(),
             highest: Arc::default(),
@@ -113,7 +115,7 @@ impl HandlerContext {
         recorded
             .into_iter()
             .chain([self.quoting.embedded(), super::managers::embedded(1), super::managers::embedded(2)])
-            .chain([super::lifetimes::embedded(), super::requests::embedded()])
+            .chain([super::lifetimes::embedded(), super::requests::embedded(), self.culprits.embedded(node, killed)])
             .chain(exactly_once::processors(self.seed, &self.database))
             .collect()
     }

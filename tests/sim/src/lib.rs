@@ -29,6 +29,7 @@ pub mod sim_cluster;
 pub mod behaviour;
 pub mod client;
 mod compaction;
+mod culprits;
 pub mod fault_injector;
 pub mod handlers;
 pub mod load;

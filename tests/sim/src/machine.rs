@@ -27,7 +27,7 @@ use evener_core::{
 };
 use evener_store::{
     Identity,
-    disk::{DiskImage, FaultyDisk, GarbledSector, Op},
+    disk::{Disk, DiskImage, FaultyDisk, GarbledSector, Op},
 };
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -353,14 +353,14 @@ impl Machine {
         disk.record();
         let (older_backups, questions) = tokio::sync::mpsc::channel(1);
         config.storage.older_backups = (config.journal.chunk_bytes <= PADDED_BYTES_MAX).then_some(older_backups);
-        let starting =
-            Cluster::start(config, Arc::new(disk.clone()), Arc::new(transport), Arc::new(self.clock.clone()));
+        let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+        let starting = Cluster::start(config, shared.clone(), Arc::new(transport), Arc::new(self.clock.clone()));
         let mut settings = Settings::default();
         settings.programs.answer_wait = workers::ANSWER_WAIT;
         let starting = async {
             let cluster = starting.await.map_err(|error| error.to_string())?;
             let embedded = handler_context.embedded(cluster.me(), &killed);
-            let (engine, actors) = self.actors(&cluster, &settings, seed, embedded.clone()).await?;
+            let (engine, actors) = self.actors((&cluster, &shared), &settings, seed, embedded.clone()).await?;
             let reader: Arc<dyn Service> = Arc::new(engine.clone());
             embedded.iter().for_each(|(_, runner)| runner.read_from(&reader));
             Ok::<_, String>((cluster, engine, actors, reader))
@@ -390,7 +390,7 @@ impl Machine {
 
     async fn actors(
         &self,
-        cluster: &Cluster,
+        (cluster, disk): (&Cluster, &Arc<dyn Disk>),
         settings: &Settings,
         seed: u64,
         embedded: Vec<Embedded>,
@@ -402,7 +402,8 @@ impl Machine {
         operating.lag_max = verdicts::LAG_MAX;
         engine.set_operating(&operating);
         engine.answer_members(Handle::current());
-        let services = NodeServices::new(cluster.clone(), clock, Handlers::current(), board, metrics, seed);
+        let services =
+            NodeServices::new(cluster.clone(), clock, Handlers::current(), board, metrics, seed).with_disk(disk);
         Ok((engine, Actors::start(services, embedded, settings.clone()).await?))
     }
 

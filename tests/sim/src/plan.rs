@@ -102,6 +102,16 @@ impl Plan {
         if has_some && SimRng::new(self.seed).derive("large events").once_in(2) { 2 } else { 0 }
     }
 
+    /// Returns the failure of handlers with which the run ends, if any.
+    #[must_use]
+    pub fn culprit(&self) -> Option<FaultKind> {
+        let mut rng = SimRng::new(self.seed).derive("has culprit");
+        match self.scenario {
+            Some(kind) => Some(kind).filter(|kind| FaultKind::OF_HANDLERS.contains(kind)),
+            None => rng.once_in(4).then(|| rng.pick(&FaultKind::OF_HANDLERS)),
+        }
+    }
+
     /// Draws the levels of the founders. The first has the lowest, since no older build could join it.
     fn older_levels(&self, rng: &mut SimRng) -> Vec<FeatureLevel> {
         // The oracles of erasure, retention and the archive need the safeguards, so these features wait for them.
@@ -155,6 +165,7 @@ impl Plan {
     fn of_scenario(case: Case, kind: FaultKind) -> Self {
         let mut rng = SimRng::new(case.seed).derive("scenario");
         let chunk_bytes: Vec<_> = CHUNK_BYTES.into_iter().filter(|bytes| kind.suits(*bytes)).collect();
+        let is_beside_kills = FaultKind::OF_WORKERS.contains(&kind) || FaultKind::OF_HANDLERS.contains(&kind);
         Self {
             seed: case.seed,
             scenario: Some(kind),
@@ -170,7 +181,7 @@ impl Plan {
             liveness: LIVENESS,
             idle: Duration::from_secs(if kind == FaultKind::BarredOwner { 15 } else { 0 }),
             is_busy: false,
-            kinds: vec![if FaultKind::OF_WORKERS.contains(&kind) { FaultKind::Kill } else { kind }],
+            kinds: vec![if is_beside_kills { FaultKind::Kill } else { kind }],
             pause_max: Duration::from_secs(2),
             fault_max: Duration::from_secs(2),
             clients: rng.between(3, 5),

@@ -18,6 +18,7 @@ use super::{
     application::Application,
     client::{self, RunContext, Writer},
     compaction::Clicks,
+    culprits,
     erasures::{self, Erasures},
     fault_injector::FaultInjector,
     fault_kind::FaultKind,
@@ -130,7 +131,7 @@ impl Run {
         self.context.stop.cancel();
         // This ends the long pauses of the clients.
         let _last = self.cluster.load.burst();
-        let Self { plan, cluster, context, .. } = self;
+        let Self { plan, cluster, context, injector, .. } = self;
         let unsettled = Box::pin(Settling { plan, cluster, context }.check(load)).await;
         if !unsettled.is_empty() && cluster.awaits_lost_voter() {
             self.is_beyond_promises = true;
@@ -155,7 +156,11 @@ impl Run {
             cluster.monitor.report(Box::pin(application.check(&members)).await);
         }
         let mut rng = SimRng::new(plan.seed).derive("stuck");
-        if plan.scenario.is_none() && cluster.monitor.violations().is_empty() && rng.once_in(2) {
+        if let Some(kind) = plan.culprit().filter(|_| cluster.monitor.violations().is_empty()) {
+            observer.abort();
+            injector.effective_faults.add(kind, 1);
+            cluster.monitor.report(Box::pin(culprits::run(cluster, context, kind, rng.derive("culprit"))).await);
+        } else if plan.scenario.is_none() && cluster.monitor.violations().is_empty() && rng.once_in(2) {
             verdicts::get_stuck(cluster, rng).await;
         } else if cluster.monitor.violations().is_empty() {
             observer.abort();

@@ -37,6 +37,8 @@ cases! { p1_p2_p3_p4_p5_p7_p9_hold, run_seed:
 
 cases! { p4_p5_hold_in_scenario, run_scenario: short_freeze long_freeze stall upgrade hung_worker }
 
+cases! { p5_p6_the_culprit_is_blamed_in_scenario, run_once: bad_place crashing_event outage }
+
 cases! { p1_p4_p8_hold_in_scenario, run_once:
     failed_sync crash_points torn_footer lost_files shared_rot older_only_voter stale_owner copied_files
 }

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 
 use evener::settings::TABLE;
 use evener_core::{
+    blame::HUNG_AFTER,
     clocks::{CLOCK_OFF_MAX, LOG_AHEAD_MAX},
     health::{BRIDGE_GRACE, Code},
 };
@@ -62,6 +63,22 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
         Code::Hot,
         "operate/runbook.md#lag-grows",
         "One lagging segment has two thirds of the backlog, and at least 100 events.",
+    ),
+    (
+        Code::Outage,
+        "operate/failures.md#an-outage",
+        "Five sequences of a processor have failed, and no call has succeeded for 3 s since.",
+    ),
+    (Code::PlaceFailing, "operate/failures.md#a-place-is-at-fault", "A node or a worker is ejected, or on trial."),
+    (
+        Code::HandlerHung,
+        "operate/failures.md#a-handler-hangs",
+        "An embedded handler that has no deadline has not returned for {HUNG_AFTER}.",
+    ),
+    (
+        Code::EventCrashes,
+        "operate/failures.md#an-event-ends-the-process",
+        "An event has repeatedly ended the process of an embedded handler, and waits for an operator.",
     ),
     (Code::WorkerHung, "operate/scaling.md#workers", "A worker has missed a deadline, and has not answered since."),
     (
@@ -183,8 +200,12 @@ fn row(code: Code) -> [String; 3] {
 }
 
 fn with_values(condition: &str) -> String {
-    let constants =
-        [("BRIDGE_GRACE", BRIDGE_GRACE), ("CLOCK_OFF_MAX", CLOCK_OFF_MAX), ("LOG_AHEAD_MAX", LOG_AHEAD_MAX)];
+    let constants = [
+        ("BRIDGE_GRACE", BRIDGE_GRACE),
+        ("CLOCK_OFF_MAX", CLOCK_OFF_MAX),
+        ("LOG_AHEAD_MAX", LOG_AHEAD_MAX),
+        ("HUNG_AFTER", HUNG_AFTER),
+    ];
     let constants = constants.map(|(name, time)| (name, format!("{} s", time.as_secs())));
     let settings = TABLE.iter().map(|setting| (setting.name, format!("`{}` (`{}`)", setting.name, setting.default)));
     let mut text = condition.to_owned();

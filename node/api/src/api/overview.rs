@@ -74,6 +74,12 @@ pub struct Finding {
     pub last_resort: Option<String>,
     /// The number of its subjects.
     pub count: u64,
+    /// Who is at fault if a handler fails: `event`, `place` (a node or a worker) or `outage`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blame: Option<String>,
+    /// A handler's error, or the key of an event. Only callers that may read the processor's events get it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
 }
 
 /// The cluster at a glance. Its size does not depend on the number of segments.

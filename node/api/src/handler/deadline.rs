@@ -1,18 +1,23 @@
 //! How long an attempt may take, and what the node remembers of one that it has stopped waiting for.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     sync::{
         Arc,
         atomic::{
-            AtomicBool,
+            AtomicBool, AtomicU64,
             Ordering::{Relaxed, SeqCst},
         },
     },
     time::Duration,
 };
 
-use evener_core::command::DEADLINES;
+use evener_core::{
+    blame::{Attempted, PlaceId, Sign},
+    command::DEADLINES,
+    id::Position,
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -158,32 +163,81 @@ impl fmt::Debug for Deadline {
     }
 }
 
-/// The time limit of the deliveries of one run, or of one try of letters. Clones share whether one was abandoned.
+/// The time limit of the deliveries of one run, or of one try of letters. Clones share what the runner has observed.
 #[derive(Clone, Debug, Default)]
 pub struct Timing {
     /// The processor's own deadline.
     pub allowed: Option<Duration>,
     /// What the handler gets.
     pub deadline: Deadline,
-    abandoned: Option<Arc<AtomicBool>>,
+    observed: Option<Arc<Observed>>,
 }
+
+/// What a verdict does not say about a call.
+#[derive(Debug, Default)]
+struct Observed {
+    is_abandoned: AtomicBool,
+    is_lost: AtomicBool,
+    /// The node by default, or [`NOWHERE`].
+    place: AtomicU64,
+    signs: Mutex<BTreeMap<Position, Sign>>,
+    avoided: Option<PlaceId>,
+}
+
+/// The place of events that no worker has taken.
+const NOWHERE: u64 = u64::MAX;
 
 impl Timing {
     /// Creates the limit from the processor's own deadline.
     #[must_use]
     pub fn new(allowed: Option<Duration>) -> Self {
-        Self { allowed, deadline: Deadline::default(), abandoned: Some(Arc::default()) }
+        Self::avoiding(allowed, None)
+    }
+
+    /// Does the same for events that should go to another worker than this one, if there is one.
+    #[must_use]
+    pub fn avoiding(allowed: Option<Duration>, avoided: Option<PlaceId>) -> Self {
+        let observed = Some(Arc::new(Observed { avoided, ..Observed::default() }));
+        Self { allowed, deadline: Deadline::default(), observed }
+    }
+
+    /// Returns the worker that should not get the events.
+    #[must_use]
+    pub fn avoided(&self) -> Option<PlaceId> {
+        self.observed.as_ref()?.avoided
     }
 
     /// Notes that the node no longer waits for a handler that may still run.
     pub fn abandon(&self) {
-        self.abandoned.iter().for_each(|abandoned| abandoned.store(true, Relaxed));
+        self.observed.iter().for_each(|it| it.is_abandoned.store(true, Relaxed));
     }
 
     /// Returns whether a delivery was abandoned.
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
-        self.abandoned.as_ref().is_some_and(|abandoned| abandoned.load(Relaxed))
+        self.observed.as_ref().is_some_and(|it| it.is_abandoned.load(Relaxed))
+    }
+
+    /// Notes that a program has ended, perhaps because of another event than the one that fails.
+    pub fn lose(&self) {
+        self.observed.iter().for_each(|it| it.is_lost.store(true, Relaxed));
+    }
+
+    /// Notes which worker has the events, or that none does.
+    pub fn set_place(&self, place: Option<PlaceId>) {
+        self.observed.iter().for_each(|it| it.place.store(place.map_or(NOWHERE, |place| place.0), Relaxed));
+    }
+
+    /// Notes how an endpoint has answered the event at a position.
+    pub fn set_sign(&self, position: Position, sign: Sign) {
+        self.observed.iter().for_each(|it| _ = it.signs.lock().insert(position, sign));
+    }
+
+    /// Adds what was observed to the circumstances of a call that has ended.
+    pub fn describe(&self, call: &mut Attempted) {
+        let Some(observed) = &self.observed else { return };
+        call.place = Some(PlaceId(observed.place.load(Relaxed))).filter(|place| place.0 != NOWHERE);
+        (call.is_lost, call.signs) = (observed.is_lost.load(Relaxed), std::mem::take(&mut *observed.signs.lock()));
     }
 }
 

@@ -167,9 +167,11 @@ impl FunctionRunner {
         Self { deadline, ..self }
     }
 
-    /// Returns the time for these deliveries, unless it is unlimited or a node watches it already.
+    /// Returns the time for these deliveries, unless it is unlimited or a node watches it already. An operator's deadline
+    /// takes precedence over the program's.
     fn limit(&self, deliveries: &[Delivery]) -> Option<Duration> {
-        self.deadline.filter(|_| deliveries.first().is_some_and(|first| first.timing.deadline.remaining().is_none()))
+        let timing = &deliveries.first()?.timing;
+        timing.allowed.or(self.deadline).filter(|_| timing.deadline.remaining().is_none())
     }
 
     /// Handles events, and cancels the handler at its deadline.

@@ -112,7 +112,11 @@ impl<H: LetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> 
             }
         };
         let processor = SequenceLocks::of_processor(&self.processor);
-        let guard = self.handlers.sequence_locks().lock(processor, sequence.hash()).await;
+        let has_deadline = || self.timing.allowed.or(self.runner.deadline()).is_some();
+        let guard = match self.handlers.sequence_locks().lock_in_time(processor, sequence.hash(), has_deadline).await {
+            Ok(guard) => guard,
+            Err(verdict) => return self.host.accept(&event, replaying, verdict, emitted),
+        };
         self.host.lease_held().await;
         let begun = Instant::now();
         let delivery = (self.deliver)(event.clone(), attempt, replaying, guard);

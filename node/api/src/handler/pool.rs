@@ -141,30 +141,35 @@ impl Handlers {
 impl HandlerTimer {
     /// Handles one event. A panic counts as a failure.
     pub(crate) async fn handle(&self, runner: &Arc<dyn Runner>, delivery: Delivery) -> Verdict {
-        self.begin(&delivery.stored);
+        self.begin(&delivery, false);
         // Released when the handler ends, even if something else still holds the delivery.
         let _guard = delivery.guard.clone();
-        if let Some(spans) = Spans::begin(std::slice::from_ref(&delivery)) {
-            return Box::pin(spans.around(Self::caught(async { runner.run(delivery).await }))).await;
-        }
-        Self::caught(async { runner.run(delivery).await }).await
+        let verdict = match Spans::begin(std::slice::from_ref(&delivery)) {
+            Some(spans) => Box::pin(spans.around(Self::caught(async { runner.run(delivery).await }))).await,
+            None => Self::caught(async { runner.run(delivery).await }).await,
+        };
+        self.end();
+        verdict
     }
 
     /// Handles events together, as [`handle`](Self::handle) does with one.
     pub(crate) async fn handle_batch(&self, runner: &Arc<dyn Runner>, deliveries: Vec<Delivery>) -> Verdict {
-        deliveries.iter().take(1).for_each(|first| self.begin(&first.stored));
+        deliveries.iter().take(1).for_each(|first| self.begin(first, deliveries.len() > 1));
         let _guards: Vec<_> = deliveries.iter().map(|delivery| delivery.guard.clone()).collect();
         let spans = Spans::begin(&deliveries);
         let call = Self::caught(async { runner.run_batch(deliveries).await });
-        if let Some(spans) = spans { Box::pin(spans.around(call)).await } else { call.await }
+        let verdict = if let Some(spans) = spans { Box::pin(spans.around(call)).await } else { call.await };
+        self.end();
+        verdict
     }
 
     /// Handles events one after the other, as [`Runner::run_row`] says.
     pub(crate) async fn handle_row(&self, runner: &Arc<dyn Runner>, deliveries: Vec<Delivery>) -> Row {
-        deliveries.iter().take(1).for_each(|first| self.begin(&first.stored));
+        deliveries.iter().take(1).for_each(|first| self.begin(first, deliveries.len() > 1));
         let _guards: Vec<_> = deliveries.iter().map(|delivery| delivery.guard.clone()).collect();
         let spans = Spans::begin(&deliveries);
         let row = runner.run_row(deliveries).await;
+        self.end();
         if let Some(spans) = spans {
             spans.end(&row.verdicts);
         }

@@ -184,7 +184,12 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
             if self.is_over() || (handled > 0 && !self.continues(now - begun)) {
                 break;
             }
-            let guard = self.locks.lock(self.processor, work.hash).await;
+            let guard = match self.lock(&work).await {
+                Ok(guard) => guard,
+                Err(verdict) => {
+                    return Ran::until(handled, self.host.accept(&work.event, work.replaying, verdict, emitted));
+                }
+            };
             if checked.is_none_or(|checked| now - checked > LEASE_CHECK) {
                 self.host.lease_held().await;
                 now = Instant::now();
@@ -221,6 +226,12 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         let Some(conflicts) = self.checkpoint.take_conflict() else { return false };
         sleep(conflict_wait(conflicts, self.host.random())).await;
         true
+    }
+
+    /// Waits until no event of the same sequence is being handled, or returns the verdict if that takes too long.
+    async fn lock(&self, work: &Work<Arc<LogEvent>>) -> Result<SequenceGuard, Verdict> {
+        let has_deadline = || self.timing.allowed.or(self.runner.deadline()).is_some();
+        self.locks.lock_in_time(self.processor, work.hash, has_deadline).await
     }
 
     fn is_over(&self) -> bool {
@@ -283,10 +294,14 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         work: &Work<Arc<LogEvent>>,
         attempt: u32,
     ) -> (usize, Verdict) {
-        let guard = self.locks.lock(self.processor, work.hash).await;
+        let guard = match self.lock(work).await {
+            Ok(guard) => guard,
+            Err(verdict) => return (nth, verdict),
+        };
         self.host.lease_held().await;
         let (begun, delivery) = (Instant::now(), (self.deliver)(work.event.clone(), attempt, work.replaying, guard));
-        let verdict = stubs::one(&self.host, delivery, |delivery| timer.handle(&self.runner, delivery)).await;
+        let call = |delivery| timer.concurrently(delivery, |delivery| timer.handle(&self.runner, delivery));
+        let verdict = stubs::one(&self.host, delivery, call).await;
         self.host.observe(begun.elapsed());
         (nth, unless_unwanted(&self.host, &work.event, verdict))
     }
@@ -350,7 +365,10 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
     }
 
     async fn handle_row(&self, timer: &HandlerTimer, row: &[Work<Arc<LogEvent>>], attempt: u32) -> Row {
-        let deliveries = self.deliveries(row, attempt).await;
+        let deliveries = match self.deliveries(row, attempt).await {
+            Ok(deliveries) => deliveries,
+            Err(verdict) => return Row { verdicts: vec![verdict], took: Duration::ZERO },
+        };
         let begun = Instant::now();
         let row = stubs::row(&self.host, deliveries, |row| timer.handle_row(&self.runner, row)).await;
         let one_by_one = if self.runner.row_min() > 1 { 1 } else { row.verdicts.len().max(1) };
@@ -423,25 +441,33 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         batch: &[Work<Arc<LogEvent>>],
         attempt: u32,
     ) -> (usize, Verdict) {
-        let deliveries = self.deliveries(batch, attempt).await;
+        let deliveries = match self.deliveries(batch, attempt).await {
+            Ok(deliveries) => deliveries,
+            Err(verdict) => return (1, verdict),
+        };
         let begun = Instant::now();
         let handled = stubs::batch(&self.host, deliveries, |batch| timer.handle_batch(&self.runner, batch)).await;
         self.host.observe(begun.elapsed());
         handled
     }
 
-    /// Waits until no event of these sequences is being handled, and returns the deliveries.
-    async fn deliveries(&self, works: &[Work<Arc<LogEvent>>], attempt: u32) -> Vec<Delivery> {
+    /// Waits until no event of these sequences is being handled, and returns the deliveries. They end before an event
+    /// that waits too long; the error is the verdict on that event if it is the first one.
+    async fn deliveries(&self, works: &[Work<Arc<LogEvent>>], attempt: u32) -> Result<Vec<Delivery>, Verdict> {
         let (mut guards, mut deliveries) = (BTreeMap::new(), Vec::with_capacity(works.len()));
         for work in works {
             let guard = match guards.entry(work.hash) {
                 Entry::Occupied(held) => held.into_mut(),
-                Entry::Vacant(place) => place.insert(self.locks.lock(self.processor, work.hash).await),
+                Entry::Vacant(place) => match self.lock(work).await {
+                    Ok(guard) => place.insert(guard),
+                    Err(verdict) if deliveries.is_empty() => return Err(verdict),
+                    Err(_) => break,
+                },
             };
             deliveries.push((self.deliver)(work.event.clone(), attempt, work.replaying, guard.clone()));
         }
         self.host.lease_held().await;
-        deliveries
+        Ok(deliveries)
     }
 }
 

@@ -11,12 +11,14 @@ use std::{
     time::Duration,
 };
 
-use evener_core::hash;
+use evener_core::{blame::HUNG_AFTER, hash};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, futures::OwnedNotified},
     time::timeout,
 };
+
+use super::Verdict;
 
 /// A longer wait is logged; most cancelled handlers end immediately.
 const LOG_AFTER: Duration = Duration::from_secs(1);
@@ -65,6 +67,24 @@ impl SequenceLocks {
             Box::pin(table.wait(key, released)).await;
         }
         SequenceGuard { held: Some(Arc::new(HeldLock { table: table.clone(), key, sequence })) }
+    }
+
+    /// Does the same, but gives up on a cancelled handler that hangs, so that the event can go to another node. That uses
+    /// an attempt if the processor has a deadline.
+    pub(crate) async fn lock_in_time(
+        &self,
+        processor: u64,
+        sequence: u64,
+        has_deadline: impl FnOnce() -> bool,
+    ) -> Result<SequenceGuard, Verdict> {
+        if let Some(guard) = self.lock_if_free(processor, sequence) {
+            return Ok(guard);
+        }
+        Box::pin(timeout(HUNG_AFTER, self.lock(processor, sequence))).await.map_err(|_| {
+            let cause =
+                "a cancelled call for its sequence still blocks a thread on this node; restart the node to end it";
+            if has_deadline() { Verdict::retry(cause) } else { Verdict::unable(cause) }
+        })
     }
 
     /// Takes the lock, unless that needs a wait.

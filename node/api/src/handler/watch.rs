@@ -1,5 +1,5 @@
 //! Reports handlers that block their thread: an `async fn` that computes or blocks for long delays others and cannot be
-//! interrupted. Waiting at an `.await` does not block the thread.
+//! interrupted. Waiting at an `.await` does not block the thread. Also finds the calls that have run for long.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -7,16 +7,20 @@ use std::{
     future::Future,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use evener_core::{id::SegmentId, time::Timestamp};
+use evener_core::{
+    id::{Epoch, SegmentId},
+    time::Timestamp,
+};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::{sync::Notify, time::Instant};
 
+use super::Delivery;
 use crate::{
     event::LogEvent,
     status::{ActorStatus, StatusBoard},
@@ -37,6 +41,8 @@ struct Inner {
     running: Mutex<RunningHandlers>,
     ended: Mutex<VecDeque<BlockedThread>>,
     some_running: Notify,
+    /// The same for [`HandlerWatch::until_running`].
+    some_calling: Notify,
 }
 
 #[derive(Default)]
@@ -49,13 +55,59 @@ struct RunningHandlers {
 struct RunningHandler {
     processor: Arc<str>,
     segment: SegmentId,
-    /// The event that is being handled.
-    current: Mutex<Option<Arc<LogEvent>>>,
+    /// The latest call.
+    current: Mutex<Option<Begun>>,
+    /// Whether that call is running.
+    is_calling: AtomicBool,
+    /// The calls that run at the same time as others.
+    concurrent: Mutex<Vec<Begun>>,
     /// When the current poll began, or the current event if that was later, in milliseconds since the start plus one; 0
     /// between polls.
     since: AtomicU64,
     /// The `since` of the block that was last logged.
     logged: AtomicU64,
+}
+
+/// A call of a handler.
+#[derive(Clone)]
+struct Begun {
+    event: Arc<LogEvent>,
+    /// In milliseconds since the start.
+    at: u64,
+    epoch: Epoch,
+    allowed: Option<Duration>,
+    is_batch: bool,
+    is_lent: bool,
+}
+
+impl Begun {
+    fn new(delivery: &Delivery, at: u64, is_batch: bool) -> Self {
+        let Delivery { stored, epoch, timing, lent, .. } = delivery;
+        Self { event: stored.clone(), at, epoch: *epoch, allowed: timing.allowed, is_batch, is_lent: *lent }
+    }
+}
+
+/// A call that has not returned for long.
+#[derive(Clone, Debug)]
+pub struct LongCall {
+    /// The processor.
+    pub processor: Arc<str>,
+    /// The segment.
+    pub segment: SegmentId,
+    /// The epoch that the handler has received.
+    pub epoch: Epoch,
+    /// Its event, or the first one of its batch.
+    pub event: Arc<LogEvent>,
+    /// Whether it has several events.
+    pub is_batch: bool,
+    /// Whether its event is lent to this node.
+    pub is_lent: bool,
+    /// The deadline that the log had for it when it began.
+    pub allowed: Option<Duration>,
+    /// For how long it has run.
+    pub elapsed: Duration,
+    /// For how long it has blocked its thread.
+    pub blocked: Duration,
 }
 
 /// A handler that blocks its thread, or did.
@@ -91,6 +143,7 @@ impl Default for HandlerWatch {
             running: Mutex::default(),
             ended: Mutex::default(),
             some_running: Notify::new(),
+            some_calling: Notify::new(),
         }))
     }
 }
@@ -106,6 +159,41 @@ impl HandlerWatch {
         held.sort_by_key(|held| std::cmp::Reverse(held.held_ms));
         held.extend(self.0.ended.lock().iter().rev().cloned());
         held
+    }
+
+    /// Returns the calls that have run for longer than this time, in the order in which their tasks began.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn long_calls(&self, longer_than: Duration) -> Vec<LongCall> {
+        let (now, mut found) = (self.now(), Vec::new());
+        let rows: Vec<Arc<RunningHandler>> = self.0.running.lock().rows.values().cloned().collect();
+        for row in rows {
+            let mut calls = row.concurrent.lock().clone();
+            if calls.is_empty() && row.is_calling.load(Relaxed) {
+                calls.extend(row.current.lock().clone());
+            }
+            let blocked = Duration::from_millis(row.blocked(now).map_or(0, |held| held.held_ms));
+            for Begun { event, at, epoch, allowed, is_batch, is_lent } in calls {
+                let (processor, segment) = (row.processor.clone(), row.segment);
+                let elapsed = Duration::from_millis(now.saturating_sub(at));
+                let call = LongCall { processor, segment, epoch, event, is_batch, is_lent, allowed, elapsed, blocked };
+                found.extend((elapsed >= longer_than).then_some(call));
+            }
+        }
+        found
+    }
+
+    /// Returns whether a task that calls handlers is running.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        !self.0.running.lock().rows.is_empty()
+    }
+
+    /// Waits until such a task has begun since the last wait. Only one caller is woken.
+    #[doc(hidden)]
+    pub async fn until_running(&self) {
+        self.0.some_calling.notified().await;
     }
 
     /// Publishes blocked threads on the status board and logs each once. Never returns; runs on other threads than the
@@ -170,14 +258,15 @@ impl HandlerWatch {
 
     /// Registers a task that calls handlers of this segment.
     pub(crate) fn register(&self, processor: Arc<str>, segment: SegmentId) -> HandlerTimer {
-        let (current, since, logged) = (Mutex::default(), AtomicU64::new(0), AtomicU64::new(0));
-        let row = Arc::new(RunningHandler { processor, segment, current, since, logged });
+        let (current, is_calling, concurrent, since, logged) = Default::default();
+        let row = Arc::new(RunningHandler { processor, segment, current, is_calling, concurrent, since, logged });
         let mut table = self.0.running.lock();
         let number = table.next;
         table.next += 1;
         table.rows.insert(number, row.clone());
         drop(table);
         self.0.some_running.notify_one();
+        self.0.some_calling.notify_one();
         HandlerTimer { watch: self.clone(), row, number }
     }
 
@@ -201,7 +290,7 @@ impl RunningHandler {
         if u128::from(held_ms) <= BLOCKED_MAX.as_millis() {
             return None;
         }
-        let stored = self.current.lock().clone()?;
+        let stored = self.current.lock().clone()?.event;
         Some(BlockedThread {
             processor: self.processor.to_string(),
             segment: self.segment.0,
@@ -221,12 +310,31 @@ pub struct HandlerTimer {
 }
 
 impl HandlerTimer {
-    /// Begins with the next event.
-    pub(crate) fn begin(&self, stored: &Arc<LogEvent>) {
+    /// Begins the call of this event, or of the batch that begins with it.
+    pub(crate) fn begin(&self, first: &Delivery, is_batch: bool) {
         let now = self.watch.now();
         self.end_block(now);
-        *self.row.current.lock() = Some(stored.clone());
+        *self.row.current.lock() = Some(Begun::new(first, now, is_batch));
+        self.row.is_calling.store(true, Relaxed);
         self.row.since.store(now + 1, Relaxed);
+    }
+
+    /// Ends the latest call.
+    pub(crate) fn end(&self) {
+        self.row.is_calling.store(false, Relaxed);
+    }
+
+    /// Runs the call of an event while others of the same task run.
+    pub(crate) async fn concurrently<F: Future>(
+        &self,
+        delivery: Delivery,
+        call: impl FnOnce(Delivery) -> F,
+    ) -> F::Output {
+        let position = delivery.stored.position;
+        self.row.concurrent.lock().push(Begun::new(&delivery, self.watch.now(), false));
+        let output = call(delivery).await;
+        self.row.concurrent.lock().retain(|begun| begun.event.position != position);
+        output
     }
 
     /// Returns a future that measures the polls of `task`, which calls the handlers.

@@ -147,7 +147,7 @@ pub(super) enum Command {
     },
     /// Unpin a segment from its node, so that the cluster may move it again
     Unpin(OfSegment),
-    /// Skip the event that stalls a segment (see `create --on-error stop`)
+    /// Skip the event that stalls a segment (see `create --on-error stop`), or whose handler hangs
     ///
     /// The event counts as skipped and is not handled again. A running attempt is cancelled.
     SkipEvent {

@@ -81,9 +81,11 @@ pub(super) struct State {
     machine: Coordinator,
     arguments: Arguments,
     workers: BTreeMap<WorkerId, ActorRef<worker::Input<Arc<LogEvent>>>>,
-    /// The processor's last change that was seen, the session, whether the node was stopping, and whether the
-    /// processor had workers: the first one ends the back-offs.
+    /// The processor's last change that was seen, the session, whether the node was stopping or waited after a
+    /// crash, and whether the processor had workers: the first one ends the back-offs.
     seen: Option<(LogIndex, SessionId, bool, bool)>,
+    /// The entry of the last repeated crash, and until when no handler is called after it.
+    crash_wait: Option<(LogIndex, Moment)>,
     owners: KnownOwners,
     definition: Option<Arc<Definition>>,
     subscription: Subscription,
@@ -130,6 +132,7 @@ impl Actor for CoordinatorActor {
             arguments,
             workers: BTreeMap::new(),
             seen: None,
+            crash_wait: None,
             owners: KnownOwners::default(),
             definition: None,
             subscription,
@@ -217,7 +220,7 @@ impl State {
         let services = self.arguments.services.clone();
         let (node, id) = (services.me(), self.arguments.id);
         self.subscription.mark_seen();
-        let stopping = *services.stopping.borrow();
+        let (stopping, clocks) = (*services.stopping.borrow(), (services.now(), services.log_time()));
         let session = *services.session().borrow();
         let Some(session) = session else {
             if self.seen.take().is_some() {
@@ -225,10 +228,17 @@ impl State {
             }
             return;
         };
-        let (seen, owners) = (self.seen, &mut self.owners);
+        let (seen, owners, crash_wait) = (self.seen, &mut self.owners, &mut self.crash_wait);
         let (table, lost, head, usage) = services.look(|state, index| {
             let Some(processor) = state.processors.get(&id) else { return (None, Vec::new(), Position(0), None) };
-            let now = (processor.changed, session, stopping, state.workers(id).next().is_some());
+            if let Some((crash, wait)) = state.troubles.get(&id).and_then(|it| it.suspects.wait(clocks.1))
+                && crash_wait.is_none_or(|(known, _)| known != crash)
+            {
+                *crash_wait = Some((crash, clocks.0.after(wait)));
+                me.send_after(wait, || CoordinatorMessage::Input(Input::Woken));
+            }
+            let is_held = stopping || crash_wait.is_some_and(|(_, until)| clocks.0 < until);
+            let now = (processor.changed, session, is_held, state.workers(id).next().is_some());
             // Draining a node changes the claims without changing a processor, and so does progress the parts of its
             // nodes in a limited rate.
             let draining = state.sessions.get(&node).is_some_and(|session| session.draining);
@@ -251,7 +261,7 @@ impl State {
                 self.step(me, Input::SessionLost).await;
             }
             self.seen = Some(now);
-            table.paused |= stopping;
+            table.paused |= now.2;
             if self.definition.as_deref() != Some(&table.definition) {
                 self.definition = Some(Arc::new(table.definition.clone()));
                 self.subscription.select(&services, id, &table.definition);

@@ -64,6 +64,8 @@ pub(super) struct HandlingNode {
     pub own_streams: Option<Arc<OwnStreams>>,
     /// The event whose emissions the log must have before a handler is called.
     pub awaited: Option<unstored::Cause>,
+    /// The last letter that a try may reach.
+    pub last_letter: Position,
 }
 
 impl Host for HandlingNode {
@@ -150,7 +152,8 @@ impl LetterHost for HandlingNode {
     fn next_letter(&self, right: Right, sequence: &SequenceKey, position: Position) -> Option<NextLetter> {
         self.services.look(|state, _| {
             let processor = state.processors.get(&self.processor_id)?;
-            NextLetter::after(processor, self.services.me(), right, sequence, position)
+            let next = NextLetter::after(processor, self.services.me(), right, sequence, position);
+            next.filter(|next| next.position <= self.last_letter)
         })
     }
 }

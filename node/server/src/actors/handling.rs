@@ -1,9 +1,12 @@
 //! A worker's state machine with its calls of the handler and its log lines: all that is the same in a cluster and with
 //! a PostgreSQL store.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use evener_api::internal::{
@@ -11,17 +14,19 @@ use evener_api::internal::{
     SequenceLocks, Timing,
 };
 use evener_core::{
+    blame::Attempted,
     command::Right,
     coordinator::ProcessorView,
-    id::Generation,
+    id::{Generation, Position},
     letter::SequenceKey,
     sequence::Sequencing,
     time::Moment,
     worker::{Effect, FaultKind, Input, Settings, Work, Worker},
 };
+use futures::future::{BoxFuture, OptionFuture};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{failures::Failures, skips::Skips};
+use super::{evidence::SharedEvidence, failures::Failures, skips::Skips};
 use crate::{
     event::LogEvent,
     handler::{Delivery, Handlers, Runner},
@@ -46,6 +51,20 @@ pub struct Handling {
     row_length: Arc<AtomicUsize>,
     skips: Skips,
     failures: Failures,
+    evidence: Arc<SharedEvidence>,
+    /// The run, under `None`, and the tries whose results are to be weighed.
+    calls: BTreeMap<Option<SequenceKey>, (Timing, Attempted)>,
+    /// The time of the latest input.
+    now: Moment,
+}
+
+/// What a run or a try has to wait for before its handler is called. By default nothing.
+#[derive(Default)]
+pub struct Admission {
+    /// Its result is held until the handler has returned.
+    pub wait: Option<BoxFuture<'static, Box<dyn Send>>>,
+    /// Whether no other suspect is in flight then.
+    pub is_alone: bool,
 }
 
 /// The latest reset of a processor. A reset starts all workers again.
@@ -70,6 +89,7 @@ impl Handling {
         reset: LatestReset,
         handlers: Handlers,
         checkpoint: Arc<SegmentCheckpoint>,
+        evidence: Arc<SharedEvidence>,
     ) -> Self {
         Self {
             machine: Worker::new(settings, sequencing),
@@ -85,11 +105,24 @@ impl Handling {
             row_length: Arc::new(usize::from(settings.stalled.is_some()).into()),
             skips: Skips::default(),
             failures: Failures::new(&settings),
+            evidence,
+            calls: BTreeMap::new(),
+            now: Moment(0),
         }
     }
 
     /// Takes one input, records its reports in the checkpoint and for the log, and returns all its effects.
-    pub fn step(&mut self, now: Moment, input: Input<Arc<LogEvent>>) -> Vec<Effect<Arc<LogEvent>>> {
+    pub fn step(&mut self, now: Moment, mut input: Input<Arc<LogEvent>>) -> Vec<Effect<Arc<LogEvent>>> {
+        self.now = now;
+        let call = match input.result() {
+            Input::Ran { .. } => self.calls.remove(&None),
+            Input::Tried { sequence, .. } => self.calls.remove(&Some(sequence.clone())),
+            _ => None,
+        };
+        if let Some((timing, mut call)) = call {
+            timing.describe(&mut call);
+            self.evidence.weigh(now, &self.machine, &call, &mut input);
+        }
         if let Input::Ran { fault: Some(fault), .. } | Input::Tried { fault: Some(fault), .. } = input.result()
             && fault.kind == FaultKind::Skip
         {
@@ -125,11 +158,14 @@ impl Handling {
         (runner, host): (Arc<dyn Runner>, impl Host),
         works: Vec<Work<Arc<LogEvent>>>,
         attempt: u32,
+        admission: Admission,
         answer: impl FnOnce(Input<Arc<LogEvent>>) + Send + 'static,
     ) {
         self.stop = Arc::default();
         let (segment, epoch) = self.settings.claim.unwrap_or_default();
-        let timing = Timing::new(host.deadline());
+        // Only an event that has blocked the segment is alone in its run.
+        let repeated = if let [only] = &works[..] { Some((only.hash, only.position)) } else { None };
+        let timing = self.begin_call(None, repeated, &host, &admission);
         let deliver = self.delivery(&host, Right::Claim(segment, epoch), self.settings.mask, None, timing.clone());
         let run = Run {
             host,
@@ -144,8 +180,9 @@ impl Handling {
             timing,
         };
         self.run = Some(self.handlers.spawn(self.processor.clone(), segment, |timer| async move {
-            let mut emitted = Vec::new();
+            let (admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
             let Ran { handled, fault, later } = run.handle(&timer, works, attempt, &mut emitted).await;
+            drop(admitted);
             answer(marked(Input::Ran { handled, fault, later, emitted }, &run.timing, &run.host));
         }));
     }
@@ -165,23 +202,38 @@ impl Handling {
 
     /// Tries letters of a sequence, and returns one input for all of them.
     pub fn try_letters<H: LetterHost>(
-        &self,
+        &mut self,
         (runner, host): (Arc<dyn Runner>, H),
-        right: Right,
-        mask: u32,
+        (right, mask): (Right, u32),
         checkpoint: Arc<SegmentCheckpoint>,
         sequence: SequenceKey,
         first: NextLetter,
+        admission: Admission,
     ) -> impl Future<Output = Input<Arc<LogEvent>>> + Send + use<H> {
         let (handlers, processor) = (self.handlers.clone(), self.processor.clone());
-        let timing = Timing::new(host.deadline());
+        let timing = self.begin_call(Some(&sequence), Some((sequence.hash(), first.position)), &host, &admission);
         let deliver = self.delivery(&host, right, mask, Some(checkpoint), timing.clone());
         let letters = Letters { host, handlers, runner, processor, right, timing, deliver };
         async move {
-            let mut emitted = Vec::new();
+            let (_admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
             let (positions, fault) = letters.handle(&sequence, first, &mut emitted).await;
             marked(Input::Tried { sequence, positions, fault, emitted }, &letters.timing, &letters.host)
         }
+    }
+
+    /// Records that a run begins, or a try of a sequence. `repeated` is its first event, if that may have failed before.
+    fn begin_call(
+        &mut self,
+        sequence: Option<&SequenceKey>,
+        repeated: Option<(u64, Position)>,
+        host: &impl Host,
+        admission: &Admission,
+    ) -> Timing {
+        let avoided = repeated.and_then(|(hash, position)| self.evidence.lock().avoided(hash, position));
+        let timing = Timing::avoiding(host.deadline(), avoided);
+        let call = Attempted { began: self.now, is_alone: admission.is_alone, ..Attempted::default() };
+        self.calls.insert(sequence.cloned(), (timing.clone(), call));
+        timing
     }
 
     /// Returns the segment for log lines; the worker of lent letters has none.

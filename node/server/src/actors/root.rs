@@ -71,6 +71,7 @@ impl Actor for Root {
         let managers =
             arguments.runners.embedded.iter().map(|(name, it)| (name.clone(), it.has_own_streams())).collect();
         tasks.spawn(super::announcer::run(services.clone(), arguments.runners.settings.remote.clone(), managers));
+        tasks.spawn(super::troubles::run(services.clone(), arguments.runners.clone()));
         tasks.spawn(watch_state(services, me.clone()));
         let mut state = State {
             arguments,

@@ -1,6 +1,11 @@
 //! The services that a node's actors use: the cluster, handler threads, the status board, clocks and random numbers.
 
-use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+    time::Duration,
+};
 
 use evener_api::internal::SegmentCheckpoint;
 use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock};
@@ -16,17 +21,18 @@ use evener_core::{
 use evener_store::{
     EventReader,
     archive::{DOWNLOADS_MAX, Unavailable},
+    disk::Disk,
     events::{Block, ReadError},
 };
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::{Notify, Semaphore, watch},
     time::{Instant, timeout},
 };
 use uuid::{Builder, Uuid};
 
-use super::tick::Slots;
+use super::{evidence::SharedEvidence, notes::Notes, precautions::Turn, tick::Slots};
 use crate::{event::LogEvent, handler::Handlers, metrics::Metrics, settings::OperatingSettings, status::StatusBoard};
 
 /// How often a node whose session ended looks whether a late answer extended it.
@@ -54,6 +60,14 @@ pub struct NodeServices {
     rng: Mutex<SmallRng>,
     /// What process managers wait for. It outlasts a worker that is started again under the same claim.
     pub(super) unstored: Mutex<Unstored>,
+    /// What the calls of each processor have shown. It outlasts the processor's actors.
+    evidence: Mutex<BTreeMap<ProcessorId, Arc<SharedEvidence>>>,
+    turns: Mutex<BTreeMap<ProcessorId, Arc<Turn>>>,
+    /// Notified when this node may have come to other conclusions about failures.
+    pub(super) concluded: Arc<Notify>,
+    pub(super) notes: Arc<Notes>,
+    /// Set once the log knows the notes of the previous process. No handler is called before.
+    pub(super) is_crash_known: watch::Sender<bool>,
 }
 
 impl NodeServices {
@@ -80,7 +94,40 @@ impl NodeServices {
             started: Instant::now(),
             rng: Mutex::new(SmallRng::seed_from_u64(seed)),
             unstored: Mutex::default(),
+            evidence: Mutex::default(),
+            turns: Mutex::default(),
+            concluded: Arc::default(),
+            notes: Arc::default(),
+            is_crash_known: watch::Sender::new(false),
         }
+    }
+
+    /// Sets the disk on which calls are noted after a crash.
+    #[must_use]
+    pub fn with_disk(self, disk: &Arc<dyn Disk>) -> Self {
+        Self { notes: Arc::new(Notes::new(disk)), ..self }
+    }
+
+    /// Returns the evidence about the failures of a processor.
+    pub(super) fn evidence(&self, id: ProcessorId) -> Arc<SharedEvidence> {
+        let new = || Arc::new(SharedEvidence::new(self.concluded.clone()));
+        self.evidence.lock().entry(id).or_insert_with(new).clone()
+    }
+
+    /// Returns the turn of this node at the workers of a processor.
+    pub(super) fn turn(&self, id: ProcessorId) -> Arc<Turn> {
+        self.turns.lock().entry(id).or_default().clone()
+    }
+
+    /// Does the same, unless no call has wanted it yet.
+    pub(super) fn turn_if_used(&self, id: ProcessorId) -> Option<Arc<Turn>> {
+        self.turns.lock().get(&id).cloned()
+    }
+
+    /// Forgets the evidence and the turns of processors that no longer exist.
+    pub(super) fn retain_evidence(&self, exists: impl Fn(&ProcessorId) -> bool) {
+        self.evidence.lock().retain(|id, _| exists(id));
+        self.turns.lock().retain(|id, _| exists(id));
     }
 
     /// Sets the interval between reports of routine progress.

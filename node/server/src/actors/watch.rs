@@ -64,6 +64,7 @@ pub(super) async fn watch_log<M: ractor::Message>(
     me: ActorRef<M>,
     look: fn(OwnedSemaphorePermit) -> M,
 ) {
+    let _ = services.is_crash_known.subscribe().wait_for(|is_known| *is_known).await;
     let (mut session, mut stopping) = (services.session(), services.stopping.subscribe());
     let (mut awaited, credit) = (services.cluster().awaited(), Arc::new(Semaphore::new(1)));
     while let Ok(permit) = credit.clone().acquire_owned().await

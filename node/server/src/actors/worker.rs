@@ -10,12 +10,13 @@ use evener_api::internal::{MissingComponent, NextLetter, SegmentCheckpoint};
 use evener_core::{
     command::Right,
     coordinator::{self, WorkerId},
-    id::{ComponentId, ContextId, Epoch, ProcessorId, SegmentId},
+    id::{ComponentId, ContextId, Epoch, Position, ProcessorId, SegmentId},
     letter::SequenceKey,
+    processor::Processor,
     segment::Segment,
     sequence::Sequencing,
     time::Moment,
-    worker::{Effect, FLOODED, Input, Settings},
+    worker::{Effect, FLOODED, Input, Settings, Work},
 };
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -29,6 +30,7 @@ use super::{
     emitter::HandlingNode,
     failures,
     handling::{Handling, LatestReset},
+    precautions::{self, FIRST_NOTED_MAX, Next, Plan},
     reading,
     status_row::StatusRow,
     timer::Timer,
@@ -83,6 +85,8 @@ pub(super) struct State {
     row: StatusRow,
     /// The events that have failed in the current run.
     failed: Arc<Mutex<Vec<LogEvent>>>,
+    /// The most events of the next run, if it is noted.
+    noted_max: usize,
     /// Ends the wait at a failed event once that is erased.
     erasure_watch: Option<AbortOnDropHandle<()>>,
 }
@@ -98,7 +102,8 @@ impl Actor for WorkerActor {
         let row = StatusRow::new(&services.board, &arguments.name, "worker", Some(processor), services.wall());
         let (segment, epoch) = settings.claim.unwrap_or_default();
         let (handlers, checkpoint) = (services.handlers.clone(), arguments.checkpoint(segment, settings.mask, epoch));
-        let handling = Handling::new(processor.clone(), sequencing, *settings, reset.clone(), handlers, checkpoint);
+        let (reset, evidence) = (reset.clone(), services.evidence(arguments.processor_id));
+        let handling = Handling::new(processor.clone(), sequencing, *settings, reset, handlers, checkpoint, evidence);
         let mut tasks = JoinSet::new();
         if let Some(mut available) = arguments.runner.available() {
             let runner = arguments.runner.clone();
@@ -121,6 +126,7 @@ impl Actor for WorkerActor {
             log_at: None,
             row,
             failed: Arc::default(),
+            noted_max: FIRST_NOTED_MAX,
             erasure_watch: None,
         })
     }
@@ -160,26 +166,10 @@ impl State {
         let me = me.clone();
         let answer = move |input| drop(me.cast(input));
         match effect {
-            Effect::Run { mut works, attempt } => {
-                let (component, _) = self.arguments.sequencing.component_of(self.arguments.settings.segment());
-                let (runner, mut host) = self.host(component, None);
-                self.failed.lock().clear();
-                host.failed = Some(self.failed.clone());
-                let record = host.order_run(self.arguments.settings.claim.unwrap_or_default(), &mut works);
-                self.handling.run((runner, host), works, attempt, move |ran| {
-                    record.into_iter().for_each(|record| record(&ran));
-                    answer(ran);
-                });
-            }
+            Effect::Run { works, attempt } => self.run(works, attempt, answer),
             Effect::StopRun => self.handling.stop_run(),
             Effect::Try { sequence, position, attempt, right, mask, replaying } => {
-                if self.arguments.id.segment.is_none() {
-                    self.lent.insert(right.claim().0);
-                }
-                let checkpoint = self.checkpoint_of_letters(&sequence, right, mask);
-                let host = self.host(sequence.component, Some(&sequence.name));
-                let first = NextLetter { position, attempt, replaying };
-                self.tasks.spawn(self.handling.try_letters(host, right, mask, checkpoint, sequence, first).map(answer));
+                self.try_letters(sequence, NextLetter { position, attempt, replaying }, (right, mask), answer);
             }
             Effect::List { sequence, from, last } => {
                 // The next one asks the database about the letters that are found.
@@ -199,6 +189,68 @@ impl State {
             }
             Effect::WakeAt(at) => self.timer.wake_at(self.arguments.services.now(), at, move || answer(Input::Woken)),
         }
+    }
+
+    fn run(
+        &mut self,
+        mut works: Vec<Work<Arc<LogEvent>>>,
+        attempt: u32,
+        answer: impl FnOnce(Input<Arc<LogEvent>>) + Send + 'static,
+    ) {
+        let Arguments { services, processor_id, settings, sequencing, .. } = &self.arguments;
+        self.failed.lock().clear();
+        let next = Next {
+            first: (works[0].position, attempt),
+            part: settings.segment(),
+            events: &|_| works.iter().map(|work| (work.hash, work.position)).collect(),
+            noted_max: std::mem::replace(&mut self.noted_max, usize::MAX),
+            is_try: false,
+        };
+        let (count, admission) = match precautions::plan(services, *processor_id, &next) {
+            Plan::Call(count, _, admission) => (count, admission),
+            Plan::Refuse(fault) => {
+                return answer(Input::Ran { handled: 0, fault: Some(fault), later: Vec::new(), emitted: Vec::new() });
+            }
+        };
+        works.truncate(count);
+        let (runner, mut host) = self.host(sequencing.component_of(settings.segment()).0, None);
+        host.failed = Some(self.failed.clone());
+        let record = host.order_run(settings.claim.unwrap_or_default(), &mut works);
+        self.handling.run((runner, host), works, attempt, admission, move |ran| {
+            record.into_iter().for_each(|record| record(&ran));
+            answer(ran);
+        });
+    }
+
+    fn try_letters(
+        &mut self,
+        sequence: SequenceKey,
+        first: NextLetter,
+        (right, mask): (Right, u32),
+        answer: impl FnOnce(Input<Arc<LogEvent>>) + Send + 'static,
+    ) {
+        let next = Next {
+            first: (first.position, first.attempt),
+            part: Segment::of_hash(sequence.hash()),
+            events: &|processor: &Processor| precautions::letters(processor, &sequence, first.position),
+            noted_max: usize::MAX,
+            is_try: true,
+        };
+        let (last, admission) = match precautions::plan(&self.arguments.services, self.arguments.processor_id, &next) {
+            Plan::Call(_, last, admission) => (last, admission),
+            Plan::Refuse(fault) => {
+                let (positions, fault) = (vec![first.position], Some(fault));
+                return answer(Input::Tried { sequence, positions, fault, emitted: Vec::new() });
+            }
+        };
+        if self.arguments.id.segment.is_none() {
+            self.lent.insert(right.claim().0);
+        }
+        let checkpoint = self.checkpoint_of_letters(&sequence, right, mask);
+        let (runner, host) = self.host(sequence.component, Some(&sequence.name));
+        let host = (runner, HandlingNode { last_letter: last, ..host });
+        let tried = self.handling.try_letters(host, (right, mask), checkpoint, sequence, first, admission);
+        self.tasks.spawn(tried.map(answer));
     }
 
     /// Logs failures, and schedules a wake-up for combined lines.
@@ -267,6 +319,7 @@ impl State {
             timers: evener_api::internal::TimerSink::open(),
             own_streams: None,
             awaited: None,
+            last_letter: Position(u64::MAX),
         };
         host.name_own_streams(policy, sequence);
         (host.runner.clone(), host)

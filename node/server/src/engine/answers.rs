@@ -67,7 +67,11 @@ impl Engine {
             let processors = state.processors.values();
             let mut meant =
                 processors.filter(|processor| of.is_none_or(|name| state.id_of(name) == Some(processor.id)));
-            meant.any(|processor| processor.segments.values().any(|share| share.claim.owner == Some(node)))
+            meant.any(|processor| {
+                // An ejected node owns nothing, and knows why.
+                state.troubles.get(&processor.id).is_some_and(|troubles| troubles.nodes.contains_key(&node))
+                    || processor.segments.values().any(|share| share.claim.owner == Some(node))
+            })
         });
         let reported = reported.await;
         let wanted = node_status::segments_wanted(&self.cluster().state(), self.board());
@@ -77,6 +81,11 @@ impl Engine {
         };
         let blockers = reported.values().flat_map(|report| report.blockers()).chain(self.board().blockers()).collect();
         let mut of = OfProcessors { blockers, ..OfProcessors::default() };
+        let details =
+            reported.values().filter_map(|it| Some((&it.status.node, it.details.as_ref()?.suspicions.clone())));
+        for (node, suspicions) in details.chain([(&here.0, self.board().suspicions())]) {
+            of.suspicions.extend(suspicions.into_iter().map(|suspicion| (node.clone(), suspicion)));
+        }
         for (node, standstills, wanted) in reported.values().map(AsRef::as_ref).map(there).chain([here]) {
             of.standstills.extend(standstills);
             of.segments_wanted.extend(wanted.into_iter().map(|wanted| (node.clone(), wanted)));

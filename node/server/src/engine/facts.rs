@@ -4,17 +4,19 @@ use std::time::Duration;
 
 use evener_api::internal::Blocker;
 use evener_core::{
+    blame::Blame,
     checkpoint::ClaimError,
     claim::BarCause,
     health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
     id::{FeatureLevel, Position, SegmentId},
     letter::SetAside,
-    processor::{Handler, OnError},
+    processor::{Handler, OnError, Share},
     time::Timestamp,
     version::Role,
 };
 
 use super::{
+    conclusions,
     local::{Engine, OfProcessors},
     node_status::why_unassignable,
     peers::Report,
@@ -60,10 +62,16 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     let lacks_worker = known.definition.handler == Handler::Remote
         && state.level >= FeatureLevel::WORKERS
         && state.workers(known.id).next().is_none();
-    // The log does not say whether an event or its handler is at fault, and skipping is bad advice in an outage.
-    let stalls: Vec<_> = known.segments.values().filter(|share| share.stalled.is_some()).collect();
-    let blames_event = known.definition.on_error == OnError::Stop
-        && matches!(stalls[..], [only] if only.claim.bars.iter().all(|bar| bar.cause != BarCause::Unable));
+    let facts = ProcessorFacts { conclusions: conclusions::of(state, known, &reported.suspicions), ..facts };
+    // A stall uses no attempt if the handler could not be called, and skipping its event would be bad advice.
+    let has_failed = |share: &Share| {
+        known.definition.on_error == OnError::Stop
+            && share.stalled.as_ref().is_some_and(|stall| stall.failure.attempt > 0)
+            && share.claim.bars.iter().all(|bar| bar.cause != BarCause::Unable)
+    };
+    let stalls = known.segments.values().filter(|share| share.stalled.is_some()).count();
+    let blames_events = Blame::of_stalls(stalls, known.segments.len(), facts.is_outage()) == Blame::Event;
+    let blames_event = |id| blames_events && known.segments.get(&SegmentId(id)).is_some_and(has_failed);
     let is_replay_stuck = shown.replay.as_ref().is_some_and(|replay| replay.events_per_second == Some(0.0));
     // An event has not waited for this processor since before it was created or reset.
     let running = now.since(known.replay.as_ref().map_or(known.created, |replay| replay.started));
@@ -94,7 +102,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
             ("stalled", _) if is_tagged || blocker == Some(&Blocker::TokenBeyondHead) => Wait::Reset,
             ("running" | "replaying", _) if blocker == Some(&Blocker::Locks) && known.rate.is_none() => Wait::Locks,
             ("stalled", None) if blocker == Some(&Blocker::Limit) => Wait::Room,
-            ("stalled", Some(position)) if blames_event => Wait::Event(position),
+            ("stalled", Some(position)) if blames_event(segment.id) => Wait::Event(position),
             ("stalled", _) => Wait::Callable,
             ("running", _) if known.role == Role::Present => Wait::Handler,
             ("preparing", _) => Wait::Hook,

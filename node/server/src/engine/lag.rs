@@ -272,6 +272,13 @@ fn segment(
             }
         });
     }
+    let mut hung = state.troubles.get(&processor.id).into_iter().flat_map(|troubles| troubles.hung());
+    if let Some((node, call)) = hung.find(|(_, call)| call.segment == share.segment.name() && share.stalled.is_none()) {
+        segment.waits_with = (!call.is_batch).then_some(call.position.0);
+        let (position, node) = (call.position, state.name_of(node));
+        segment.reason =
+            Some(format!("the handler on node {node} has not returned from the event at position {position}"));
+    }
     if processor.role.is_released() && share.claim.owner.is_none() {
         segment.state = "replaced".to_owned();
         return segment;

@@ -93,6 +93,8 @@ pub(super) struct OfProcessors {
     pub(super) standstills: Vec<Standstill>,
     /// What blocks them, by the epochs of their claims.
     pub(super) blockers: BTreeMap<u64, Blocker>,
+    /// What the nodes suspect about failures, each with the name of its node.
+    pub(super) suspicions: Vec<(String, evener_api::internal::Suspicion)>,
     /// Nodes by name, and the processors for which their programs request another number of segments.
     pub(super) segments_wanted: Vec<(String, SegmentsWanted)>,
 }

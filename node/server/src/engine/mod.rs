@@ -19,6 +19,7 @@ mod busiest;
 mod caller;
 
 mod change;
+mod conclusions;
 mod database;
 mod drop_stubs;
 pub(crate) mod erasures;

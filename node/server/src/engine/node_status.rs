@@ -92,6 +92,7 @@ pub(super) fn report(engine: &Engine) -> Report {
         gateway: engine.gateway().report(),
         actors: Literal::<NodeActors> { node: status.node.clone(), actors: Some(actors), omitted }.build(),
         blockers: Some(engine.board().blockers()),
+        suspicions: engine.board().suspicions(),
         settings: monitor.values.clone(),
     };
     Report { status, details: Some(details) }

@@ -189,14 +189,8 @@ async fn retaining(engine: &Engine) -> (Vec<String>, Vec<(String, Hold)>) {
 pub(super) fn while_starting() -> Health {
     let message = "This node is still starting, and its log says what it waits for. Start the voters that are down. \
                    Only as a last resort, if a majority is lost for good, see `evener restore --help`.";
-    let (code, subjects) = (Code::NoLeader, vec!["cluster".into()]);
-    let finding = health::Finding {
-        code,
-        subjects,
-        message: message.into(),
-        remedy: "evener wait ready".into(),
-        last_resort: None,
-    };
+    let code = Code::NoLeader;
+    let finding = health::Finding::new(code, "cluster", message, "evener wait ready");
     shown(Assessment { verdict: code.severity(), summary: "This node is starting.".into(), findings: vec![finding] })
 }
 
@@ -210,6 +204,8 @@ fn shown(Assessment { verdict, summary, findings }: Assessment) -> Health {
             message: it.message,
             remedy: it.remedy,
             last_resort: it.last_resort,
+            blame: it.blame.map(|blame| blame.name().into()),
+            detail: it.detail,
         }
         .build()
     };

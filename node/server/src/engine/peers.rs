@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use evener_api::internal::Blocker;
+use evener_api::internal::{Blocker, Suspicion};
 use evener_cluster::{Cluster, status::STATUS_BYTES_MAX};
 use evener_core::{
     checkpoint::ClaimError,
@@ -70,6 +70,7 @@ pub(crate) struct Details {
     pub gateway: GatewayReport,
     pub actors: NodeActors,
     pub blockers: Option<Vec<(u64, Blocker)>>,
+    pub suspicions: Vec<Suspicion>,
     pub settings: BTreeMap<String, String>,
 }
 

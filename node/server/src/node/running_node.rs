@@ -154,6 +154,7 @@ async fn assemble(
         crate::log::warn!(node = settings.name, processor = differs.processor, "{}", differs.text());
     }
     let services = NodeServices::new(cluster.clone(), environment.clock, handlers, board, metrics, environment.seed)
+        .with_disk(&environment.disk)
         .with_progress_wait(operating.progress_wait);
     let notice = environment::actors(&settings, remote);
     let embedded = embedded.into_iter().map(|(request, runner)| (request.definition, runner)).collect();

@@ -29,7 +29,7 @@
 //!
 //! With `concurrency`, a program gets up to that many events of different sequences at once, and answers them in any
 //! order, each within its deadline. If it breaks the contract, the attempt has failed at each event that it had read
-//! and not answered.
+//! and not answered. If there were several, that is not their last attempt: each is retried by a program of its own.
 //!
 //! If a program does so without having read the event, the event is not the cause. If the program has answered before,
 //! a fresh one is started immediately. If a fresh program does so, it is not installed on this node or lacks something

@@ -3,7 +3,7 @@
 //!
 //! A program has at most as many unanswered events as its credits, and one of each segment unless it offers to handle
 //! several at the same time, or to keep them in order. If it is disconnected, its unanswered events have failed, since
-//! one of them may be the cause; and so has an event whose deadline passes. Its handler may still run in both cases, so
+//! one of them may be the cause, which [`evener_core::blame`] finds; and so has an event whose deadline passes. Its handler may still run in both cases, so
 //! the attempt is abandoned, and the next one has a higher epoch. Segments go to the nodes that have programs: see
 //! `placement`.
 //!
@@ -16,6 +16,7 @@ mod checkpoint;
 mod hook;
 mod names;
 mod placement;
+mod places;
 mod program;
 mod task;
 
@@ -143,7 +144,7 @@ struct Remote {
 
 impl Remote {
     async fn run(&self, delivery: Delivery, component: Arc<str>) -> Verdict {
-        let program = match self.connected(Needed::OfSegment(delivery.segment), &[]).await {
+        let program = match self.taker(Needed::OfSegment(delivery.segment), &[], Some(&delivery.timing)).await {
             Ok(program) => program,
             Err(no_answer) => return verdict(Err(no_answer)),
         };
@@ -161,7 +162,7 @@ impl Remote {
     async fn run_row(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Row {
         let timing = deliveries[0].timing.clone();
         let handle = |delivery| Task::Handle(delivery, component.clone(), None, 0);
-        let waiting = match self.give(deliveries.into_iter().map(handle).collect(), Vec::new()).await {
+        let waiting = match self.give(deliveries.into_iter().map(handle).collect(), Vec::new(), Some(&timing)).await {
             Ok(waiting) => waiting,
             Err(no_answer) => {
                 return Row { verdicts: vec![self.before_move(verdict(Err(no_answer)))], took: Duration::ZERO };
@@ -207,14 +208,41 @@ impl Remote {
     /// Gives a program a task, and waits for the answer.
     async fn ask(&self, task: Task, guard: Option<Guard>) -> Result<Reply, NoAnswer> {
         let timing = task.delivery().map(|delivery| delivery.timing.clone());
-        let waiting = self.give(vec![task], vec![guard]).await?;
+        self.ask_for(timing.as_ref(), task, guard).await
+    }
+
+    /// Does the same for the attempt that has this timing, if the task is part of one.
+    async fn ask_for(&self, timing: Option<&Timing>, task: Task, guard: Option<Guard>) -> Result<Reply, NoAnswer> {
+        let of_handler = timing.filter(|_| task.delivery().is_some());
+        let waiting = self.give(vec![task], vec![guard], timing).await?;
         waiting.answers.complete().await;
-        waiting.answers.take().pop().flatten().ok_or_else(|| abandon(&waiting, timing.as_ref()))
+        waiting.answers.take().pop().flatten().ok_or_else(|| abandon(&waiting, of_handler))
+    }
+
+    /// Waits until a program can take these tasks, and notes it as the place of their attempt.
+    async fn taker(
+        &self,
+        needed: Needed<'_>,
+        tasks: &[Task],
+        timing: Option<&Timing>,
+    ) -> Result<Arc<Program>, NoAnswer> {
+        let needed = match (needed, timing.and_then(Timing::avoided)) {
+            (Needed::OfSegment(segment), Some(avoided)) => Needed::OtherThan(segment, avoided),
+            _ => needed,
+        };
+        let program = self.connected(needed, tasks).await;
+        timing.into_iter().for_each(|timing| timing.set_place(program.as_ref().ok().map(|it| it.place)));
+        program
     }
 
     /// Gives a program tasks: one, or a row of events, of which it may take only the first ones. Waits for the guards
     /// of events that have none yet.
-    async fn give(&self, mut tasks: Vec<Task>, mut guards: Vec<Option<Guard>>) -> Result<Waiting, NoAnswer> {
+    async fn give(
+        &self,
+        mut tasks: Vec<Task>,
+        mut guards: Vec<Option<Guard>>,
+        timing: Option<&Timing>,
+    ) -> Result<Waiting, NoAnswer> {
         // A hook may take as long as it needs.
         let mut allowed = Some(self.answer_wait).filter(|_| !matches!(tasks[0], Task::Hook(..)));
         for task in &mut tasks {
@@ -226,7 +254,7 @@ impl Remote {
             if let [Task::Handle(only, ..)] = &tasks[..] {
                 self.check_handled(only.stored.kind())?;
             }
-            let program = self.connected(tasks[0].needed(), &tasks).await?;
+            let program = self.taker(tasks[0].needed(), &tasks, timing).await?;
             program.abilities.check(&tasks[0]).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
             program.abilities.adapt(&mut tasks).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
             let mut credits = None;
@@ -290,7 +318,10 @@ fn abandon(waiting: &Waiting, timing: Option<&Timing>) -> NoAnswer {
         )),
         Some(Late { after, is_attempt: true }) => NoAnswer::Late(missed(&worker, after)),
         Some(_) => NoAnswer::Unable(format!("{worker} is hung, and no other one answers")),
-        None => NoAnswer::Lost(format!("the program was disconnected before it answered ({worker})")),
+        None => {
+            timing.into_iter().for_each(Timing::lose);
+            NoAnswer::Lost(format!("the program was disconnected before it answered ({worker})"))
+        }
     }
 }
 

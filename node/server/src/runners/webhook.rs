@@ -29,12 +29,13 @@
 //! specification, so that its libraries verify them. The signature covers the whole event, which is why attributes are
 //! not sent as headers.
 //!
-//! How a response becomes a verdict: [`answer`] and [`outage`]. A failure of the endpoint is not the event's fault: the
-//! segment waits ([`Verdict::Unable`]). Redirects are not followed and proxies are not used, so that requests go to the
+//! How a response becomes a verdict: [`answer`], and [`evener_core::blame`] if its status can mean either. A failure of
+//! the endpoint is not the event's fault: the segment waits ([`Verdict::Unable`]).
+//!
+//! Redirects are not followed and proxies are not used, so that requests go to the
 //! hosts that the node's operator allows, and no others.
 
 mod answer;
-mod outage;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -44,6 +45,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use axum::{body::Bytes, http::Request};
 use evener_api::internal::Timing;
 use evener_core::{
+    blame::Refusal,
     id::{ClusterId, Position, ProcessorId, SegmentId},
     processor::CONCURRENCY_MAX,
 };
@@ -59,10 +61,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use self::{
-    answer::{Answer, Failure, RETRY_AFTER_MIN},
-    outage::OutageDetector,
-};
+use self::answer::{Answer, RETRY_AFTER_MIN};
 use crate::{
     connector::{Connector, root_cause},
     event::LogEvent,
@@ -115,7 +114,6 @@ struct Shared {
     settings: Arc<Settings>,
     free: Semaphore,
     original: ReadOriginal,
-    detector: Mutex<OutageDetector>,
     /// Until when each segment was asked to wait, and why. This also holds back its letters and concurrent events.
     held: Mutex<BTreeMap<SegmentId, (Instant, String)>>,
 }
@@ -135,8 +133,8 @@ impl WebhookRunner {
         let client = client(CONNECT_WAIT.min(settings.answer_wait / 2));
         let batch = (events_max > 1).then_some(events_max as usize);
         let (concurrency, free) = (concurrency as usize, Semaphore::new(REQUESTS_MAX));
-        let (detector, held) = Default::default();
-        Self(Arc::new(Shared { origin, target, batch, concurrency, client, settings, free, original, detector, held }))
+        let held = Mutex::default();
+        Self(Arc::new(Shared { origin, target, batch, concurrency, client, settings, free, original, held }))
     }
 }
 
@@ -160,8 +158,7 @@ impl Shared {
         let (is_batch, secrets) = (self.batch.is_some(), &self.settings.secrets);
         let request = request::of(self.origin, target, deliveries, is_batch, is_edited, secrets);
         let answer = self.post(target, request, &first.timing).await;
-        let now = Instant::now();
-        let verdict = self.detector.lock().verdict(sent, now, deliveries, answer);
+        let (now, verdict) = (Instant::now(), answer.into_verdict(deliveries));
         if let Verdict::Unable { cause, after: Some(after) } = &verdict {
             self.held.lock().insert(first.segment, (now + after.saturating_sub(TIMER_SLACK), cause.clone()));
         }
@@ -190,12 +187,16 @@ impl Shared {
                 let body = body.ok().and_then(Result::ok).unwrap_or_default().to_bytes();
                 return answer::read(target, head.status, &head.headers, &body);
             }
-            Ok(Err(error)) => (!error.is_connect(), format!(": {}", root_cause(&error))),
+            Ok(Err(error)) if error.is_connect() => (false, format!(": {}", root_cause(&error))),
+            Ok(Err(error)) => {
+                timing.lose();
+                (true, format!(": {}", root_cause(&error)))
+            }
             Err(_) => (connection.connection_metadata().is_some(), format!(" within {allowed:?}, its deadline")),
         };
         if is_sent {
             timing.abandon();
-            Answer::Failed { failure: Failure::Other, cause: format!("{target} did not answer{why}"), after: None }
+            Answer::Failed { refusal: Refusal::Other, cause: format!("{target} did not answer{why}"), after: None }
         } else {
             Answer::Unavailable { cause: format!("{target} cannot be reached{why}"), after: None }
         }

@@ -76,14 +76,16 @@ fn style(verdict: &str) -> Style {
 
 fn lines(overview: &Overview, width: u16) -> Vec<Line<'static>> {
     let mut lines = Vec::new();
-    for Finding { severity, code, subject, message, remedy, last_resort, .. } in &overview.health.findings {
+    for Finding { severity, code, subject, message, remedy, last_resort, detail, .. } in &overview.health.findings {
         lines.push(Line::styled(
             printable(&format!("{severity} {code}: {subject}")).into_owned(),
             style(severity).bold(),
         ));
         let last = last_resort.as_ref().map(|command| format!("only as a last resort: {command}"));
         let last = last.iter().map(|text| (text, Style::new().dim()));
-        for (text, style) in [(message, Style::new()), (remedy, Style::new().cyan())].into_iter().chain(last) {
+        let texts =
+            [(message, Style::new())].into_iter().chain(detail.iter().map(|text| (text, Style::new().italic())));
+        for (text, style) in texts.chain([(remedy, Style::new().cyan())]).chain(last) {
             let text = wrapped_within(usize::from(width) - 2, &printable(text));
             lines.extend(text.lines().map(|line| Line::styled(format!("  {line}"), style)));
         }

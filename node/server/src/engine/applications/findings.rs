@@ -83,13 +83,9 @@ fn of_processor(reported: &ReportedProcessor, shown: &Processor, thresholds: &Th
         let Explained { waits_for: text, remedy, last_resort } = explained;
         let (all, verb) = (some(shown.segments.len(), "segment"), if count == 1 { "is" } else { "are" });
         let late = if code == Code::Lagging { " behind by more than `health.lag_max`, and" } else { "" };
-        Finding {
-            code,
-            subjects: vec![format!("processor/{}", shown.name)],
-            message: format!("{count} of {all} {verb}{late} waiting for {text}."),
-            remedy: remedy.unwrap_or_default(),
-            last_resort,
-        }
+        let message = format!("{count} of {all} {verb}{late} waiting for {text}.");
+        let subject = format!("processor/{}", shown.name);
+        Finding { last_resort, ..Finding::new(code, &subject, message, remedy.unwrap_or_default()) }
     };
     counts.into_iter().map(finding).collect()
 }
@@ -101,8 +97,7 @@ fn of_call(RefusedCall { application, call, why }: &RefusedCall) -> Finding {
          all the same. This finding ends ten minutes after the last such call."
     );
     let [subject, message] = [format!("application/{name}"), message].map(|text| text.replace(char::is_control, " "));
-    let remedy = "evener doctor".into();
-    Finding { code: Code::CallRefused, subjects: vec![subject], message, remedy, last_resort: None }
+    Finding::new(Code::CallRefused, &subject, message, "evener doctor")
 }
 
 fn some(count: usize, noun: &str) -> String {

@@ -27,6 +27,11 @@ pub(super) async fn deadline(
 ) -> Result<Option<Command>, ApiError> {
     let Some(deadline) = deadline else { return Ok(None) };
     engine.wait_for_level(FeatureLevel::DEADLINES, "would ignore the deadline").await?;
+    let is_embedded =
+        |name| engine.cluster().state().processor(name).is_some_and(|it| it.definition.handler == Handler::Embedded);
+    if matches!(command, command::Change::Edit(name, _) if is_embedded(name)) {
+        engine.wait_for_level(FeatureLevel::BLAME, "would ignore the deadline of an embedded handler").await?;
+    }
     let state = engine.cluster().state();
     let (known, processor) = match command {
         command::Change::Create(definition) => {
@@ -38,10 +43,6 @@ pub(super) async fn deadline(
     };
     match known {
         Some(known) if state.deadline(known.id) == Some(deadline) => return Ok(None),
-        Some(known) if known.definition.handler == Handler::Embedded => {
-            let message = format!("processor {processor} has its handlers in a program, which sets their deadline");
-            return Err(ApiError::new(&codes::INVALID_CHANGE, message).hint("use `Processor::deadline` there"));
-        }
         Some(known)
             if matches!(command, command::Change::Create(_)) && state.repeated(change.operation, command).is_none() =>
         {

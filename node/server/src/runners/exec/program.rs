@@ -209,6 +209,9 @@ impl Program {
         }
         let why = self.describe(&why);
         verdicts.truncate(if at_once { read } else { answered });
+        if verdicts.iter().filter(|verdict| verdict.is_none()).count() > 1 {
+            deliveries[0].timing.lose();
+        }
         let verdicts = verdicts.into_iter().map(|verdict| verdict.unwrap_or_else(|| Verdict::retry(&*why))).collect();
         (verdicts, Some(Fault::Read(why)))
     }

@@ -21,7 +21,7 @@ impl Remote {
     }
 
     async fn ask_batch(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Result<Verdict, NoAnswer> {
-        let program = self.connected(Needed::OfSegment(deliveries[0].segment), &[]).await?;
+        let program = self.taker(Needed::OfSegment(deliveries[0].segment), &[], Some(&deliveries[0].timing)).await?;
         let guard = Some(self.batch_guard(&deliveries).await);
         if program.abilities.checkpoint {
             return Ok(self.run_with_checkpoint(deliveries, component, guard).await);

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use evener_api::internal::{Cause, ClaimRule, Failure, Tables};
+use evener_api::internal::{Cause, ClaimRule, Failure, Tables, Timing};
 use evener_core::{
     checkpoint::{Changes, Save},
     id::SegmentId,
@@ -29,14 +29,14 @@ impl Remote {
         component: Arc<str>,
         guard: Option<Guard>,
     ) -> Verdict {
-        let checkpoint = deliveries[0].checkpoint.clone();
+        let (checkpoint, tables) = (deliveries[0].checkpoint.clone(), OfAttempt(self, deliveries[0].timing.clone()));
         let transact = |deliveries: Vec<Delivery>, save: Save| -> BoxFuture<'_, Result<(), Failure>> {
             let task = Task::handle(deliveries, component, Some(save));
             // If this is cancelled, the program may still commit.
             checkpoint.commits();
             Box::pin(self.transact(task, guard))
         };
-        checkpoint.handle_by(self, deliveries, transact).await
+        checkpoint.handle_by(&tables, deliveries, transact).await
     }
 
     /// Gives a program a task with a transaction.
@@ -108,6 +108,15 @@ impl Tables for OfProgram {
             waiting.answers.take().pop().flatten().ok_or_else(gone)
         };
         Box::pin(claim(ask, segment, rule))
+    }
+}
+
+/// The tables of the program that gets the events of an attempt.
+struct OfAttempt<'r>(&'r Remote, Timing);
+
+impl Tables for OfAttempt<'_> {
+    fn claim<'a>(&'a self, _: &'a str, segment: Segment, rule: ClaimRule<'a>) -> BoxFuture<'a, Result<(), Cause>> {
+        Box::pin(claim(|task| self.0.ask_for(Some(&self.1), task, None), segment, rule))
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use evener_api::internal::SequenceLocks;
-use evener_core::{command::Announcement, id::SegmentId, responsiveness::Standing};
+use evener_core::{blame::PlaceId, command::Announcement, id::SegmentId, responsiveness::Standing};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, watch},
@@ -43,7 +43,9 @@ pub(crate) struct Placement {
 pub(super) struct Pool {
     processor: String,
     /// All programs in the order in which they connected, each with the standing that it had at the last update.
-    connected: Mutex<Vec<(Arc<Program>, Standing)>>,
+    pub connected: Mutex<Vec<(Arc<Program>, Standing)>>,
+    /// Those at which every call fails.
+    pub ejected: Mutex<BTreeSet<PlaceId>>,
     /// Those that get tasks.
     pub programs: watch::Sender<Vec<Arc<Program>>>,
     /// Signalled when a task that no program could take may find one.
@@ -84,7 +86,8 @@ impl RemotePrograms {
         }
         let connected = pool.connected.lock();
         let workers = u16::try_from(pool.programs.borrow().len()).expect("there are at most PROGRAMS_MAX");
-        let has_responsive = connected.iter().any(|(_, standing)| *standing == Standing::Responsive);
+        let ejected = pool.ejected.lock();
+        let has_responsive = connected.iter().any(|it| it.1 == Standing::Responsive && !ejected.contains(&it.0.place));
         let overdue = connected.iter().filter(|(it, _)| it.is_overdue()).map(|(it, _)| it.abilities.instance);
         let overdue = overdue.collect::<BTreeSet<_>>().into_iter().collect();
         Announcement { workers, stand_ins: if has_responsive { 0 } else { workers }, overdue }
@@ -154,9 +157,21 @@ impl RemotePrograms {
 
 impl Pool {
     pub(super) fn new(processor: &str, changes: watch::Sender<()>) -> Self {
-        let (connected, programs, available, dealt, segments, sequences, placement) = Default::default();
+        let (connected, ejected, programs, available, dealt, segments, sequences, placement) = Default::default();
         let (processor, hook) = (processor.to_owned(), Arc::new(Semaphore::new(1)));
-        Self { processor, connected, programs, available, dealt, changes, segments, sequences, hook, placement }
+        Self {
+            processor,
+            connected,
+            ejected,
+            programs,
+            available,
+            dealt,
+            changes,
+            segments,
+            sequences,
+            hook,
+            placement,
+        }
     }
 
     pub(super) fn permits_of(&self, segment: SegmentId) -> Arc<Semaphore> {
@@ -204,9 +219,10 @@ impl Pool {
             }
         }
         let of = |wanted| connected.iter().filter(move |(_, standing)| *standing == wanted).map(|(it, _)| it.clone());
-        let mut usable: Vec<_> = of(Standing::Responsive).collect();
+        let (mut usable, ejected): (Vec<_>, _) =
+            of(Standing::Responsive).partition(|it| !self.ejected.lock().contains(&it.place));
         if usable.is_empty() && !placement.is_responsive_elsewhere {
-            usable.extend(of(Standing::Hung));
+            usable = if ejected.is_empty() { of(Standing::Hung).collect() } else { ejected };
         }
         let count = usable.len();
         if self.programs.send_replace(usable).len() < count {
@@ -227,7 +243,7 @@ impl Pool {
     /// this node keeps its programs and segments.
     pub(super) fn find(&self, needed: Needed<'_>, tasks: &[Task], types: &NeededTypes) -> Option<Arc<Program>> {
         let turn = match needed {
-            Needed::OfSegment(segment) | Needed::WithHooks(segment) => {
+            Needed::OfSegment(segment) | Needed::OtherThan(segment, _) | Needed::WithHooks(segment) => {
                 self.placement.lock().owned.binary_search(&segment).unwrap_or(segment.0 as usize)
             }
             Needed::WithFunction(..) => 0,
@@ -238,6 +254,9 @@ impl Pool {
         let mut in_turn = from.iter().chain(before).filter(takes);
         let found = match needed {
             Needed::OfSegment(_) => in_turn.find(|it| !it.is_stuck_at(tasks)),
+            Needed::OtherThan(_, avoided) => {
+                in_turn.filter(|it| !it.is_stuck_at(tasks)).min_by_key(|it| it.place == avoided)
+            }
             Needed::WithHooks(_) => programs.iter().find(|it| it.abilities.hooks).or_else(|| in_turn.next()),
             Needed::WithFunction(component, function) => {
                 in_turn.find(|it| it.abilities.functions.get(component).is_some_and(|known| known == function))

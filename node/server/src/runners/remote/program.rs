@@ -9,6 +9,7 @@ use std::{
 
 use evener_api::internal::TimerSink;
 use evener_core::{
+    blame::PlaceId,
     command::DEADLINES,
     id::{Position, SegmentId},
     responsiveness::{Given, Responsiveness, Standing},
@@ -35,6 +36,7 @@ const ROW_MAX: u32 = 64;
 pub(super) struct Program {
     /// What the status calls it.
     pub name: String,
+    pub place: PlaceId,
     pub abilities: Abilities,
     /// One for each event that it may have unanswered, which bounds `tasks`, too: for each event, there is at most one
     /// task of another kind, and one cancellation of each.
@@ -273,6 +275,7 @@ impl Connection {
         let (sender, tasks) = mpsc::unbounded_channel();
         let program = Arc::new(Program {
             name,
+            place: super::places::of_instance(abilities.instance),
             abilities,
             credits: Arc::new(Semaphore::new(credits_max as usize)),
             credits_max,

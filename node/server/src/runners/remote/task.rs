@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
+    blame::PlaceId,
     checkpoint::{Changes, Record, Row, Save},
     coordinator::Hook,
     declaration::Types,
@@ -127,6 +128,8 @@ impl Abilities {
 pub(super) enum Needed<'t> {
     /// The one for this segment.
     OfSegment(SegmentId),
+    /// The same, or the next one if that is this place.
+    OtherThan(SegmentId, PlaceId),
     /// One with hooks, if any has them; else the one for this segment.
     WithHooks(SegmentId),
     /// One in which this component has this function.

@@ -5,11 +5,13 @@
 use std::time::{Duration, SystemTime};
 
 use axum::http::{HeaderMap, StatusCode, header::RETRY_AFTER};
+use evener_api::internal::cause;
+use evener_core::blame::{Refusal, Sign};
 use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::{
-    handler::Verdict,
+    handler::{Delivery, Verdict},
     model::webhook_target::Target,
     runners::exec::answer::{VerdictName, failed, shown},
 };
@@ -26,18 +28,28 @@ pub(super) enum Answer {
     /// The endpoint takes no events now.
     Unavailable { cause: String, after: Option<Duration> },
     /// Either the event or the endpoint is at fault.
-    Failed { failure: Failure, cause: String, after: Option<Duration> },
+    Failed { refusal: Refusal, cause: String, after: Option<Duration> },
 }
 
-/// The kind of a failure that the event may have caused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
-    /// The request's content is refused.
-    Invalid,
-    /// The route is missing, or something that the event refers to.
-    NotFound,
-    /// Another attempt may succeed.
-    Other,
+impl Answer {
+    /// Returns the verdict on the deliveries of a request, and notes what the evidence needs to know about it.
+    pub(super) fn into_verdict(self, deliveries: &[Delivery]) -> Verdict {
+        let note = |sign| deliveries.iter().for_each(|it| it.timing.set_sign(it.stored.position, sign));
+        match self {
+            Self::Decided(Verdict::Handled) => Verdict::Handled,
+            Self::Decided(verdict) => {
+                note(Sign::Answered);
+                verdict
+            }
+            Self::Unavailable { cause: why, after } => Verdict::Unable { cause: cause(why), after },
+            Self::Failed { refusal, cause: why, after } => {
+                note(Sign::Refused(refusal));
+                // A batch whose content is refused is halved at once.
+                let after = after.filter(|_| deliveries.len() == 1 || refusal == Refusal::Other);
+                Verdict::Retry { cause: cause(why), after }
+            }
+        }
+    }
 }
 
 /// Returns what a response of `target` means.
@@ -58,17 +70,17 @@ pub(super) fn read(target: &Target, status: StatusCode, headers: &HeaderMap, bod
             other => other,
         });
     }
-    let failure = match status.as_u16() {
+    let refusal = match status.as_u16() {
         // The address, the credentials, the method or the protocol is wrong.
         300..=399 | 401 | 405 | 407 | 410 | 414 | 415 | 421 | 426 | 431 | 505 | 511
         // The receiver is overloaded, or a proxy cannot reach it.
         | 408 | 425 | 429 | 502..=504 | 507 | 520..=530 => return Answer::Unavailable { cause, after },
-        400 | 413 | 422 => Failure::Invalid,
-        404 => Failure::NotFound,
-        _ => Failure::Other,
+        400 | 413 | 422 => Refusal::Invalid,
+        404 => Refusal::NotFound,
+        _ => Refusal::Other,
     };
     let cause = error.map_or(cause, |error| format!("{} ({target} answered {status})", target.redact(error)));
-    Answer::Failed { failure, cause, after }
+    Answer::Failed { refusal, cause, after }
 }
 
 fn describe(target: &Target, status: StatusCode, body: &[u8]) -> String {
@@ -110,13 +122,13 @@ mod tests {
         for body in ["", "<html>", r#"{"error":"Too Many Requests"}"#, r#"{"error":{"code":1}}"#] {
             let failure = |status| match of(status, "", body) {
                 Answer::Unavailable { .. } => None,
-                Answer::Failed { failure, .. } => Some(failure),
+                Answer::Failed { refusal, .. } => Some(refusal),
                 other => panic!("{other:?}"),
             };
             assert_eq!([301, 307, 401, 405, 408, 410, 415, 429, 502, 503, 504, 522].map(failure), [None; 12]);
-            assert_eq!([400, 413, 422].map(failure), [Some(Failure::Invalid); 3]);
-            assert_eq!([403, 409, 500].map(failure), [Some(Failure::Other); 3]);
-            assert_eq!(failure(404), Some(Failure::NotFound));
+            assert_eq!([400, 413, 422].map(failure), [Some(Refusal::Invalid); 3]);
+            assert_eq!([403, 409, 500].map(failure), [Some(Refusal::Other); 3]);
+            assert_eq!(failure(404), Some(Refusal::NotFound));
         }
         let cause = r#"http://r/ answered 503 Service Unavailable: "try\nlater""#.into();
         assert_eq!(of(503, "", "try\nlater"), Answer::Unavailable { cause, after: None });

@@ -5,7 +5,7 @@ use evener_core::{access::Role, id::ContextId, state::Scope};
 
 use super::needs::Rights;
 use crate::{
-    api::{EventTree, Operation, Processor, Status},
+    api::{EventTree, Health, Operation, Processor, Status},
     codes,
     engine::{gateway::context_of, roles_of},
     error::ApiError,
@@ -64,6 +64,8 @@ pub(super) fn filter(
         // Another version of a processor may belong to another context.
         AnyReply::Handling(all) => all.retain(|it| view.reads(&it.processor)),
         AnyReply::Tree(tree) => view.tree(tree),
+        AnyReply::Health(health) => view.health(health),
+        AnyReply::Overview(overview) => view.health(&mut overview.health),
         // The role that these need allows everything in them.
         AnyReply::Append(_)
         | AnyReply::AppendMany(_)
@@ -82,8 +84,6 @@ pub(super) fn filter(
         | AnyReply::Retain(_)
         | AnyReply::ConfirmExpiry(_)
         | AnyReply::ResetTime(_)
-        | AnyReply::Health(_)
-        | AnyReply::Overview(_)
         | AnyReply::Settings(_)
         | AnyReply::Tokens(_)
         | AnyReply::CreateToken(_)
@@ -137,6 +137,11 @@ impl View<'_> {
             hidden = hidden.filter(|depth| event.depth > *depth).or((!reads(&event.context)).then_some(event.depth));
             hidden.is_none()
         });
+    }
+
+    fn health(&self, health: &mut Health) {
+        let reads = |subject: &str| subject.strip_prefix("processor/").is_some_and(|processor| self.reads(processor));
+        health.findings.iter_mut().filter(|it| !reads(&it.subject)).for_each(|it| hide(&mut it.detail));
     }
 
     fn sees(&self, processor: &str) -> bool {

@@ -30,7 +30,9 @@ export const lastResort = (text) => text
 export const findingList = (findings) => h('ul.findings', {}, findings.map((it) => h('li', { 'data-code': it.code },
   badge(it.severity, it.severity),
   h('div', {},
-    h('p.subjects', {}, it.subject.split(', ').map(subjectLink), muted(it.code)), h('p', {}, prose(it.message))),
+    h('p.subjects', {}, it.subject.split(', ').map(subjectLink), muted(it.code),
+      it.blame && muted(`blame: ${it.blame}`)),
+    h('p', {}, prose(it.message)), it.detail && h('p.detail', {}, it.detail)),
   h('div.remedy', {}, command(it.remedy),
     it.count > 1 && h('small.muted', {}, `This command is for ${it.subject.split(', ')[0]}.`),
     lastResort(it.last_resort)))));

@@ -5,7 +5,7 @@ export type Tone = Verdict | 'busy' | 'idle';
 
 export interface Finding {
   code: string; severity: Verdict; subject: string; message: string; remedy: string; count: number;
-  last_resort?: string | null;
+  last_resort?: string | null; blame?: string | null; detail?: string | null;
 }
 
 export interface Health { verdict: Verdict; summary: string; findings: Finding[] }

@@ -25,7 +25,7 @@ use super::{
     table::{Known, LIMITS},
 };
 use crate::{
-    actors::{Cause, add_cause, prepare_emitted},
+    actors::{Cause, add_cause, evidence::SharedEvidence, prepare_emitted},
     api::Read,
     error::ApiError,
     event::LogEvent,
@@ -53,6 +53,7 @@ pub(super) struct Program {
     pub started: Instant,
     /// Which events were wanted at the last read: those of all programs that run the processor.
     pub wanted: Mutex<Criteria>,
+    pub evidence: Arc<SharedEvidence>,
 }
 
 /// A program, as its handlers use it.

@@ -82,6 +82,7 @@ impl Sessions {
             emits_dropped: self.table.emits_dropped.clone(),
             started: Instant::now(),
             wanted: Mutex::default(),
+            evidence: Arc::default(),
         };
         let driver = Driver::new(Arc::new(program), requests.clone());
         let end = driver.run(inbox, signals.appended, stop.clone()).await;

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     actors::{
         failures::LINE_WAIT,
-        handling::{Handling, LatestReset},
+        handling::{Admission, Handling, LatestReset},
     },
     event::LogEvent,
 };
@@ -47,7 +47,8 @@ impl RunningWorker {
         let (segment, epoch) = settings.claim.unwrap_or_default();
         let checkpoint = program.checkpoint(Segment { id: segment.0, mask: settings.mask }, epoch);
         let (name, handlers) = (program.name.clone(), program.handlers.clone());
-        let handling = Handling::new(name, &program.definition.sequencing, settings, reset, handlers, checkpoint);
+        let (sequencing, evidence) = (&program.definition.sequencing, program.evidence.clone());
+        let handling = Handling::new(name, sequencing, settings, reset, handlers, checkpoint, evidence);
         Self { id, program, handling, tries: JoinSet::new() }
     }
 
@@ -60,12 +61,15 @@ impl RunningWorker {
             let messages = program.messages.clone();
             let answer = move |input| drop(messages.send(Message::Worker(id, input)));
             match effect {
-                Effect::Run { works, attempt } => self.handling.run(host(), works, attempt, answer),
+                Effect::Run { works, attempt } => {
+                    self.handling.run(host(), works, attempt, Admission::default(), answer)
+                }
                 Effect::StopRun => self.handling.stop_run(),
                 Effect::Try { sequence, position, attempt, right, mask, replaying } => {
                     let ((segment, epoch), first) = (right.claim(), NextLetter { position, attempt, replaying });
                     let checkpoint = program.checkpoint(Segment { id: segment.0, mask }, epoch);
-                    let tried = self.handling.try_letters(host(), right, mask, checkpoint, sequence, first);
+                    let (right, admission) = ((right, mask), Admission::default());
+                    let tried = self.handling.try_letters(host(), right, checkpoint, sequence, first, admission);
                     self.tries.spawn(tried.map(answer));
                 }
                 // All letters are listed, at the level of the tables.

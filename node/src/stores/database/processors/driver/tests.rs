@@ -60,6 +60,7 @@ async fn p5_no_new_event_is_taken_for_a_replay_while_a_version_is_promoted() {
         refused: Arc::default(),
         emits_dropped: Default::default(),
         wanted: Default::default(),
+        evidence: Arc::default(),
         started: Instant::now(),
     };
     let mut driver = Driver::new(Arc::new(program), mpsc::unbounded_channel().0);

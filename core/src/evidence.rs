@@ -1,0 +1,460 @@
+//! What the results of a node's calls say about one processor: the rules by which [`blame`](crate::blame) is assigned.
+//!
+//! Each place has a *streak*: the sequences that have begun to fail there since its last success. Retries do not add to
+//! it, because an event that has failed among successes says nothing about the others.
+//!
+//! **Outage.** Once [`FAILURES_MIN`] sequences are in the streaks of the cluster, the events are *in doubt* at each place
+//! that has not succeeded since. Their attempts go on, but none is the last, and those that have died during a streak
+//! are retried. A run of bad events looks the same, and they die once another event succeeds.
+//!
+//! **Place.** A place is ejected if an event of its streak was handled elsewhere without failing there, and the place
+//! fails again after that. If retries are too slow to show that, it is enough that the streak keeps growing while no
+//! other place fails. An ejected place is on trial after a wait, which doubles each time that it fails one.
+//!
+//! **Lost programs.** All events in flight fail with their program. Such a failure is the last attempt only if no other
+//! suspect was in flight, so an event that was lost before runs alone when its attempts are about to end.
+
+#[cfg(test)]
+mod tests;
+
+use alloc::{collections::BTreeMap, vec::Vec};
+use core::time::Duration;
+
+use crate::{
+    blame::{
+        ANNOUNCED_MAX, Attempted, FAILURES_MIN, PlaceId, Refusal, Sign, TRIAL_TIME, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX,
+        Trouble,
+    },
+    id::{Generation, NodeId, Position, ProcessorId},
+    letter::{SequenceKey, WaitsFor},
+    processor::Processor,
+    skips::Passed,
+    state::{Fate, Routed, State},
+    time::Moment,
+};
+
+/// The most sequences of a streak that are remembered.
+const STREAK_MAX: usize = 64;
+/// The most lost and refused events that are remembered. One that is forgotten gets another attempt.
+const REMEMBERED_MAX: usize = 4_096;
+/// A shorter streak is not announced: most end with the next event.
+const ANNOUNCE_AFTER: Duration = Duration::from_millis(200);
+/// An outage is reported after this time, in which a healthy place usually succeeds.
+const OUTAGE_AFTER: Duration = Duration::from_secs(3);
+/// No attempt that begins so soon after such an outage is the last one: places recover one after the other.
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
+/// A streak that grows for so long, to so many sequences, ejects its place if no other place fails.
+const LONE_STREAK: (Duration, usize) = (Duration::from_secs(10), 3);
+/// The failures of an event at one worker, after which it goes to another one; and the attempt from which a lost event
+/// runs alone.
+const OWN_ATTEMPTS: u32 = 3;
+/// For how long after a lost program every last attempt runs alone. The event may have been lost on another node.
+const LOSS_REMEMBERED: Duration = Duration::from_secs(600);
+/// The attempts after which an endpoint's "not found" is the event's fault even without evidence.
+const NOT_FOUND_ATTEMPTS_MAX: u32 = 10;
+/// How much the wait grows from one probe of an endpoint to the next, and the longest wait.
+const PROBE_WAIT_STEP: Duration = Duration::from_secs(1);
+const PROBE_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// An event that has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failed {
+    /// Its sequence.
+    pub sequence: SequenceKey,
+    /// Its position.
+    pub position: Position,
+    /// The attempt, from 1.
+    pub attempt: u32,
+    /// Whether it is a letter, so that its segment does not wait for it.
+    pub is_letter: bool,
+}
+
+/// What a failure means for its event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The evidence points at the event, so this may be its last attempt.
+    Retry,
+    /// The attempt counts, but is not the last one.
+    Doubted,
+    /// The endpoint is down: the event uses no attempt, and its segment waits.
+    Wait,
+    /// Further attempts are useless.
+    Dead,
+}
+
+/// Why a place gets no events, or gets them only for a trial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ejection {
+    /// It is ejected until then.
+    Until(Moment),
+    /// Another node has ejected the worker.
+    Elsewhere,
+    /// It is on trial until then.
+    OnTrial(Moment),
+}
+
+/// A sequence of a streak.
+#[derive(Clone, Debug)]
+struct Entry {
+    event: Routed,
+    since: Moment,
+    /// The node's successes before its first failure.
+    successes: u64,
+    /// How often it has failed here; at least [`OWN_ATTEMPTS`] if the handler could not be called.
+    failures: u32,
+    has_failed_elsewhere: bool,
+    is_dead: bool,
+    was_revived: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Place {
+    /// The node's successes up to the last one here, and when that call began.
+    success: Option<(u64, Moment)>,
+    /// By the hashes of the sequences.
+    streak: BTreeMap<u64, Entry>,
+    /// How many events of the streak were handled elsewhere, and when the first one was.
+    acquitted: Option<(usize, Moment)>,
+    /// When the latest call began that has failed at an event which no other place has failed at.
+    failed: Moment,
+    ejection: Option<Ejection>,
+    /// The ejections since the last success.
+    ejections: u32,
+    /// When an endpoint was last probed, and the wait until the next probe.
+    probe: Option<(Moment, Duration)>,
+}
+
+/// See the [module](self).
+#[derive(Clone, Debug, Default)]
+pub struct Evidence {
+    generation: Generation,
+    places: BTreeMap<PlaceId, Place>,
+    successes: u64,
+    /// The sequences in the streaks of other nodes.
+    elsewhere: usize,
+    /// Since when events are in doubt, and the successes before.
+    doubt: Option<(Moment, u64)>,
+    /// When the recovery from the last outage ends.
+    recovered: Moment,
+    /// When each event was first in flight while a program was lost.
+    lost: BTreeMap<Position, Moment>,
+    last_loss: Option<Moment>,
+    /// When an endpoint first refused each event.
+    refused: BTreeMap<Position, Moment>,
+}
+
+impl Evidence {
+    /// Takes the success of a call.
+    pub fn succeeded(&mut self, now: Moment, call: &Attempted) {
+        let Some(id) = call.place else { return };
+        if self.sees_outage(now) == Some(true) {
+            self.recovered = now.after(RECOVERY_TIME);
+        }
+        self.successes += 1;
+        let place = self.places.entry(id).or_default();
+        let began = place.success.map_or(call.began, |(_, before)| before.max(call.began));
+        *place = Place { success: Some((self.successes, began)), ..Place::default() };
+        if self.doubt.is_some() {
+            self.update_doubt(now);
+        }
+    }
+
+    /// Takes a failure that says nothing yet about who is at fault. `is_uncalled` if the handler could not be called.
+    pub fn failed(&mut self, now: Moment, call: &Attempted, failed: &Failed, is_uncalled: bool) {
+        let Some(id) = call.place else { return };
+        match call.sign(failed.position) {
+            Sign::Answered => return self.succeeded(now, call),
+            Sign::Refused(_) => remember(&mut self.refused, failed.position, now),
+            Sign::Error => {}
+        }
+        if call.is_lost {
+            remember(&mut self.lost, failed.position, now);
+            self.last_loss = Some(now);
+        }
+        let (hash, position) = (failed.sequence.hash(), failed.position);
+        let mut has_failed_elsewhere = false;
+        for (_, other) in self.places.iter_mut().filter(|(other, _)| **other != id) {
+            if let Some(entry) = other.streak.get_mut(&hash).filter(|entry| entry.event.position == position) {
+                (entry.has_failed_elsewhere, has_failed_elsewhere) = (true, true);
+            }
+        }
+        let place = self.places.entry(id).or_default();
+        // After a restart, retries are all that a node knows of an outage.
+        let is_new = failed.attempt == 1 || (self.successes == 0 && self.elsewhere == 0);
+        let is_known = place.streak.get(&hash).is_some_and(|entry| entry.event.position == position);
+        if is_new && !is_known && !has_failed_elsewhere && place.streak.len() < STREAK_MAX {
+            let (component, sequence) = (failed.sequence.component, Some(failed.sequence.clone()));
+            let entry = Entry {
+                event: Routed { position, component, sequence, is_selected: true },
+                since: now,
+                successes: self.successes,
+                failures: 0,
+                has_failed_elsewhere: false,
+                is_dead: false,
+                was_revived: false,
+            };
+            place.streak.insert(hash, entry);
+        }
+        let mut is_own = failed.attempt == 1;
+        if let Some(entry) = place.streak.get_mut(&hash) {
+            entry.failures = entry.failures.saturating_add(if is_uncalled { OWN_ATTEMPTS } else { 1 });
+            is_own = !entry.has_failed_elsewhere;
+        }
+        if is_own {
+            place.failed = place.failed.max(call.began);
+        }
+        if failed.attempt == 1 && matches!(place.ejection, Some(Ejection::OnTrial(_))) {
+            place.eject(now);
+        }
+        self.update_doubt(now);
+    }
+
+    /// Takes a handler's own verdict on an event: it sets the event aside or skips it.
+    pub fn decided(&mut self, now: Moment, call: &Attempted, failed: &Failed) {
+        if call.sign(failed.position) == Sign::Answered {
+            self.succeeded(now, call);
+        }
+        let hash = failed.sequence.hash();
+        for place in self.places.values_mut() {
+            place.streak.retain(|other, entry| (*other, entry.event.position) != (hash, failed.position));
+        }
+        self.update_doubt(now);
+    }
+
+    /// Returns what a failure means for its event, if another attempt may help: [`Verdict::Retry`] if the evidence
+    /// points at the event.
+    pub fn verdict(&mut self, now: Moment, call: &Attempted, failed: &Failed) -> Verdict {
+        let Some(id) = call.place else { return Verdict::Retry };
+        let is_doubted = self.doubts(id);
+        let place = self.places.entry(id).or_default();
+        let may_be_bystander = (call.is_lost && !call.is_alone) || call.began < self.recovered;
+        let refusal = match call.sign(failed.position) {
+            Sign::Refused(refusal) if is_doubted || !may_be_bystander => refusal,
+            Sign::Answered => return Verdict::Retry,
+            _ if is_doubted || may_be_bystander => return Verdict::Doubted,
+            _ => return Verdict::Retry,
+        };
+        if is_doubted {
+            // An endpoint that is down gets few requests. Now and then a segment tries its next event, in case only the
+            // previous ones are bad.
+            let (probed, wait) = *place.probe.get_or_insert((now, PROBE_WAIT_STEP));
+            if failed.is_letter || now < probed.after(wait) {
+                return Verdict::Wait;
+            }
+            place.probe = Some((now, PROBE_WAIT_MAX.min(wait + PROBE_WAIT_STEP)));
+            return Verdict::Doubted;
+        }
+        // A request that was under way is no evidence.
+        let since = |first: &Moment| *first < now && place.success.is_some_and(|(_, began)| began >= *first);
+        let is_final = match refusal {
+            Refusal::Invalid => failed.attempt > 1,
+            Refusal::NotFound if failed.attempt >= NOT_FOUND_ATTEMPTS_MAX => true,
+            Refusal::NotFound => failed.attempt > 1 && self.refused.get(&failed.position).is_some_and(since),
+            Refusal::Other => false,
+        };
+        if is_final { Verdict::Dead } else { Verdict::Retry }
+    }
+
+    /// Returns the worker that should not get an event, because the event has failed only there.
+    #[must_use]
+    pub fn avoided(&self, hash: u64, position: Position) -> Option<PlaceId> {
+        let is_stuck =
+            |it: &Entry| it.event.position == position && it.failures >= OWN_ATTEMPTS && !it.has_failed_elsewhere;
+        self.places.iter().find(|(_, place)| place.streak.get(&hash).is_some_and(is_stuck)).map(|(id, _)| *id)
+    }
+
+    /// Returns whether an event has to be the only suspect in flight at this one of so many `attempts`.
+    #[must_use]
+    pub fn runs_alone(&self, now: Moment, position: Position, attempt: u32, attempts: u32) -> bool {
+        // The attempt before the last one, too: otherwise it could end the last attempt at another event.
+        let is_late = attempt > 1 && attempt.saturating_add(1) >= attempts;
+        if self.lost.contains_key(&position) {
+            return is_late || attempt >= OWN_ATTEMPTS;
+        }
+        is_late && self.last_loss.is_some_and(|lost| now.since(lost) < LOSS_REMEMBERED)
+    }
+
+    /// Compares the streaks with the state of the log, and ejects and readmits places. Returns the dead sequences that
+    /// are to be retried, because their events were not at fault. `has_other` tells whether a place is not the last.
+    pub fn review(
+        &mut self,
+        now: Moment,
+        (state, id, me): (&State, ProcessorId, NodeId),
+        has_other: impl Fn(PlaceId) -> bool,
+    ) -> Vec<SequenceKey> {
+        let Some(processor) = state.processors.get(&id) else { return Vec::new() };
+        if core::mem::replace(&mut self.generation, processor.generation) != processor.generation {
+            self.places.values_mut().for_each(|place| (place.streak, place.acquitted) = Default::default());
+        }
+        let others = || state.troubles.get(&id).into_iter().flat_map(|it| &it.nodes).filter(|(node, _)| **node != me);
+        self.elsewhere = others().map(|(_, trouble)| usize::from(trouble.failing)).sum();
+        let ejected: Vec<_> =
+            others().flat_map(|(_, it)| &it.ejected_workers).map(|it| PlaceId((*it).into())).collect();
+        for id in &ejected {
+            self.places.entry(*id).or_default();
+        }
+        self.places.values_mut().for_each(|place| place.compare(now, state, processor, me));
+        let failing = self.failing();
+        for (id, place) in &mut self.places {
+            let is_lone = place.ejection.is_none() && place.streak.len() == failing;
+            place.decide(now, has_other(*id), is_lone, ejected.contains(id));
+        }
+        self.update_doubt(now);
+        let doubted: Vec<PlaceId> = self.places.keys().copied().filter(|id| self.doubts(*id)).collect();
+        let places = self.places.iter_mut().filter(|(id, _)| doubted.contains(id));
+        let dead = places.flat_map(|(_, place)| place.streak.values_mut()).filter(|it| it.is_dead && !it.was_revived);
+        dead.filter_map(|entry| entry.event.sequence.clone()).collect()
+    }
+
+    /// Records that a sequence from [`review`](Self::review) is retried. That happens once in a streak.
+    pub fn revived(&mut self, sequence: &SequenceKey) {
+        let entries = self.places.values_mut().filter_map(|place| place.streak.get_mut(&sequence.hash()));
+        entries.for_each(|entry| entry.was_revived = true);
+    }
+
+    /// Forgets the workers that are not connected any more.
+    pub fn retain_workers(&mut self, is_connected: impl Fn(PlaceId) -> bool) {
+        self.places.retain(|id, _| *id == PlaceId::NODE || is_connected(*id));
+    }
+
+    /// Returns what the other nodes have to know.
+    #[must_use]
+    pub fn trouble(&self, now: Moment) -> Trouble {
+        let failing = self.entries().filter(|entry| now.since(entry.since) >= ANNOUNCE_AFTER).count();
+        let ejected = || self.ejections().filter(|(_, it)| matches!(it, Ejection::Until(_))).map(|(id, _)| id);
+        Trouble {
+            failing: failing.min(FAILURES_MIN) as u8,
+            is_ejected: ejected().any(|id| id == PlaceId::NODE),
+            ejected_workers: ejected().filter_map(PlaceId::instance).take(ANNOUNCED_MAX).collect(),
+            ..Trouble::default()
+        }
+    }
+
+    /// Returns the places that are ejected or on trial.
+    pub fn ejections(&self) -> impl Iterator<Item = (PlaceId, Ejection)> {
+        self.places.iter().filter_map(|(id, place)| Some((*id, place.ejection?)))
+    }
+
+    /// Returns whether nothing has succeeded on this node since events are in doubt; `None` if they are not.
+    #[must_use]
+    pub fn sees_outage(&self, now: Moment) -> Option<bool> {
+        let (since, successes) = self.doubt?;
+        let mut recent: Vec<_> =
+            self.entries().filter(|it| it.successes == self.successes).map(|it| it.since).collect();
+        recent.sort_unstable();
+        let since = if successes == self.successes { Some(&since) } else { recent.get(FAILURES_MIN - 1) };
+        Some(since.is_some_and(|since| now.since(*since) >= OUTAGE_AFTER))
+    }
+
+    /// Returns whether a [`review`](Self::review) can find something new without a new result or an operator's change.
+    #[must_use]
+    pub fn is_unsettled(&self, now: Moment) -> bool {
+        let is_recent = |since: Moment| now.since(since) <= 2 * OUTAGE_AFTER;
+        let is_open = |place: &Place| place.streak.values().any(|entry| !entry.is_dead || is_recent(entry.since));
+        self.doubt.is_some_and(|(since, _)| is_recent(since))
+            || self.places.values().any(|place| place.ejection.is_some() || is_open(place))
+    }
+
+    /// Returns whether a success would change nothing that was concluded.
+    #[must_use]
+    pub fn is_clear(&self) -> bool {
+        self.doubt.is_none() && self.places.values().all(|place| place.streak.is_empty() && place.ejection.is_none())
+    }
+
+    /// Returns the streaks of the places that are not to blame for them.
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.places.values().filter(|place| place.ejection.is_none()).flat_map(|place| place.streak.values())
+    }
+
+    fn failing(&self) -> usize {
+        self.entries().count() + self.elsewhere
+    }
+
+    fn has_doubted_without_success(&self, now: Moment) -> bool {
+        self.doubt.is_some_and(|(since, successes)| successes == self.successes && now.since(since) >= OUTAGE_AFTER)
+    }
+
+    fn update_doubt(&mut self, now: Moment) {
+        if self.failing() < FAILURES_MIN && self.has_doubted_without_success(now) {
+            self.recovered = now.after(RECOVERY_TIME);
+        }
+        self.doubt = (self.failing() >= FAILURES_MIN).then(|| self.doubt.unwrap_or((now, self.successes)));
+    }
+
+    /// Returns whether a failure at a place says nothing about its event.
+    fn doubts(&self, id: PlaceId) -> bool {
+        let Some(place) = self.places.get(&id) else { return self.doubt.is_some() };
+        let has_succeeded_since = |successes| place.success.is_some_and(|(last, _)| last > successes);
+        place.ejection.is_some()
+            || place.streak.len() >= FAILURES_MIN
+            || self.doubt.is_some_and(|(_, successes)| !has_succeeded_since(successes))
+    }
+}
+
+impl Place {
+    /// Learns from the log what has become of the events of the streak.
+    fn compare(&mut self, now: Moment, state: &State, processor: &Processor, me: NodeId) {
+        let acquitted = &mut self.acquitted;
+        self.streak.retain(|hash, entry| {
+            entry.is_dead = false;
+            match state.fate(processor, &entry.event) {
+                Fate::SetAside(_, aside) if aside.first().position == entry.event.position => {
+                    entry.has_failed_elsewhere |= aside.attempts.iter().any(|attempt| attempt.node != me);
+                    entry.is_dead = aside.waits_for == WaitsFor::Operator;
+                }
+                Fate::Stalled(_) => {
+                    // A claim moves in the entry that records the failure, and its former owner is barred.
+                    let mut bars = processor.share_of(*hash).into_iter().flat_map(|(_, share)| &share.claim.bars);
+                    entry.has_failed_elsewhere |= bars.any(|bar| bar.node != me);
+                }
+                Fate::Passed(passed) => {
+                    if passed == Passed::Handled && !entry.has_failed_elsewhere {
+                        acquitted.get_or_insert((0, now)).0 += 1;
+                    }
+                    return false;
+                }
+                Fate::SetAside(..) | Fate::NotSelected | Fate::Pending | Fate::Unknown => {}
+            }
+            true
+        });
+    }
+
+    /// Ejects or readmits the place. `is_lone` if no other place has a streak.
+    fn decide(&mut self, now: Moment, has_other: bool, is_lone: bool, is_ejected_elsewhere: bool) {
+        match self.ejection {
+            Some(Ejection::Until(until)) if now < until => {}
+            _ if is_ejected_elsewhere => self.ejection = Some(Ejection::Elsewhere),
+            Some(Ejection::Until(_) | Ejection::Elsewhere) => {
+                self.ejections += u32::from(self.ejection == Some(Ejection::Elsewhere));
+                self.ejection = Some(Ejection::OnTrial(now.after(TRIAL_TIME)));
+            }
+            Some(Ejection::OnTrial(until)) if now < until => {}
+            Some(Ejection::OnTrial(_)) => (self.ejection, self.acquitted) = (None, None),
+            None if has_other && self.is_at_fault(is_lone) => self.eject(now),
+            None => {}
+        }
+    }
+
+    fn is_at_fault(&self, is_lone: bool) -> bool {
+        if let Some((count, since)) = self.acquitted {
+            return count + self.streak.len() > 1 && self.failed >= since;
+        }
+        let times = || self.streak.values().map(|entry| entry.since);
+        let span = times().max().unwrap_or_default().since(times().min().unwrap_or_default());
+        let is_untested = self.streak.values().all(|entry| !entry.has_failed_elsewhere);
+        is_lone && is_untested && span >= LONE_STREAK.0 && self.streak.len() >= LONE_STREAK.1
+    }
+
+    fn eject(&mut self, now: Moment) {
+        let wait = TRIAL_WAIT_FIRST.saturating_mul(1 << self.ejections.min(16)).min(TRIAL_WAIT_MAX);
+        (self.ejection, self.ejections) = (Some(Ejection::Until(now.after(wait))), self.ejections + 1);
+    }
+}
+
+/// Adds an event unless it is known, and forgets the oldest one if there are too many.
+fn remember(events: &mut BTreeMap<Position, Moment>, position: Position, now: Moment) {
+    if events.len() >= REMEMBERED_MAX && !events.contains_key(&position) {
+        events.pop_first();
+    }
+    events.entry(position).or_insert(now);
+}

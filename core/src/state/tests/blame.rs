@@ -1,0 +1,270 @@
+//! Failing places are ejected, events that end a process are found, and hung calls are cancelled.
+
+use std::{time::Duration, vec, vec::Vec};
+
+use super::{
+    Log, OnError,
+    letters::{failed, key, place, send, set_aside, set_up},
+};
+use crate::{
+    balance::plan,
+    blame::{Attempted, Call, Crash, Hung, PlaceId, Precaution, TRIAL_TIME, Trouble},
+    command::{Assign, Change, Command, LetterChange, LetterMove, Outcome, Right, Selection, TokenMove, WorkerChange},
+    evidence::{Ejection, Evidence, Failed, Verdict},
+    id::{NodeId, Position, SessionId},
+    letter::SequenceKey,
+    replay::ResetTo,
+    segment::Segment,
+    time::Moment,
+};
+
+/// Node 1, which owns everything, with its evidence.
+struct Owner {
+    log: Log,
+    evidence: Evidence,
+    now: Moment,
+}
+
+impl Owner {
+    fn new() -> Self {
+        let mut owner = Self { log: set_up(OnError::SetAside, 12), evidence: Evidence::default(), now: Moment(0) };
+        owner.succeed();
+        owner
+    }
+
+    fn call(&mut self) -> Attempted {
+        self.wait(Duration::from_millis(500));
+        Attempted { place: Some(PlaceId::NODE), began: self.now, ..Attempted::default() }
+    }
+
+    fn succeed(&mut self) {
+        let call = self.call();
+        self.evidence.succeeded(self.now, &call);
+    }
+
+    /// Fails at the event of the stream with this number, and sets it aside after so many attempts.
+    fn fail(&mut self, nth: u64, attempts: u32) -> Verdict {
+        let (call, name) = (self.call(), std::format!("s{nth}"));
+        let event = Failed { sequence: key(&name), position: Position(nth), attempt: 1, is_letter: false };
+        self.evidence.failed(self.now, &call, &event, false);
+        let ((segment, epoch), letter) = (place(&self.log, &name), set_aside(&self.log, &name, nth, attempts));
+        assert_eq!(
+            send(&mut self.log, 1, vec![letter], vec![TokenMove { segment, epoch, next: Position(nth + 1) }]),
+            []
+        );
+        self.evidence.verdict(self.now, &call, &event)
+    }
+
+    /// Lets the borrower of a sequence handle its event, or fail at it.
+    fn try_elsewhere(&mut self, nth: u64, succeeds: bool) {
+        let (sequence, position) = (key(&std::format!("s{nth}")), Position(nth));
+        let (loan, (segment, claim)) =
+            (self.log.processor().set_aside[&sequence].loan, place(&self.log, &sequence.name));
+        let (loan, failure) = (loan.unwrap(), super::letters::failure(4, false));
+        let right = Right::Loan { epoch: loan.epoch, segment, claim };
+        let letter = match succeeds {
+            true => LetterMove::Done { right, sequence, position, skipped: false },
+            false => LetterMove::Failed { right, sequence, position, failure },
+        };
+        assert_eq!(send(&mut self.log, loan.node.0, vec![letter], vec![]), []);
+    }
+
+    fn wait(&mut self, time: Duration) -> Vec<SequenceKey> {
+        self.now = self.now.after(time);
+        let revived = self.evidence.review(self.now, (&self.log.state, self.log.processor().id, NodeId(1)), |_| true);
+        announce(&mut self.log, 1, self.evidence.trouble(self.now));
+        revived
+    }
+
+    fn ejection(&mut self) -> Option<Ejection> {
+        self.wait(Duration::ZERO);
+        self.evidence.ejections().next().map(|(_, ejection)| ejection)
+    }
+
+    fn ejected() -> Self {
+        let mut owner = Self::new();
+        owner.fail(0, 3);
+        owner.try_elsewhere(0, true);
+        assert_eq!(owner.ejection(), None, "an outage may just have ended");
+        owner.fail(1, 1);
+        owner
+    }
+}
+
+fn announce(log: &mut Log, node: u64, trouble: Trouble) {
+    let change = WorkerChange::Trouble(NodeId(node), log.session(node).unwrap(), log.processor().id, trouble);
+    assert_eq!(log.apply(Command::Workers(change)), Outcome::Done);
+}
+
+fn planned_for(log: &Log, node: u64) -> usize {
+    let moves = plan(&log.state.balance_view(log.state.recorded));
+    let target = |id| moves.iter().find(|it| it.segment == id).map(|it| it.to);
+    let owners = log.processor().segments.iter().filter_map(|(id, share)| target(*id).or(share.claim.owner));
+    owners.filter(|owner| *owner == NodeId(node)).count()
+}
+
+#[test]
+fn p7_a_node_whose_events_succeed_elsewhere_loses_its_segments_unless_it_is_the_last() {
+    let mut owner = Owner::ejected();
+    assert!(matches!(owner.ejection(), Some(Ejection::Until(_))));
+    assert_eq!(planned_for(&owner.log, 1), 0);
+    for node in [2, 3] {
+        owner.log.apply(Command::Expire(NodeId(node), owner.log.session(node).unwrap()));
+    }
+    assert!(owner.log.state.can_run(NodeId(1), owner.log.processor()));
+}
+
+#[test]
+fn the_waits_between_trials_double_and_a_success_ends_them() {
+    let mut owner = Owner::ejected();
+    for (nth, seconds) in (2..).zip([10, 20, 40, 80, 120, 120]) {
+        let until = owner.now.after(Duration::from_secs(seconds));
+        assert_eq!(owner.ejection(), Some(Ejection::Until(until)));
+        owner.wait(Duration::from_secs(seconds));
+        assert_eq!(owner.ejection(), Some(Ejection::OnTrial(until.after(TRIAL_TIME))));
+        assert!(planned_for(&owner.log, 1) > 0);
+        assert_eq!(owner.fail(nth, 1), Verdict::Doubted);
+    }
+    owner.wait(Duration::from_secs(120));
+    owner.succeed();
+    assert_eq!((owner.ejection(), owner.log.state.troubles[&owner.log.processor().id].nodes.len()), (None, 0));
+}
+
+#[test]
+fn p6_events_that_fail_elsewhere_too_eject_no_place() {
+    let mut owner = Owner::new();
+    for nth in 0..8 {
+        owner.fail(nth, 3);
+        owner.try_elsewhere(nth, false);
+        owner.wait(Duration::from_secs(7));
+        assert_eq!(owner.ejection(), None);
+    }
+}
+
+#[test]
+fn with_slow_retries_a_place_is_ejected_if_no_other_fails() {
+    for (elsewhere, is_ejected) in [(0, true), (1, false)] {
+        let mut owner = Owner::new();
+        announce(&mut owner.log, 2, Trouble { failing: elsewhere, ..Trouble::default() });
+        for nth in 0..3 {
+            assert_eq!(owner.ejection(), None);
+            owner.wait(Duration::from_secs(5));
+            owner.fail(nth, 1);
+        }
+        assert_eq!(owner.ejection().is_some(), is_ejected);
+    }
+}
+
+#[test]
+fn the_failures_of_all_nodes_add_up_to_an_outage_which_revives_the_dead_once() {
+    let mut owner = Owner::new();
+    assert_eq!(owner.fail(0, 1), Verdict::Retry);
+    let last = failed(&owner.log, "s0", 0, 2, true);
+    send(&mut owner.log, 1, vec![last], vec![]);
+    assert_eq!(owner.wait(Duration::ZERO), []);
+    [2, 3].into_iter().for_each(|node| announce(&mut owner.log, node, Trouble { failing: 2, ..Trouble::default() }));
+    assert_eq!(owner.wait(Duration::ZERO), [key("s0")]);
+    owner.evidence.revived(&key("s0"));
+    assert_eq!((owner.wait(Duration::ZERO), owner.fail(1, 1)), (vec![], Verdict::Doubted));
+}
+
+#[test]
+fn turns_go_to_the_nodes_in_order_and_end_with_their_sessions() {
+    let mut log = set_up(OnError::SetAside, 0);
+    let turns = |log: &Log| log.state.troubles[&log.processor().id].turns.clone();
+    [3, 1, 2, 3]
+        .into_iter()
+        .for_each(|node| announce(&mut log, node, Trouble { wants_turn: true, ..Trouble::default() }));
+    assert_eq!(turns(&log), [3, 1, 2].map(NodeId));
+    log.begin(3);
+    announce(&mut log, 2, Trouble::default());
+    assert_eq!(turns(&log), [NodeId(1)]);
+}
+
+fn precaution(log: &Log, nth: u64) -> Precaution {
+    let (processor, event) = (log.processor(), (key(&std::format!("s{nth}")).hash(), Position(nth)));
+    log.state
+        .troubles
+        .get(&processor.id)
+        .map_or(Precaution::None, |it| it.suspects.precaution(processor, [event], None).1)
+}
+
+/// Restarts node 1, which reports a call with the events from 0 to `last`. Returns the report.
+fn crash(log: &mut Log, last: u64, is_alone: bool) -> Command {
+    let session: SessionId = log.session(1).unwrap();
+    log.begin(1);
+    let part = if last == 0 { Segment::of_hash(key("s0").hash()) } else { Segment::ROOT };
+    let crash = Crash { session, calls: vec![Call { part, first: Position(0), last: Position(last) }], is_alone };
+    let report = Command::Workers(WorkerChange::Crash(NodeId(1), log.processor().id, crash));
+    assert_eq!(log.apply(report.clone()), Outcome::Done);
+    let processor = log.processor().id;
+    let moves =
+        log.processor().segments.keys().map(|it| crate::command::Move { processor, segment: *it, to: NodeId(1) });
+    log.apply(Command::Assign(Assign { generation: log.state.generation, moves: moves.collect() }));
+    report
+}
+
+#[test]
+fn an_event_is_refused_after_three_noted_crashes_and_its_neighbours_are_not() {
+    let mut log = set_up(OnError::SetAside, 3);
+    assert_eq!(precaution(&log, 0), Precaution::None);
+    let report = crash(&mut log, 1, true);
+    (0..5).for_each(|_| drop(log.apply(report.clone())));
+    assert_eq!(
+        [0, 1, 2, 3].map(|nth| precaution(&log, nth)),
+        [Precaution::Alone, Precaution::Alone, Precaution::Noted, Precaution::None]
+    );
+    crash(&mut log, 1, false);
+    crash(&mut log, 1, false);
+    assert_eq!(precaution(&log, 0), Precaution::Alone, "it has never run alone");
+    crash(&mut log, 0, true);
+    assert_eq!([0, 1].map(|nth| precaution(&log, nth)), [Precaution::Refused(4), Precaution::Alone]);
+
+    let letter = set_aside(&log, "s0", 0, 1);
+    send(&mut log, 1, vec![letter], vec![]);
+    let refused = |log: &Log| log.state.troubles[&log.processor().id].suspects.refused(log.processor());
+    assert_eq!(refused(&log), [(Position(0), 4)].into());
+    log.change(Change::Letters("p".into(), Selection::All, LetterChange::Retry));
+    assert_eq!((precaution(&log, 0), refused(&log).len()), (Precaution::Alone, 0));
+    log.reset(ResetTo::Beginning, None);
+    assert_eq!(precaution(&log, 0), Precaution::None);
+}
+
+#[test]
+fn only_a_repeated_crash_delays_the_takeover() {
+    let mut log = set_up(OnError::SetAside, 3);
+    let waits = |log: &Log| log.state.troubles[&log.processor().id].suspects.wait(log.state.recorded).is_some();
+    crash(&mut log, 0, false);
+    assert!(!waits(&log));
+    crash(&mut log, 0, false);
+    assert!(waits(&log));
+}
+
+#[test]
+fn a_hung_call_is_cancelled_only_by_an_operator_or_a_deadline() {
+    let changes: [fn(crate::id::SegmentId) -> Change; 5] = [
+        |segment| Change::Release("p".into(), segment),
+        |segment| Change::Move("p".into(), segment, NodeId(2)),
+        |segment| Change::SkipEvent("p".into(), segment, Position(0)),
+        |_| Change::Pause("p".into(), true),
+        |_| Change::Drain(NodeId(1), true),
+    ];
+    for change in changes.map(Some).into_iter().chain([None]) {
+        let mut log = set_up(OnError::SetAside, 3);
+        let (segment, epoch) = place(&log, "s0");
+        let hung = Hung { segment, epoch, position: Position(0), is_batch: false, is_lent: false, is_overdue: false };
+        announce(&mut log, 1, Trouble { hung: vec![hung], ..Trouble::default() });
+        assert_eq!(place(&log, "s0").1, epoch);
+        let overdue = Trouble { hung: vec![Hung { is_overdue: true, ..hung }], ..Trouble::default() };
+        match change.map(|change| change(segment)) {
+            Some(change) => {
+                assert_eq!(log.change(change.clone()), Outcome::Changed(1));
+                assert_eq!(precaution(&log, 0) == Precaution::Skipped, matches!(change, Change::SkipEvent(..)));
+            }
+            None => announce(&mut log, 1, overdue.clone()),
+        }
+        let renewed = place(&log, "s0").1;
+        announce(&mut log, 1, overdue);
+        assert!(epoch < renewed && renewed == place(&log, "s0").1, "a late report cancels nothing");
+    }
+}

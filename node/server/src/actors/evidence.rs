@@ -1,0 +1,67 @@
+//! The evidence of one processor on this node, which all its workers share.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use evener_core::{
+    blame::{Attempted, PlaceId},
+    evidence::Evidence,
+    time::Moment,
+    worker::{Input, Worker},
+};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use crate::event::LogEvent;
+
+/// See the [module](self).
+#[derive(Default)]
+pub struct SharedEvidence {
+    evidence: Mutex<Evidence>,
+    /// The latest error of each place, with the event that it may quote.
+    errors: Mutex<BTreeMap<PlaceId, (String, LogEvent)>>,
+    /// Notified when a result may have changed what was concluded.
+    changed: Arc<Notify>,
+}
+
+impl SharedEvidence {
+    pub(super) fn new(changed: Arc<Notify>) -> Self {
+        Self { changed, ..Self::default() }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Evidence> {
+        self.evidence.lock()
+    }
+
+    /// Adds the result of a worker's run or try, and replaces the kinds of its faults with the verdicts.
+    pub(super) fn weigh(
+        &self,
+        now: Moment,
+        worker: &Worker<Arc<LogEvent>>,
+        call: &Attempted,
+        result: &mut Input<Arc<LogEvent>>,
+    ) {
+        let mut evidence = self.lock();
+        if let (Some(place), Some((work, fault))) = (call.place, worker.first_failure(result)) {
+            self.errors.lock().insert(place, (fault.cause.clone(), LogEvent::clone(&work.event)));
+        }
+        let was_clear = evidence.is_clear();
+        worker.weigh(now, &mut evidence, call, result);
+        if !was_clear || !evidence.is_clear() {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Returns the latest error of a place, or of any place, with the event that it may quote.
+    pub(super) fn error(&self, place: Option<PlaceId>) -> Option<(String, LogEvent)> {
+        let errors = self.errors.lock();
+        match place {
+            Some(place) => errors.get(&place).cloned(),
+            None => errors.values().max_by_key(|(_, event)| event.position).cloned(),
+        }
+    }
+
+    /// Forgets the errors that no conclusion needs, and those of erased events.
+    pub(super) fn retain_errors(&self, is_needed: impl Fn(PlaceId) -> bool) {
+        self.errors.lock().retain(|place, (_, event)| is_needed(*place) && event.stub().is_none());
+    }
+}

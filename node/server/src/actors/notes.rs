@@ -1,0 +1,232 @@
+//! The notes of the calls that are in flight while their events are [watched](evener_core::blame::Suspects). They are
+//! not synced: a crash of the process keeps them, and a power cut is no event's fault.
+//!
+//! ```text
+//! the file `calls`, in slots of 48 bytes; a free slot has zeros, and numbers are little-endian
+//!
+//! version 2 | 0 2 | processor 4 | session 8 | segment 4 | mask 4 | first 8 | last 8 | xxh64 of all that 8
+//! ```
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use bytes::{Buf, BufMut};
+use evener_core::{
+    blame::{Call, Crash, NOTES_MAX},
+    hash::xxh64,
+    id::{Position, ProcessorId, SessionId},
+    segment::Segment,
+};
+use evener_store::disk::{Disk, Op};
+use parking_lot::Mutex;
+use tokio::{sync::RwLock, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+const FILE: &str = "calls";
+const VERSION: u16 = 1;
+const SLOT_BYTES: usize = 48;
+/// How long a call keeps others from running beside it. One that hangs must not stop them.
+const EXCLUSION_MAX: Duration = Duration::from_secs(10);
+
+/// See the [module](self). By default there is no disk, and nothing is noted.
+#[derive(Default)]
+pub(super) struct Notes {
+    /// Weak, because a handler that cannot be stopped must not keep the directory locked.
+    disk: Option<Weak<dyn Disk>>,
+    slots: Mutex<Slots>,
+    /// Held by each noted call, and exclusively by one that runs alone.
+    running: Arc<RwLock<()>>,
+}
+
+#[derive(Default)]
+struct Slots {
+    count: usize,
+    free: Vec<usize>,
+    has_warned: bool,
+}
+
+/// The note of a call. Dropping it erases the note.
+pub(super) struct Note {
+    notes: Arc<Notes>,
+    slot: Option<usize>,
+    _exclusion: AbortOnDropHandle<()>,
+}
+
+impl Notes {
+    pub(super) fn new(disk: &Arc<dyn Disk>) -> Self {
+        Self { disk: Some(Arc::downgrade(disk)), ..Self::default() }
+    }
+
+    /// Returns the calls of each processor that the previous process has left. Damaged notes are ignored.
+    pub(super) fn left(&self) -> BTreeMap<ProcessorId, Crash> {
+        let read = |disk: Arc<dyn Disk>| {
+            let bytes = usize::try_from(disk.len(FILE).ok()??).ok()?.min(NOTES_MAX * SLOT_BYTES);
+            disk.read(FILE, 0, bytes).ok()
+        };
+        let bytes = self.disk().and_then(read).unwrap_or_default();
+        let notes: Vec<_> = bytes.as_chunks().0.iter().filter_map(decode).collect();
+        let mut crashes = BTreeMap::new();
+        for &(processor, session, call) in &notes {
+            let new = || Crash { session, calls: Vec::new(), is_alone: notes.len() == 1 };
+            let crash = crashes.entry(processor).or_insert_with(new);
+            crash.session = crash.session.max(session);
+            crash.calls.push(call);
+        }
+        crashes
+    }
+
+    /// Removes the notes of the previous process.
+    pub(super) fn clear(&self) {
+        self.perform(Op::Remove { file: FILE.into() });
+    }
+
+    /// Waits until a call may begin, and notes it.
+    pub(super) async fn note(self: Arc<Self>, of: (ProcessorId, SessionId), call: Call, is_alone: bool) -> Note {
+        let running = self.running.clone();
+        let held = match is_alone {
+            true => (Some(running.write_owned().await), None),
+            false => (None, Some(running.read_owned().await)),
+        };
+        let _exclusion = AbortOnDropHandle::new(tokio::spawn(async move {
+            sleep(EXCLUSION_MAX).await;
+            drop(held);
+        }));
+        let slot = self.take_slot();
+        slot.into_iter().for_each(|slot| self.write(slot, encode(of, call)));
+        Note { notes: self, slot, _exclusion }
+    }
+
+    fn take_slot(&self) -> Option<usize> {
+        let mut slots = self.slots.lock();
+        if slots.count == 0 {
+            // Under the lock, so that no other call writes to the file before it exists.
+            slots.has_warned = self.try_perform(Op::Create { file: FILE.into(), preallocate: 0 }, false);
+        }
+        slots.free.pop().or_else(|| {
+            let slot = Some(slots.count).filter(|count| *count < NOTES_MAX)?;
+            slots.count += 1;
+            Some(slot)
+        })
+    }
+
+    fn write(&self, slot: usize, bytes: Vec<u8>) {
+        self.perform(Op::Write { file: FILE.into(), offset: (slot * SLOT_BYTES) as u64, bytes: bytes.into() });
+    }
+
+    fn perform(&self, op: Op) {
+        let has_warned = self.slots.lock().has_warned;
+        if self.try_perform(op, has_warned) {
+            self.slots.lock().has_warned = true;
+        }
+    }
+
+    /// Returns whether the operation has failed. Handlers run without notes then.
+    fn try_perform(&self, op: Op, has_warned: bool) -> bool {
+        let Some(Err(error)) = self.disk().map(|disk| disk.perform(vec![op])) else { return false };
+        if !has_warned {
+            crate::log::warn!(%error, "failed to note a handler's call; an event that ends the process may not be found");
+        }
+        true
+    }
+
+    fn disk(&self) -> Option<Arc<dyn Disk>> {
+        self.disk.as_ref()?.upgrade()
+    }
+}
+
+impl Drop for Note {
+    fn drop(&mut self) {
+        if let Some(slot) = self.slot {
+            self.notes.write(slot, vec![0; SLOT_BYTES]);
+            self.notes.slots.lock().free.push(slot);
+        }
+    }
+}
+
+fn encode((processor, session): (ProcessorId, SessionId), Call { part, first, last }: Call) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(SLOT_BYTES);
+    bytes.put_u32_le(VERSION.into());
+    bytes.put_u32_le(processor.0);
+    bytes.put_u64_le(session.0);
+    [part.id, part.mask].into_iter().for_each(|number| bytes.put_u32_le(number));
+    [first, last].into_iter().for_each(|position| bytes.put_u64_le(position.0));
+    bytes.put_u64_le(xxh64(&bytes, 0));
+    bytes
+}
+
+fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(ProcessorId, SessionId, Call)> {
+    let (mut bytes, checksum) = slot.split_last_chunk()?;
+    if xxh64(bytes, 0) != u64::from_le_bytes(*checksum) || bytes.get_u32_le() != u32::from(VERSION) {
+        return None;
+    }
+    let (processor, session) = (ProcessorId(bytes.get_u32_le()), SessionId(bytes.get_u64_le()));
+    let part = Segment { id: bytes.get_u32_le(), mask: bytes.get_u32_le() };
+    Some((processor, session, Call { part, first: Position(bytes.get_u64_le()), last: Position(bytes.get_u64_le()) }))
+}
+
+#[cfg(test)]
+mod tests {
+    use evener_store::disk::FileDisk;
+    use futures::FutureExt;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const OF: (ProcessorId, SessionId) = (ProcessorId(2), SessionId(3));
+    const CALL: Call = Call { part: Segment { id: 4, mask: 7 }, first: Position(5), last: Position(6) };
+
+    fn notes() -> (tempfile::TempDir, Arc<dyn Disk>, Arc<Notes>) {
+        let data = tempfile::tempdir().unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(data.path()).unwrap());
+        let notes = Arc::new(Notes::new(&disk));
+        (data, disk, notes)
+    }
+
+    fn crash(calls: usize, is_alone: bool) -> BTreeMap<ProcessorId, Crash> {
+        [(OF.0, Crash { session: OF.1, calls: vec![CALL; calls], is_alone })].into()
+    }
+
+    #[tokio::test]
+    async fn only_the_calls_in_flight_are_left() {
+        let (_data, _disk, notes) = notes();
+        let (first, second) = (notes.clone().note(OF, CALL, false).await, notes.clone().note(OF, CALL, false).await);
+        assert_eq!(notes.left(), crash(2, false));
+        drop(first);
+        assert_eq!(notes.left(), crash(1, true));
+        drop(second);
+        assert_eq!(notes.left(), [].into());
+    }
+
+    #[tokio::test]
+    async fn a_stored_note_of_version_1_is_read_and_a_damaged_one_is_ignored() {
+        let (data, _disk, notes) = notes();
+        let numbers: [u64; 5] = [1 | 2 << 32, 3, 4 | 7 << 32, 5, 6];
+        let mut stored: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
+        stored.extend(xxh64(&stored, 0).to_le_bytes());
+        let damaged = [&[9][..], &stored[1..]].concat();
+        std::fs::write(data.path().join(FILE), [&damaged[..], &stored, &stored[..20]].concat()).unwrap();
+        assert_eq!(notes.left(), crash(1, true));
+        notes.clear();
+        assert_eq!(notes.left(), [].into());
+    }
+
+    #[tokio::test]
+    async fn p10_calls_beyond_the_limit_run_without_a_note() {
+        let (_data, _disk, notes) = notes();
+        let calls = (0..=NOTES_MAX).map(|_| notes.clone().note(OF, CALL, false));
+        let _running = futures::future::join_all(calls).await;
+        assert_eq!(notes.left(), crash(NOTES_MAX, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn p6_a_suspect_runs_alone_unless_it_hangs() {
+        let (notes, begun) = (Arc::new(Notes::default()), Instant::now());
+        let _suspect = notes.clone().note(OF, CALL, true).await;
+        assert!(notes.clone().note(OF, CALL, false).now_or_never().is_none());
+        notes.note(OF, CALL, false).await;
+        assert_eq!(begun.elapsed(), EXCLUSION_MAX);
+    }
+}

@@ -1,0 +1,231 @@
+//! Keeps the log and the status board in step with what this node concludes about failures: see [`evener_core::blame`].
+//! While nothing fails and no handler runs, this task sleeps.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
+use evener_core::{
+    blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, PlaceId, Trouble},
+    command::{Change, Command, LetterChange, Operate, Selection, WorkerChange},
+    evidence::Ejection,
+    id::{FeatureLevel, ProcessorId, SessionId},
+    letter::SequenceKey,
+    processor::Processor,
+    state::State,
+    worker::EventNames,
+};
+use futures::future::{OptionFuture, join_all};
+use tokio::time::sleep;
+
+use super::{NodeServices, runners::Runners};
+use crate::event::LogEvent;
+
+/// The shortest time between two reviews, which bounds their cost if many calls fail.
+const REVIEW_PAUSE: Duration = Duration::from_millis(20);
+/// The time between two reviews while the events of a streak are undecided.
+const REVIEW_EVERY: Duration = Duration::from_millis(250);
+/// The time between two searches for hung calls while handlers run.
+const SEARCH_EVERY: Duration = Duration::from_secs(1);
+
+/// What follows from one review of all processors.
+#[derive(Default)]
+struct Review {
+    announcements: Vec<Command>,
+    revived: Vec<(ProcessorId, String, SequenceKey)>,
+    suspicions: Vec<(Suspicion, Option<LogEvent>)>,
+    /// The places that are ejected or on trial, each with its processor and the name of its worker.
+    ejected: BTreeSet<(String, Option<String>)>,
+    is_unsettled: bool,
+}
+
+/// Runs until the node stops.
+pub(super) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
+    report_crash(&services).await;
+    let (mut changes, mut session, mut ejected) = (services.changes(), services.session(), BTreeSet::new());
+    loop {
+        let (present, calls) = (*session.borrow_and_update(), services.handlers.watch().long_calls(HUNG_AFTER));
+        let mut review = Review::default();
+        services.look(|state, _| {
+            services.retain_evidence(|id| state.processors.contains_key(id));
+            for processor in state.processors.values() {
+                review.add(&services, &runners, (state, processor), present, &calls);
+            }
+        });
+        log_ejections(&std::mem::replace(&mut ejected, review.ejected.clone()), &review.ejected);
+        services.board.set_suspicions(review.suspicions);
+        // A command that fails is found missing by the next review.
+        let has_proposed = !review.announcements.is_empty() || !review.revived.is_empty();
+        join_all(review.announcements.into_iter().map(|command| services.propose(command))).await;
+        join_all(review.revived.into_iter().map(|(id, name, sequence)| revive(&services, id, name, sequence))).await;
+        sleep(REVIEW_PAUSE).await;
+        let is_running = services.handlers.watch().is_running();
+        let wait = (review.is_unsettled || has_proposed).then_some(REVIEW_EVERY).or(is_running.then_some(SEARCH_EVERY));
+        tokio::select! {
+            biased;
+            () = services.concluded.notified() => {}
+            changed = changes.changed() => if changed.is_err() { return },
+            _ = session.changed() => {}
+            Some(()) = OptionFuture::from(wait.map(sleep)) => {}
+            () = services.handlers.watch().until_running(), if wait.is_none() => {}
+        }
+    }
+}
+
+/// Reports the calls that were in flight when the previous process ended. Coordinators wait for this.
+async fn report_crash(services: &NodeServices) {
+    let crashes = if *services.is_crash_known.borrow() { Default::default() } else { services.notes.left() };
+    let is_understood = services.look(|state, _| state.level >= FeatureLevel::BLAME);
+    for (id, crash) in crashes.iter().filter(|_| is_understood) {
+        let processor = services.look(|state, _| state.processors.get(id).map(|it| state.address(it)));
+        let (calls, position) = (crash.calls.len(), crash.calls.first().map(|call| call.first.0));
+        crate::log::warn!(
+            processor,
+            calls,
+            position,
+            "the previous process ended during calls; their events run alone"
+        );
+        let command = Command::Workers(WorkerChange::Crash(services.me(), *id, crash.clone()));
+        while services.propose(command.clone()).await.is_err() {
+            sleep(REVIEW_EVERY).await;
+        }
+    }
+    if !crashes.is_empty() {
+        services.notes.clear();
+    }
+    services.is_crash_known.send_replace(true);
+}
+
+/// Retries a sequence that has died although its event was not at fault.
+async fn revive(services: &NodeServices, id: ProcessorId, processor: String, sequence: SequenceKey) {
+    let selection = Selection::Sequence(sequence.component, sequence.name.clone());
+    let operate = Operate {
+        operation: services.random_id(),
+        principal: None,
+        reason: Some("retried automatically: it died while no call succeeded".into()),
+        change: Change::Letters(processor, selection, LetterChange::Retry),
+    };
+    if services.propose(Command::Operate(operate)).await.is_ok() {
+        services.evidence(id).lock().revived(&sequence);
+    }
+}
+
+fn log_ejections(before: &BTreeSet<(String, Option<String>)>, now: &BTreeSet<(String, Option<String>)>) {
+    for (processor, worker) in now.difference(before) {
+        crate::log::warn!(
+            processor,
+            worker,
+            "every call fails in this place; its segments move until it passes a trial"
+        );
+    }
+    for (processor, worker) in before.difference(now) {
+        crate::log::info!(processor, worker, "a failing place is not ejected any more");
+    }
+}
+
+impl Review {
+    fn add(
+        &mut self,
+        services: &NodeServices,
+        runners: &Runners,
+        (state, processor): (&State, &Processor),
+        session: Option<SessionId>,
+        calls: &[LongCall],
+    ) {
+        let (id, me) = (processor.id, services.me());
+        let troubles = state.troubles.get(&id);
+        let mut trouble = self.weigh(services, runners, state, processor);
+        trouble.hung = self.find_hung(services, runners, (state, processor), calls);
+        let is_understood = state.level >= FeatureLevel::BLAME;
+        let has_turn = !is_understood || troubles.is_some_and(|it| it.turns.first() == Some(&me));
+        if let Some(turn) = services.turn_if_used(id) {
+            // The turn ends here before the log can give it to another node.
+            turn.state.send_if_modified(|(calls, is_given)| {
+                trouble.wants_turn = *calls > 0;
+                std::mem::replace(is_given, has_turn && *calls > 0) != *is_given
+            });
+        }
+        let known = troubles.and_then(|it| it.nodes.get(&me));
+        if let Some(session) = session.filter(|_| is_understood && *known.unwrap_or(&Trouble::default()) != trouble) {
+            self.announcements.push(Command::Workers(WorkerChange::Trouble(me, session, id, trouble)));
+        }
+    }
+
+    /// Reviews the evidence of a processor, and returns its conclusions.
+    fn weigh(&mut self, services: &NodeServices, runners: &Runners, state: &State, processor: &Processor) -> Trouble {
+        let (id, me, now, name) = (processor.id, services.me(), services.now(), &processor.definition.name);
+        let (shared, remote) = (services.evidence(id), &runners.settings.remote);
+        let mut evidence = shared.lock();
+        let workers = remote.places(name);
+        // The log has to know of an ejection, so that other nodes take the segments.
+        let has_other = |place: PlaceId| match place {
+            _ if state.level < FeatureLevel::BLAME => false,
+            PlaceId::NODE => state.sessions.keys().any(|node| *node != me && state.can_run(*node, processor)),
+            worker => {
+                let others = state.sessions.keys().filter(|node| **node != me);
+                let mut elsewhere = others.flat_map(|node| state.instances_at(*node, id));
+                workers.len() > 1 || elsewhere.any(|instance| Some(*instance) != worker.instance())
+            }
+        };
+        let revived = evidence.review(now, (state, id, me), has_other);
+        evidence.retain_workers(|place| workers.contains_key(&place));
+        shared.retain_errors(|place| !evidence.is_clear() && (place == PlaceId::NODE || workers.contains_key(&place)));
+        self.revived.extend(revived.into_iter().map(|sequence| (id, state.address(processor), sequence)));
+        self.is_unsettled |= evidence.is_unsettled(now);
+
+        let mut excluded = BTreeSet::new();
+        for (place, ejection) in evidence.ejections() {
+            let (worker, is_on_trial) = (workers.get(&place).cloned(), matches!(ejection, Ejection::OnTrial(_)));
+            excluded.extend((!is_on_trial).then_some(place));
+            self.ejected.insert((name.clone(), worker.clone()));
+            self.suspect(id, SuspicionKind::Place { worker, is_on_trial }, shared.error(Some(place)));
+        }
+        remote.eject(name, excluded);
+        // Below that level, a node cannot tell an outage from its own failure.
+        if let Some(is_outage) = evidence.sees_outage(now).filter(|_| state.level >= FeatureLevel::BLAME) {
+            let kind = if is_outage { SuspicionKind::Outage } else { SuspicionKind::NoOutage };
+            self.suspect(id, kind, shared.error(None));
+        }
+        evidence.trouble(now)
+    }
+
+    /// Returns the calls of an embedded processor that no deadline ends.
+    fn find_hung(
+        &mut self,
+        services: &NodeServices,
+        runners: &Runners,
+        (state, processor): (&State, &Processor),
+        calls: &[LongCall],
+    ) -> Vec<Hung> {
+        let (id, definition, mut found) = (processor.id, &processor.definition, Vec::new());
+        let Some(runner) = runners.embedded.get(&definition.name) else { return found };
+        let loans_from = state.troubles.get(&id).map(|it| it.loans_from).unwrap_or_default();
+        for call in calls.iter().filter(|call| *call.processor == definition.name) {
+            let LongCall { segment, epoch, is_batch, is_lent, .. } = *call;
+            let Some(share) = processor.segments.get(&segment) else { continue };
+            // A handler that blocks its thread goes on after it was cancelled.
+            let is_current = if is_lent { epoch >= loans_from } else { share.claim.admits(services.me(), epoch) };
+            let (edited, position) = (state.deadline(id), call.event.position);
+            let is_overdue = match edited.or(runner.deadline()) {
+                Some(deadline) if call.allowed != edited => call.elapsed > deadline,
+                Some(deadline) if call.blocked > deadline.max(HUNG_AFTER) => true,
+                Some(_) => continue,
+                None => false,
+            };
+            if !is_current || found.len() == ANNOUNCED_MAX {
+                continue;
+            }
+            found.push(Hung { segment, epoch, position, is_batch, is_lent, is_overdue });
+            let key = call.event.sequence(definition.sequencing.component_of(share.segment).1);
+            let detail = format!("Its type is {}, and its key is {key:?}.", call.event.kind());
+            let (segment, seconds) = (segment.0, call.elapsed.as_secs());
+            let kind = SuspicionKind::Hung { segment, position: position.0, is_batch, seconds };
+            self.suspect(id, kind, Some((detail, LogEvent::clone(&call.event))));
+        }
+        found
+    }
+
+    fn suspect(&mut self, id: ProcessorId, kind: SuspicionKind, detail: Option<(String, LogEvent)>) {
+        let (detail, quoted) = detail.unzip();
+        self.suspicions.push((Suspicion { processor: id.0, kind, detail }, quoted));
+    }
+}
