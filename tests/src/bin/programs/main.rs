@@ -1,6 +1,7 @@
 //! The tests' Rust applications, in one executable so that the library is linked once. A variable that an application
 //! requires also selects it, which leaves the arguments to its node.
 
+mod failures;
 mod ledger;
 mod recorder;
 #[path = "../../../compat/shop.rs"]
@@ -13,7 +14,8 @@ use evener::prelude::Result;
 
 type Main = fn() -> Result;
 
-const PROGRAMS: [(&str, Main); 4] = [
+const PROGRAMS: [(&str, Main); 5] = [
+    ("FAILURES_FOLDER", failures::main),
     ("LEDGER_DATABASE", ledger::main),
     ("RECORDER_FOLDER", recorder::main),
     ("SHOP_CREDITS", shop::main),

@@ -218,7 +218,7 @@ fn number(variable: &str) -> usize {
     env::var(variable).ok().and_then(|number| number.parse().ok()).unwrap_or(1)
 }
 
-fn declared(mut processor: Processor, create: &Value) -> Processor {
+pub(crate) fn declared(mut processor: Processor, create: &Value) -> Processor {
     let number = |value: &Value| value.as_u64().map(|number| number as u32);
     let time = |value: &Value| value.as_str()?.strip_suffix("ms")?.parse().ok().map(Duration::from_millis);
     if let Some(segments) = number(&create["segments"]) {
