@@ -27,6 +27,7 @@ integration otlp "" traces
 integration s3 "minio" storage
 
 suite workers "postgres pgbouncer nodejs cpp" accept 'test(/^workers::.*_conforms$/)'
+suite failures "nodejs" accept 'test(/^failures::/)'
 suite console "nodejs chromium npm_tools" accept 'test(/^(page|history::browser|findings)::|^erasure::.*_console$/)'
 suite proxies "nodejs chromium npm_tools nginx" accept 'test(/^proxies::/)'
 suite openapi "python_tools" accept 'test(/^openapi::schemathesis/)'

@@ -27,6 +27,7 @@ mod edits;
 mod emit;
 mod erasure;
 mod exact;
+mod failures;
 mod findings;
 #[cfg(target_os = "linux")]
 mod first_process;

@@ -1,0 +1,293 @@
+"""The rows of the matrix. Each scenario starts its cell, causes a failure, repairs it, and checks the recovery."""
+
+import time
+
+from cell import EVENT_CODES, KEYS
+from deployment import WORKERS
+
+CAUSE = "planned failure"
+FEW_ATTEMPTS = {"first": "200ms", "max": "400ms", "attempts": 3}
+#: A deadline that good calls meet on a busy machine.
+SHORT_DEADLINE = "3000ms"
+FOREVER_MS = 3_600_000
+#: The times that the product promises, in seconds.
+HUNG_AFTER, EJECTED_WITHIN, FIRST_TRIAL_AFTER = 30, 30, 10
+#: The most crashes of nodes that one event may cause.
+CRASHES_MAX = 6
+#: If an event is at fault, neither a place nor an outage is blamed.
+NOT_THE_EVENT = ["place-failing", "outage"]
+
+
+def number(value):
+    return rf"\b{value}\b"
+
+
+def plain_error(cell):
+    """Returns the action that fails without a verdict. In these languages, that is an uncaught exception."""
+    return "panic" if cell.kind in ("python", "typescript") else "error"
+
+
+def victim(cell):
+    """Returns the name of a place. If there are several, it is not the node that answers the requests."""
+    return cell.cluster.places()[-1].name
+
+
+def bad_keys(cell, count=1):
+    """Returns keys of one place, of which the first shares its segment with the most good keys."""
+    keys = [key for key in KEYS if cell.place_of[key] == victim(cell)] or KEYS
+    segments = list(cell.segment_of.values())
+    return sorted(keys, key=lambda key: -segments.count(cell.segment_of[key]))[:count]
+
+
+def keys_outside(cell, *bad):
+    """Returns the keys that share no segment with these."""
+    return [key for key in KEYS if cell.segment_of[key] not in {cell.segment_of[it] for it in bad}]
+
+
+def only_these_die(cell, bad, code="dead-sequences", **texts):
+    """Checks that these sequences die, that all others go on, and that a retry after the repair handles them."""
+    good = [key for key in KEYS if key not in bad]
+    with cell.load(good):
+        cell.wait(f"{bad} are dead", lambda: cell.dead() == {*bad})
+    calls = [cell.journal.lines(key=key, what="begin") for key in bad]
+    cell.append(*KEYS)
+    cell.wait_handled(good)
+    cell.expect([code], "event", **texts)
+    assert [cell.journal.lines(key=key, what="begin") for key in bad] == calls, "a dead sequence is delivered"
+    cell.repair()
+    cell.command("dead-letters/retry", all=True)
+    cell.check_recovery()
+
+
+def failing_event(cell, action, count=1):
+    cell.start(retry=FEW_ATTEMPTS)
+    bad = bad_keys(cell, count)
+    cell.may_die, cell.forbidden, cell.keeps_shares = bad, [*NOT_THE_EVENT, "worker-hung"], True
+    cell.set({key: [action, 0] for key in bad})
+    cell.append(*KEYS)
+    only_these_die(cell, bad)
+
+
+def event_in_retries(cell):
+    cell.start(retry={**FEW_ATTEMPTS, "attempts": 1000}, settings=["--lag-max", "5s"])
+    [bad] = bad_keys(cell)
+    cell.forbidden, cell.keeps_shares = NOT_THE_EVENT, True
+    cell.set({bad: ["error", 0]})
+    cell.append(*KEYS)
+    cell.wait_handled([key for key in KEYS if key != bad])
+    # Without other events, the bad one is all that its place handles, which still says nothing about the place.
+    cell.observe(EJECTED_WITHIN)
+    cell.expect(["sequences-failing"], "event")
+    cell.repair()
+    cell.check_recovery()
+
+
+def overdue_event(cell, action):
+    cell.start(retry=FEW_ATTEMPTS, deadline=SHORT_DEADLINE)
+    bad = bad_keys(cell)
+    cell.may_die, cell.forbidden = bad, NOT_THE_EVENT
+    # Nothing can cancel a blocked thread. If it never returned, a few attempts would use up all workers.
+    cell.set({bad[0]: [action, 7000 if action == "block" else FOREVER_MS]})
+    cell.append(*KEYS)
+    only_these_die(cell, bad)
+
+
+def hung_event(cell, action, command):
+    """An embedded handler without a deadline does not return, until an operator runs `command`."""
+    cell.start(retry=FEW_ATTEMPTS)
+    [bad] = bad_keys(cell)
+    segment, node = cell.segment_of[bad], cell.place_of[bad]
+    cell.forbidden, cell.keeps_shares = NOT_THE_EVENT, True
+    cell.set({bad: [action, FOREVER_MS]})
+    began, position = time.monotonic(), cell.append(bad)
+    cell.append(*KEYS)
+    cell.wait_handled(keys_outside(cell, bad))
+    names = [number(position), number(segment), node]
+    cell.expect(["handler-hung"], "event", HUNG_AFTER + 10, message=names, detail=[bad])
+    assert time.monotonic() - began >= HUNG_AFTER - 1, "the handler is reported too early"
+    assert len(cell.journal.lines(position=position)) == 1, "the call was cancelled or repeated"
+
+    cell.keeps_shares, cell.may_die = False, [bad] if command == "edit" else []
+    fields = {"release": {"segment": segment}, "skip-event": {"segment": segment, "position": position}}
+    fields |= {"pause": {}, "edit": {"deadline": SHORT_DEADLINE}}
+    cell.command(command, **fields[command])
+    if action == "hang":
+        cell.wait(f"{command} cancels the call", lambda: cell.journal.lines(position=position, what="cancelled"))
+    if command == "edit":
+        only_these_die(cell, [bad])
+        return
+    if command == "release":
+        cell.wait("the segment has another owner", lambda: cell.segments()[segment]["owner"] not in (node, None))
+    elif command == "pause":
+        cell.wait("all segments are paused", lambda: {it["state"] for it in cell.segments().values()} == {"paused"})
+    else:
+        cell.wait("the segment has passed the event", lambda: cell.segments()[segment]["token"] > position)
+    cell.repair()
+    if command == "pause":
+        cell.command("resume")
+    cell.check_recovery(skipped=[position] if command == "skip-event" else [])
+
+
+def crash_among_slow_events(cell):
+    """Appends an event that ends its process while ten good ones run, and returns its key and position."""
+    [bad] = bad_keys(cell)
+    slow = [key for key in KEYS if key != bad][:10]
+    cell.forbidden = NOT_THE_EVENT
+    if cell.kind == "embedded":
+        cell.may_crash, cell.crashes_max = cell.cluster.nodes, CRASHES_MAX
+    else:
+        cell.may_crash = [cell.cluster.receiver] if cell.kind == "webhook" else cell.cluster.workers
+    cell.set({bad: ["crash", 400], **{key: ["ok", 1500] for key in slow}})
+    position = cell.append(bad, *slow, *slow)
+    return bad, position
+
+
+def crashing_event(cell, **shape):
+    cell.start(retry=FEW_ATTEMPTS, **shape)
+    bad, position = crash_among_slow_events(cell)
+    cell.may_die = [bad]
+    if cell.kind == "embedded":
+        only_these_die(cell, [bad], "event-crashes", message=[number(position)])
+    else:
+        only_these_die(cell, [bad])
+
+
+def crashing_event_under_stop(cell):
+    cell.start(retry=FEW_ATTEMPTS, on_error="stop")
+    bad, position = crash_among_slow_events(cell)
+    segment = cell.segment_of[bad]
+    wait_stalled(cell, segment, position)
+    cell.wait_handled(keys_outside(cell, bad))
+    cell.observe(10)
+    cell.expect(["event-crashes"], "event", message=[number(position)])
+    cell.command("skip-event", segment=segment, position=position)
+    cell.repair()
+    cell.check_recovery(skipped=[position])
+
+
+def two_events_under_stop(cell):
+    cell.start(retry=FEW_ATTEMPTS, on_error="stop")
+    [first] = bad_keys(cell)
+    bad = [first, keys_outside(cell, first)[0]]
+    cell.forbidden = NOT_THE_EVENT
+    cell.set({key: [plain_error(cell), 0] for key in bad})
+    stalls = [(cell.segment_of[key], cell.append(key)) for key in bad]
+    with cell.load():
+        cell.observe(15)
+    cell.wait_handled(keys_outside(cell, *bad))
+    for segment, position in stalls:
+        wait_stalled(cell, segment, position)
+        skip = f"skip-event steps --segment {segment} --position {number(position)}"
+        cell.expect(["segments-stalled"], "event", last_resort=[skip])
+    cell.command("skip-event", segment=stalls[0][0], position=stalls[0][1])
+    cell.repair()
+    cell.check_recovery(skipped=[stalls[0][1]])
+
+
+def wait_stalled(cell, segment, position):
+    cell.wait(f"segment {segment} stalls at {position}", lambda: cell.segments()[segment].get("waits_with") == position)
+
+
+def wait_ejected(cell, place):
+    cell.wait(f"{place} owns no segment", lambda: cell.cluster.shares()[place] == 0, within=EJECTED_WITHIN)
+
+
+def bad_place(cell, is_late=False, **declaration):
+    cell.start(**declaration)
+    place = victim(cell)
+    cell.forbidden = ["outage"]
+    if is_late:
+        rule, codes, detail = ["hang", FOREVER_MS], ["place-failing", "worker-hung"], []
+    elif cell.kind == "webhook":
+        # The receiver closes each connection of this node without a response.
+        rule, codes, detail = ["panic", 0], ["place-failing"], ["."]
+    else:
+        rule, codes, detail = [plain_error(cell), 0], ["place-failing"], [CAUSE]
+    cell.set({place: rule})
+    with cell.load():
+        wait_ejected(cell, place)
+        cell.expect(codes, "place", message=[] if is_late and cell.kind in WORKERS else [place], detail=detail)
+        cell.wait_handled()
+        check_return(cell, place)
+    cell.check_recovery()
+
+
+def check_return(cell, place):
+    """Repairs a place, and checks that it returns for good. Needs a load."""
+    handled = len(cell.journal.lines(place=place, what="end"))
+    cell.repair()
+    cell.wait(f"{place} handles an event again", lambda: len(cell.journal.lines(place=place, what="end")) > handled)
+    cell.wait(f"{place} has its share again", lambda: cell.cluster.shares()[place] >= 2)
+    cell.observe(5, until=lambda: cell.cluster.shares()[place] == 0)
+    assert cell.cluster.shares()[place] > 0, f"{place} has lost its segments after a success"
+
+
+def trials(cell):
+    cell.start()
+    place = victim(cell)
+    cell.forbidden = ["outage"]
+    cell.set({place: [plain_error(cell), 0]})
+    with cell.load():
+        for delay in (FIRST_TRIAL_AFTER, 2 * FIRST_TRIAL_AFTER):
+            wait_ejected(cell, place)
+            ejected = time.monotonic()
+            cell.wait(f"{place} gets a trial", lambda: cell.cluster.shares()[place] > 0, within=delay + 10)
+            # The ejection is noticed late, by up to a poll and a move.
+            assert time.monotonic() - ejected > 0.7 * delay, f"the trial comes before {delay} s"
+        check_return(cell, place)
+    cell.check_recovery()
+
+
+def slow_place(cell):
+    cell.start(deadline="20000ms")
+    place = victim(cell)
+    cell.forbidden, cell.keeps_shares = [*NOT_THE_EVENT, *EVENT_CODES, "worker-hung", "segments-stalled"], True
+    cell.set({place: ["ok", 1500]})
+    handled = len(cell.journal.lines(place=place, what="end"))
+    with cell.load():
+        cell.observe(EJECTED_WITHIN)
+    assert len(cell.journal.lines(place=place, what="end")) > handled, f"{place} has handled no slow event"
+    cell.repair()
+    cell.check_recovery()
+
+
+def outage(cell, is_explicit=False, **shape):
+    cell.start(retry=FEW_ATTEMPTS, **shape)
+    # The first sequences may use up their attempts before the failure is known to be common.
+    cell.forbidden, cell.keeps_shares, cell.may_die = ["place-failing"], not is_explicit, [] if is_explicit else KEYS
+    is_unreachable = is_explicit and cell.kind == "webhook"
+    if is_unreachable:
+        cell.cluster.receiver.kill()
+    else:
+        cell.set({"*": ["unavailable" if is_explicit else plain_error(cell), 0]})
+    if shape.get("on_error") == "skip":
+        # A skip is final, so the evidence has to arrive before any event has used up its attempts.
+        cell.append(*KEYS)
+    with cell.load():
+        cell.observe(12)
+    if is_explicit:
+        cell.expect(["outage", "segments-stalled"], "outage")
+    else:
+        cell.expect(["outage"], "outage", detail=["500" if cell.kind == "webhook" else CAUSE])
+    cell.repair()
+    if is_unreachable:
+        cell.cluster.receiver.start()
+    cell.check_recovery()
+
+
+def kills(cell, kills_all):
+    """Kills the place that runs a good, slow event, or all nodes at once."""
+    cell.start(retry=FEW_ATTEMPTS)
+    [key] = bad_keys(cell)
+    cell.forbidden = ["place-failing", "event-crashes", "dead-sequences"]
+    cell.set({key: ["ok", FOREVER_MS]})
+    position = cell.append(key, *KEYS)
+    [call, *_] = cell.wait("the event runs", lambda: cell.journal.lines(position=position))
+    killed = cell.cluster.nodes if kills_all else [it for it in cell.cluster.places() if it.name == call["place"]]
+    for service in killed:
+        service.kill()
+    for service in killed:
+        service.start()
+    cell.wait("the event runs again", lambda: len(cell.journal.lines(position=position, what="begin")) > 1)
+    cell.repair()
+    cell.check_recovery()
