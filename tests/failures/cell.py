@@ -67,8 +67,9 @@ class Cell:
 
         def is_balanced():
             shares = self.cluster.shares().values()
-            nodes = [member["segments"] for member in self.cluster.get("/status/cluster")["members"]]
-            return sum(shares) == segments and min(shares) >= (segments > 1) and max(nodes) - min(nodes) <= 1
+            if len(shares) == 1:
+                shares = [member["segments"] for member in self.cluster.get("/status/cluster")["members"]]
+            return sum(shares) == segments and max(shares) - min(shares) <= 1
 
         self.wait("the segments are balanced", is_balanced)
         self.append(*KEYS)
@@ -159,7 +160,7 @@ class Cell:
             assert result or not is_late, f"not within {within} s: {what}"
             return result
 
-        return processes.wait(what, checked, progress)
+        return processes.wait(what, checked, progress if within is None else time.monotonic)
 
     def observe(self, seconds, until=lambda: False):
         """Checks the invariants for some time, to show that something does not happen."""
@@ -168,16 +169,17 @@ class Cell:
 
     def expect(self, codes, blame, within=FINDING_DELAY, **texts):
         """Expects a finding with one of the codes. Each of `texts` lists the patterns that a field must contain."""
-        last = []
+        seen = []
 
         def is_reported():
-            last[:] = self.findings()
-            return any(it["code"] in codes and it.get("blame") == blame and has_texts(it, texts) for it in last)
+            for finding in self.findings():
+                if (fields := {name: finding.get(name) for name in ("code", "blame", *texts)}) not in seen:
+                    seen.append(fields)
+            return any(it["code"] in codes and it["blame"] == blame and has_texts(it, texts) for it in seen)
 
         self.observe(within, until=is_reported)
         if not is_reported():
-            found = [{name: it.get(name) for name in ("code", "blame", *texts)} for it in last]
-            self.note_wrong_finding(f"no {' or '.join(codes)} with blame {blame} and {texts}, only {found}")
+            self.note_wrong_finding(f"no {' or '.join(codes)} with blame {blame} and {texts}, only {seen}")
 
     def wait_handled(self, keys=KEYS, skipped=()):
         """Waits until the events that these keys have by now are handled."""
@@ -196,7 +198,10 @@ class Cell:
             state.update(tokens=[it["token"] for it in processor["segments"]], aside=processor["set_aside"]["letters"])
             return min(state["tokens"]) >= head and state["aside"] == 0
 
-        self.wait("the processor has caught up, with nothing set aside", is_caught_up, lambda: dict(state))
+        try:
+            self.wait("the processor has caught up, with nothing set aside", is_caught_up, lambda: dict(state))
+        except AssertionError as error:
+            raise AssertionError(f"{error}; {len(self.dead())} sequences are dead") from None
 
     def check_recovery(self, skipped=()):
         """Checks that all events are handled in order, further ones too, and that the findings were right and end."""
@@ -204,7 +209,7 @@ class Cell:
         self.append(*KEYS)
         self.wait_caught_up()
         wrong = violations(self.events, self.journal.lines(), skipped)
-        assert not wrong, f"{len(wrong)} events are lost or out of order: {wrong[:5]}"
+        assert not wrong, f"events are lost or out of order, in {len(wrong)} cases: {wrong[:5]}"
         self.may_die = []
         self.wait("no finding is left", lambda: not self.findings())
         assert not self._wrong_findings, f"only the findings are wrong: {'; '.join(self._wrong_findings)}"

@@ -28,5 +28,5 @@ def violations(events, lines, skipped=()):
             handled.add(position)
         elif line["what"] == "begin" and previous[position] is not None and previous[position] not in handled:
             found.append(f"{position} began before {previous[position]} was handled")
-    found += [f"{position} is lost" for position in sorted(events.keys() - handled - {*skipped})]
-    return found + [f"{position} was skipped, but is handled" for position in skipped if position in handled]
+    lost = [f"{position} is lost" for position in sorted(events.keys() - handled - {*skipped})]
+    return lost + found + [f"{position} was skipped, but is handled" for position in skipped if position in handled]

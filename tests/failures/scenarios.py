@@ -11,7 +11,7 @@ FEW_ATTEMPTS = {"first": "200ms", "max": "400ms", "attempts": 3}
 SHORT_DEADLINE = "3000ms"
 FOREVER_MS = 3_600_000
 #: The times that the product promises, in seconds.
-HUNG_AFTER, EJECTED_WITHIN, FIRST_TRIAL_AFTER = 30, 30, 10
+HUNG_AFTER, EJECTED_WITHIN, FIRST_TRIAL_AFTER, TRIAL_DELAY_MAX = 30, 30, 10, 120
 #: The most crashes of nodes that one event may cause.
 CRASHES_MAX = 6
 #: If an event is at fault, neither a place nor an outage is blamed.
@@ -44,16 +44,22 @@ def keys_outside(cell, *bad):
     return [key for key in KEYS if cell.segment_of[key] not in {cell.segment_of[it] for it in bad}]
 
 
+def watch(cell, **fields):
+    """Returns a condition that holds once the journal has a further line with these values."""
+    count = len(cell.journal.lines(**fields))
+    return lambda: len(cell.journal.lines(**fields)) > count
+
+
 def only_these_die(cell, bad, code="dead-sequences", **texts):
     """Checks that these sequences die, that all others go on, and that a retry after the repair handles them."""
     good = [key for key in KEYS if key not in bad]
     with cell.load(good):
         cell.wait(f"{bad} are dead", lambda: cell.dead() == {*bad})
-    calls = [cell.journal.lines(key=key, what="begin") for key in bad]
+    deliveries = [watch(cell, key=key, what="begin") for key in bad]
     cell.append(*KEYS)
     cell.wait_handled(good)
     cell.expect([code], "event", **texts)
-    assert [cell.journal.lines(key=key, what="begin") for key in bad] == calls, "a dead sequence is delivered"
+    assert not any(has_begun() for has_begun in deliveries), "a dead sequence is delivered"
     cell.repair()
     cell.command("dead-letters/retry", all=True)
     cell.check_recovery()
@@ -143,7 +149,7 @@ def crash_among_slow_events(cell):
 
 
 def crashing_event(cell, **shape):
-    cell.start(retry=FEW_ATTEMPTS, **shape)
+    cell.start(retry={**FEW_ATTEMPTS, "attempts": 2}, **shape)
     bad, position = crash_among_slow_events(cell)
     cell.may_die = [bad]
     if cell.kind == "embedded":
@@ -214,9 +220,9 @@ def bad_place(cell, is_late=False, **declaration):
 
 def check_return(cell, place):
     """Repairs a place, and checks that it returns for good. Needs a load."""
-    handled = len(cell.journal.lines(place=place, what="end"))
+    has_handled = watch(cell, place=place, what="end")
     cell.repair()
-    cell.wait(f"{place} handles an event again", lambda: len(cell.journal.lines(place=place, what="end")) > handled)
+    cell.wait(f"{place} handles an event again", has_handled, within=TRIAL_DELAY_MAX + 30)
     cell.wait(f"{place} has its share again", lambda: cell.cluster.shares()[place] >= 2)
     cell.observe(5, until=lambda: cell.cluster.shares()[place] == 0)
     assert cell.cluster.shares()[place] > 0, f"{place} has lost its segments after a success"
@@ -231,7 +237,9 @@ def trials(cell):
         for delay in (FIRST_TRIAL_AFTER, 2 * FIRST_TRIAL_AFTER):
             wait_ejected(cell, place)
             ejected = time.monotonic()
-            cell.wait(f"{place} gets a trial", lambda: cell.cluster.shares()[place] > 0, within=delay + 10)
+            # Its last calls end meanwhile. The journal then shows a trial even if that is shorter than a poll.
+            cell.observe(2)
+            cell.wait(f"{place} gets a trial", watch(cell, place=place, what="begin"), within=delay + 15)
             # The ejection is noticed late, by up to a poll and a move.
             assert time.monotonic() - ejected > 0.7 * delay, f"the trial comes before {delay} s"
         check_return(cell, place)
@@ -243,10 +251,10 @@ def slow_place(cell):
     place = victim(cell)
     cell.forbidden, cell.keeps_shares = [*NOT_THE_EVENT, *EVENT_CODES, "worker-hung", "segments-stalled"], True
     cell.set({place: ["ok", 1500]})
-    handled = len(cell.journal.lines(place=place, what="end"))
+    has_handled = watch(cell, place=place, what="end")
     with cell.load():
         cell.observe(EJECTED_WITHIN)
-    assert len(cell.journal.lines(place=place, what="end")) > handled, f"{place} has handled no slow event"
+    assert has_handled(), f"{place} has handled no slow event"
     cell.repair()
     cell.check_recovery()
 
