@@ -72,7 +72,16 @@ class Deployment(Cluster):
         servers = ",".join(f"http://{node.address}" for node in self.nodes)
         for name in (f"worker-{number + 1}" for number in range(count)):
             self.workers.append(self._start(name, command, EVENER_SERVER=servers, EVENER_WORKER=name))
-        wait("the workers are connected to all nodes", lambda: len(self.get("/status/cluster")["workers"]) == 3 * count)
+        self._connections()
+
+    def _connections(self):
+        """Returns each worker's entry for each node. The status leaves out those of a node that answers late."""
+
+        def complete():
+            entries = self.get("/status/cluster")["workers"]
+            return len(entries) == len(self.nodes) * len(self.workers) and entries
+
+        return wait("the workers are connected to all nodes", complete)
 
     def places(self):
         """Returns the services that call the handler."""
@@ -81,7 +90,7 @@ class Deployment(Cluster):
     def shares(self):
         """Returns the number of segments of each place, by name."""
         shares = {place.name: 0 for place in self.places()}
-        for entry in self.get("/status/cluster")["workers" if self.workers else "members"]:
+        for entry in self._connections() if self.workers else self.get("/status/cluster")["members"]:
             shares[entry["name"]] += entry["segments"]
         return shares
 
