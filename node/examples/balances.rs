@@ -23,11 +23,12 @@ async fn project(event: Credited, State(balances): State<Balances>) {
 #[tokio::main]
 async fn main() -> Result {
     let balances = Balances::default();
-    let node = Node::from_env()? // flags > EVENER_* > evener.toml > one node in ./data
-        .log_to_stderr()? // or a subscriber of `tracing` of your own
-        .processor(Processor::new("balances").on(project).with_state(balances.clone()))
-        .start()
-        .await?;
+    let node =
+        Node::from_env()? // flags > EVENER_* > evener.toml > one node in ./data
+            .log_to_stderr()? // or a subscriber of `tracing` of your own
+            .processor(Processor::new("balances").on(project).deadline(30.secs()).with_state(balances.clone()))
+            .start()
+            .await?;
     node.append("account-7", [Credited { account: "7".into(), cents: 100 }]).await?;
     node.caught_up("balances").await?; // read your writes, in a line
     println!("account 7 holds {} cents", balances.lock().unwrap()["7"]);
