@@ -18,6 +18,7 @@ mod contexts;
 mod contract;
 mod curves;
 mod damage;
+mod database_outages;
 mod databases;
 mod deadlines;
 mod decisions;

@@ -7,6 +7,7 @@
 mod failure;
 mod guard;
 mod log_view;
+mod outage;
 mod segment;
 mod store;
 mod transaction;
@@ -23,6 +24,7 @@ pub use self::{
 };
 pub(super) use failure::is_conflict;
 pub(super) use guard::Guard;
+pub(super) use outage::Outage;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use sql::{Checkpoint, CheckpointDatabase, HasPool};
 pub use store::{Cause, ClaimRule, CommitError, Store, Tables};

@@ -2,13 +2,17 @@
 
 use std::{error::Error as StdError, fmt, time::Duration};
 
-use super::delivery::{Verdict, cause};
+use super::{
+    checkpoint::Outage,
+    delivery::{Verdict, cause},
+};
 use crate::error::ApiError;
 
 type Cause = Box<dyn StdError + Send + Sync>;
 
 /// The reason why an event was not handled, and what happens to it. `?` converts any other error into one that means
-/// *retry*; for a message use [`Error::retry`], or return `Result<(), String>`.
+/// *retry*; for a message use [`Error::retry`], or return `Result<(), String>`. An error of `sqlx` that says nothing
+/// about the event, such as a full disk or a lost connection, means [unavailable](Error::unavailable) instead.
 ///
 /// ```
 /// use evener::prelude::*;
@@ -84,6 +88,11 @@ impl Error {
         matches!(self.kind, FaultKind::Retry(None)) && super::checkpoint::is_conflict(&*self.cause)
     }
 
+    /// Returns the outage of a database that the handler has only passed on, if it is one.
+    pub(super) fn outage(&self) -> Option<Outage> {
+        matches!(self.kind, FaultKind::Retry(None)).then(|| Outage::of(&*self.cause))?
+    }
+
     /// Returns the underlying error.
     #[must_use]
     pub fn cause(&self) -> &(dyn StdError + Send + Sync + 'static) {
@@ -93,6 +102,9 @@ impl Error {
 
 impl From<Error> for Verdict {
     fn from(error: Error) -> Self {
+        if error.outage().is_some() {
+            return Self::unable(Outage::describe(error));
+        }
         let cause = cause(error.to_string());
         match error.kind {
             FaultKind::Retry(after) => Self::Retry { cause, after },

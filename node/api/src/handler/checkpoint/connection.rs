@@ -9,6 +9,8 @@ use sqlx::{Database, Error, Pool, SqlSafeStr, pool::PoolConnection};
 use sqlx_core::transaction::TransactionManager;
 use tokio::time::timeout;
 
+use super::Outage;
+
 /// An open transaction, which is rolled back if it is dropped.
 pub(super) struct Transaction<DB: Database> {
     pub connection: PoolConnection<DB>,
@@ -20,16 +22,21 @@ pub(super) struct Transaction<DB: Database> {
 pub(super) struct Deadline {
     wait: Option<Duration>,
     has_expired: bool,
+    /// Whether the connection takes no writes, as one to a former primary, so that it must not return to the pool.
+    pub is_read_only: bool,
 }
 
 impl Deadline {
     /// Runs a statement. If it takes too long, the connection is closed when the transaction is dropped.
     pub(super) async fn run<T>(&mut self, statement: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let Some(wait) = self.wait else { return statement.await };
-        let answer = timeout(wait, statement).await;
-        self.has_expired |= answer.is_err();
-        let late = |_| Error::Io(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {wait:?}")));
-        answer.map_err(late)?
+        let answer = match self.wait {
+            Some(wait) => timeout(wait, statement).await.unwrap_or_else(|_| {
+                self.has_expired = true;
+                Err(Error::Io(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {wait:?}"))))
+            }),
+            None => statement.await,
+        };
+        answer.inspect_err(|error| self.is_read_only |= matches!(Outage::of(error), Some(Outage::ReadOnly(_))))
     }
 
     pub(super) const fn has_expired(&self) -> bool {
@@ -52,7 +59,8 @@ impl<DB: Database> Transaction<DB> {
                 drop(idle.detach());
             }
         }
-        let mut this = Self { connection: acquired?, deadline: Deadline { wait, has_expired: false }, is_open: true };
+        let deadline = Deadline { wait, has_expired: false, is_read_only: false };
+        let mut this = Self { connection: acquired?, deadline, is_open: true };
         let statement = Some(statement.into_sql_str());
         this.deadline.run(DB::TransactionManager::begin(&mut *this.connection, statement).boxed()).await?;
         Ok(this)
@@ -73,7 +81,7 @@ impl<DB: Database> Transaction<DB> {
 
 impl<DB: Database> Drop for Transaction<DB> {
     fn drop(&mut self) {
-        if self.deadline.has_expired {
+        if self.deadline.has_expired || self.deadline.is_read_only {
             self.connection.close_on_drop();
             return;
         }

@@ -1,11 +1,14 @@
 //! Why a transaction or a claim has failed, and what the status says about it.
 
-use std::error::Error as StdError;
+use std::{error::Error as StdError, time::Duration};
 
 use evener_core::checkpoint::{ClaimError, Doubt};
 
-use super::Cause;
+use super::{Cause, Outage};
 use crate::handler::Error;
+
+/// How long PostgreSQL lets a handler's transaction be idle by default, before it closes the connection.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Why handlers had no effect, or perhaps none.
 pub enum Failure {
@@ -43,6 +46,22 @@ impl Failure {
             Self::Handler(error) if error.is_conflict() => Self::Conflict(error.into()),
             Self::Unknown(cause) if is_conflict(&*cause) => Self::Conflict(cause),
             other => other,
+        }
+    }
+
+    /// Blames the database if a transaction that took this long has failed in an outage. The next attempt then claims
+    /// again, because the database may have failed over.
+    #[must_use]
+    pub(super) fn or_outage(self, took: Duration) -> Self {
+        let Self::Handler(error) = self else { return self };
+        match error.outage() {
+            // The server's explanation is lost if sqlx writes to the closed connection first.
+            Some(Outage::Connection) if took >= IDLE_TIME_MAX => Self::Handler(Error::retry(format!(
+                "the connection was lost after {} s, perhaps because the transaction was idle for too long: {error}",
+                took.as_secs()
+            ))),
+            Some(_) => Self::Fenced(error.into()),
+            None => Self::Handler(error),
         }
     }
 }

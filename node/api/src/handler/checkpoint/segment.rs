@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Failure, LogView, OpenTransaction, Store,
+    Failure, LogView, OpenTransaction, Outage, Store,
     failure::{describe, is_conflict, unusable},
     store::{Cause, ClaimRule, CommitError, Tables},
 };
@@ -199,6 +199,13 @@ impl SegmentCheckpoint {
             Err(Failure::Handler(error)) => error.into(),
             Err(Failure::Unable(cause) | Failure::Fenced(cause)) => {
                 Verdict::unable(describe("cannot be used", &*cause))
+            }
+            Err(Failure::Unknown(cause)) if Outage::has_failed_commit(&*cause) => {
+                match self.retain_unhandled(store, &mut events).await {
+                    Ok(()) if events.is_empty() => Verdict::Handled,
+                    Ok(()) => Verdict::unable(describe("failed to commit", &*cause)),
+                    Err(verdict) => verdict,
+                }
             }
             Err(Failure::Unknown(cause)) => {
                 // The worker may be at fault, and not the database.
@@ -439,13 +446,15 @@ impl SegmentCheckpoint {
         call: impl FnOnce(OpenTransaction) -> BoxFuture<'static, Result> + Send,
     ) -> Result<(), Failure> {
         let place = OpenTransaction::new(patiently(|| store.begin()).await.map_err(Failure::Unable)?);
+        let begun = Instant::now();
         let result = call(place.clone()).await;
-        let transaction = place.take();
+        let (transaction, took) = (place.take(), begun.elapsed());
         if let Err(error) = result {
-            if let Some(transaction) = transaction {
+            if let Some(mut transaction) = transaction {
+                error.outage().into_iter().for_each(|outage| store.note_outage(&mut transaction, outage));
                 store.roll_back(transaction).await;
             }
-            return Err(Failure::Handler(error).or_conflict());
+            return Err(Failure::Handler(error).or_conflict().or_outage(took));
         }
         let Some(transaction) = transaction else {
             let kept = "the handler has returned, but its `Checkpoint` is still in use: drop it before returning";
@@ -459,7 +468,13 @@ impl SegmentCheckpoint {
             }
             // No handler is at fault. The next attempt claims again, and a claim does not queue for a lock for long.
             CommitError::Failed(cause) if is_timeout(&cause) => Failure::Fenced(cause),
+            CommitError::Failed(cause) if Outage::of(&*cause).is_some() => {
+                Failure::Handler(Error::retry(cause)).or_outage(took)
+            }
             CommitError::Failed(cause) => Failure::Handler(Error::retry(describe("failed to save", &*cause))),
+            CommitError::Unknown(cause) if Outage::of(&*cause).is_some() => {
+                Failure::Unknown(Outage::describe(cause).into())
+            }
             CommitError::Unknown(cause) => Failure::Unknown(cause),
         })
     }

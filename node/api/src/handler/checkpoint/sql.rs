@@ -17,7 +17,7 @@ use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use super::{
-    OpenTransaction, Store,
+    OpenTransaction, Outage, Store,
     connection::{Transaction, acquire},
     store::{Cause, ClaimRule, CommitError, Tables},
     transaction::AnyTransaction,
@@ -79,6 +79,7 @@ use crate::handler::{Delivery, Error, FromDelivery, FromState, Result, State};
 ///   everything with `--to beginning`.
 /// - If the database loses transactions, as in a failover, a cluster delivers the missing events again.
 /// - A deadlock, a serialization failure or a lock timeout uses no attempt, and makes batches smaller.
+/// - An outage, such as a full disk or a lost or read-only connection, uses no attempt either: the segment waits.
 /// - PostgreSQL aborts a transaction that is idle for 10 s, unless `idle_in_transaction_session_timeout` is set:
 ///   otherwise the locks of a frozen node would block the others. SQLite allows one writing transaction at a time.
 /// - On PostgreSQL, each of Evener's own statements and the commit may take 30 s. Those of handlers have no deadline.
@@ -536,6 +537,12 @@ macro_rules! database {
                         Err(error) => Err(CommitError::Failed(error.into())),
                     }
                 })
+            }
+
+            fn note_outage(&self, transaction: &mut AnyTransaction, outage: Outage) {
+                if let Some(transaction) = transaction.downcast_mut::<Transaction<$database>>() {
+                    transaction.deadline.is_read_only |= outage == Outage::ReadOnly(<$database>::NAME);
+                }
             }
 
             fn roll_back(&self, transaction: AnyTransaction) -> BoxFuture<'_, ()> {

@@ -8,7 +8,7 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::transaction::AnyTransaction;
+use super::{Outage, transaction::AnyTransaction};
 
 /// An error of the database.
 pub type Cause = Box<dyn StdError + Send + Sync>;
@@ -51,6 +51,9 @@ pub trait Store: Tables {
         processor: &'a str,
         save: &'a Save,
     ) -> BoxFuture<'a, Result<(), CommitError>>;
+
+    /// Learns that a handler has met an outage, after which the connection of its transaction may stay unusable.
+    fn note_outage(&self, _: &mut AnyTransaction, _: Outage) {}
 
     /// Undoes a transaction.
     fn roll_back(&self, transaction: AnyTransaction) -> BoxFuture<'_, ()>;
