@@ -133,10 +133,10 @@ test("a commit whose answer is lost is not repeated", async ({ t, name }) => {
 });
 
 test("a worker outlives the loss of its connections to PostgreSQL", async ({ t, name }) => {
-  const db = await postgres();
+  const [db, attempts] = [await postgres(), []];
   const handler = async (delivery) => {
     await insert(db, delivery);
-    if (delivery.attempt > 1) return;
+    if (attempts.push(delivery.attempt) > 1) return;
     await db.database.query("SELECT 'leaves an idle connection'");
     const own = `FROM pg_stat_activity WHERE application_name = '${db.schema}'`;
     await db.query(`SELECT pg_terminate_backend(pid, 5000) ${own}`);
@@ -144,7 +144,7 @@ test("a worker outlives the loss of its connections to PostgreSQL", async ({ t, 
   await append(name, 1);
   work(t, client, name, handler, { database: db.database });
   await caughtUp(client, name);
-  assert.deepEqual(await seen(db), [1]);
+  assert.deepEqual([await seen(db), attempts], [[1], [1, 1]]);
 });
 
 test("handlers leave a connection of the pool, and lose their transaction when they end", async ({ t, name }) => {

@@ -6,10 +6,11 @@ import type * as pb from "../messages.js";
 import { TimedOut, within } from "../waiting.js";
 import { causeOf } from "../worker/cause.js";
 import type { Task } from "../worker/task.js";
-import { LockConflict, SetAside, Unable, Unavailable, UnknownOutcome } from "../worker/verdict.js";
+import { LockConflict, RetryAfter, SetAside, Skip, Unable, Unavailable, UnknownOutcome } from "../worker/verdict.js";
 import { conflictIn } from "./conflict.js";
 import { type Database, type Driver, SAVEPOINT, type Transaction } from "./database.js";
 import { type Adapt, drizzleAdapter } from "./drizzle.js";
+import { isSlowHandler, outageIn, UNAVAILABLE } from "./outage.js";
 import { Postgres } from "./postgres.js";
 import { Sqlite } from "./sqlite.js";
 import { chunks, Tables } from "./tables.js";
@@ -53,8 +54,7 @@ export class Checkpoints {
       task.throwIfCancelled();
       await transaction.commit().catch((cause) => Promise.reject(new UnknownOutcome(causeOf(cause), { cause })));
     } catch (error) {
-      const conflict = conflictIn(error) ?? conflictIn(transaction.abortedBy);
-      throw conflict && !(error instanceof Unavailable) ? new LockConflict(causeOf(conflict)) : error;
+      throw blamed(error, transaction);
     } finally {
       await transaction.rollBack();
     }
@@ -73,6 +73,10 @@ export class Checkpoints {
       if (isCurrent) return [{ number, changed: true }];
       const [last, ...others] = chunks(records, RECORDS_MAX);
       return [...others.map((records) => ({ number, records, more: true })), { number, rows, records: last, digest }];
+    } catch (error) {
+      const outage = outageIn(error);
+      if (outage) transaction.noteOutage(outage);
+      throw error;
     } finally {
       await transaction.rollBack();
     }
@@ -107,6 +111,20 @@ export class Checkpoints {
     }
     throw new Unable("another node has claimed the segment");
   }
+}
+
+/** Returns a verdict that uses no attempt if the database has caused an error, and otherwise the error. */
+function blamed(error: unknown, transaction: Transaction): unknown {
+  if (error instanceof Unavailable) return error;
+  const { abortedBy, lostBy } = transaction;
+  const conflict = conflictIn(error) ?? conflictIn(abortedBy);
+  if (conflict) return new LockConflict(causeOf(conflict));
+  if (error instanceof SetAside || error instanceof Skip || [abortedBy, lostBy].some(isSlowHandler)) return error;
+  // With `RetryAfter`, a handler blames its event for an error that has left the transaction intact.
+  const outage = (error instanceof RetryAfter ? undefined : outageIn(error)) ?? outageIn(abortedBy) ?? lostBy;
+  if (!outage) return error;
+  transaction.noteOutage(outage);
+  return new (error instanceof UnknownOutcome ? UnknownOutcome : Unable)(`${UNAVAILABLE}: ${causeOf(outage)}`);
 }
 
 /** Calls the handlers of several events. A mistake of one must not commit or undo the writes of the others. */

@@ -53,6 +53,10 @@ export interface Driver {
 export interface Transaction {
   /** The error after which the database refuses its statements, even if the handler has caught that. */
   readonly abortedBy?: unknown;
+  /** Why its connection has ended, if it has. */
+  readonly lostBy?: unknown;
+  /** Has its connection replaced if it may stay unusable after this outage. Only `rollBack` may follow. */
+  noteOutage(outage: unknown): void;
   /** Calls a handler with what it writes with. */
   lend<Result>(handler: (transaction: unknown) => Promise<Result>): Promise<Result>;
   /** Runs a statement with parameters such as `$1`. `count` is the number of rows that it returns or changes. */

@@ -97,9 +97,11 @@ export class Postgres implements Driver {
 
 class PostgresTransaction implements Transaction {
   abortedBy?: unknown;
+  /** Later statements only say that the connection has ended. */
+  lostBy?: Error;
   private isReleased = false;
-  /** Why the connection has ended. Later statements only say that it has. */
-  private failure?: Error;
+  /** Whether the connection may lead to a former primary. */
+  private isStale = false;
   /** The statements that the server has not finished, and whether the last one has left a usable transaction. */
   private unfinished = 0;
   private isUsable = false;
@@ -134,7 +136,7 @@ class PostgresTransaction implements Transaction {
     let isLent = true;
     const query = (...args: unknown[]) => {
       if (!isLent || this.isReleased) return Promise.reject(new Error("the transaction of this handler has ended"));
-      return this.failure ? Promise.reject(this.failure) : this.send(...args);
+      return this.lostBy ? Promise.reject(this.lostBy) : this.send(...args);
     };
     try {
       return await handler({ query });
@@ -144,12 +146,15 @@ class PostgresTransaction implements Transaction {
   }
 
   async query(sql: string, values?: Value[]) {
-    if (this.failure) throw this.failure;
+    if (this.lostBy) throw this.lostBy;
     try {
       const { rows, rowCount } = [await within(this.send(sql, values), STATEMENT_WAIT)].flat().at(-1)!;
       return { rows, count: rowCount ?? 0 };
     } catch (error) {
-      if (error instanceof TimedOut) this.abandon();
+      if (error instanceof TimedOut) {
+        this.fail(error);
+        this.abandon();
+      }
       throw error;
     }
   }
@@ -173,10 +178,14 @@ class PostgresTransaction implements Transaction {
     this.release(false);
   }
 
+  noteOutage(): void {
+    this.isStale = true;
+  }
+
   async rollBack(): Promise<void> {
     if (this.isReleased) return;
     await this.query("ROLLBACK").then(
-      () => this.release(false),
+      () => this.release(this.isStale),
       () => this.abandon(),
     );
   }
@@ -212,7 +221,7 @@ class PostgresTransaction implements Transaction {
   };
 
   private readonly fail = (error: Error): void => {
-    this.failure ??= error;
+    this.lostBy ??= error;
   };
 }
 

@@ -4,6 +4,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 
 import { Semaphore, TimedOut } from "../waiting.js";
 import { type Driver, type Row, SAVEPOINT, type SqliteConnection, type Transaction, type Value } from "./database.js";
+import { isSqliteOutage } from "./outage.js";
 import { TABLES } from "./tables.js";
 
 /** How long a commit waits for readers, which it does unless the journal mode is WAL, in milliseconds. */
@@ -79,6 +80,7 @@ export class Sqlite implements Driver {
       connection.exec(first);
       return transaction;
     } catch (error) {
+      if (isSqliteOutage(error)) this.close();
       if (transaction) await transaction.rollBack();
       else this.turn.release();
       throw error;
@@ -102,6 +104,10 @@ export class Sqlite implements Driver {
         await whenUnlocked(connection, "COMMIT", performance.now() + COMMIT_WAIT);
         isOpen = false;
         this.turn.release();
+      },
+      noteOutage: (outage) => {
+        // A file that was opened read-only stays so.
+        if (isOpen && isSqliteOutage(outage)) this.close();
       },
       rollBack: async () => {
         if (!isOpen) return;
