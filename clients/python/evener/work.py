@@ -1,7 +1,8 @@
 """What a handler gets, and what it can raise.
 
 If a handler returns, its event is handled. If it raises one of the exceptions below, that becomes of the event; after
-any other exception, which is logged, the event is retried. The hooks of a replay are retried after any exception.
+any other exception, which is logged, the event is retried. A database's outage counts as `Unavailable`. The hooks of a
+replay are retried after any exception.
 """
 
 from __future__ import annotations

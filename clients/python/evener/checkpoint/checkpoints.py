@@ -13,7 +13,8 @@ from ..v1 import evener_pb2 as pb
 from ..work import Cancelled, Retry, SetAside, Skip, Unavailable
 from . import tables
 from .driver import IDLE_TIMEOUT, Driver, HandlerCall
-from .failures import LockConflict, OutcomeUnknown, conflict_in, is_read_only, state_of
+from .failures import LockConflict, OutcomeUnknown, conflict_in, state_of
+from .outage import UNAVAILABLE, outage_in
 from .transaction import Transaction
 
 log = logging.getLogger("evener")
@@ -67,7 +68,11 @@ class Checkpoints:
             try:
                 await transaction.commit()
             except BaseException as error:
-                raise (LockConflict if conflict_in(error) else OutcomeUnknown)(_describe(error)) from error
+                if conflict_in(error):
+                    raise LockConflict(_describe(error)) from error
+                if (outage := outage_in(error)) is not None or transaction.is_lost():
+                    raise OutcomeUnknown(f"{UNAVAILABLE}: {self._report(outage or error)}") from error
+                raise OutcomeUnknown(_describe(error)) from error
         finally:
             await self._end(transaction)
 
@@ -125,9 +130,11 @@ class Checkpoints:
         failure = await transaction.failure()
         if (conflict := conflict_in(error) or conflict_in(failure)) is not None:
             raise LockConflict(_describe(conflict)) from error
-        if transaction.is_lost() or is_read_only(error) or is_read_only(failure):
-            transaction.is_stale = True
-            raise Unavailable(self._report(error), after=None) from error
+        # With `Retry`, a handler blames its event for an error that has left the transaction intact.
+        outage = (None if isinstance(error, Retry) else outage_in(error)) or outage_in(failure)
+        if outage is not None or transaction.is_lost():
+            transaction.note_outage(outage or error)
+            raise Unavailable(self._report(outage or error), after=None) from error
 
     async def _claim(self, processor: str, claim: Any, *, lacks_table: bool) -> Any:
         transaction = await self._begin(self._driver.dialect.begin_claim, CLAIM_WAIT)
@@ -135,6 +142,9 @@ class Checkpoints:
             found = await tables.claim(transaction, processor, claim, lacks_table=lacks_table)
             await transaction.commit()
             return found
+        except Exception as error:
+            transaction.note_outage(outage_in(error))
+            raise
         finally:
             await self._end(transaction)
 

@@ -10,6 +10,7 @@ from typing import Any
 from weakref import WeakSet
 
 from .failures import ALREADY_FAILED, state_of
+from .outage import is_sqlite_outage
 
 #: How long one of the worker's own statements may take on PostgreSQL, in seconds. It may wait for the locks of a frozen
 #: worker, which the timeouts of `POSTGRES` release well before.
@@ -73,7 +74,7 @@ class Session(ABC):
 
     #: What the handler gets.
     connection: Any
-    #: The latest error of a statement on PostgreSQL, even if the handler has caught it.
+    #: The latest error of a statement on PostgreSQL, or an outage of SQLite, even if the handler has caught it.
     error: BaseException | None = None
     #: Whether commits are refused even if no other event shares the transaction.
     is_always_guarded = False
@@ -88,7 +89,7 @@ class Session(ABC):
 
     def note(self, error: BaseException | None) -> None:
         """Keeps an error of the server, unless it only follows from an earlier one."""
-        if state_of(error) not in (None, ALREADY_FAILED):
+        if state_of(error) not in (None, ALREADY_FAILED) or is_sqlite_outage(error):
             self.error = error
 
     def is_lost(self) -> bool:

@@ -1,4 +1,4 @@
-"""The errors of a database for which no event is at fault."""
+"""Lock conflicts and unknown outcomes, and how to find a database's error inside another one."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 #: The states of PostgreSQL for a serialization failure, a deadlock and a lock timeout.
 CONFLICTS = ("40001", "40P01", "55P03")
-#: Its states for a write to a standby, and for any statement in a transaction that has failed.
-READ_ONLY, ALREADY_FAILED = "25006", "25P02"
+#: Its state for any statement in a transaction that has failed.
+ALREADY_FAILED = "25P02"
 #: The messages of SQLITE_BUSY and SQLITE_LOCKED. Python 3.10 does not report their codes.
 SQLITE_CONFLICTS = ("database is locked", "database table is locked", "database schema is locked")
 
@@ -22,12 +22,12 @@ class LockConflict(Exception):
 
 def conflict_in(error: BaseException | None) -> BaseException | None:
     """Returns the lock conflict that an error is or wraps."""
-    return next(filter(_is_conflict, _causes(error, set())), None)
+    return next(filter(_is_conflict, chain_of(error)), None)
 
 
-def is_read_only(error: BaseException | None) -> bool:
-    """Returns whether an error is or wraps the refusal of a server that takes no writes."""
-    return any(state_of(cause) == READ_ONLY for cause in _causes(error, set()))
+def chain_of(error: BaseException | None) -> list[BaseException]:
+    """Returns an error and those that it wraps, the outermost first."""
+    return list(_causes(error, set()))
 
 
 def state_of(error: BaseException | None) -> str | None:

@@ -8,8 +8,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
 from ..runtime import Runtime
-from .driver import Dialect, HandlerCall, Session
-from .failures import ALREADY_FAILED, conflict_in, is_read_only, state_of
+from .driver import SQLITE, Dialect, HandlerCall, Session
+from .failures import ALREADY_FAILED, conflict_in, state_of
+from .outage import is_sqlite_outage, outage_in
 
 T = TypeVar("T")
 
@@ -28,7 +29,7 @@ class Transaction:
         self._timeout: float | None = None
         self._is_open = False
         self._is_reusable = False
-        #: Whether the connection may lead to a server that is no longer the primary, so that it is not used again.
+        #: Whether the connection is not used again: it may lead to a former primary, or have opened a file read-only.
         self.is_stale = False
         #: Why it was aborted, if it was.
         self.aborted: str | None = None
@@ -74,6 +75,10 @@ class Transaction:
             return self._session.error if state_of(error) == ALREADY_FAILED else error
         return None
 
+    def note_outage(self, outage: BaseException | None) -> None:
+        """Has its connection replaced if it may stay unusable. Replacing one of SQLite deletes a database in memory."""
+        self.is_stale |= is_sqlite_outage(outage) if self.dialect is SQLITE else outage is not None
+
     def is_lost(self) -> bool:
         """Returns whether its connection is broken, or was given up."""
         return self.aborted is not None or self._session.is_lost()
@@ -83,7 +88,7 @@ class Transaction:
         try:
             if self._is_open:
                 await self._run(self._session.roll_back)
-                self._is_reusable = not self.is_stale and not is_read_only(self._session.error)
+                self._is_reusable = not self.is_stale and outage_in(self._session.error) is None
         except Exception:
             # Closing the connection undoes the transaction, too.
             pass

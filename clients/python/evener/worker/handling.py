@@ -16,6 +16,7 @@ from ..calls import timer_change
 from ..checkpoint.checkpoints import Checkpoints
 from ..checkpoint.driver import Flush
 from ..checkpoint.failures import LockConflict, OutcomeUnknown
+from ..checkpoint.outage import UNAVAILABLE, outage_in
 from ..error import EvenerError
 from ..event import Event
 from ..lease import Lease
@@ -35,6 +36,7 @@ from ..work import (
     Unavailable,
 )
 from . import cause
+from .django import DjangoConnections
 from .program import Part, Program
 from .state import Load, load_state
 from .upgrade import needs_upgrade
@@ -100,6 +102,7 @@ class Handling:
         self._program, self._runtime, self._load, self._checkpoints = program, runtime, load, checkpoints
         self._lock, self._stop = threading.Lock(), stop
         self._tasks: list[_Task] = []
+        self._django = DjangoConnections(runtime)
 
     def deliver(self, stream: Stream, delivery: Any) -> None:
         """Starts the handler of an event or a batch."""
@@ -142,7 +145,8 @@ class Handling:
         async def run() -> None:
             try:
                 part = self._program.part(asked.component)
-                names = pb.SequenceNames(names=[await self._sequence_of(part, stored) for stored in asked.events])
+                async with self._django.around_call():
+                    names = pb.SequenceNames(names=[await self._sequence_of(part, stored) for stored in asked.events])
             except BaseException as error:
                 log.exception("the function %s failed to name the sequence of an event", asked.function)
                 names = pb.SequenceNames(error=cause.with_trace(error))
@@ -175,7 +179,9 @@ class Handling:
         answer = pb.Answer(verdict=pb.Answer.VERDICT_RETRY, cause="the handler failed")
         try:
             await self._wait_for(task, earlier)
-            answer = _handled(task.stream, await run())
+            async with self._django.around_call():
+                delivery = await run()
+            answer = _handled(task.stream, delivery)
         # Even after `sys.exit` in a handler the node waits for an answer.
         except BaseException as error:
             is_shutdown = await self._is_shutdown(error)
@@ -327,6 +333,10 @@ def _failed(task: _Task, error: BaseException) -> Any:
         verdict = verdicts.VERDICT_RETRY
     elif isinstance(error, (SetAside, Skip)) and not task.is_hook:
         verdict = verdicts.VERDICT_SET_ASIDE if isinstance(error, SetAside) else verdicts.VERDICT_SKIP
+    elif not task.is_hook and (outage := outage_in(error)) is not None:
+        why = cause.cut(f"{UNAVAILABLE}: {' '.join(str(outage).split())}")
+        log.warning("%s uses no attempt, because %s", task.name, why)
+        return pb.Answer(verdict=verdicts.VERDICT_UNABLE, cause=why)
     else:
         if task.is_shared:
             log.warning("%s failed, so each is repeated alone: %r", task.name, error)
