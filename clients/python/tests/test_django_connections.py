@@ -17,7 +17,8 @@ from support import QUICK, TIMEOUT, Working, causes, until
 from evener import Event, aggregate
 from evener.worker import django, handling
 
-STRICT = {**QUICK, "retry": {**QUICK["retry"], "attempts": 1}}
+#: A call that meets a lost connection fails, and the next one must not.
+STRICT = {**QUICK, "retry": {**QUICK["retry"], "attempts": 2}}
 THREADS = 6
 
 
@@ -91,7 +92,7 @@ def failures(monkeypatch):
     ],
     ids=["def", "async def", "asyncio", "batch", "process manager"],
 )
-def test_a_handler_recovers_without_using_an_attempt(database, evener_node, evener_client, kind, handler, options):
+def test_a_handler_recovers_by_its_next_attempt(database, evener_node, evener_client, kind, handler, options):
     with working(database, evener_node, handler, kind, **options) as terminate:
         handle_events(evener_client)
         terminate()

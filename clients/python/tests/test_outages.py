@@ -1,4 +1,4 @@
-"""Errors of a database that say nothing about the event, with and without the option `database`."""
+"""Errors of a database that say nothing about the event."""
 
 import asyncio
 import re
@@ -139,7 +139,9 @@ def test_what_one_event_can_cause_stays_its_failure(database, evener_client):
     }
 
     def handle(delivery):
-        if statement := statements.get(subject := delivery.event.subject):
+        if (subject := delivery.event.subject) == "good":
+            return
+        if statement := statements.get(subject):
             delivery.transaction.execute(statement)
         with suppress(psycopg.errors.DiskFull), delivery.transaction.transaction():
             delivery.transaction.execute(FULL_DISK)
@@ -152,15 +154,16 @@ def test_what_one_event_can_cause_stays_its_failure(database, evener_client):
             raise (Retry if subject == "Retry" else SetAside)("decided") from error
 
     subjects = [*statements, "recovered", "Retry", "SetAside"]
-    evener_client.append([Event("t", subject=subject) for subject in subjects])
+    # Without successes between them, these failures would look like an outage.
+    evener_client.append([Event("t", subject=it) for subject in subjects for it in (subject, "good")])
     with database.working(handle, create=STRICT):
         evener_client.caught_up("p")
     assert causes(evener_client).keys() == set(subjects)
 
 
 @drivers(*(name for name in orms.SQLALCHEMY if "sqlite" not in name))
-def test_a_handler_with_its_own_engine_waits_for_an_outage_and_recovers(database, evener_node, evener_client):
-    faults, engines = [FULL_DISK, TERMINATE], []
+def test_a_handler_with_its_own_engine_uses_attempts_and_recovers(database, evener_node, evener_client):
+    faults, engines, attempts = [FULL_DISK, TERMINATE], [], []
     kind, opened = orms.SQLALCHEMY[database.driver], database.pool(1)
 
     class Pool:
@@ -171,6 +174,7 @@ def test_a_handler_with_its_own_engine_waits_for_an_outage_and_recovers(database
             await opened.__aexit__(*error)
 
     async def handle(delivery):
+        attempts.append(delivery.attempt)
         statement = sqlalchemy.text(faults.pop(0) if faults else "INSERT INTO steps VALUES (0)")
         connection = await resolved(engines[0].connect())
         try:
@@ -180,9 +184,9 @@ def test_a_handler_with_its_own_engine_waits_for_an_outage_and_recovers(database
             await resolved(connection.close())
 
     evener_client.append(Event("t", subject="s"))
-    with Working(kind, evener_node.url, handle, pool=Pool(), create=STRICT):
-        evener_client.caught_up("p")
-    assert (causes(evener_client), database.steps()) == ({}, [0])
+    with Working(kind, evener_node.url, handle, pool=Pool(), create={"retry": {**STRICT["retry"], "attempts": 3}}):
+        until(database.steps)
+    assert (attempts, database.steps()) == ([1, 2, 3], [0])
 
 
 def test_a_failure_to_connect_is_an_outage_although_it_has_no_state(postgres, tmp_path):

@@ -1,4 +1,4 @@
-// Errors of a database that say nothing about the event, with and without the option `database`.
+// Errors of a database that say nothing about the event.
 
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -22,14 +22,14 @@ const TERMINATE = "SELECT pg_terminate_backend(pg_backend_pid())";
 const create = { retry: { first: "10ms", max: "10ms", attempts: 1 } };
 
 /** Has one event meet each fault in turn, and checks that it then takes effect in its first attempt. */
-async function survives(t, name, db, faults, options = { database: db.database }) {
+async function survives(t, name, db, faults) {
   const handler = async ({ transaction }) => {
     const run = (statement) => db.run(transaction, statement);
     await faults.shift()?.(run);
     await run("INSERT INTO seen VALUES (1)");
   };
   await client.append({ type: name, subject: name });
-  work(t, client, name, handler, { create, ...options });
+  work(t, client, name, handler, { create, database: db.database });
   await caughtUp(client, name);
   assert.deepEqual([await client.admin.deadLetterList(name), faults, await seen(db)], [[], [], [1]]);
 }
@@ -73,22 +73,32 @@ for (const [kind, open] of Object.entries(DATABASES).filter(([kind]) => kind.inc
   });
 }
 
-test("a handler with its own connections waits for an outage, and its pool recovers", async ({ t, name }) => {
+test("a handler with its own connections uses attempts, and its pool recovers", async ({ t, name }) => {
+  const [db, faults, attempts] = [await postgres(), [FULL_DISK, TERMINATE], []];
+  const handler = async ({ attempt }) => {
+    attempts.push(attempt);
+    await db.database.query(faults.shift() ?? "INSERT INTO seen VALUES (1)");
+  };
+  await client.append({ type: name, subject: name });
+  work(t, client, name, handler, { create: { retry: { ...create.retry, attempts: 3 } } });
+  await until(async () => (await seen(db)).length > 0);
+  assert.deepEqual(attempts, [1, 2, 3]);
+});
+
+test("a failure to connect, and a missing or damaged file, use no attempt of an exact projection", async ({ t, name }) => {
   const [db, folder] = [await postgres(), mkdtempSync(join(tmpdir(), "evener-outage-"))];
   t.after(() => rmSync(folder, { recursive: true }));
   writeFileSync(join(folder, "other"), "x".repeat(4096));
   const missing = new URL(db.database.options.connectionString);
   missing.pathname = "/missing";
   const faults = [
-    (run) => run(FULL_DISK),
-    (run) => run(TERMINATE),
     () => new pg.Pool({ host: folder }).query("SELECT 1"),
     () => drizzle(new pg.Pool({ host: folder })).execute(sql`SELECT 1`),
     () => new pg.Pool({ connectionString: missing.href }).query("SELECT 1"),
     () => new Database(join(folder, "missing"), { fileMustExist: true }),
     () => new Database(join(folder, "other")).exec("CREATE TABLE seen (n INTEGER)"),
   ];
-  await survives(t, name, { ...db, run: (_, statement) => db.database.query(statement) }, faults, {});
+  await survives(t, name, db, faults);
 });
 
 test("what one event can cause stays its failure", async ({ t, name }) => {
@@ -112,9 +122,10 @@ test("what one event can cause stays its failure", async ({ t, name }) => {
     RetryAfter: decide((cause) => new RetryAfter(1, "decided", { cause })),
     SetAside: decide((cause) => new SetAside("decided", { cause })),
   };
-  await client.append(Object.keys(failures).map((subject) => ({ type: name, subject })));
-  const handler = ({ event, transaction }) => failures[event.subject]((...args) => transaction.query(...args));
-  work(t, client, name, handler, { create, database: db.database });
+  // Without successes between them, these failures would look like an outage.
+  await client.append(Object.keys(failures).flatMap((key) => [key, "good"].map((subject) => ({ type: name, subject }))));
+  const handler = ({ event, transaction }) => failures[event.subject]?.((...args) => transaction.query(...args));
+  work(t, client, name, handler, { create: { ...create, segments: 1 }, database: db.database });
   await caughtUp(client, name);
   const dead = (await client.admin.deadLetterList(name)).map(({ sequence }) => sequence);
   assert.deepEqual(dead.sort(), Object.keys(failures).sort());

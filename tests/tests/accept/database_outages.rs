@@ -146,8 +146,8 @@ async fn an_outage_uses_no_attempt_in_a_worker() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn an_outage_uses_no_attempt_without_a_checkpoint_although_it_is_wrapped() {
-    async fn insert(_: Noted, State(app): State<App<Pg>>) -> Result<(), Transparent> {
+async fn a_wrapped_outage_uses_no_attempt() {
+    async fn insert(_: Noted, _: Checkpoint<Pg>, State(app): State<App<Pg>>) -> Result<(), Transparent> {
         match app.next_fault() {
             "no server" => {
                 let folder = tempfile::tempdir().unwrap();
@@ -194,8 +194,10 @@ async fn what_one_event_can_cause_stays_its_failure() {
         "CREATE TABLE once (n INT UNIQUE INITIALLY DEFERRED); INSERT INTO once VALUES (1), (1)",
     ];
     let (_server, pool) = postgres().await;
-    let processor = Processor::new("p").on(project).transaction_per_event().with_state(App::new(&pool, &failures));
-    assert_eq!(handle(&embedded(processor).await, failures.len()).await.len(), failures.len());
+    // Without successes between them, these failures would look like an outage.
+    let mixed = failures.map(|failure| [failure, "SELECT 1"]).concat();
+    let processor = Processor::new("p").on(project).transaction_per_event().with_state(App::new(&pool, &mixed));
+    assert_eq!(handle(&embedded(processor).await, mixed.len()).await.len(), failures.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,7 +16,6 @@ from ..calls import timer_change
 from ..checkpoint.checkpoints import Checkpoints
 from ..checkpoint.driver import Flush
 from ..checkpoint.failures import LockConflict, OutcomeUnknown
-from ..checkpoint.outage import UNAVAILABLE, outage_in
 from ..error import EvenerError
 from ..event import Event
 from ..lease import Lease
@@ -333,10 +332,6 @@ def _failed(task: _Task, error: BaseException) -> Any:
         verdict = verdicts.VERDICT_RETRY
     elif isinstance(error, (SetAside, Skip)) and not task.is_hook:
         verdict = verdicts.VERDICT_SET_ASIDE if isinstance(error, SetAside) else verdicts.VERDICT_SKIP
-    elif not task.is_hook and (outage := outage_in(error)) is not None:
-        why = cause.cut(f"{UNAVAILABLE}: {' '.join(str(outage).split())}")
-        log.warning("%s uses no attempt, because %s", task.name, why)
-        return pb.Answer(verdict=verdicts.VERDICT_UNABLE, cause=why)
     else:
         if task.is_shared:
             log.warning("%s failed, so each is repeated alone: %r", task.name, error)

@@ -1,6 +1,5 @@
 /** The errors with which a handler chooses what becomes of its event. */
 
-import { outageIn, UNAVAILABLE } from "../checkpoint/outage.js";
 import type * as pb from "../messages.js";
 import { causeOf, shown, traceOf } from "./cause.js";
 
@@ -66,8 +65,6 @@ export function verdictOf(error: unknown, failure: string, obstacle = failure): 
   if (error instanceof RetryAfter) return { verdict: "VERDICT_RETRY", ...after(error.milliseconds) };
   if (error instanceof Unavailable) return { verdict: "VERDICT_UNABLE", ...after(error.milliseconds) };
   const isOwn = error instanceof Unable || error instanceof UnknownOutcome || error instanceof Cancelled;
-  const outage = isOwn ? undefined : outageIn(error);
-  if (outage) return verdictOf(new Unable(`${UNAVAILABLE}: ${causeOf(outage)}`), failure, obstacle);
   console.error(isOwn ? `${obstacle}: ${cause}` : `${failure}: ${shown(error)}`);
   if (error instanceof Unable) return { verdict: "VERDICT_UNABLE", cause };
   if (error instanceof UnknownOutcome) return { verdict: "VERDICT_UNKNOWN", cause };

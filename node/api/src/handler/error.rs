@@ -11,8 +11,8 @@ use crate::error::ApiError;
 type Cause = Box<dyn StdError + Send + Sync>;
 
 /// The reason why an event was not handled, and what happens to it. `?` converts any other error into one that means
-/// *retry*; for a message use [`Error::retry`], or return `Result<(), String>`. An error of `sqlx` that says nothing
-/// about the event, such as a full disk or a lost connection, means [unavailable](Error::unavailable) instead.
+/// *retry*; for a message use [`Error::retry`], or return `Result<(), String>`. With a `Checkpoint`, an error of `sqlx`
+/// that says nothing about the event, such as a full disk, means [unavailable](Error::unavailable) instead.
 ///
 /// ```
 /// use evener::prelude::*;
@@ -102,9 +102,6 @@ impl Error {
 
 impl From<Error> for Verdict {
     fn from(error: Error) -> Self {
-        if error.outage().is_some() {
-            return Self::unable(Outage::describe(error));
-        }
         let cause = cause(error.to_string());
         match error.kind {
             FaultKind::Retry(after) => Self::Retry { cause, after },

@@ -124,7 +124,9 @@ mod tests {
         for error in [broken_pipe(), sqlx::Error::PoolTimedOut, sqlx::Error::PoolClosed, sqlx::Error::Tls("no".into())]
         {
             let returned = Err::<(), _>(anyhow::Error::new(error).context("saving")).into_result();
-            assert!(matches!(returned.unwrap_err().into(), Verdict::Unable { after: None, .. }));
+            let error = returned.unwrap_err();
+            assert!(error.outage().is_some());
+            assert!(matches!(error.into(), Verdict::Retry { .. }), "without a checkpoint, it may be one tenant's");
         }
     }
 
@@ -132,7 +134,7 @@ mod tests {
     fn other_errors_and_decisions_of_the_handler_are_no_outages() {
         let wait = std::time::Duration::from_secs(1);
         for error in [sqlx::Error::RowNotFound.into(), Error::retry(UNAVAILABLE), Error::after(wait, broken_pipe())] {
-            assert!(matches!(error.into(), Verdict::Retry { .. }));
+            assert!(error.outage().is_none());
         }
     }
 
