@@ -23,6 +23,7 @@ mod power_cuts;
 mod probes;
 mod random_damage;
 mod repair;
+mod restarts;
 mod retention;
 mod sealing;
 mod seeded;

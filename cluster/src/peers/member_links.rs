@@ -1,6 +1,8 @@
 //! This node's links to the other members: opened on demand, kept open, and reopened. They also detect exited
 //! processes: a socket that closes and cannot be reopened shows that a process has exited, long before a lease ends.
 
+mod raft_peers;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -11,17 +13,13 @@ use std::{
 
 use bytes::Bytes;
 use evener_core::id::{NodeId, SessionId};
-use futures::{
-    StreamExt,
-    future::BoxFuture,
-    stream::{BoxStream, FuturesUnordered},
-};
+use futures::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, timeout, timeout_at},
 };
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     applied::view::StateView,
@@ -31,7 +29,7 @@ use crate::{
         message::Kind,
         transport::Transport,
     },
-    raft::{Answers, Call, ConnectionClass, Peers},
+    raft::ConnectionClass,
 };
 
 /// The timeout for opening a connection.
@@ -228,6 +226,7 @@ impl Links {
         if let Some((at, when, why)) = &kept.failed
             && *at == address
             && when.elapsed() < why.pause()
+            && !self.has_started_since(to, kept.tried)
         {
             return Err(why.clone());
         }
@@ -440,6 +439,7 @@ impl Links {
                     (broken, watched) = (0, None);
                     self.exited.send_if_modified(|exited| exited.remove(&node));
                     self.closed.lock().entry(node).and_modify(|(_, reached)| *reached = true);
+                    self.forget_bulk_failure(node);
                     self.emit(PeerEvent::Connected(node)).await;
                     link.closed().await;
                     self.closed.lock().insert(node, (Instant::now(), false));
@@ -448,7 +448,7 @@ impl Links {
                     // Without a delay after a long-lived connection; short-lived ones must not be reopened in a busy
                     // loop.
                     if since.elapsed() < CONNECT_PAUSE {
-                        sleep(CONNECT_PAUSE).await;
+                        self.pause(node, self.session_of(node)).await;
                     }
                 }
                 Err(error) if error.broken && broken < BROKEN_TRIES_MAX => {
@@ -468,10 +468,32 @@ impl Links {
                     if exited {
                         self.emit(PeerEvent::Exited { node, session }).await;
                     }
-                    sleep(CONNECT_PAUSE).await;
+                    self.pause(node, session).await;
                 }
             }
         }
+    }
+
+    /// Waits until the next attempt to reach a member is due, or until it has begun a session after this one. A member
+    /// with a session is assigned segments, so it needs entries at once.
+    async fn pause(&self, node: NodeId, session: Option<SessionId>) {
+        let Some(mut changes) = self.log.get().map(|log| log.view.changes()) else { return sleep(CONNECT_PAUSE).await };
+        let started = async { while !self.has_started_since(node, session) && changes.changed().await.is_ok() {} };
+        let _ = timeout(CONNECT_PAUSE, started).await;
+    }
+
+    /// Lets the next request open the link for entries to a member that is reachable again.
+    fn forget_bulk_failure(&self, node: NodeId) {
+        let slot = self.slots.lock().get(&(node, false)).cloned();
+        // If the slot is locked, an attempt is in progress.
+        if let Some(mut kept) = slot.as_ref().and_then(|slot| slot.0.try_lock().ok()) {
+            kept.failed = None;
+        }
+    }
+
+    /// Returns whether a member has a session other than this one.
+    fn has_started_since(&self, node: NodeId, session: Option<SessionId>) -> bool {
+        self.session_of(node).is_some_and(|now| Some(now) != session)
     }
 
     async fn emit(&self, event: PeerEvent) {
@@ -520,71 +542,6 @@ impl RequestError {
 impl From<&CallError> for RequestError {
     fn from(error: &CallError) -> Self {
         Self { may_have_happened: error.may_have_happened(), why: error.to_string() }
-    }
-}
-
-impl Links {
-    /// Returns the link to a member: see [`link`](Self::link). Raft soon drops a request that is not answered; the link
-    /// is opened further, or no request would ever reach a distant peer.
-    async fn link_for_raft(self: Arc<Self>, to: NodeId, class: ConnectionClass) -> io::Result<Link> {
-        let (address, slot) =
-            (self.address(to), self.slots.lock().get(&(to, class == ConnectionClass::Urgent)).cloned());
-        let opened = slot.and_then(|slot| {
-            let (at, link) = slot.0.try_lock().ok()?.link.clone()?;
-            (Some(at) == address && !link.is_closed()).then_some(link)
-        });
-        match opened {
-            Some(link) => Ok(link),
-            None => {
-                let opening = tokio::spawn(async move { self.link(to, class).await });
-                opening.await.map_err(io::Error::other)?.map_err(io::Error::other)
-            }
-        }
-    }
-}
-
-impl Peers for Links {
-    fn request(
-        self: Arc<Self>,
-        to: NodeId,
-        class: ConnectionClass,
-        call: Call,
-        body: Bytes,
-    ) -> BoxFuture<'static, io::Result<Bytes>> {
-        Box::pin(async move {
-            let link = self.link_for_raft(to, class).await?;
-            // Raft sets the deadline by dropping this future.
-            link.call(call.kind(), body, Duration::from_secs(60)).await.map_err(io::Error::other)
-        })
-    }
-
-    fn stream(
-        self: Arc<Self>,
-        to: NodeId,
-        class: ConnectionClass,
-        call: Call,
-        mut questions: BoxStream<'static, Bytes>,
-    ) -> Answers {
-        Box::pin(async move {
-            let link = self.link_for_raft(to, class).await?;
-            let opened = link.open(call.kind(), Bytes::new()).await;
-            let (mut sender, receiver) = opened.map_err(io::Error::other)?;
-            // Send requests while answers arrive. Ends with either side: the end of the answers drops the receiver,
-            // which stops the sender.
-            let asking = tokio::spawn(async move {
-                while let Some(question) = questions.next().await {
-                    if sender.send(question).await.is_err() {
-                        return;
-                    }
-                }
-            });
-            let asking = AbortOnDropHandle::new(asking);
-            let answers = receiver.map(move |answer| {
-                let _held = &asking;
-                answer.map_err(io::Error::other)
-            });
-            Ok(answers.boxed())
-        })
     }
 }
 

@@ -1,4 +1,5 @@
 use evener_core::id::{FeatureLevel, Incarnation};
+use futures::future::BoxFuture;
 
 use super::*;
 use crate::net::{
