@@ -16,9 +16,9 @@ use evener_core::{
 use evener_store::journal::Journal;
 use futures::{Stream, StreamExt, future::join_all};
 use openraft::{
-    Instant, ReadPolicy, ServerState, SnapshotPolicy,
+    ReadPolicy, ServerState, SnapshotPolicy,
     async_runtime::watch::WatchReceiver,
-    errors::{ClientWriteError, Fatal, InitializeError, LinearizableReadError, RaftError},
+    errors::{ClientWriteError, InitializeError, LinearizableReadError, RaftError},
     impls::OneshotResponder,
     raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest},
     type_config::alias::{OneshotReceiverOf, WatchReceiverOf},
@@ -35,6 +35,8 @@ use super::{
     machine::Machine,
     network::{Call, ConnectionClass, Network, Peers},
     polling::Polling,
+    receive_window::ReceiveWindow,
+    status::{RaftStatus, describe, raft_status},
     sync_times::SyncTimes,
     types::{Payload, RaftMember, Types, Vote, seeded},
 };
@@ -72,94 +74,6 @@ impl Receipt {
     }
 }
 
-/// A node's role in the group.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Role {
-    /// The leader: all writes pass through it.
-    Leader,
-    /// A voter.
-    #[default]
-    Follower,
-    /// A candidate: it requests votes.
-    Candidate,
-    /// A learner: it follows the log without a vote.
-    Learner,
-    /// Stopped.
-    Stopped,
-}
-
-/// The status of a node's Raft.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RaftStatus {
-    /// Its role.
-    pub role: Role,
-    /// Its current term.
-    pub term: Term,
-    /// The leader, as far as it knows.
-    pub leader: Option<NodeId>,
-    /// The last index of its log.
-    pub last: Option<LogIndex>,
-    /// The last index that it knows to be committed.
-    pub committed: Option<LogIndex>,
-    /// The last index that the leader has reported as committed: this node may not have it yet.
-    pub reported: Option<LogIndex>,
-    /// The last index applied here.
-    pub applied: Option<LogIndex>,
-    /// The voters; while the membership changes, all of the old and the new voters.
-    pub voters: Vec<NodeId>,
-    /// The nodes that are voters whichever way a membership change ends.
-    pub certain_voters: Vec<NodeId>,
-    /// The voter sets, of each of which more than half must agree: one, or two while the membership changes.
-    pub quorums: Vec<BTreeSet<NodeId>>,
-    /// Whether the membership is being changed.
-    pub joint: bool,
-    /// All members of the group, voters and learners.
-    pub raft_members: BTreeMap<NodeId, RaftMember>,
-    /// On the leader: the last index up to which each other node's log is known to match.
-    pub matched: BTreeMap<NodeId, Option<LogIndex>>,
-    /// On the leader: the age of the last answered request of each other node; `None` for a node that has answered none
-    /// yet.
-    pub answer_ages: BTreeMap<NodeId, Duration>,
-    /// On the leader: the time since a quorum last answered.
-    pub quorum_age: Option<Duration>,
-    /// The reason why it has stopped.
-    pub stopped: Option<String>,
-}
-
-fn raft_status(metrics: &openraft::RaftMetrics<Types>) -> RaftStatus {
-    let index = |id: &Option<super::types::LogId>| id.as_ref().map(|id| LogIndex(id.index));
-    let membership = metrics.membership_config.membership();
-    let answer_ages = metrics.heartbeat.iter().flatten();
-    RaftStatus {
-        role: match metrics.state {
-            ServerState::Leader => Role::Leader,
-            ServerState::Follower => Role::Follower,
-            ServerState::Candidate => Role::Candidate,
-            ServerState::Learner => Role::Learner,
-            ServerState::Shutdown => Role::Stopped,
-        },
-        term: Term(metrics.current_term),
-        leader: metrics.current_leader.map(NodeId),
-        last: metrics.last_log_index.map(LogIndex),
-        committed: index(&metrics.local_committed),
-        reported: index(&metrics.cluster_committed),
-        applied: index(&metrics.last_applied),
-        voters: membership.voter_ids().map(NodeId).collect(),
-        certain_voters: certain_voters(membership.get_joint_config()),
-        quorums: membership
-            .get_joint_config()
-            .iter()
-            .map(|voters| voters.iter().copied().map(NodeId).collect())
-            .collect(),
-        joint: membership.get_joint_config().len() > 1,
-        raft_members: membership.nodes().map(|(node, raft_member)| (NodeId(*node), raft_member.clone())).collect(),
-        matched: metrics.replication.iter().flatten().map(|(node, matched)| (NodeId(*node), index(matched))).collect(),
-        answer_ages: answer_ages.filter_map(|(node, at)| Some((NodeId(*node), at.as_ref()?.elapsed()))).collect(),
-        quorum_age: metrics.last_quorum_acked.as_ref().map(|at| at.elapsed()),
-        stopped: metrics.running_state.as_ref().err().map(describe),
-    }
-}
-
 /// Notifies of every change of a [`RaftStatus`]: as often as the log grows, and later than [`LeaderChanges`].
 pub(crate) struct StatusChanges(WatchReceiverOf<Types, openraft::RaftMetrics<Types>>);
 
@@ -172,21 +86,6 @@ impl StatusChanges {
     /// Waits for a change. Returns false if there will be none.
     pub(crate) async fn changed(&mut self) -> bool {
         self.0.changed().await.is_ok()
-    }
-}
-
-/// Returns the nodes that are voters in all of these.
-fn certain_voters(configs: &[BTreeSet<u64>]) -> Vec<NodeId> {
-    let Some((first, others)) = configs.split_first() else { return Vec::new() };
-    first.iter().filter(|node| others.iter().all(|config| config.contains(node))).copied().map(NodeId).collect()
-}
-
-/// Describes why a node's Raft has stopped.
-fn describe(fatal: &Fatal<Types>) -> String {
-    match fatal {
-        Fatal::Stopped => "a stop was requested".into(),
-        Fatal::Panicked => "a fault in the consensus core; please report it".into(),
-        Fatal::StorageError(error) => error.to_string(),
     }
 }
 
@@ -223,12 +122,13 @@ impl Consensus {
         let last = journal.last().map(|(index, _)| index);
         assert!(journal.committed() <= last, "entries that are appended from now on are not known to be committed");
         assert!(applied_state.view.last().map(|(_, index)| index) <= last, "the state is never ahead of the log");
-        let machine = Machine::new(applied_state);
         let network = Network::new(peers, guard);
-        let mut log = Log::new(journal.clone(), network.acknowledged.clone());
+        let mut log = Log::new(me, journal.clone(), network.acknowledged.clone());
+        let machine = Machine::new(applied_state, Some(log.clone()));
         let (polled, sync_times) = (journal.clone(), log.sync_times.clone());
         let polling = Arc::new(Polling::new(settings.poll_time, move |time| polled.set_poll_time(time)));
         log.raise_vote().await.map_err(|error| format!("failed to start consensus: {error}"))?;
+        machine.apply_committed().await.map_err(|error| format!("failed to start consensus: {error}"))?;
         let raft = seeded(seed, Raft::new(me.0, Arc::new(config), network.clone(), log, machine)).await;
         let raft = raft.map_err(|error| format!("failed to start consensus: {error}"))?;
         // Until the core runs, the status has no members.
@@ -501,14 +401,25 @@ impl Consensus {
     where
         S: Stream<Item = Bytes> + Send + Unpin + 'static,
     {
+        let window = Arc::new(ReceiveWindow::new());
+        let admitting = window.clone();
         let requests = requests
+            .then(move |request| {
+                let window = admitting.clone();
+                async move {
+                    window.admit(request.len()).await;
+                    request
+                }
+            })
             .map(AppendEntriesRequest::<Types>::from_bytes)
             // A malformed request ends the stream; the leader opens another.
             .take_while(|request| std::future::ready(request.is_ok()))
             .filter_map(|request| std::future::ready(request.ok()));
         let polling = self.polling.clone();
         let requests = requests.inspect(move |request| polling.record(!request.entries.is_empty()));
-        self.appended(requests).map(|answer| answer.map(|answer| answer.to_bytes()))
+        self.appended(requests)
+            .inspect(move |_| window.on_answer())
+            .map(|answer| answer.map(|answer| answer.to_bytes()))
     }
 
     fn appended<S>(&self, requests: S) -> impl Stream<Item = io::Result<Appended>> + Send + Unpin + 'static

@@ -2,8 +2,13 @@
 //!
 //! Votes, entries and truncations go through the journal's single ordered writer. An entry is readable when `append`
 //! returns, and reported as durable when it is synced; several groups may be in flight.
+//!
+//! openraft keeps all that it reads in memory, and limits that only by the number of entries, if at all. So it gets
+//! whole entries only for messages to followers, and the [state machine](super::machine) reads the log itself. This
+//! relies on what the pinned version does with each kind of read.
 
 use std::{
+    collections::BTreeMap,
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds, RangeInclusive},
@@ -13,12 +18,13 @@ use std::{
 
 use evener_core::id::{ContextId, LogIndex, NodeId, Term};
 use evener_store::{Frame, FrameKind, Journal};
-use futures::{Stream, TryStreamExt, stream};
+use futures::{Stream, stream};
 use openraft::{
     EntryPayload, OptionalSend, RaftLogReader,
     entry::RaftEntry,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, timeout},
@@ -34,7 +40,11 @@ use crate::blocking;
 
 /// The maximum bytes of entries read at once: for one message to a follower, and for one step of apply. A message
 /// that exceeds it by one entry still fits the peer frame of 7 MiB, as an entry has at most 5 MiB.
-const READ_BYTES_MAX: usize = 1 << 20;
+pub(super) const READ_BYTES_MAX: usize = 1 << 20;
+
+/// The most entries of another leader's term that are announced to the state machine at once. It needs only the last
+/// one; openraft's storage tests expect a short range to be complete.
+const ANNOUNCED_ENTRIES_MAX: u64 = 16;
 
 /// How long a read waits for the repair of a damaged chunk, and how often it tries again.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,7 +56,11 @@ const ARCHIVE_RETRY: Duration = Duration::from_secs(1);
 /// The journal, as openraft uses it.
 #[derive(Clone)]
 pub(super) struct Log {
+    me: NodeId,
     journal: Journal,
+    /// The terms in which this process has been the leader. Only their entries can have a waiting proposer. Each
+    /// has its memberships by index, because openraft takes the answer to a change of the membership from the entry.
+    led_terms: Arc<Mutex<BTreeMap<Term, BTreeMap<u64, Membership>>>>,
     acknowledged: Arc<AcknowledgedEntries>,
     /// Where the last read of archived entries for a follower has ended.
     sent_next: Option<u64>,
@@ -54,8 +68,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub(super) fn new(journal: Journal, acknowledged: Arc<AcknowledgedEntries>) -> Self {
-        Self { journal, acknowledged, sent_next: None, sync_times: Arc::default() }
+    pub(super) fn new(me: NodeId, journal: Journal, acknowledged: Arc<AcknowledgedEntries>) -> Self {
+        Self { me, journal, led_terms: Arc::default(), acknowledged, sent_next: None, sync_times: Arc::default() }
     }
 
     /// Raises the vote to the term of the last entry. It is lower if the entries were copied as files, or if the file
@@ -69,10 +83,45 @@ impl Log {
         }
     }
 
-    /// Reads entries, and waits for the archive if it has them and is unavailable.
-    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    /// Returns stand-ins for the entries in `[from, to)` that openraft has to pass to the state machine: the last ones,
+    /// and all that may have a waiting proposer. The proposer limits the number of those.
+    fn announce(&self, from: u64, to: u64) -> Vec<Entry> {
+        let Some(((first, _), (last, _))) = self.journal.first().zip(self.journal.last()) else { return Vec::new() };
+        let (mut from, to) = (from.max(first.0), to.min(last.next().0));
+        let mut entries = Vec::new();
+        if from >= to {
+            return entries;
+        }
+        for (last, term) in self.journal.last_of_terms(LogIndex(from), LogIndex(to - 1)) {
+            let (end, mut led_terms) = (last.next().0, self.led_terms.lock());
+            let mut memberships = led_terms.get_mut(&term);
+            if memberships.is_none() {
+                from = from.max(end.saturating_sub(ANNOUNCED_ENTRIES_MAX));
+            }
+            for index in from..end {
+                let membership = memberships.as_mut().and_then(|memberships| memberships.remove(&index));
+                let payload = membership.map_or(EntryPayload::Blank, EntryPayload::Membership);
+                entries.push(Entry::new(log_id(term, LogIndex(index)), payload));
+            }
+            from = end;
+        }
+        entries
+    }
+
+    /// Keeps the membership of an entry that this node appends as the leader, until the entry is announced.
+    fn keep_own_membership(&self, entry: &Entry) {
+        if let EntryPayload::Membership(membership) = &entry.payload
+            && let Some(memberships) = self.led_terms.lock().get_mut(&Term(entry.log_id().leader_id.term))
+        {
+            memberships.insert(entry.index(), membership.clone());
+        }
+    }
+
+    /// Reads the first entries of `[from, to)`: at least one if there is any, then up to [`READ_BYTES_MAX`]. Waits for
+    /// the archive if it has them and is unavailable.
+    pub(super) async fn read_part(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
         loop {
-            match self.try_read(from, to, bytes_max).await {
+            match self.try_read(from, to, READ_BYTES_MAX).await {
                 read if is_unavailable(&read) => sleep(ARCHIVE_RETRY).await,
                 read => return read,
             }
@@ -165,6 +214,7 @@ async fn finished(start: impl FnOnce(evener_store::disk::Done)) -> io::Result<()
 }
 
 impl RaftLogReader<Types> for Log {
+    /// Returns the first part of the range, and after that only memberships: a start searches the log for them.
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -172,9 +222,10 @@ impl RaftLogReader<Types> for Log {
         let (mut from, to) = bounds(&range);
         let mut entries = Vec::new();
         loop {
-            let more = self.read(from, to, READ_BYTES_MAX).await?;
+            let mut more = self.read_part(from, to).await?;
             let Some(last) = more.last() else { return Ok(entries) };
             from = last.index() + 1;
+            more.retain(|entry| entries.is_empty() || matches!(entry.payload, EntryPayload::Membership(_)));
             entries.extend(more);
         }
     }
@@ -185,27 +236,23 @@ impl RaftLogReader<Types> for Log {
         if !self.journal.is_archived(LogIndex(start)) {
             // The next chunk may be archived.
             let end = self.journal.end_of_sealed(LogIndex(start)).map_or(end, |next| end.min(next.0));
-            return self.read(start, end, READ_BYTES_MAX).await;
+            return self.read_part(start, end).await;
         }
         if self.sent_next.take() != Some(start) && !self.acknowledged.is_awaited(LogIndex(start)) {
             return Ok(Vec::new());
         }
         // The download continues after a timeout.
-        let read = timeout(ARCHIVE_RETRY, self.read(start, end, READ_BYTES_MAX)).await.unwrap_or(Ok(Vec::new()));
+        let read = timeout(ARCHIVE_RETRY, self.read_part(start, end)).await.unwrap_or(Ok(Vec::new()));
         read.inspect(|entries| self.sent_next = Some(start + entries.len() as u64))
     }
 
+    /// Announces committed entries to the state machine, without their commands.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (from, to) = bounds(&range);
-        let parts = stream::try_unfold((self.clone(), from), move |(log, from)| async move {
-            let part = log.read(from, to, READ_BYTES_MAX).await?;
-            let next = part.last().map(|last| last.index() + 1);
-            Ok::<_, io::Error>(next.map(|next| (stream::iter(part.into_iter().map(Ok)), (log, next))))
-        });
-        Box::pin(parts.try_flatten())
+        stream::iter(self.announce(from, to).into_iter().map(Ok))
     }
 
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
@@ -233,6 +280,9 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         debug_assert!(self.read_vote().await?.is_none_or(|saved| saved <= *vote), "a vote is never taken back");
+        if vote.committed && vote.leader_id.voted_for == self.me.0 {
+            self.led_terms.lock().entry(Term(vote.leader_id.term)).or_default();
+        }
         let bytes = vote.to_bytes();
         finished(|done| self.journal.save_vote(bytes, done)).await
     }
@@ -262,7 +312,8 @@ impl RaftLogStorage<Types> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let frames: Vec<_> = entries.into_iter().map(frame_of).collect();
+        let frames: Vec<_> =
+            entries.into_iter().inspect(|entry| self.keep_own_membership(entry)).map(frame_of).collect();
         debug_assert!(frames.is_sorted_by_key(|frame| frame.term), "terms never decrease along the log");
         // Their results are only in the footers, which Raft does not send.
         if frames.iter().any(Frame::needs_base) {

@@ -1,10 +1,13 @@
 //! The state machine: the replicated state decides on each committed entry, its events enter the index, its verdict
 //! is recorded in the journal, the mark moves, and its proposer is answered, in this order.
 //!
+//! openraft only announces how far the log is committed, and which entries have a waiting proposer. The entries are read
+//! here, one part at a time, so memory does not depend on how many are committed at once.
+//!
 //! Raft snapshots are never taken: the log is kept whole, and a restart begins with our checkpoint. Their methods are
 //! implemented all the same, because openraft calls them when it starts.
 
-use std::{io, sync::Arc};
+use std::{collections::VecDeque, io, sync::Arc};
 
 use bytes::Bytes;
 use evener_core::{
@@ -17,14 +20,15 @@ use futures::{Stream, TryStreamExt};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     entry::RaftEntry,
-    storage::{ApplyResponder, EntryResponder, RaftStateMachine},
+    storage::{ApplyResponder, EntryResponder, RaftLogStorage, RaftStateMachine},
     type_config::alias::{SnapshotMetaOf, SnapshotOf},
 };
 use parking_lot::Mutex;
 
 use super::{
     layout::{Layout, check_membership},
-    types::{LogId, Membership, Payload, StoredMembership, Types, log_id},
+    log::Log,
+    types::{self, LogId, Membership, Payload, StoredMembership, Types, log_id},
 };
 use crate::applied::recovery::AppliedState;
 
@@ -41,6 +45,8 @@ const BATCH_ANSWERS: usize = 48;
 #[derive(Clone)]
 pub(super) struct Machine {
     applied_state: AppliedState,
+    /// `None` in openraft's test suite for state machines, which passes whole entries that are in no log.
+    log: Option<Log>,
     /// The latest snapshot requested in this process.
     snapshot: Arc<Mutex<Option<Snapshot>>>,
 }
@@ -49,6 +55,9 @@ type Snapshot = SnapshotOf<Types, SnapshotData>;
 
 /// None for a state to which nothing was applied.
 pub(super) type SnapshotData = Option<Checkpoint>;
+
+/// The waiting proposers, each with the index of its entry, in the order of the log.
+type Responders = VecDeque<(u64, ApplyResponder<Types>)>;
 
 /// Applied entries whose results are not published yet.
 #[derive(Default)]
@@ -59,8 +68,60 @@ struct Batch {
 }
 
 impl Machine {
-    pub(super) fn new(applied_state: AppliedState) -> Self {
-        Self { applied_state, snapshot: Arc::default() }
+    pub(super) fn new(applied_state: AppliedState, log: Option<Log>) -> Self {
+        Self { applied_state, log, snapshot: Arc::default() }
+    }
+
+    /// Applies the entries that are known to be committed at a start. openraft would read 64 of them at a time.
+    pub(super) async fn apply_committed(&self) -> io::Result<()> {
+        let Some(mut log) = self.log.clone() else { return Ok(()) };
+        let Some(committed) = log.read_committed().await? else { return Ok(()) };
+        self.apply_log(&log, committed.index, Responders::new()).await
+    }
+
+    /// Applies the log up to the entry `last`.
+    async fn apply_log(&self, log: &Log, last: u64, mut responders: Responders) -> io::Result<()> {
+        let mut next = self.last().map_or(0, |applied| applied.index + 1);
+        while next <= last {
+            let part = log.read_part(next, last + 1).await?;
+            if part.first().map(RaftEntry::index) != Some(next) {
+                return Err(io::Error::other(format!("failed to apply entry {next}: it is not in the log")));
+            }
+            next += part.len() as u64;
+            self.apply_part(part, &mut responders).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply_part(&self, entries: Vec<types::Entry>, responders: &mut Responders) -> io::Result<()> {
+        let mut batch = Batch::default();
+        for entry in entries {
+            let id = entry.log_id();
+            let (term, index) = (Term(id.leader_id.term), LogIndex(id.index));
+            let (outcomes, verdict) = match &entry.payload {
+                EntryPayload::Normal(payload) => {
+                    batch.bytes += payload.bytes.len();
+                    self.apply_entry(term, index, payload)?
+                }
+                EntryPayload::Membership(membership) => (
+                    Vec::new(),
+                    self.applied_state.view.apply_without_commands(term, index, Some(membership.to_bytes())),
+                ),
+                EntryPayload::Blank => (Vec::new(), self.applied_state.view.apply_without_commands(term, index, None)),
+            };
+            assert_eq!(verdict.index, index, "each entry gets its own verdict");
+            batch.verdicts.push(verdict);
+            let responder = responders.pop_front_if(|(of, _)| *of == index.0);
+            batch.answers.extend(responder.map(|(_, responder)| (responder, outcomes)));
+            let answers: usize = batch.answers.iter().map(|(_, outcomes)| outcomes.len()).sum();
+            if batch.verdicts.len() >= BATCH_ENTRIES_MAX || batch.bytes >= BATCH_BYTES || answers >= BATCH_ANSWERS {
+                self.settle(&mut batch);
+                // Yields from time to time, so that a long replay does not block its thread.
+                tokio::task::yield_now().await;
+            }
+        }
+        self.settle(&mut batch);
+        Ok(())
     }
 
     fn apply_entry(&self, term: Term, index: LogIndex, payload: &Payload) -> io::Result<(Vec<Outcome>, Verdict)> {
@@ -108,33 +169,15 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut batch = Batch::default();
+        let (mut announced, mut responders) = (Vec::new(), Responders::new());
         while let Some((entry, responder)) = entries.try_next().await? {
-            let id = entry.log_id();
-            let (term, index) = (Term(id.leader_id.term), LogIndex(id.index));
-            let (outcomes, verdict) = match &entry.payload {
-                EntryPayload::Normal(payload) => {
-                    batch.bytes += payload.bytes.len();
-                    self.apply_entry(term, index, payload)?
-                }
-                EntryPayload::Membership(membership) => (
-                    Vec::new(),
-                    self.applied_state.view.apply_without_commands(term, index, Some(membership.to_bytes())),
-                ),
-                EntryPayload::Blank => (Vec::new(), self.applied_state.view.apply_without_commands(term, index, None)),
-            };
-            assert_eq!(verdict.index, index, "each entry gets its own verdict");
-            batch.verdicts.push(verdict);
-            batch.answers.extend(responder.map(|responder| (responder, outcomes)));
-            let answers: usize = batch.answers.iter().map(|(_, outcomes)| outcomes.len()).sum();
-            if batch.verdicts.len() >= BATCH_ENTRIES_MAX || batch.bytes >= BATCH_BYTES || answers >= BATCH_ANSWERS {
-                self.settle(&mut batch);
-                // Yields from time to time, so that a long replay does not block its thread.
-                tokio::task::yield_now().await;
-            }
+            responders.extend(responder.map(|responder| (entry.index(), responder)));
+            announced.push(entry);
         }
-        self.settle(&mut batch);
-        Ok(())
+        match (&self.log, announced.last()) {
+            (Some(log), Some(last)) => self.apply_log(log, last.index(), responders).await,
+            _ => self.apply_part(announced, &mut responders).await,
+        }
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {

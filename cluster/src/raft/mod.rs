@@ -13,20 +13,23 @@ mod machine;
 mod network;
 mod pace;
 mod polling;
+mod receive_window;
+mod status;
 mod sync_times;
 mod types;
 
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod fuzz;
 
-pub use self::consensus::Role;
+pub use self::status::Role;
 pub(crate) use self::{
-    consensus::{Consensus, RaftStatus, WriteError},
+    consensus::{Consensus, WriteError},
     guard::Guard,
     layout::{check_membership, group_of_one},
     leader_changes::LeaderChanges,
     log::vote_of,
     network::{Answers, Call, ConnectionClass, Peers},
+    status::RaftStatus,
     types::{Payload, RaftMember},
 };
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evener_core::id::ClusterId;
+use evener_core::id::{ClusterId, NodeId};
 use evener_store::disk::{DiskImage, MemoryDisk};
 use openraft::{
     StorageError,
@@ -22,7 +22,7 @@ impl StoreBuilder<Types, Log, Machine> for Builder {
         let opened =
             AppliedState::open(Arc::new(disk()), Default::default(), Checkpoint::default(), cluster, check_membership);
         let (applied_state, journal, _) = opened.unwrap();
-        Ok(((), Log::new(journal, Arc::default()), Machine::new(applied_state.without_log())))
+        Ok(((), Log::new(NodeId(0), journal, Arc::default()), Machine::new(applied_state.without_log(), None)))
     }
 }
 

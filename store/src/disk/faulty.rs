@@ -20,6 +20,7 @@ struct FaultPlan {
     performed: Vec<Op>,
     recording: bool,
     count: u64,
+    bytes_read: usize,
     fails_at: Option<u64>,
     /// The end of the name of the files whose next sync fails.
     failing_sync: Option<&'static str>,
@@ -48,6 +49,11 @@ impl FaultyDisk {
     /// Returns the number of operations performed.
     pub fn performed(&self) -> u64 {
         self.plan.lock().count
+    }
+
+    /// Returns the number of bytes that were read.
+    pub fn bytes_read(&self) -> usize {
+        self.plan.lock().bytes_read
     }
 
     /// Makes the operation after `more` others fail; for a sync, see [`DiskImage::fail_sync`]. Later operations
@@ -153,7 +159,7 @@ impl Disk for FaultyDisk {
     }
 
     fn read(&self, file: &str, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        self.disk.read(file, offset, len)
+        self.disk.read(file, offset, len).inspect(|bytes| self.plan.lock().bytes_read += bytes.len())
     }
 
     fn len(&self, file: &str) -> io::Result<Option<u64>> {

@@ -1,5 +1,7 @@
 //! A leader with two followers whose answers a test controls.
 
+mod memory;
+
 use std::{
     future::pending,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
