@@ -150,6 +150,8 @@ pub struct Inner {
     pub(crate) stopped: watch::Sender<Option<String>>,
     /// The notice of this node's removal, if a peer sent one.
     pub(crate) removed: OnceLock<String>,
+    /// Whether this node was removed, and has seen that the others can decide without it.
+    pub(crate) is_released: AtomicBool,
     /// Encodes this node's status for other members.
     pub(crate) status_provider: OnceLock<StatusProvider>,
     /// Until when a client waits for the progress of this node.

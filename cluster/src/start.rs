@@ -417,6 +417,7 @@ impl Parts {
             stop,
             stopped: watch::Sender::new(None),
             removed: OnceLock::new(),
+            is_released: AtomicBool::new(false),
             status_provider: OnceLock::new(),
             awaited: watch::Sender::default(),
             awaited_sent: Mutex::default(),

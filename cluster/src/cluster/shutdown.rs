@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration
 
 use evener_core::{
     command::{Command, Outcome},
+    election::is_quorum,
     id::NodeId,
 };
 use evener_store::Identity;
@@ -20,7 +21,7 @@ use crate::{
 /// The time limit for the steps of a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node that was removed waits until the others can decide without it. If it ends before, they may lack a
-/// majority until voters return that are down now.
+/// majority until voters return that are down now. The only voter waits without a limit: the others would never have one.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Cluster {
@@ -56,20 +57,54 @@ impl Cluster {
             self.until_not_needed().await;
         };
         // If its own log never commits the removal, a peer's notice stops it: see `on_removed`.
-        let _ = timeout(REMOVAL_TIMEOUT, self.stop.run_until_cancelled(released)).await;
+        self.wait_after_removal(released).await;
         self.shutdown().await;
         Ok(())
+    }
+
+    /// Returns whether the cluster may still need the machine of a member that the state shows as removed. It does until
+    /// a membership without that member's vote is committed, so that the other voters can elect a leader.
+    /// [`Cluster::until`] notices the change. The caller may hold the state's lock.
+    #[must_use]
+    pub fn needs_removed(&self, node: NodeId) -> bool {
+        if node == self.me() {
+            // The entry that takes this node out of the group is not sent to it.
+            return !self.is_released.load(Relaxed);
+        }
+        self.consensus.may_have_member(node) || self.consensus.status().leader == Some(node)
+    }
+
+    /// Waits until `released` ends, the node stops, or [`REMOVAL_TIMEOUT`] has passed.
+    async fn wait_after_removal(&self, released: impl Future<Output = ()>) {
+        let is_only_voter = || self.consensus.committed_quorums().contains(&[self.me()].into());
+        let timed_out = async {
+            sleep(REMOVAL_TIMEOUT).await;
+            while is_only_voter() {
+                tracing::warn!(
+                    "this node was removed, but it is the only voter; start another member to take its vote"
+                );
+                sleep(REMOVAL_TIMEOUT).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = released => {}
+            () = self.stop.cancelled() => {}
+            () = timed_out => {}
+        }
     }
 
     /// Waits until the other members can decide without this one, which was removed. Until then it votes, and as the
     /// leader it must also store the change of the voters on the others: if it stopped before, they would wait for its
     /// vote for ever.
     async fn until_not_needed(&self) {
-        tokio::select! {
+        let is_certain = tokio::select! {
             biased;
-            () = self.until_no_voter() => {}
-            () = self.until_majority_refuses() => {}
-        }
+            // A log that ends before the removal may also lack a promotion of this node.
+            () = self.until_no_voter() => !self.state().members.contains_key(&self.me()),
+            () = self.until_majority_refuses() => true,
+        };
+        self.is_released.fetch_or(is_certain, Relaxed);
     }
 
     /// Waits until a majority of the voters is up and has applied the removal of this node. A leader that had no
@@ -77,24 +112,37 @@ impl Cluster {
     async fn until_majority_refuses(&self) {
         loop {
             sleep(self.config.raft.election_max).await;
-            let RaftStatus { role, voters, .. } = self.consensus.status();
-            let others = voters.iter().filter(|voter| **voter != self.me() && role != Role::Leader);
-            let answers = join_all(others.map(|voter| self.links.knows_of_removal(*voter))).await;
-            if answers.into_iter().filter(|knows| *knows).count() * 2 > voters.len() {
+            let RaftStatus { role, leader, mut quorums, .. } = self.consensus.status();
+            if role == Role::Leader {
+                continue;
+            }
+            // Without another leader, only this node may have the last change of the voters.
+            if leader.is_none_or(|leader| leader == self.me()) {
+                quorums.extend(self.consensus.committed_quorums());
+            }
+            let others: BTreeSet<_> = quorums.iter().flatten().copied().filter(|voter| *voter != self.me()).collect();
+            let ask = async |voter| self.links.knows_of_removal(voter).await.then_some(voter);
+            let refusing = join_all(others.into_iter().map(ask)).await;
+            if is_quorum(&quorums, |voter| refusing.contains(&Some(voter))) {
                 return;
             }
         }
     }
 
+    /// Waits until this node is not the leader, and a membership in which it has no vote is committed.
     async fn until_no_voter(&self) {
         let mut changes = self.consensus.status_changes();
         loop {
             // Marked before the status is read, so that no later change is missed.
             changes.mark_unchanged();
             let RaftStatus { role, voters, .. } = self.consensus.status();
-            let is_needed = role == Role::Leader || voters.contains(&self.me());
-            if !is_needed || !changes.changed().await {
+            let had_vote = self.consensus.committed_quorums().iter().any(|voters| voters.contains(&self.me()));
+            if role != Role::Leader && !voters.contains(&self.me()) && !had_vote {
                 return;
+            }
+            if !changes.changed().await {
+                // Raft has ended, which stops the node.
+                return std::future::pending().await;
             }
         }
     }
@@ -168,7 +216,8 @@ impl Cluster {
         });
     }
 
-    /// Removes a member from the cluster permanently: one that is down, or this one in [`Cluster::leave`].
+    /// Removes a member from the cluster permanently: one that is down, or this one in [`Cluster::leave`]. The voters
+    /// change afterwards: see [`Cluster::needs_removed`].
     ///
     /// # Errors
     ///
@@ -203,7 +252,7 @@ impl Cluster {
         if self.removed.set(removal_notice).is_ok() {
             let node = self.clone();
             tokio::spawn(async move {
-                let _ = timeout(REMOVAL_TIMEOUT, node.until_not_needed()).await;
+                node.wait_after_removal(node.until_not_needed()).await;
                 node.fail(node.removal_notice());
             });
         }

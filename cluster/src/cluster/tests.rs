@@ -14,6 +14,7 @@ mod faults;
 mod file_requests;
 mod heads;
 mod host;
+mod leaving;
 mod log_contents;
 mod loopback;
 mod member_status;

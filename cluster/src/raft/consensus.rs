@@ -36,7 +36,7 @@ use super::{
     network::{Call, ConnectionClass, Network, Peers},
     polling::Polling,
     receive_window::ReceiveWindow,
-    status::{RaftStatus, describe, raft_status},
+    status::{RaftStatus, describe, quorums, raft_status},
     sync_times::SyncTimes,
     types::{Payload, RaftMember, Types, Vote, seeded},
 };
@@ -235,6 +235,19 @@ impl Consensus {
     /// Returns whether its latest membership has no other node, not even one that is being removed.
     pub(crate) fn is_alone(&self) -> bool {
         self.raft.metrics().borrow_watched().membership_config.membership().nodes().count() == 1
+    }
+
+    /// Returns whether a node is in the group, or would be again if an uncommitted change of the membership were lost.
+    pub(crate) fn may_have_member(&self, node: NodeId) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
+        memberships.iter().any(|stored| stored.membership().get_node(&node.0).is_some())
+    }
+
+    /// Returns the voter sets of the last membership that is known to be committed.
+    pub(crate) fn committed_quorums(&self) -> Vec<BTreeSet<NodeId>> {
+        quorums(self.raft.metrics().borrow_watched().committed_membership_config.membership())
     }
 
     /// Returns the current status.

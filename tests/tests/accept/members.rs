@@ -121,3 +121,27 @@ async fn a_node_that_stops_waits_for_its_handler_programs_to_end() {
     assert_eq!(cluster.stop("n1").await, Some(0));
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "flushed\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_leader_can_be_switched_off_as_soon_as_its_leave_has_succeeded() {
+    let mut cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    for _ in 0..2 {
+        let leader = cluster.leader().await;
+        let left = change(&cluster, &["cluster", "leave", &leader, "--yes", "--server", &cluster.url(&leader)]).await;
+        cluster.kill(&leader).await;
+        assert_eq!(left.state, OperationState::Done);
+        cluster.run_ok(&["append", "a", "--type", "t.v1"]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_voter_cannot_leave_while_the_other_member_is_down() {
+    let mut cluster = TestCluster::new(EVENER);
+    for name in ["n1", "n2"] {
+        cluster.add_node(name, &[]).await;
+    }
+    assert_eq!(cluster.stop("n2").await, Some(0));
+    let (_, said) = cluster.run_err(&["cluster", "leave", "n1", "--yes"]).await;
+    assert!(said.contains("n1 is the only voter") && said.contains("start n2 first"), "{said}");
+    cluster.run_ok(&["append", "a", "--type", "t.v1"]).await;
+}

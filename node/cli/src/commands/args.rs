@@ -212,16 +212,12 @@ impl DestructiveArgs {
     ) -> Result<(), ApiError> {
         if !self.yes && !self.changing.dry_run {
             self.confirm(action, &what)?;
-        } else if matches!(what, What::Leave(_)) && !self.changing.dry_run {
-            // If the trial fails, the change itself reports why.
-            let trial = self.changing.server.get(action, Change { dry_run: true, ..Change::new(what.clone()) });
-            trial.iter().filter_map(warning).for_each(|warning| eprintln!("warning: {}", printable(warning)));
         }
         self.changing.change_with(action, what, words)
     }
 
     /// Asks at the terminal whether to discard what the server counted.
-    fn confirm(&self, action: &str, what: &What) -> Result<(), ApiError> {
+    pub(super) fn confirm(&self, action: &str, what: &What) -> Result<(), ApiError> {
         let server = &self.changing.server;
         // An operation that exists already has no further effect.
         if self.changing.previous_outcome(action)?.is_some() {

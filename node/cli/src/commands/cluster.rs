@@ -1,5 +1,7 @@
 //! `evener cluster …`
 
+mod leave;
+
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
@@ -54,6 +56,9 @@ pub(super) enum Command {
     Invite(super::token::InviteArgs),
     RotateCa(super::token::RotateArgs),
     /// Remove a member permanently
+    ///
+    /// The command succeeds once the cluster does not need the member's machine. It waits for that for 60s, or for
+    /// --timeout.
     Leave {
         /// Name of the member
         #[arg(value_parser = name())]
@@ -94,7 +99,7 @@ impl Command {
             Self::Join { peer, changing } => changing.change(&format!("join {peer}"), What::Join(peer.to_string())),
             Self::Invite(args) => args.run(),
             Self::RotateCa(args) => args.run(),
-            Self::Leave { node, giving_up } => giving_up.change(&format!("leave {node}"), What::Leave(node)),
+            Self::Leave { node, giving_up } => leave::run(node, giving_up),
             Self::Transfer { node, changing } => changing.change("transfer", What::Transfer(node)),
             Self::ResetTime(args) => args.run(),
             Self::Limits(server) => limits(&server),

@@ -352,19 +352,7 @@ pub(super) fn goal_of(engine: &Engine, operation: Uuid) -> Option<Goal> {
 /// Waits briefly until an operation has taken effect. Returns what it is waiting for if that takes longer.
 pub(super) async fn reached(engine: &Engine, operation: Uuid) -> Option<String> {
     let waits = || goal_of(engine, operation);
-    let (mut applied, mut leadership) = (engine.cluster().applied(), engine.cluster().leadership());
-    let rests = async {
-        while waits().is_some() {
-            let news = tokio::select! {
-                news = applied.changed() => news,
-                news = leadership.changed() => news,
-            };
-            if news.is_err() {
-                return;
-            }
-        }
-    };
-    timeout(ANSWER_WAIT, rests).await.err()?;
+    timeout(ANSWER_WAIT, engine.cluster().until(|| waits().is_none())).await.err()?;
     let goal = waits()?;
     waits_for(engine, &engine.cluster().state(), &goal)
 }
@@ -378,6 +366,9 @@ pub(super) fn waits_for(engine: &Engine, state: &State, goal: &Goal) -> Option<S
             format!("{name} was asked to become the leader but has not taken over yet: its log may not be up to date")
         });
     }
+    if let Goal::Left(node) = goal {
+        return members::leave_waits_for(engine, state, *node);
+    }
     (!state.reached(goal)).then(|| match goal {
         Goal::Settled(id, segment) => {
             let share = state.processors.get(id).and_then(|processor| processor.segments.get(segment));
@@ -386,12 +377,11 @@ pub(super) fn waits_for(engine: &Engine, state: &State, goal: &Goal) -> Option<S
             format!("{owner} first finishes the events that it is handling there")
         }
         Goal::Joined(peer) => members::how_to_join(engine, peer),
-        Goal::Left(node) => format!("{} hands over its segments, then leaves and exits", state.name_of(*node)),
         Goal::Promoted(id) => {
             versions::waits_for(state, *id).unwrap_or_else(|| "the version was deleted in the meantime".to_owned())
         }
         Goal::Reset(id) => reset_waits_for(state, *id).unwrap_or_default(),
-        Goal::Leads(..) => unreachable!("this goal was handled above"),
+        Goal::Leads(..) | Goal::Left(_) => unreachable!("these goals were handled above"),
     })
 }
 

@@ -1,9 +1,11 @@
 //! Changes to the membership and the leader.
 
+use evener_cluster::Status;
 use evener_core::{
     command::Change as To,
+    id::NodeId,
     shell::quoted,
-    state::{ChangeKind, Goal},
+    state::{ChangeKind, Goal, State},
 };
 
 use super::{Done, decide, first_node, goal_of, member, perform, reached, repeated};
@@ -31,13 +33,43 @@ pub(super) async fn leave(engine: &Engine, name: &str, change: &Change) -> Resul
             Some(node) if !state.members.contains_key(&node) => (node, None),
             first => {
                 let node = first.map_or_else(|| member(&state, name), Ok)?;
+                if first.is_none() {
+                    check_successor(&status, &state, node)?;
+                }
                 (node, votes::without(&status, &state, node))
             }
         }
     };
-    let done = perform(engine, To::Leave(node), change).await?;
+    let done = match repeated(engine, &To::Leave(node), change) {
+        // The member that leaves may be this node, which can no longer propose.
+        Some(first) => {
+            let first = first?;
+            reached(engine, change.operation).await.map_or(first, Done::waiting)
+        }
+        None => perform(engine, To::Leave(node), change).await?,
+    };
     let why = done.why.into_iter().chain(note).reduce(|why, note| format!("{why}; {note}"));
     Ok(Done { why, ..done })
+}
+
+/// Refuses to remove the only voter while all members that could take its vote are down.
+fn check_successor(status: &Status, state: &State, node: NodeId) -> Result<(), ApiError> {
+    let others: Vec<_> = state.members.values().filter(|other| other.node != node && !other.leaving).collect();
+    let are_down = others.iter().all(|other| !state.sessions.contains_key(&other.node));
+    let Some(other) = others.first().filter(|_| are_down && status.voters == [node]) else { return Ok(()) };
+    let message = format!("{} is the only voter, and no member that could take its vote is up", state.name_of(node));
+    Err(ApiError::new(&codes::REFUSED_BY_CLUSTER, message).hint(format!("start {} first", other.name)))
+}
+
+/// Describes what the removal of a member is waiting for; `None` once its machine is not needed.
+pub(super) fn leave_waits_for(engine: &Engine, state: &State, node: NodeId) -> Option<String> {
+    if !state.reached(&Goal::Left(node)) {
+        return Some(format!("{} hands over its segments, then leaves and exits", state.name_of(node)));
+    }
+    engine.cluster().needs_removed(node).then(|| {
+        let name = state.removals.get(&node).map_or_else(|| state.name_of(node), |removal| removal.name.clone());
+        format!("{name} was removed, but the change of the voters is not committed yet, so it may still be needed")
+    })
 }
 
 /// Transfers leadership to another member.
