@@ -4,9 +4,10 @@
 //! that may stay, and when planned again it moves nothing. Its goals:
 //!
 //! ```text
-//!   per processor   |segments of a node - its weighted share| < 1, among nodes that can run it and are not leaving
+//!   per processor   |segments of a node - its weighted share| < 1, among nodes that can run it and take work
 //!   over all        the same for the totals: the remainders of the processors are distributed evenly
-//!   workers         multiply the weight of their node for their processor, so that they get equal shares
+//!   workers         get equal shares, each scaled by the mean weight of its nodes; a node's share is the sum of its
+//!                   parts of them, see [`Layout`]
 //!   pins            take precedence over both, while the pinned node is active
 //!   load            a node that is behind while others are not has a smaller share, and gives up busy segments first,
 //!                   see [`Loads`]
@@ -32,16 +33,19 @@ use crate::{
 
 mod limits;
 mod load;
+mod network;
 mod pace;
 mod place;
 mod targets;
 #[cfg(test)]
 mod tests;
 mod unowned;
+mod workers;
 
 pub use load::{CHECK_EVERY, Leaves, Loads, PARTS};
 pub use pace::Passed;
 pub use unowned::{UnownedReason, UnownedSegment, unowned_segments};
+pub use workers::{Layout, Quotas, deal};
 
 /// Everything from which a plan is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,7 +65,7 @@ pub struct Candidate {
     pub node: NodeId,
     /// Its share, relative to other nodes.
     pub weight: u32,
-    /// Whether the node is leaving: all its segments are moved away.
+    /// Whether the node is leaving or drained: all its segments are moved away.
     pub draining: bool,
     /// The most segments of the view that it takes, over all processors; `None` if it has no limit.
     pub segments_max: Option<u32>,
@@ -76,6 +80,8 @@ pub struct ProcessorClaims {
     pub capable: BTreeSet<NodeId>,
     /// The number of its workers on each node that has any.
     pub workers: BTreeMap<NodeId, u32>,
+    /// The instance numbers of those workers, if all members know them; 0 for each that has none.
+    pub instances: BTreeMap<NodeId, Vec<u32>>,
     /// The claims of its segments.
     pub claims: BTreeMap<SegmentId, Claim>,
     /// The segments that leave their node before or after others, if it has to give some up.
@@ -106,6 +112,7 @@ impl State {
             processor: processor.id,
             capable: capable(processor),
             workers: self.workers(processor.id).collect(),
+            instances: self.instances_of(processor.id),
             leaves: BTreeMap::new(),
             claims: {
                 // Segments that are handed over to be split or merged are left alone until that is done.
@@ -144,11 +151,12 @@ pub fn plan(view: &BalanceView) -> Vec<Move> {
     let mut boards: Vec<place::Board> =
         view.processors.iter().map(|table| place::Board::new(table, &nodes, view.now)).collect();
     let limits: Vec<u64> = nodes.iter().map(|c| c.segments_max.map_or(u64::MAX, u64::from)).collect();
+    let networks: Vec<_> = view.processors.iter().map(|table| workers::irregular(table, &nodes)).collect();
     // Bars can make a target unreachable, and then other targets may cost less. A few rounds settle that, so that a
     // plan made after this one is empty.
     for _ in 0..ROUNDS_MAX {
         let mut demands: Vec<_> = boards.iter().map(place::Board::demand).collect();
-        limits::fit(&mut demands, &limits);
+        workers::fix_targets(&mut demands, &networks, &limits);
         let targets = targets::targets(&demands, &limits);
         let mut moved = false;
         for (board, target) in boards.iter_mut().zip(&targets) {

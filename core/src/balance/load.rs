@@ -246,6 +246,7 @@ mod tests {
                 capable: (0..3).map(NodeId).collect(),
                 claims: (0..SEGMENTS).map(|id| (SegmentId(id), crate::claim::Claim::default())).collect(),
                 workers: BTreeMap::new(),
+                instances: BTreeMap::new(),
                 leaves: BTreeMap::new(),
             };
             let view = BalanceView { nodes, processors: vec![table], ..BalanceView::default() };

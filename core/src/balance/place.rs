@@ -27,7 +27,11 @@ struct Slot {
 impl Board {
     pub(super) fn new(table: &ProcessorClaims, nodes: &[Candidate], now: Timestamp) -> Self {
         let able = |candidate: &Candidate| table.capable.contains(&candidate.node);
-        let weight = |c: &Candidate| u64::from(c.weight) * table.workers.get(&c.node).copied().map_or(1, u64::from);
+        let workers = |node| match table.instances.get(&node) {
+            Some(instances) => instances.len() as u64,
+            None => table.workers.get(&node).copied().map_or(1, u64::from),
+        };
+        let weight = |c: &Candidate| u64::from(c.weight) * workers(c.node);
         let weights: Vec<u64> = nodes.iter().map(|c| if able(c) { weight(c) } else { 0 }).collect();
         let mut slots = Vec::with_capacity(table.claims.len());
         let mut on: Vec<Vec<usize>> = vec![Vec::new(); nodes.len()];

@@ -8,6 +8,7 @@ use super::*;
 use crate::claim::{Bar, BarCause, Pin};
 
 mod limits;
+mod workers;
 
 fn claim(owner: Option<u64>) -> Claim {
     Claim { owner: owner.map(NodeId), ..Claim::default() }
@@ -23,6 +24,7 @@ fn claims_of(processor: u32, capable: &[u64], claims: Vec<Claim>) -> ProcessorCl
         capable: capable.iter().map(|n| NodeId(*n)).collect(),
         claims: claims.into_iter().enumerate().map(|(id, claim)| (SegmentId(id as u32), claim)).collect(),
         workers: BTreeMap::new(),
+        instances: BTreeMap::new(),
         leaves: BTreeMap::new(),
     }
 }

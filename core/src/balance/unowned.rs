@@ -27,7 +27,7 @@ pub enum UnownedReason {
     GivenTo(NodeId),
     /// No active node can run the processor.
     NoCapableNode,
-    /// All nodes that can run it are leaving.
+    /// All nodes that can run it are leaving or drained.
     AllLeaving,
     /// All nodes that could have it are barred; the first bar ends then.
     BarredUntil(Timestamp),
@@ -80,7 +80,7 @@ impl fmt::Display for UnownedReason {
         match self {
             Self::GivenTo(node) => write!(f, "it is being given to node {node}"),
             Self::NoCapableNode => write!(f, "no active node can run this processor"),
-            Self::AllLeaving => write!(f, "all nodes that can run this processor are leaving"),
+            Self::AllLeaving => write!(f, "all nodes that can run this processor are leaving or drained"),
             Self::BarredUntil(until) => {
                 write!(f, "the nodes that can run this processor may not have it before {} ms", until.0)
             }
