@@ -36,7 +36,7 @@ pub(super) struct State {
     compares_at: Option<Moment>,
     /// The last share of each node that was logged.
     shares: BTreeMap<NodeId, u32>,
-    _tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
     timer: Timer,
     row: StatusRow,
 }
@@ -51,7 +51,7 @@ impl Actor for Balancer {
         let mut tasks = JoinSet::new();
         tasks.spawn(watch_as_leader(services.clone(), me, |permit| Message::Refresh(Some(permit))));
         let (compares_at, shares, timer) = (None, BTreeMap::new(), Timer::default());
-        Ok(State { services, proposing: false, compares_at, shares, _tasks: tasks, timer, row })
+        Ok(State { services, proposing: false, compares_at, shares, tasks, timer, row })
     }
 
     async fn handle(
@@ -127,7 +127,9 @@ impl State {
         }
         self.proposing = true;
         let (services, me) = (self.services.clone(), me.clone());
-        self._tasks.spawn(async move {
+        // A set keeps its finished tasks until they are joined.
+        while self.tasks.try_join_next().is_some() {}
+        self.tasks.spawn(async move {
             let result = services.propose(Command::Assign(Assign { generation, moves })).await;
             let _ = me.cast(Message::Proposed(result.map(drop).map_err(|error| error.message)));
         });

@@ -2,6 +2,9 @@
 //!
 //! ```text
 //! node ─┬─ balancer          plans, while this node is the leader
+//!       ├─ scaler            splits and merges segments, while this node is the leader
+//!       ├─ announcer         keeps the log in step with the connected workers
+//!       ├─ watcher           tells the root when processors may have changed
 //!       ├─ progress sender   one Advance a tick for all processors
 //!       └─ NAME              a coordinator per processor
 //!           ├─ NAME/0        a worker per segment that has work
@@ -32,6 +35,9 @@ mod services;
 mod skips;
 mod status_row;
 mod takeover;
+mod task;
+#[cfg(test)]
+mod tests;
 mod tick;
 mod timer;
 mod watch;

@@ -1,14 +1,19 @@
-//! The root: supervises the balancer, the scaler, the progress sender, and a coordinator for each processor that this
-//! node can run, and restarts actors that failed.
+//! The root: supervises the balancer, the scaler, the progress sender, the announcer, the watcher of the state, and a
+//! coordinator for each processor that this node can run, and restarts those that fail.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use evener_core::id::ProcessorId;
-use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
-use tokio::{sync::OwnedSemaphorePermit, task::JoinSet};
+use futures::FutureExt;
+use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
-    NodeServices,
+    NodeServices, announcer,
     balancer::Balancer,
     coordinator::{self, CoordinatorActor},
     progress_sender::{self, ProgressSender},
@@ -16,6 +21,7 @@ use super::{
     scaler::Scaler,
     status_row::StatusRow,
     stop_children,
+    task::Task,
     watch::watch,
 };
 
@@ -40,7 +46,15 @@ pub(super) enum Child {
     Balancer,
     Scaler,
     ProgressSender,
+    Announcer,
+    Watcher,
     Coordinator(ProcessorId),
+}
+
+impl Child {
+    const fn is_coordinator(self) -> bool {
+        matches!(self, Self::Coordinator(_))
+    }
 }
 
 /// The arguments of the root.
@@ -53,9 +67,14 @@ pub(super) struct Arguments {
 pub(super) struct State {
     arguments: Arguments,
     children: BTreeMap<ActorId, (Child, ActorCell)>,
+    /// The children that were asked to stop. A successor waits for their end, since it takes over their claims and
+    /// their row on the status board.
+    stopping: BTreeSet<ActorId>,
+    /// The children that have failed, and wait for their restart.
+    waiting: BTreeSet<Child>,
+    /// How often each child has failed, and its last error.
+    failures: BTreeMap<Child, (u64, Option<String>)>,
     progress_sender: Option<ActorRef<progress_sender::Message>>,
-    restarts: BTreeMap<Child, (u64, Option<String>)>,
-    _tasks: JoinSet<()>,
     row: StatusRow,
 }
 
@@ -65,24 +84,12 @@ impl Actor for Root {
     type Arguments = Arguments;
 
     async fn pre_start(&self, me: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
-        let services = arguments.services.clone();
-        let row = StatusRow::new(&services.board, "node", "node", None, services.wall());
-        let mut tasks = JoinSet::new();
-        let managers =
-            arguments.runners.embedded.iter().map(|(name, it)| (name.clone(), it.has_own_streams())).collect();
-        tasks.spawn(super::announcer::run(services.clone(), arguments.runners.settings.remote.clone(), managers));
-        tasks.spawn(watch_state(services, me.clone()));
-        let mut state = State {
-            arguments,
-            children: BTreeMap::new(),
-            progress_sender: None,
-            restarts: BTreeMap::new(),
-            _tasks: tasks,
-            row,
-        };
-        state.start(&me, Child::ProgressSender).await?;
-        state.start(&me, Child::Balancer).await?;
-        state.start(&me, Child::Scaler).await?;
+        let row = StatusRow::new(&arguments.services.board, "node", "node", None, arguments.services.wall());
+        let (children, stopping, waiting, failures) = Default::default();
+        let mut state = State { arguments, children, stopping, waiting, failures, progress_sender: None, row };
+        for child in [Child::Announcer, Child::Watcher, Child::ProgressSender, Child::Balancer, Child::Scaler] {
+            state.spawn(&me, child).await?;
+        }
         Ok(state)
     }
 
@@ -93,15 +100,8 @@ impl Actor for Root {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            Message::Refresh(_credit) => state.refresh(&me).await?,
-            Message::Restart(child) => {
-                state.start(&me, child).await?;
-                if child == Child::ProgressSender {
-                    // Coordinators hold a reference to the previous progress sender.
-                    state.end_coordinators();
-                    state.refresh(&me).await?;
-                }
-            }
+            Message::Refresh(_credit) => state.refresh(&me).await,
+            Message::Restart(child) => state.restart(&me, child).await,
         }
         state.row.set_phase(state.arguments.services.wall(), "running", 0, None);
         Ok(())
@@ -113,16 +113,20 @@ impl Actor for Root {
         event: SupervisionEvent,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
-        if let SupervisionEvent::ActorFailed(actor_cell, error) = event
-            && let Some((child, _)) = state.children.remove(&actor_cell.get_id())
-        {
-            let (restarts, last_error) = state.restarts.entry(child).or_default();
-            state.arguments.services.board.count_restart();
-            *restarts += 1;
-            *last_error = Some(error.to_string());
-            let doubled = RESTART_DELAY.saturating_mul(1 << (*restarts - 1).min(16));
-            crate::log::error!(?child, %error, restarts, "an actor failed; restarting it");
-            me.send_after(doubled.min(RESTART_DELAY_MAX), move || Message::Restart(child));
+        let (actor, error) = match event {
+            SupervisionEvent::ActorFailed(actor, error) => (actor.get_id(), error.to_string()),
+            SupervisionEvent::ActorTerminated(actor, last_state, reason) => {
+                // That removes its row, which must not happen after a successor has published its own.
+                drop(last_state);
+                (actor.get_id(), reason.unwrap_or_else(|| "it stopped".into()))
+            }
+            _ => return Ok(()),
+        };
+        let Some((child, _)) = state.children.remove(&actor) else { return Ok(()) };
+        if state.stopping.remove(&actor) {
+            state.refresh(&me).await;
+        } else {
+            state.on_failure(&me, child, error);
         }
         Ok(())
     }
@@ -141,59 +145,79 @@ async fn watch_state(services: Arc<NodeServices>, me: ActorRef<Message>) {
 
 impl State {
     /// Starts a coordinator for each processor that this node can run, and stops the others.
-    async fn refresh(&mut self, me: &ActorRef<Message>) -> Result<(), ActorProcessingErr> {
+    async fn refresh(&mut self, me: &ActorRef<Message>) {
         let runners = &self.arguments.runners;
-        let wanted: Vec<ProcessorId> = self.arguments.services.look(|state, _| {
-            let processors = state.processors.values();
-            processors.filter(|processor| runners.has(&processor.definition)).map(|processor| processor.id).collect()
+        let wanted: BTreeSet<Child> = self.arguments.services.look(|state, _| {
+            let processors = state.processors.values().filter(|processor| runners.has(&processor.definition));
+            processors.map(|processor| Child::Coordinator(processor.id)).collect()
         });
-        let deleted = self.children.iter().filter(|(_, (child, _))| match child {
-            Child::Coordinator(id) => !wanted.contains(id),
-            Child::Balancer | Child::Scaler | Child::ProgressSender => false,
-        });
-        let deleted: Vec<ActorId> = deleted.map(|(actor, _)| *actor).collect();
-        for actor in deleted {
-            if let Some((child, cell)) = self.children.remove(&actor) {
-                self.restarts.remove(&child);
-                cell.stop(Some("the processor was deleted".into()));
+        self.stop_coordinators("the processor was deleted", |child| !wanted.contains(&child));
+        self.failures.retain(|child, _| !child.is_coordinator() || wanted.contains(child));
+        let running: BTreeSet<Child> = self.children.values().map(|(child, _)| *child).collect();
+        for child in &wanted - &running {
+            if !self.waiting.contains(&child) {
+                self.start(me, child).await;
             }
         }
-        for id in wanted {
-            let child = Child::Coordinator(id);
-            let is_running = self.children.values().any(|(known, _)| *known == child);
-            // A failed coordinator that awaits its restart is not started here.
-            let awaits_restart = !is_running && self.restarts.contains_key(&child);
-            if !is_running && !awaits_restart {
-                self.start(me, child).await?;
+    }
+
+    fn stop_coordinators(&mut self, reason: &str, is_selected: impl Fn(Child) -> bool) {
+        for (actor, (child, cell)) in &self.children {
+            if child.is_coordinator() && is_selected(*child) && self.stopping.insert(*actor) {
+                cell.stop(Some(reason.into()));
             }
         }
-        Ok(())
     }
 
-    fn end_coordinators(&mut self) {
-        self.children.retain(|_, (child, cell)| {
-            let ends = matches!(child, Child::Coordinator(_));
-            if ends {
-                cell.stop(Some("the progress sender was restarted".into()));
-            }
-            !ends
-        });
+    /// Schedules the restart of a child that has failed.
+    fn on_failure(&mut self, me: &ActorRef<Message>, child: Child, error: String) {
+        self.arguments.services.board.count_restart();
+        let (restarts, last_error) = self.failures.entry(child).or_default();
+        let doubled = RESTART_DELAY.saturating_mul(1 << (*restarts).min(16));
+        *restarts += 1;
+        crate::log::error!(?child, %error, restarts, "an actor failed; restarting it");
+        *last_error = Some(error);
+        self.waiting.insert(child);
+        me.send_after(doubled.min(RESTART_DELAY_MAX), move || Message::Restart(child));
     }
 
-    async fn start(&mut self, me: &ActorRef<Message>, child: Child) -> Result<(), ActorProcessingErr> {
-        let services = self.arguments.services.clone();
+    async fn restart(&mut self, me: &ActorRef<Message>, child: Child) {
+        self.waiting.remove(&child);
+        if child == Child::ProgressSender {
+            // They hold a reference to the previous progress sender, and are started again when they have ended.
+            self.stop_coordinators("the progress sender was restarted", |_| true);
+        }
+        self.start(me, child).await;
+    }
+
+    /// Starts a child, or schedules another attempt.
+    async fn start(&mut self, me: &ActorRef<Message>, child: Child) {
+        if let Err(error) = self.spawn(me, child).await {
+            self.on_failure(me, child, error.to_string());
+        }
+    }
+
+    async fn spawn(&mut self, me: &ActorRef<Message>, child: Child) -> Result<(), SpawnErr> {
+        let (services, root) = (self.arguments.services.clone(), me.get_cell());
         let cell = match child {
-            Child::Balancer => Actor::spawn_linked(None, Balancer, services, me.get_cell()).await?.0.get_cell(),
-            Child::Scaler => Actor::spawn_linked(None, Scaler, services, me.get_cell()).await?.0.get_cell(),
+            Child::Balancer => Actor::spawn_linked(None, Balancer, services, root).await?.0.get_cell(),
+            Child::Scaler => Actor::spawn_linked(None, Scaler, services, root).await?.0.get_cell(),
             Child::ProgressSender => {
-                let (progress_sender, _) = Actor::spawn_linked(None, ProgressSender, services, me.get_cell()).await?;
-                self.progress_sender = Some(progress_sender.clone());
-                progress_sender.get_cell()
+                let (progress_sender, _) = Actor::spawn_linked(None, ProgressSender, services, root).await?;
+                self.progress_sender.insert(progress_sender).get_cell()
+            }
+            Child::Announcer => {
+                let Runners { embedded, settings } = &*self.arguments.runners;
+                let managers = embedded.iter().map(|(name, it)| (name.clone(), it.has_own_streams())).collect();
+                let run = announcer::run(services, settings.remote.clone(), managers);
+                Actor::spawn_linked(None, Task, run.boxed(), root).await?.0.get_cell()
+            }
+            Child::Watcher => {
+                Actor::spawn_linked(None, Task, watch_state(services, me.clone()).boxed(), root).await?.0.get_cell()
             }
             Child::Coordinator(id) => {
                 let Some(arguments) = self.coordinator(child, id) else { return Ok(()) };
-                let coordinator = Actor::spawn_linked(None, CoordinatorActor, arguments, me.get_cell()).await?.0;
-                coordinator.get_cell()
+                Actor::spawn_linked(None, CoordinatorActor, arguments, root).await?.0.get_cell()
             }
         };
         self.children.insert(cell.get_id(), (child, cell));
@@ -204,7 +228,7 @@ impl State {
         let Arguments { services, runners } = &self.arguments;
         let definition = services.look(|state, _| state.processors.get(&id).map(|known| known.definition.clone()))?;
         let runner = runners.runner(services, id, &definition)?;
-        let (restarts, last_error) = self.restarts.get(&child).cloned().unwrap_or_default();
+        let (restarts, last_error) = self.failures.get(&child).cloned().unwrap_or_default();
         let progress_sender = self.progress_sender.clone()?;
         Some(coordinator::Arguments {
             services: services.clone(),

@@ -42,6 +42,12 @@ pub(crate) async fn alone() -> Engine {
     alone_with(Limits::DEFAULT).await
 }
 
+/// Starts a node whose program has the handlers of these processors.
+pub(crate) async fn embedding(processors: &[&str]) -> Engine {
+    let capabilities = processors.iter().map(|name| ((*name).to_owned(), vec![1])).collect();
+    running(started(Config { capabilities, bootstrap: true, ..Config::new("n1", "127.0.0.1:0") }, 1).await, true).await
+}
+
 async fn alone_with(limits: Limits) -> Engine {
     let config = Config { limits, bootstrap: true, ..Config::new("n1", "127.0.0.1:0") };
     running(started(config, 1).await, true).await
