@@ -49,6 +49,10 @@ class Admin:
         """`evener token whoami`: show the caller's name and roles."""
         return cast('CallerRoles', self._send("GET", "/caller", {}, timeout))
 
+    def cluster_drain(self, *, dry_run: bool | None = None, node: str, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
+        """`evener cluster drain`: move all segments off a member, which still votes and serves."""
+        return cast('Operation', self._send("POST", "/cluster/drain", {"dry_run": dry_run, "node": node, "operation": operation, "reason": reason}, timeout))
+
     def cluster_invite(self, *, dry_run: bool | None = None, expires: str | None = None, reason: str | None = None, timeout: float | None = None) -> Invitation:
         """`evener cluster invite`: invite a node to the cluster."""
         return cast('Invitation', self._send("POST", "/cluster/invitations", {"dry_run": dry_run, "expires": expires, "reason": reason}, timeout))
@@ -84,6 +88,10 @@ class Admin:
     def cluster_transfer(self, *, dry_run: bool | None = None, node: str | None = None, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
         """`evener cluster transfer`: transfer leadership to another member."""
         return cast('Operation', self._send("POST", "/cluster/transfer", {"dry_run": dry_run, "node": node, "operation": operation, "reason": reason}, timeout))
+
+    def cluster_undrain(self, *, dry_run: bool | None = None, node: str, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
+        """`evener cluster undrain`: let a drained member have segments again."""
+        return cast('Operation', self._send("POST", "/cluster/undrain", {"dry_run": dry_run, "node": node, "operation": operation, "reason": reason}, timeout))
 
     def context_list(self, *, timeout: float | None = None) -> list[Context]:
         """`evener context list`: list contexts, which are separate event stores."""
@@ -121,7 +129,7 @@ class Admin:
         """`evener doctor`: show the verdict on the cluster, with its findings."""
         return cast('Health', self._send("GET", "/health", {}, timeout))
 
-    def operations(self, *, processor: str | None = None, node: str | None = None, kind: Literal["create"] | Literal["delete"] | Literal["pause"] | Literal["resume"] | Literal["release"] | Literal["claim"] | Literal["unpin"] | Literal["retry"] | Literal["skip"] | Literal["drop"] | Literal["set-limit"] | Literal["join"] | Literal["leave"] | Literal["transfer"] | Literal["skip-event"] | Literal["reset"] | Literal["split"] | Literal["merge"] | Literal["move"] | Literal["edit"] | Literal["promote"] | Literal["throttle"] | Literal["scale"] | None = None, before: str | UUID | None = None, limit: int | None = None, timeout: float | None = None) -> list[Operation]:
+    def operations(self, *, processor: str | None = None, node: str | None = None, kind: Literal["create"] | Literal["delete"] | Literal["pause"] | Literal["resume"] | Literal["release"] | Literal["claim"] | Literal["unpin"] | Literal["retry"] | Literal["skip"] | Literal["drop"] | Literal["set-limit"] | Literal["join"] | Literal["leave"] | Literal["transfer"] | Literal["skip-event"] | Literal["reset"] | Literal["split"] | Literal["merge"] | Literal["move"] | Literal["edit"] | Literal["promote"] | Literal["throttle"] | Literal["scale"] | Literal["drain"] | Literal["undrain"] | None = None, before: str | UUID | None = None, limit: int | None = None, timeout: float | None = None) -> list[Operation]:
         """`evener operations`: list recent changes and their reasons, newest first."""
         return cast('list[Operation]', self._send("GET", "/operations", {"processor": processor, "node": node, "kind": kind, "before": before, "limit": limit}, timeout))
 
@@ -320,6 +328,10 @@ class AsyncAdmin:
         """`evener token whoami`: show the caller's name and roles."""
         return cast('CallerRoles', await self._send("GET", "/caller", {}, timeout))
 
+    async def cluster_drain(self, *, dry_run: bool | None = None, node: str, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
+        """`evener cluster drain`: move all segments off a member, which still votes and serves."""
+        return cast('Operation', await self._send("POST", "/cluster/drain", {"dry_run": dry_run, "node": node, "operation": operation, "reason": reason}, timeout))
+
     async def cluster_invite(self, *, dry_run: bool | None = None, expires: str | None = None, reason: str | None = None, timeout: float | None = None) -> Invitation:
         """`evener cluster invite`: invite a node to the cluster."""
         return cast('Invitation', await self._send("POST", "/cluster/invitations", {"dry_run": dry_run, "expires": expires, "reason": reason}, timeout))
@@ -355,6 +367,10 @@ class AsyncAdmin:
     async def cluster_transfer(self, *, dry_run: bool | None = None, node: str | None = None, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
         """`evener cluster transfer`: transfer leadership to another member."""
         return cast('Operation', await self._send("POST", "/cluster/transfer", {"dry_run": dry_run, "node": node, "operation": operation, "reason": reason}, timeout))
+
+    async def cluster_undrain(self, *, dry_run: bool | None = None, node: str, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
+        """`evener cluster undrain`: let a drained member have segments again."""
+        return cast('Operation', await self._send("POST", "/cluster/undrain", {"dry_run": dry_run, "node": node, "operation": operation, "reason": reason}, timeout))
 
     async def context_list(self, *, timeout: float | None = None) -> list[Context]:
         """`evener context list`: list contexts, which are separate event stores."""
@@ -392,7 +408,7 @@ class AsyncAdmin:
         """`evener doctor`: show the verdict on the cluster, with its findings."""
         return cast('Health', await self._send("GET", "/health", {}, timeout))
 
-    async def operations(self, *, processor: str | None = None, node: str | None = None, kind: Literal["create"] | Literal["delete"] | Literal["pause"] | Literal["resume"] | Literal["release"] | Literal["claim"] | Literal["unpin"] | Literal["retry"] | Literal["skip"] | Literal["drop"] | Literal["set-limit"] | Literal["join"] | Literal["leave"] | Literal["transfer"] | Literal["skip-event"] | Literal["reset"] | Literal["split"] | Literal["merge"] | Literal["move"] | Literal["edit"] | Literal["promote"] | Literal["throttle"] | Literal["scale"] | None = None, before: str | UUID | None = None, limit: int | None = None, timeout: float | None = None) -> list[Operation]:
+    async def operations(self, *, processor: str | None = None, node: str | None = None, kind: Literal["create"] | Literal["delete"] | Literal["pause"] | Literal["resume"] | Literal["release"] | Literal["claim"] | Literal["unpin"] | Literal["retry"] | Literal["skip"] | Literal["drop"] | Literal["set-limit"] | Literal["join"] | Literal["leave"] | Literal["transfer"] | Literal["skip-event"] | Literal["reset"] | Literal["split"] | Literal["merge"] | Literal["move"] | Literal["edit"] | Literal["promote"] | Literal["throttle"] | Literal["scale"] | Literal["drain"] | Literal["undrain"] | None = None, before: str | UUID | None = None, limit: int | None = None, timeout: float | None = None) -> list[Operation]:
         """`evener operations`: list recent changes and their reasons, newest first."""
         return cast('list[Operation]', await self._send("GET", "/operations", {"processor": processor, "node": node, "kind": kind, "before": before, "limit": limit}, timeout))
 
@@ -731,6 +747,8 @@ class ClusterReport(TypedDict):
     directories: NotRequired[dict[str, str]]
     #: The kinds of handlers, `exec` or `webhook`, that the settings of each live member do not allow, by name.
     disallowed: NotRequired[dict[str, list[str]]]
+    #: The names of the members that are drained: they vote and serve, and are given no segments.
+    drained: NotRequired[list[str]]
     #: The position that the next event will get.
     head: int
     #: The name of the leader, if known.
@@ -753,6 +771,8 @@ class ClusterReport(TypedDict):
     voters: int
     #: The workers that are connected to members that answer.
     workers: NotRequired[list[Worker]]
+    #: Whether the workers of each processor that has any have their final shares, by processor. It is empty while a member runs 0.4.0 or older.
+    workers_balanced: NotRequired[dict[str, bool]]
     #: The zone of each member that has one, by name.
     zones: NotRequired[dict[str, str]]
 
@@ -1761,6 +1781,8 @@ class Worker(TypedDict):
 
     #: Whether it has missed a deadline or heartbeats, and gets events only if no other worker answers.
     hung: NotRequired[bool]
+    #: The number by which nodes recognize it on all its connections; 0 if it sends none.
+    instance: NotRequired[int]
     #: Its own name, the same on all nodes; without one, the address that it connects from and a number.
     name: str
     #: The node that it is connected to.

@@ -46,6 +46,11 @@ export class Admin {
     return this.send({ method: "GET", path: "/caller", known: [] }, {}, options);
   }
 
+  /** `evener cluster drain`: move all segments off a member, which still votes and serves. */
+  clusterDrain(options: ClusterDrainOptions): Promise<Operation> {
+    return this.send({ method: "POST", path: "/cluster/drain", known: ["dry_run", "node", "operation", "reason"] }, {}, options);
+  }
+
   /** `evener cluster invite`: invite a node to the cluster. */
   clusterInvite(options: ClusterInviteOptions = {}): Promise<Invitation> {
     return this.send({ method: "POST", path: "/cluster/invitations", known: ["dry_run", "expires", "reason"] }, {}, options);
@@ -89,6 +94,11 @@ export class Admin {
   /** `evener cluster transfer`: transfer leadership to another member. */
   clusterTransfer(options: ClusterTransferOptions = {}): Promise<Operation> {
     return this.send({ method: "POST", path: "/cluster/transfer", known: ["dry_run", "node", "operation", "reason"] }, {}, options);
+  }
+
+  /** `evener cluster undrain`: let a drained member have segments again. */
+  clusterUndrain(options: ClusterUndrainOptions): Promise<Operation> {
+    return this.send({ method: "POST", path: "/cluster/undrain", known: ["dry_run", "node", "operation", "reason"] }, {}, options);
   }
 
   /** `evener context list`: list contexts, which are separate event stores. */
@@ -540,6 +550,19 @@ export interface CloudEvent {
   type: string;
 }
 
+export interface ClusterDrainOptions {
+  /** Whether to report what would change, without changing it. */
+  dry_run?: boolean;
+  /** The name of the member. */
+  node: string;
+  /** The operation id. A change that is repeated with the same id is made only once. */
+  operation?: string | null;
+  /** The reason, which is stored with the operation. */
+  reason?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 export interface ClusterInviteOptions {
   /** Whether to check the request without creating the invitation. */
   dry_run?: boolean;
@@ -579,6 +602,8 @@ export interface ClusterReport {
   directories?: Record<string, string>;
   /** The kinds of handlers, `exec` or `webhook`, that the settings of each live member do not allow, by name. */
   disallowed?: Record<string, Array<string>>;
+  /** The names of the members that are drained: they vote and serve, and are given no segments. */
+  drained?: Array<string>;
   /** The position that the next event will get. */
   head: number;
   /** The name of the leader, if known. */
@@ -601,6 +626,8 @@ export interface ClusterReport {
   voters: number;
   /** The workers that are connected to members that answer. */
   workers?: Array<Worker>;
+  /** Whether the workers of each processor that has any have their final shares, by processor. It is empty while a member runs 0.4.0 or older. */
+  workers_balanced?: Record<string, boolean>;
   /** The zone of each member that has one, by name. */
   zones?: Record<string, string>;
 }
@@ -644,6 +671,19 @@ export interface ClusterTransferOptions {
   dry_run?: boolean;
   node?: string | null;
   operation?: string | null;
+  reason?: string | null;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
+export interface ClusterUndrainOptions {
+  /** Whether to report what would change, without changing it. */
+  dry_run?: boolean;
+  /** The name of the member. */
+  node: string;
+  /** The operation id. A change that is repeated with the same id is made only once. */
+  operation?: string | null;
+  /** The reason, which is stored with the operation. */
   reason?: string | null;
   /** How long the call may take, in milliseconds. */
   timeout?: number;
@@ -1231,7 +1271,7 @@ export interface OperationsOptions {
   /** Only those that name this node. */
   node?: string;
   /** Only those of this kind: the last word of the command, such as `pause` or `skip-event`. */
-  kind?: "create" | "delete" | "pause" | "resume" | "release" | "claim" | "unpin" | "retry" | "skip" | "drop" | "set-limit" | "join" | "leave" | "transfer" | "skip-event" | "reset" | "split" | "merge" | "move" | "edit" | "promote" | "throttle" | "scale";
+  kind?: "create" | "delete" | "pause" | "resume" | "release" | "claim" | "unpin" | "retry" | "skip" | "drop" | "set-limit" | "join" | "leave" | "transfer" | "skip-event" | "reset" | "split" | "merge" | "move" | "edit" | "promote" | "throttle" | "scale" | "drain" | "undrain";
   /** Only those made before this one. To get the next page, set it to the last id of a page. */
   before?: string;
   /** The maximum number to return. The cluster keeps only the latest `operations_max`. */
@@ -2214,6 +2254,8 @@ export interface WhyOptions {
 export interface Worker {
   /** Whether it has missed a deadline or heartbeats, and gets events only if no other worker answers. */
   hung?: boolean;
+  /** The number by which nodes recognize it on all its connections; 0 if it sends none. */
+  instance?: number;
   /** Its own name, the same on all nodes; without one, the address that it connects from and a number. */
   name: string;
   /** The node that it is connected to. */

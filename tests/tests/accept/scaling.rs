@@ -1,4 +1,4 @@
-//! Workers that know one address, while nodes and workers come and go.
+//! The shares of workers and nodes, while those come and go or are drained.
 
 use std::{
     collections::BTreeMap,
@@ -140,4 +140,80 @@ async fn segments_are_balanced_without_a_node_that_does_not_allow_their_handler(
         cluster.run_ok(&["processor", "create", name, flag, handler, "--segments", "4", "--server", &url]).await;
         cluster.run_ok(&["wait", "balanced", name]).await;
     }
+}
+
+/// Waits until `wait balanced` succeeds with so many connections, and returns the shares that the status shows then.
+async fn balanced_shares(cluster: &TestCluster, connections: usize) -> Vec<u64> {
+    let (mut progress, client) = (Progress::begin(), cluster.client());
+    let connected = async || client.get(GetCluster::default()).await.unwrap().workers;
+    while let workers = connected().await
+        && workers.len() != connections
+    {
+        assert!(progress.continues(workers.len()), "{workers:#?}");
+        pause().await;
+    }
+    let first = cluster.url("n1");
+    cluster.run_ok(&["wait", "balanced", "--server", &first]).await;
+    let mut shares = BTreeMap::<u32, u64>::new();
+    for worker in Node::connect(&first).unwrap().get(GetCluster::default()).await.unwrap().workers {
+        *shares.entry(worker.instance).or_default() += worker.segments;
+    }
+    let mut shares: Vec<u64> = shares.into_values().collect();
+    shares.sort_unstable();
+    shares
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn p7_workers_differ_by_at_most_one_segment_however_they_are_connected() {
+    let (cluster, seen) = (TestCluster::three_nodes(EVENER, &[]).await, Seen::default());
+    cluster.run_ok(&["processor", "create", "p", "--remote", "--segments", "16", "--type", "tick.v1"]).await;
+    let start = |nodes: &str| worker(&Vec::from_iter(nodes.split(' ').map(|it| cluster.url(it))).join(","), &seen);
+    let mut workers = Vec::from(["n1 n2 n3"; 8].map(start));
+    assert_eq!(balanced_shares(&cluster, 24).await, [2; 8]);
+    workers.truncate(1);
+    workers.extend(["n1", "n1", "n1 n2", "n3"].map(start));
+    assert_eq!(balanced_shares(&cluster, 8).await, [3, 3, 3, 3, 4]);
+    cluster.run_ok(&["cluster", "drain", "n3"]).await;
+    assert_eq!(balanced_shares(&cluster, 8).await, [0, 4, 4, 4, 4]);
+    Node::connect(&cluster.urls()).unwrap().append("ticks", (0..KEYS).map(|key| Tick { key, nth: 0 })).await.unwrap();
+    cluster.wait_passed("p").await;
+    assert_eq!(seen.lock().unwrap().len() as u64, KEYS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn p7_a_drained_node_votes_and_serves_without_segments_until_it_is_undrained() {
+    let mut cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    let run = async |cluster: &TestCluster, line: &str| cluster.run_ok(&Vec::from_iter(line.split(' '))).await;
+    let shares = async |cluster: &TestCluster| {
+        run(cluster, "wait balanced").await;
+        let status = Node::connect(&cluster.urls()).unwrap().get(GetCluster::default()).await.unwrap().status;
+        Vec::from_iter(status.members.iter().map(|member| member.segments))
+    };
+    run(&cluster, "processor create p --exec cat --segments 6").await;
+    assert!(run(&cluster, "cluster drain n2 --dry-run").await.contains("nothing was changed"));
+    assert_eq!(shares(&cluster).await, [2, 2, 2]);
+
+    run(&cluster, "cluster drain n2 --reason repair").await;
+    assert_eq!(shares(&cluster).await, [3, 0, 3]);
+    assert!(run(&cluster, "operations --kind drain").await.contains("repair"));
+    cluster.stop("n2").await;
+    cluster.start("n2").await;
+    run(&cluster, "wait voters 3").await;
+    assert_eq!(shares(&cluster).await, [3, 0, 3]);
+    let status = run(&cluster, &format!("cluster status --server {}", cluster.url("n2"))).await;
+    assert!(status.lines().any(|line| line.contains("n2") && line.contains("alive, drained")), "{status}");
+
+    run(&cluster, "cluster drain n3").await;
+    let (_, refusal) = cluster.run_err(&["cluster", "drain", "n1"]).await;
+    assert!(refusal.contains("n1 is the last node that can run p") && refusal.contains("pause"), "{refusal}");
+    run(&cluster, "processor pause p").await;
+    run(&cluster, "cluster drain n1").await;
+    cluster.wait_for("p", "released", |it| it.segments.iter().all(|segment| segment.owner.is_none())).await;
+    let (_, waited) = cluster.run_err(&["wait", "balanced", "--timeout", "0s"]).await;
+    assert!(waited.contains("are drained (n1, n2, n3)"), "{waited}");
+
+    for node in ["n1", "n2", "n3"] {
+        run(&cluster, &format!("cluster undrain {node}")).await;
+    }
+    assert_eq!(shares(&cluster).await, [2, 2, 2]);
 }

@@ -143,10 +143,18 @@ macro_rules! conversions {
                     Reply::Status(status) => Self::Status(Box::new(StatusReport { status: *status, security: None })),
                     Reply::Cluster(status) => {
                         let (versions, zones, disallowed, workers, bridges, directories, site) = Default::default();
-                        let status = *status;
-                        let report =
-                            ClusterReport { status, versions, zones, disallowed, workers, bridges, directories, site };
-                        Self::ClusterStatus(Box::new(report))
+                        Self::ClusterStatus(Box::new(ClusterReport {
+                            status: *status,
+                            versions,
+                            zones,
+                            disallowed,
+                            drained: Vec::new(),
+                            workers,
+                            workers_balanced: std::collections::BTreeMap::new(),
+                            bridges,
+                            directories,
+                            site,
+                        }))
                     }
                     Reply::Backup(part) => Self::Backup(part),
                 }

@@ -192,6 +192,12 @@ macro_rules! verbs {
             AdvanceTime: Appends(Operate) POST "/test/advance", "timer advance",
                 "advance the time of a test node, and wait until its processors are idle",
                 api::AdvanceTime => api::AdvancedTime;
+            DrainNode: Changes(Operate) POST "/cluster/drain", "cluster drain",
+                "move all segments off a member, which still votes and serves",
+                api::DrainNode => api::Operation;
+            UndrainNode: Changes(Operate) POST "/cluster/undrain", "cluster undrain",
+                "let a drained member have segments again",
+                api::UndrainNode => api::Operation;
         }
     };
 }

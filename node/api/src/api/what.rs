@@ -215,6 +215,7 @@ macro_rules! changes {
 #[must_use]
 pub fn kinds() -> Vec<&'static str> {
     let mut kinds: Vec<ChangeKind> = TABLE.iter().filter_map(|row| row.verb.kind()).collect();
+    kinds.extend([ChangeKind::Drain, ChangeKind::Undrain]);
     kinds.sort_unstable();
     kinds.dedup();
     let mut words: Vec<&str> = Vec::new();

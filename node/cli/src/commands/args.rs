@@ -165,14 +165,33 @@ impl ChangeArgs {
             handle_added: self.handles_added,
             emit_to: self.emit_target,
         };
-        let operation =
-            self.server.get(action, change).map_err(|error| with_repeat_hint(error, "--operation", &operation))?;
-        let format = self.server.format();
-        if operation.dry_run {
-            return format.show(&operation, || words(&operation));
-        }
-        format.show_done(&operation, || words(&operation))
+        send(&self.server, action, operation, change, words)
     }
+
+    /// Makes a change that has a request of its own, which is built from the operation id, the reason and `--dry-run`.
+    pub(super) fn request<A: Ask<Reply = Operation>>(
+        self,
+        action: &str,
+        build: impl FnOnce(Uuid, Option<String>, bool) -> A,
+    ) -> Result<(), ApiError> {
+        let id = self.operation.unwrap_or_else(Uuid::new_v4);
+        send(&self.server, action, id, build(id, self.reason, self.dry_run), |it| outcome_line(action, it))
+    }
+}
+
+/// Sends a change with this operation id, and shows its outcome.
+fn send(
+    server: &Server,
+    action: &str,
+    id: Uuid,
+    change: impl Ask<Reply = Operation>,
+    words: impl Fn(&Operation) -> String,
+) -> Result<(), ApiError> {
+    let operation = server.get(action, change).map_err(|error| with_repeat_hint(error, "--operation", &id))?;
+    if operation.dry_run {
+        return server.format().show(&operation, || words(&operation));
+    }
+    server.format().show_done(&operation, || words(&operation))
 }
 
 impl ChangeArgs {

@@ -15,7 +15,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{Answers, ClusterReport, GetCluster, GetHealth, Member, Unowned, What},
+    engine::{Answers, ClusterReport, DrainNode, GetCluster, GetHealth, Member, UndrainNode, Unowned, What},
     error::ApiError,
     internal::backup::{Comparison, Difference, compare},
     settings::Address,
@@ -61,6 +61,26 @@ pub(super) enum Command {
         #[command(flatten)]
         giving_up: DestructiveArgs,
     },
+    /// Move all segments off a member, which still votes and serves
+    ///
+    /// The member finishes the events that it is handling, and gets no segments and no retries of set-aside events
+    /// until it is undrained, even if it restarts. Pins to it apply again then. The last node that can run a processor
+    /// is drained only while that processor is paused.
+    Drain {
+        /// Name of the member
+        #[arg(value_parser = name())]
+        node: String,
+        #[command(flatten)]
+        changing: ChangeArgs,
+    },
+    /// Let a drained member have segments again
+    Undrain {
+        /// Name of the member
+        #[arg(value_parser = name())]
+        node: String,
+        #[command(flatten)]
+        changing: ChangeArgs,
+    },
     /// Transfer leadership to another member
     Transfer {
         /// Name of the member [default: the most up-to-date voter]
@@ -95,6 +115,16 @@ impl Command {
             Self::Invite(args) => args.run(),
             Self::RotateCa(args) => args.run(),
             Self::Leave { node, giving_up } => giving_up.change(&format!("leave {node}"), What::Leave(node)),
+            Self::Drain { node, changing } => changing.request(&format!("drain {node}"), |id, reason, dry_run| {
+                let mut request = DrainNode::new(node);
+                (request.operation, request.reason, request.dry_run) = (Some(id), reason, dry_run);
+                request
+            }),
+            Self::Undrain { node, changing } => changing.request(&format!("undrain {node}"), |id, reason, dry_run| {
+                let mut request = UndrainNode::new(node);
+                (request.operation, request.reason, request.dry_run) = (Some(id), reason, dry_run);
+                request
+            }),
             Self::Transfer { node, changing } => changing.change("transfer", What::Transfer(node)),
             Self::ResetTime(args) => args.run(),
             Self::Limits(server) => limits(&server),
@@ -208,7 +238,8 @@ fn text(report: &ClusterReport) -> String {
     let rows = cluster.members.iter().map(|member| {
         [
             member.name.clone(),
-            if member.alive { "alive" } else { "down" }.to_owned(),
+            if member.alive { "alive" } else { "down" }.to_owned()
+                + if report.drained.contains(&member.name) { ", drained" } else { "" },
             member.role.clone(),
             match member.segments_max {
                 Some(max) => format!("{} of {max}", member.segments),

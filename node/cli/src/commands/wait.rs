@@ -22,7 +22,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{AwaitHandled, Cluster, ClusterReport, Consistency, GetCluster, Member, Processor, ask},
+    engine::{AwaitHandled, Cluster, ClusterReport, Consistency, GetCluster, Member, Processor, Worker, ask},
     error::ApiError,
     internal::printable::printable,
 };
@@ -65,7 +65,9 @@ pub(super) enum Command {
         #[command(flatten)]
         wait_args: WaitArgs,
     },
-    /// Wait until every segment has an owner and the nodes' shares differ by at most one
+    /// Wait until every segment has an owner and the shares of the nodes or workers differ by at most one
+    ///
+    /// Drained nodes must have no segments.
     Balanced {
         /// Processors to wait for [default: all]
         names: Vec<String>,
@@ -256,7 +258,7 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
         return Ok(condition);
     }
     let processors = client.get(ask::Processors).await?;
-    let ClusterReport { status: cluster, mut workers, versions, disallowed, .. } =
+    let ClusterReport { status: cluster, mut workers, versions, disallowed, drained, workers_balanced, .. } =
         *client.get(GetCluster::default()).await?;
     // Segments follow their workers only once all members are upgraded.
     workers.retain(|_| versions.values().all(|version| !version.starts_with("0.1.")));
@@ -275,8 +277,16 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
             }
             continue;
         }
+        if let Some(missing) = unsettled(processor, &drained) {
+            return Ok(Condition::Unmet(missing));
+        }
+        match workers_balanced.get(&processor.name) {
+            Some(true) => continue,
+            Some(false) => return Ok(Condition::Unmet(worker_shares(&processor.name, &workers))),
+            None => {}
+        }
         let embedded = ["exec", "webhook", "remote"].iter().all(|handler| processor.definition.get(handler).is_none());
-        let able = cluster.members.iter().filter(|member| member.alive);
+        let able = cluster.members.iter().filter(|member| member.alive && !drained.contains(&member.name));
         let has = |handler: &String| processor.definition.get(handler).is_some();
         let able = able.filter(|member| !disallowed.get(&member.name).is_some_and(|kinds| kinds.iter().any(has)));
         // Nodes announce each version by its own name, whichever is in place.
@@ -296,6 +306,29 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
     Ok(Condition::Met)
 }
 
+/// Describes a segment that is not with an owner that may keep it, if there is one.
+fn unsettled(processor: &Processor, drained: &[String]) -> Option<String> {
+    processor.segments.iter().find_map(|segment| {
+        let why = match (&segment.owner, &segment.reason) {
+            (None, Some(reason)) => format!("has no owner: {reason}"),
+            (None, None) => "has no owner".to_owned(),
+            (Some(owner), _) if drained.contains(owner) => format!("is still on {owner}, which is drained"),
+            _ if segment.state == "moving" => "is moving".to_owned(),
+            _ => return None,
+        };
+        Some(format!("{}/{} {why}", processor.name, segment.id))
+    })
+}
+
+/// Describes the shares of a processor's workers, which are not final.
+fn worker_shares(processor: &str, workers: &[Worker]) -> String {
+    let mut shares = BTreeMap::<&str, u64>::new();
+    for worker in workers.iter().filter(|worker| worker.processor == processor) {
+        *shares.entry(&worker.name).or_default() += worker.segments;
+    }
+    format!("the workers have {shares:?} segments of {processor}, and some are still to move")
+}
+
 /// Returns why some of `nodes`, which could have more segments, have fewer than other nodes, if they do. A node
 /// is listed once for each of its workers.
 fn imbalance(processor: &Processor, nodes: Vec<&str>) -> Option<String> {
@@ -303,12 +336,7 @@ fn imbalance(processor: &Processor, nodes: Vec<&str>) -> Option<String> {
     // A node may exceed its share if all its segments are pinned to it.
     let mut may_give = BTreeSet::new();
     for segment in &processor.segments {
-        let Some(owner) = segment.owner.as_deref() else {
-            return Some(format!("{}/{} has no owner", processor.name, segment.id));
-        };
-        if segment.state == "moving" {
-            return Some(format!("{}/{} is moving", processor.name, segment.id));
-        }
+        let Some(owner) = segment.owner.as_deref() else { continue };
         *shares.entry(owner).or_default() += 1;
         if segment.pinned.as_deref() != Some(owner) {
             may_give.insert(owner);
@@ -349,13 +377,20 @@ mod tests {
         assert_eq!(missing(&[Some("a"), Some("b"), Some("a")], &["a", "b"]), None);
         let one_has_none = missing(&[Some("a"), Some("a")], &["a", "b"]).unwrap();
         assert!(one_has_none.contains(r#"{"a": 2, "b": 0}"#), "{one_has_none}");
-        assert_eq!(missing(&[Some("a"), None], &["a"]).unwrap(), "p/1 has no owner");
         assert_eq!(missing(&[Some("a"), Some("a"), Some("a"), Some("full")], &["a"]), None);
         let mut bound = processor(&[Some("a"), Some("a"), Some("a"), Some("b")]);
         bound.segments[..3].iter_mut().for_each(|segment| segment.pinned = Some("a".into()));
         assert_eq!(imbalance(&bound, vec!["a", "b"]), None, "pinned by an operator");
         bound.segments[2].pinned = None;
         assert!(imbalance(&bound, vec!["a", "b"]).is_some(), "one segment can move");
+    }
+
+    #[test]
+    fn a_segment_needs_an_owner_that_is_not_drained() {
+        let missing = |owners: &[Option<&str>]| unsettled(&processor(owners), &["d".into()]);
+        assert_eq!(missing(&[Some("a")]), None);
+        assert_eq!(missing(&[Some("a"), None]).unwrap(), "p/1 has no owner");
+        assert_eq!(missing(&[Some("d")]).unwrap(), "p/0 is still on d, which is drained");
     }
 
     #[test]

@@ -4,10 +4,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
+    balance::{Layout, Quotas},
     command::{Command, WorkerChange},
     erasure::StorageChange,
-    id::{FeatureLevel, NodeId, SessionId},
+    id::{FeatureLevel, NodeId, ProcessorId, SessionId},
     processor::{Handler, Processor},
+    session::Session,
     state::State,
 };
 use tokio::time::sleep;
@@ -18,13 +20,18 @@ use crate::runners::remote::{Placement, RemotePrograms};
 /// The wait before an announcement, in which a worker that knows several nodes connects to all of them.
 const SETTLE_WAIT: Duration = Duration::from_millis(50);
 
+/// This node's quotas for each processor, with the layout from which they were computed: most changes of the state
+/// leave that as it is.
+type KnownQuotas = BTreeMap<ProcessorId, (Layout, Quotas)>;
+
 /// Keeps the log in step with the connected workers, until the node stops.
 pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms, embedded: BTreeMap<String, bool>) {
     let (mut changes, mut session, mut connections) = (services.changes(), services.session(), remote.changes());
-    let pending = || {
+    let mut known = KnownQuotas::new();
+    let mut pending = || {
         let session = *services.session().borrow();
         services.look(|state, _| {
-            let mut commands = reconcile(state, services.me(), session, &remote);
+            let mut commands = reconcile(state, services.me(), session, &remote, &mut known);
             if session.is_some() {
                 commands.extend(manager_news(state, &remote, &embedded));
             }
@@ -63,30 +70,61 @@ fn manager_news(
 }
 
 /// Passes the placement of each remote processor to its workers, and returns the announcements that the log lacks.
-fn reconcile(state: &State, me: NodeId, session: Option<SessionId>, remote: &RemotePrograms) -> Vec<Command> {
+fn reconcile(
+    state: &State,
+    me: NodeId,
+    session: Option<SessionId>,
+    remote: &RemotePrograms,
+    known: &mut KnownQuotas,
+) -> Vec<Command> {
     let Some(live) = state.sessions.get(&me).filter(|live| Some(live.session) == session) else { return Vec::new() };
     remote.clear_deleted(|name| state.all_versions(name).any(|it| it.definition.name == name));
+    known.retain(|id, _| state.processors.contains_key(id));
     let announcement = |processor: &Processor| {
-        let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(me));
-        let takes_over =
-            |node| state.can_run(node, processor) && owned.clone().all(|(_, it)| !it.claim.bars(node, state.recorded));
-        let is_served_elsewhere = !state.capable(live, processor) && state.sessions.keys().copied().any(takes_over);
-        let owned = owned.map(|(id, _)| *id).collect();
-        let mut placement = Placement { owned, is_served_elsewhere, ..Placement::default() };
-        for other in state.sessions.values().filter(|other| other.node != me) {
-            let announced = other.announced(processor.id);
-            // Below that level, the log does not say which workers are hung.
-            let is_known = state.level >= FeatureLevel::DEADLINES;
-            placement.is_responsive_elsewhere |= is_known && announced.has_responsive() && !other.draining;
-            placement.hung_elsewhere.extend(announced.overdue);
+        let (id, name) = (processor.id, &processor.definition.name);
+        let quotas = quotas(state, me, processor, known);
+        let own = remote.place(name, Placement { quotas, ..placement(state, live, processor) });
+        if state.level >= FeatureLevel::BLAME {
+            let instances: Vec<u32> = remote.shares(name).into_iter().map(|(instance, _)| instance).collect();
+            let is_news = live.announced(id) != own || state.instances_at(me, id) != instances;
+            let change = WorkerChange::AnnounceInstances(me, live.session, id, own, instances);
+            return is_news.then_some(Command::Workers(change));
         }
-        let own = remote.place(&processor.definition.name, placement);
         if state.level >= FeatureLevel::DEADLINES {
-            let is_news = live.announced(processor.id) != own;
-            return is_news.then_some(Command::Workers(WorkerChange::Announce(me, live.session, processor.id, own)));
+            let is_news = live.announced(id) != own;
+            return is_news.then_some(Command::Workers(WorkerChange::Announce(me, live.session, id, own)));
         }
-        let is_news = state.level >= FeatureLevel::WORKERS && live.workers(processor.id) != u32::from(own.workers);
-        is_news.then_some(Command::Announce(me, live.session, processor.id, own.workers))
+        let is_news = state.level >= FeatureLevel::WORKERS && live.workers(id) != u32::from(own.workers);
+        is_news.then_some(Command::Announce(me, live.session, id, own.workers))
     };
     state.processors.values().filter(|it| it.definition.handler == Handler::Remote).filter_map(announcement).collect()
+}
+
+/// Returns what the log says about a processor on the node of `live`, except for the quotas.
+fn placement(state: &State, live: &Session, processor: &Processor) -> Placement {
+    let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(live.node));
+    let takes_over =
+        |node| state.can_run(node, processor) && owned.clone().all(|(_, it)| !it.claim.bars(node, state.recorded));
+    let is_served_elsewhere = !state.capable(live, processor) && state.sessions.keys().copied().any(takes_over);
+    let owned = owned.map(|(id, _)| *id).collect();
+    let mut placement = Placement { owned, is_served_elsewhere, ..Placement::default() };
+    for other in state.sessions.values().filter(|other| other.node != live.node) {
+        let announced = other.announced(processor.id);
+        // Below that level, the log does not say which workers are hung.
+        let is_known = state.level >= FeatureLevel::DEADLINES;
+        placement.is_responsive_elsewhere |= is_known && announced.has_responsive() && state.takes_work(other);
+        placement.hung_elsewhere.extend(announced.overdue);
+    }
+    placement
+}
+
+/// Returns how many of this node's segments each of its workers gets.
+fn quotas(state: &State, me: NodeId, processor: &Processor, known: &mut KnownQuotas) -> Option<Quotas> {
+    let layout = state.layout(processor)?;
+    let (from, quotas) = known.entry(processor.id).or_default();
+    if *from != layout {
+        *quotas = layout.quotas().remove(&me).unwrap_or_default();
+        *from = layout;
+    }
+    Some(quotas.clone())
 }

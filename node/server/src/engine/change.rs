@@ -6,6 +6,7 @@ mod attached;
 mod change_log;
 mod dead_letters;
 pub(super) mod declarations;
+mod drain;
 mod edit;
 mod emit_to;
 mod limit;
@@ -387,7 +388,7 @@ pub(super) fn waits_for(engine: &Engine, state: &State, goal: &Goal) -> Option<S
         }
         Goal::Joined(peer) => members::how_to_join(engine, peer),
         Goal::Left(node) => format!("{} hands over its segments, then leaves and exits", state.name_of(*node)),
-        Goal::Drained(node) => format!("{} hands over its segments and returns its loans", state.name_of(*node)),
+        Goal::Drained(node) => drain::waits_for(state, *node),
         Goal::Promoted(id) => {
             versions::waits_for(state, *id).unwrap_or_else(|| "the version was deleted in the meantime".to_owned())
         }

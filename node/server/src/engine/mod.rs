@@ -58,6 +58,7 @@ mod tree;
 mod versions;
 mod votes;
 mod why;
+mod worker_shares;
 
 #[cfg(test)]
 pub(crate) mod tests;

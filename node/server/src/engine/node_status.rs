@@ -20,7 +20,7 @@ use super::{
     leader,
     local::Engine,
     peers::{Details, Report},
-    votes,
+    votes, worker_shares,
 };
 use crate::{
     api::{Cluster, ClusterReport, Context, Disk, Member, NodeActors, NodeStorage, StateHash, Status, Unowned, Vitals},
@@ -88,6 +88,7 @@ pub(super) fn report(engine: &Engine) -> Report {
         older_backup: monitor.last_backup.older(),
         refused_backup: monitor.last_backup.refused(),
         workers,
+        shares: worker_shares::own(engine),
         bridges: monitor.bridges.heard(),
         gateway: engine.gateway().report(),
         actors: Literal::<NodeActors> { node: status.node.clone(), actors: Some(actors), omitted }.build(),
@@ -230,8 +231,21 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
     let directory = |it: &Arc<Report>| Some((it.status.node.clone(), format!("{:x}", it.details.as_ref()?.directory?)));
     let (directories, site) = (reported.values().filter_map(directory).collect(), engine.monitor().site.clone());
     let disallowed = state.sessions.iter().map(|(node, it)| (state.name_of(*node), disallowed(&state, it))).collect();
-    Literal::<ClusterReport> { status, versions, zones, disallowed, workers, bridges: Vec::new(), directories, site }
-        .build()
+    let drained = state.drained.iter().map(|node| state.name_of(*node)).collect();
+    let (bridges, workers_balanced) = Default::default();
+    Literal::<ClusterReport> {
+        status,
+        versions,
+        zones,
+        disallowed,
+        drained,
+        workers,
+        workers_balanced,
+        bridges,
+        directories,
+        site,
+    }
+    .build()
 }
 
 /// Returns the kinds of handlers that a node's settings do not allow.
@@ -287,6 +301,16 @@ pub(super) fn why_unassignable(
 ) -> Option<String> {
     let able: Vec<NodeId> = state.sessions.keys().copied().filter(|node| state.can_run(*node, processor)).collect();
     if able.is_empty() {
+        let drained = state.sessions.values().filter(|it| !it.draining && state.drained.contains(&it.node));
+        let drained: Vec<_> =
+            drained.filter(|it| state.capable(it, processor)).map(|it| state.name_of(it.node)).collect();
+        if let Some(first) = drained.first() {
+            return Some(format!(
+                "the nodes that can run it are drained ({}): run `evener cluster undrain {first}`, or start \
+                 another node",
+                drained.join(", ")
+            ));
+        }
         let is_any_active = state.sessions.values().any(|session| !session.draining);
         return Some(match processor.definition.handler {
             Handler::Embedded => without_program(state, processor),

@@ -34,7 +34,8 @@ use crate::{
 pub(super) async fn cluster(engine: &Engine) -> ClusterReport {
     let reports = reports(engine).await;
     let bridges = bridges::list(engine, &reports).await;
-    Literal::<ClusterReport> { bridges, ..cluster_of(engine, &reports).into() }.build()
+    let workers_balanced = super::worker_shares::balanced(engine, &reports);
+    Literal::<ClusterReport> { bridges, workers_balanced, ..cluster_of(engine, &reports).into() }.build()
 }
 
 impl Answer<GetHealth> for Engine {

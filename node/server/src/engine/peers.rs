@@ -66,6 +66,8 @@ pub(crate) struct Details {
     pub older_backup: Option<u64>,
     pub refused_backup: Option<u64>,
     pub workers: Vec<Worker>,
+    /// The workers that get events and their numbers of segments, by the number of their processor.
+    pub shares: Vec<(u32, evener_core::balance::Quotas)>,
     pub bridges: Vec<Heard>,
     pub gateway: GatewayReport,
     pub actors: NodeActors,
@@ -150,14 +152,14 @@ pub(crate) fn write(mut report: Report) -> Bytes {
             return json.into();
         }
         let mut dropped = halve(&mut report.status.standstills);
-        if let Some(Details { workers, actors, gateway, blockers, bridges, .. }) =
+        if let Some(Details { workers, shares, actors, gateway, blockers, bridges, .. }) =
             report.details.as_mut().filter(|_| dropped == 0)
         {
             dropped = actors.actors.as_mut().map_or(0, halve);
             actors.omitted += dropped;
             dropped += halve(workers) + blockers.as_mut().map_or(0, halve);
             if dropped == 0 {
-                dropped = halve(&mut gateway.processors) + halve(bridges);
+                dropped = halve(&mut gateway.processors) + halve(bridges) + halve(shares);
             }
         }
         if dropped == 0 {

@@ -25,9 +25,16 @@ pub struct ClusterReport {
     /// The kinds of handlers, `exec` or `webhook`, that the settings of each live member do not allow, by name.
     #[serde(default)]
     pub disallowed: BTreeMap<String, Vec<String>>,
+    /// The names of the members that are drained: they vote and serve, and are given no segments.
+    #[serde(default)]
+    pub drained: Vec<String>,
     /// The workers that are connected to members that answer.
     #[serde(default)]
     pub workers: Vec<Worker>,
+    /// Whether the workers of each processor that has any have their final shares, by processor. It is empty while a
+    /// member runs 0.4.0 or older.
+    #[serde(default)]
+    pub workers_balanced: BTreeMap<String, bool>,
     /// The bridges to brokers.
     #[serde(default)]
     pub bridges: Vec<crate::api::Bridge>,
@@ -47,6 +54,9 @@ pub struct Worker {
     pub processor: String,
     /// Its own name, the same on all nodes; without one, the address that it connects from and a number.
     pub name: String,
+    /// The number by which nodes recognize it on all its connections; 0 if it sends none.
+    #[serde(default)]
+    pub instance: u32,
     /// The node that it is connected to.
     pub node: String,
     /// The number of segments whose events it gets.

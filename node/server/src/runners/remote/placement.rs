@@ -1,5 +1,6 @@
-//! Which program gets a segment. A node announces how many programs it can use, the balancer gives it segments in
-//! proportion, and the node deals them out to its programs in turn.
+//! Which program gets a segment. A node announces the programs that it can use, the balancer gives it segments for
+//! them, and the node deals those out by their [quotas](evener_core::balance::Layout::quotas). Until all members know
+//! the instance numbers of workers, it deals them out in turn.
 //!
 //! A node also announces its [hung](evener_core::responsiveness) workers, so that no other node has to wait for them.
 
@@ -10,7 +11,12 @@ use std::{
 };
 
 use evener_api::internal::SequenceLocks;
-use evener_core::{command::Announcement, id::SegmentId, responsiveness::Standing};
+use evener_core::{
+    balance::{Quotas, deal},
+    command::Announcement,
+    id::SegmentId,
+    responsiveness::Standing,
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, watch},
@@ -31,6 +37,8 @@ const MOVE_WAIT: Duration = Duration::from_millis(100);
 pub(crate) struct Placement {
     /// The segments that this node owns, in order.
     pub owned: Vec<SegmentId>,
+    /// How many of them each announced worker gets; `None` if they are dealt out in turn.
+    pub quotas: Option<Quotas>,
     /// Whether other nodes have programs and take these segments.
     pub is_served_elsewhere: bool,
     /// Whether another node has a responsive worker.
@@ -59,6 +67,8 @@ pub(super) struct Pool {
     /// Has one permit, for a hook of a replay.
     pub hook: Arc<Semaphore>,
     placement: Mutex<Placement>,
+    /// The program of each segment that this node owns, if it has any that get tasks.
+    holders: Mutex<BTreeMap<SegmentId, Arc<Program>>>,
 }
 
 impl RemotePrograms {
@@ -90,6 +100,19 @@ impl RemotePrograms {
         Announcement { workers, stand_ins: if has_responsive { 0 } else { workers }, overdue }
     }
 
+    /// Returns the workers of a processor that get events, as they are announced, each with its number of segments.
+    pub(crate) fn shares(&self, processor: &str) -> Quotas {
+        let Some(pool) = self.pools.lock().get(processor).cloned() else { return Quotas::new() };
+        let mut shares: Quotas = pool.usable().iter().map(|it| (it.abilities.instance, pool.count_of(it))).collect();
+        shares.sort_by_key(|(instance, _)| *instance);
+        shares.dedup_by(|(instance, more), (first, count)| {
+            let is_same = *instance != 0 && instance == first;
+            *count += if is_same { *more } else { 0 };
+            is_same
+        });
+        shares
+    }
+
     /// Takes the segments from the programs of processors that no longer exist.
     pub(crate) fn clear_deleted(&self, exists: impl Fn(&str) -> bool) {
         for pool in self.pools.lock().values() {
@@ -104,15 +127,13 @@ impl RemotePrograms {
     pub(crate) fn list(&self, node: &str) -> Vec<Worker> {
         let mut workers = Vec::new();
         for (processor, pool) in &*self.pools.lock() {
-            let owned = pool.placement.lock().owned.len();
-            let (connected, usable) = (pool.connected.lock(), pool.programs.borrow());
-            workers.extend(connected.iter().map(|(program, standing)| {
-                let turn = usable.iter().position(|it| Arc::ptr_eq(it, program));
+            workers.extend(pool.connected.lock().iter().map(|(program, standing)| {
                 Literal::<Worker> {
                     processor: processor.clone(),
                     name: program.name.clone(),
+                    instance: program.abilities.instance,
                     node: node.into(),
-                    segments: turn.map_or(0, |nth| owned.saturating_sub(nth).div_ceil(usable.len())) as u64,
+                    segments: pool.count_of(program),
                     hung: *standing != Standing::Responsive,
                 }
                 .build()
@@ -154,9 +175,21 @@ impl RemotePrograms {
 
 impl Pool {
     pub(super) fn new(processor: &str, changes: watch::Sender<()>) -> Self {
-        let (connected, programs, available, dealt, segments, sequences, placement) = Default::default();
+        let (connected, programs, available, dealt, segments, sequences, placement, holders) = Default::default();
         let (processor, hook) = (processor.to_owned(), Arc::new(Semaphore::new(1)));
-        Self { processor, connected, programs, available, dealt, changes, segments, sequences, hook, placement }
+        Self {
+            processor,
+            connected,
+            programs,
+            available,
+            dealt,
+            changes,
+            segments,
+            sequences,
+            hook,
+            placement,
+            holders,
+        }
     }
 
     pub(super) fn permits_of(&self, segment: SegmentId) -> Arc<Semaphore> {
@@ -208,6 +241,7 @@ impl Pool {
         if usable.is_empty() && !placement.is_responsive_elsewhere {
             usable.extend(of(Standing::Hung));
         }
+        self.deal(&placement, &usable);
         let count = usable.len();
         if self.programs.send_replace(usable).len() < count {
             self.available.send_replace(());
@@ -216,23 +250,38 @@ impl Pool {
         self.changes.send_replace(());
     }
 
+    /// Deals the segments of this node out to the programs that get tasks.
+    fn deal(&self, placement: &Placement, usable: &[Arc<Program>]) {
+        let mut holders = self.holders.lock();
+        let turns = match &placement.quotas {
+            Some(quotas) => {
+                let previous = placement.owned.iter().map(|segment| turn_of(usable, holders.get(segment)?));
+                deal(&previous.collect::<Vec<_>>(), &quotas_of(usable, quotas))
+            }
+            None => (0..usable.len()).cycle().take(placement.owned.len()).collect(),
+        };
+        *holders = placement.owned.iter().zip(turns).map(|(segment, turn)| (*segment, usable[turn].clone())).collect();
+    }
+
     /// Returns the segments that are dealt to a program.
     pub(super) fn segments_of(&self, program: &Arc<Program>) -> Vec<SegmentId> {
-        let (placement, usable) = (self.placement.lock(), self.programs.borrow());
-        let Some(turn) = usable.iter().position(|it| Arc::ptr_eq(it, program)) else { return Vec::new() };
-        placement.owned.iter().skip(turn).step_by(usable.len()).copied().collect()
+        self.holders.lock().iter().filter(|(_, it)| Arc::ptr_eq(it, program)).map(|(segment, _)| *segment).collect()
+    }
+
+    fn count_of(&self, program: &Arc<Program>) -> u64 {
+        self.holders.lock().values().filter(|it| Arc::ptr_eq(it, program)).count() as u64
     }
 
     /// Returns the program that is needed, unless it is stuck at one of these tasks. A segment keeps its program while
-    /// this node keeps its programs and segments.
+    /// the processor keeps its programs and this node its segments.
     pub(super) fn find(&self, needed: Needed<'_>, tasks: &[Task], types: &NeededTypes) -> Option<Arc<Program>> {
+        let programs = self.usable();
         let turn = match needed {
             Needed::OfSegment(segment) | Needed::WithHooks(segment) => {
-                self.placement.lock().owned.binary_search(&segment).unwrap_or(segment.0 as usize)
+                self.holders.lock().get(&segment).and_then(|it| turn_of(&programs, it)).unwrap_or(segment.0 as usize)
             }
             Needed::WithFunction(..) => 0,
         };
-        let programs = self.usable();
         let takes = |it: &&Arc<Program>| tasks.iter().flat_map(Task::types).all(|kind| it.abilities.takes(kind, types));
         let (before, from) = programs.split_at(turn % programs.len().max(1));
         let mut in_turn = from.iter().chain(before).filter(takes);
@@ -261,6 +310,26 @@ impl Pool {
         let is_served = self.placement.lock().is_served_elsewhere;
         is_served && self.programs.borrow().is_empty()
     }
+}
+
+fn turn_of(programs: &[Arc<Program>], program: &Arc<Program>) -> Option<usize> {
+    programs.iter().position(|it| Arc::ptr_eq(it, program))
+}
+
+/// Returns the quota of each program. The connections of one worker divide its quota, and workers without an instance
+/// number take theirs in order. A worker has none until it is announced.
+fn quotas_of(programs: &[Arc<Program>], quotas: &Quotas) -> Vec<u64> {
+    let quota = |(turn, program): (usize, &Arc<Program>)| {
+        let instance = program.abilities.instance;
+        let count = |among: &[Arc<Program>]| among.iter().filter(|it| it.abilities.instance == instance).count();
+        let (nth, connections) = (count(&programs[..turn]), count(programs) as u64);
+        let mut own = quotas.iter().filter(|(known, _)| *known == instance).map(|(_, quota)| *quota);
+        match instance {
+            0 => own.nth(nth),
+            _ => own.next().map(|quota| quota.saturating_sub(nth as u64).div_ceil(connections)),
+        }
+    };
+    programs.iter().enumerate().map(quota).map(Option::unwrap_or_default).collect()
 }
 
 impl Remote {

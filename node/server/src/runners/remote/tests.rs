@@ -10,6 +10,7 @@ use tokio::{
 use super::{task::TABLE_ROWS_MAX, *};
 
 mod deadlines;
+mod quotas;
 
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
 

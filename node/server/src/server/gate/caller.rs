@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Gate, audit, guard::Pass, needs::Rights, visible};
 use crate::{
-    api::{Ask, Consistency, MakeChange, Pending, Processor, Read, Role, Verb, ask},
+    api::{Ask, Consistency, DrainNode, MakeChange, Pending, Processor, Read, Role, UndrainNode, Verb, ask},
     codes,
     engine::{AppendOptions, Declarations, Engine},
     error::ApiError,
@@ -404,6 +404,12 @@ impl Caller {
                 erase.principal = principal;
                 // The audit events and the erasure get the same id.
                 erase.operation.get_or_insert_with(uuid::Uuid::new_v4);
+            }
+            AnyRequest::DrainNode(DrainNode { operation, principal: requester, .. })
+            | AnyRequest::UndrainNode(UndrainNode { operation, principal: requester, .. }) => {
+                *requester = principal;
+                let id = *operation.get_or_insert_with(uuid::Uuid::new_v4);
+                permitted = permitted.map_err(|error| error.operation(id));
             }
             _ => {}
         }

@@ -36,6 +36,7 @@ pub(super) fn filter(
         AnyReply::Status(report) => view.status(&mut report.status),
         AnyReply::ClusterStatus(report) => {
             report.workers.retain(|worker| rights.processor(&[Role::Observe], &worker.processor).is_ok());
+            report.workers_balanced.retain(|processor, _| rights.processor(&[Role::Observe], processor).is_ok());
             report.bridges.retain(|bridge| rights.has(&[Role::Observe], Scope::ContextName(&bridge.context)));
             let cluster = &mut report.status;
             cluster.head = view.head(cluster.head);
@@ -82,6 +83,8 @@ pub(super) fn filter(
         | AnyReply::Retain(_)
         | AnyReply::ConfirmExpiry(_)
         | AnyReply::ResetTime(_)
+        | AnyReply::DrainNode(_)
+        | AnyReply::UndrainNode(_)
         | AnyReply::Health(_)
         | AnyReply::Overview(_)
         | AnyReply::Settings(_)

@@ -67,6 +67,8 @@ POST /archive/repair                        |
 POST /cluster/join                          |                 | "peer":"n:1"
 POST /cluster/leave                         |                 | "node":"n"
 POST /cluster/transfer                      | operate
+POST /cluster/drain                         | operate         | "node":"n"
+POST /cluster/undrain                       | operate         | "node":"n"
 POST /cluster/limits                        | operate         | "limit":"sequences_max","value":9
 POST /cluster/invitations                   |
 POST /cluster/rotate-ca                     |
