@@ -5,14 +5,14 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use evener::{
     client::Client,
-    engine::What,
+    engine::{ClusterReport, GetCluster, What},
     prelude::{Node, Processor, Raw, State},
 };
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 
 use super::{
@@ -26,6 +26,9 @@ const ON_NODES: &str = "nodes";
 const ON_WORKERS: &str = "workers";
 /// So many that nine shares differ by little.
 const SEGMENTS: u32 = 256;
+/// How long the nodes or workers may take to get their shares, and the polling interval.
+const SHARES_WAIT: Duration = Duration::from_secs(60);
+const SHARES_POLL: Duration = Duration::from_millis(50);
 
 /// One measurement.
 #[derive(Clone, Debug, Serialize)]
@@ -95,6 +98,7 @@ async fn measure(nodes: &Nodes, name: &str, workers: usize, rate: u32, events: u
     }
     let load = Load { only: None, events, keys: events, bytes: 100 };
     append_all(&load, &client).await?;
+    wait_shared(&client, workers).await?;
     let begun = Instant::now();
     change(&client, What::Resume(name.into())).await?;
     wait_passed(&load, &client, name).await?;
@@ -103,4 +107,23 @@ async fn measure(nodes: &Nodes, name: &str, workers: usize, rate: u32, events: u
         handled if handled < events => Err(format!("expected {events} events to be handled, but only {handled} were")),
         _ => Ok(events as f64 / time.as_secs_f64()),
     }
+}
+
+/// Waits until all nodes and this many workers have their shares, so that the time does not include moves.
+async fn wait_shared(client: &Client, workers: usize) -> Result<(), String> {
+    let is_shared = |report: &ClusterReport| {
+        let owned = || report.status.members.iter().map(|member| member.segments);
+        report.status.unowned.is_empty()
+            && owned().max() <= owned().min().map(|least| least + 1)
+            && report.workers.len() == workers
+            && (workers == 0 || report.workers_balanced.get(ON_WORKERS) == Some(&true))
+    };
+    let deadline = Instant::now() + SHARES_WAIT;
+    while !is_shared(&*client.get(GetCluster::default()).await.map_err(|error| error.to_string())?) {
+        if Instant::now() > deadline {
+            return Err(format!("the segments were not balanced within {SHARES_WAIT:?}"));
+        }
+        sleep(SHARES_POLL).await;
+    }
+    Ok(())
 }
