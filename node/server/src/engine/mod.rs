@@ -59,6 +59,7 @@ mod tree;
 mod versions;
 mod votes;
 mod why;
+mod worker_shares;
 
 #[cfg(test)]
 pub(crate) mod tests;
