@@ -21,7 +21,8 @@ use crate::{
 /// The time limit for the steps of a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node that was removed waits until the others can decide without it. If it ends before, they may lack a
-/// majority until voters return that are down now. The only voter waits without a limit: the others would never have one.
+/// majority until voters return that are down now. The only voter waits without a limit: the others cannot replace it
+/// once it has ended.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Cluster {
@@ -62,8 +63,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether the cluster may still need the machine of a member that the state shows as removed. It does until
-    /// a membership without that member's vote is committed, so that the other voters can elect a leader.
+    /// Returns whether the cluster may still need the machine of a member that the state shows as removed. It does
+    /// until a membership without that member's vote is committed, so that the other voters can elect a leader.
     /// [`Cluster::until`] notices the change. The caller may hold the state's lock.
     #[must_use]
     pub fn needs_removed(&self, node: NodeId) -> bool {

@@ -1,8 +1,8 @@
 //! The state machine: the replicated state decides on each committed entry, its events enter the index, its verdict
 //! is recorded in the journal, the mark moves, and its proposer is answered, in this order.
 //!
-//! openraft only announces how far the log is committed, and which entries have a waiting proposer. The entries are read
-//! here, one part at a time, so memory does not depend on how many are committed at once.
+//! openraft only announces how far the log is committed, and which entries have a waiting proposer. The entries are
+//! read here, one part at a time, so memory does not depend on how many are committed at once.
 //!
 //! Raft snapshots are never taken: the log is kept whole, and a restart begins with our checkpoint. Their methods are
 //! implemented all the same, because openraft calls them when it starts.
