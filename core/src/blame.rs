@@ -1,16 +1,16 @@
 //! Who is at fault when a handler fails: the event, the place where it ran, or something that all places need.
 //!
 //! ```text
-//!   at fault   evidence                                          consequence
-//!   event      it keeps failing while other events succeed       its sequence backs off, and dies at the last attempt
-//!   place      nothing succeeds there, and the events that       the place is ejected: its segments go elsewhere, and it
-//!              failed there succeed elsewhere                    gets trials with exponential back-off
-//!   outage     several sequences fail, and nothing succeeds      everything backs off, and no attempt is the last
+//!   at fault   evidence                                       consequence
+//!   event      it keeps failing while other events succeed    its sequence backs off, and dies at the last attempt
+//!   place      nothing succeeds there, and the events that    the place is ejected: its segments go elsewhere, and
+//!              failed there succeed elsewhere                 it gets trials with exponential back-off
+//!   outage     several sequences fail, and nothing succeeds   everything backs off, and no attempt is the last
 //! ```
 //!
 //! A place is a node, or a worker that is connected to one. Each node weighs the results of its own calls as
-//! [`evidence`](crate::evidence), and announces its conclusions as a [`Trouble`]. A call that ends its process or never returns has no
-//! result, so the log keeps the evidence against such events: see [`Suspects`].
+//! [`evidence`](crate::evidence), and announces its conclusions as a [`Trouble`]. A call that ends its process or never
+//! returns has no result, so the log keeps the evidence against such events: see [`Suspects`].
 
 mod attempt;
 mod suspects;

@@ -3,9 +3,10 @@
 //! Each place has a *streak*: the sequences that have begun to fail there since its last success. Retries do not add to
 //! it, because an event that has failed among successes says nothing about the others.
 //!
-//! **Outage.** Once [`FAILURES_MIN`] sequences are in the streaks of the cluster, the events are *in doubt* at each place
-//! that has not succeeded since. Their attempts go on, but none is the last, and those that have died during a streak
-//! are retried. A run of bad events looks the same, and they die once another event succeeds.
+//! **Outage.** Once [`FAILURES_MIN`] sequences have begun to fail since the last successes of their nodes, the events
+//! are *in doubt* at each place that has not succeeded since. Their attempts go on, but none is the last, and those
+//! that have died during a streak are retried. A run of bad events looks the same, and they die once another event
+//! succeeds.
 //!
 //! **Place.** A place is ejected if an event of its streak was handled elsewhere without failing there, and the place
 //! fails again after that. If retries are too slow to show that, it is enough that the streak keeps growing while no
@@ -67,6 +68,8 @@ pub struct Failed {
     pub attempt: u32,
     /// Whether it is a letter, so that its segment does not wait for it.
     pub is_letter: bool,
+    /// Whether it is lent to this node with attempts left, so that only its owner knows what it has failed among.
+    pub is_borrowed: bool,
 }
 
 /// What a failure means for its event.
@@ -134,6 +137,7 @@ pub struct Evidence {
     elsewhere: usize,
     /// Since when events are in doubt, and the successes before.
     doubt: Option<(Moment, u64)>,
+    has_doubted: bool,
     /// When the recovery from the last outage ends.
     recovered: Moment,
     /// When each event was first in flight while a program was lost.
@@ -180,7 +184,7 @@ impl Evidence {
         }
         let place = self.places.entry(id).or_default();
         // After a restart, retries are all that a node knows of an outage.
-        let is_new = failed.attempt == 1 || (self.successes == 0 && self.elsewhere == 0);
+        let is_new = failed.attempt == 1 || (self.successes == 0 && !self.has_doubted && !failed.is_borrowed);
         let is_known = place.streak.get(&hash).is_some_and(|entry| entry.event.position == position);
         if is_new && !is_known && !has_failed_elsewhere && place.streak.len() < STREAK_MAX {
             let (component, sequence) = (failed.sequence.component, Some(failed.sequence.clone()));
@@ -294,7 +298,7 @@ impl Evidence {
             self.places.entry(*id).or_default();
         }
         self.places.values_mut().for_each(|place| place.compare(now, state, processor, me));
-        let failing = self.failing();
+        let failing = self.streaks().count() + self.elsewhere;
         for (id, place) in &mut self.places {
             let is_lone = place.ejection.is_none() && place.streak.len() == failing;
             place.decide(now, has_other(*id), is_lone, ejected.contains(id));
@@ -339,8 +343,7 @@ impl Evidence {
     #[must_use]
     pub fn sees_outage(&self, now: Moment) -> Option<bool> {
         let (since, successes) = self.doubt?;
-        let mut recent: Vec<_> =
-            self.entries().filter(|it| it.successes == self.successes).map(|it| it.since).collect();
+        let mut recent: Vec<_> = self.entries().map(|it| it.since).collect();
         recent.sort_unstable();
         let since = if successes == self.successes { Some(&since) } else { recent.get(FAILURES_MIN - 1) };
         Some(since.is_some_and(|since| now.since(*since) >= OUTAGE_AFTER))
@@ -361,9 +364,14 @@ impl Evidence {
         self.doubt.is_none() && self.places.values().all(|place| place.streak.is_empty() && place.ejection.is_none())
     }
 
-    /// Returns the streaks of the places that are not to blame for them.
-    fn entries(&self) -> impl Iterator<Item = &Entry> {
+    /// Returns the streaks of the places that are not ejected.
+    fn streaks(&self) -> impl Iterator<Item = &Entry> {
         self.places.values().filter(|place| place.ejection.is_none()).flat_map(|place| place.streak.values())
+    }
+
+    /// Returns those of their sequences that have begun to fail since the last success at any place of this node.
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.streaks().filter(|entry| entry.successes == self.successes)
     }
 
     fn failing(&self) -> usize {
@@ -379,6 +387,7 @@ impl Evidence {
             self.recovered = now.after(RECOVERY_TIME);
         }
         self.doubt = (self.failing() >= FAILURES_MIN).then(|| self.doubt.unwrap_or((now, self.successes)));
+        self.has_doubted |= self.doubt.is_some();
     }
 
     /// Returns whether a failure at a place says nothing about its event.

@@ -1,7 +1,8 @@
 //! The verdict on a cluster: [`assess`] turns what a node knows into findings, each with a command as its remedy.
 //! A remedy is always safe to run. A command that may lose something is a last resort, and the message says when.
 //!
-//! Only a finding's detail may quote an event or a handler. Every caller that may observe the cluster may read the rest.
+//! Only a finding's detail may quote an event or a handler. Every caller that may observe the cluster may read the
+//! rest.
 
 mod blame;
 mod bridges;

@@ -4,9 +4,9 @@
 //! outside is an argument, and whatever it requests is its result.
 //!
 //! Read in this order: the terms ([`id`], [`time`], [`event`]), the log ([`criteria`], [`append`], [`tail`]), the
-//! segments ([`segment`], [`hash`], [`token`], [`claim`]), failures ([`backoff`], [`letter`], [`blame`]), the nodes ([`member`],
-//! [`session`], [`balance`]), the replicated [`state`] and the [`command`]s that change it, and finally the
-//! [`checkpoint`] in a user's database.
+//! segments ([`segment`], [`hash`], [`token`], [`claim`]), failures ([`backoff`], [`letter`], [`blame`]), the nodes
+//! ([`member`], [`session`], [`balance`]), the replicated [`state`] and the [`command`]s that change it, and finally
+//! the [`checkpoint`] in a user's database.
 #![no_std]
 extern crate alloc;
 #[cfg(any(test, feature = "testing"))]

@@ -4,7 +4,8 @@
 //!    them on its own disk. Before that, nothing is noted.
 //! 2. A node that starts reports the notes that it finds, before it calls any handler. Their events become *suspects*.
 //! 3. A suspect is handled alone, while no other noted call runs on its node.
-//! 4. An event that was in flight at [`CRASHES_MAX`] crashes, and alone at one of them, is not passed to a handler again.
+//! 4. An event that was in flight at [`CRASHES_MAX`] crashes, and alone at one of them, is not passed to a handler
+//!    again.
 //!
 //! The first crash has no note, and one more can happen while a crashed node is still down. So an event causes at most
 //! `CRASHES_MAX + 2` crashes. A kill looks like a crash, but one kill or power cut only makes suspects.

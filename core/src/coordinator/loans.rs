@@ -95,8 +95,8 @@ impl Loans {
         stops
     }
 
-    /// Stops the worker at once: one of its tries hangs, or the processor was reset, so that its letters no longer exist
-    /// and its context is that of an earlier reset.
+    /// Stops the worker at once: one of its tries hangs, or the processor was reset, so that its letters no longer
+    /// exist and its context is that of an earlier reset.
     pub(super) fn reset<T>(&mut self, effects: &mut Vec<Effect<T>>) {
         effects.extend(self.worker.map(Effect::Stop));
         self.lose_session();

@@ -10,6 +10,7 @@ use crate::{blame::Blame, id::ComponentId};
 struct Calls {
     evidence: Evidence,
     now: Moment,
+    borrows: bool,
 }
 
 impl Calls {
@@ -26,7 +27,13 @@ impl Calls {
 
     fn fail_in(&mut self, call: &Attempted, position: u64, attempt: u32) -> Verdict {
         let sequence = SequenceKey { component: ComponentId(0), name: format!("s{position}") };
-        let failed = Failed { sequence, position: Position(position), attempt, is_letter: attempt > 1 };
+        let failed = Failed {
+            sequence,
+            position: Position(position),
+            attempt,
+            is_letter: attempt > 1,
+            is_borrowed: self.borrows,
+        };
         self.evidence.failed(self.now, call, &failed, false);
         self.evidence.verdict(self.now, call, &failed)
     }
@@ -79,6 +86,22 @@ fn p6_the_retries_of_events_that_failed_among_successes_are_no_outage() {
 fn a_node_that_starts_during_an_outage_learns_of_it_from_retries() {
     let mut calls = Calls::default();
     assert_eq!([0, 1, 2, 3, 4].map(|at| calls.fail(at, 12, Sign::Error))[4], Doubted);
+}
+
+#[test]
+fn p6_bad_events_die_on_a_node_that_has_only_borrowed_them() {
+    let mut calls = Calls { borrows: true, ..Calls::default() };
+    (0..20).for_each(|position| assert_eq!(calls.fail(position, 4, Sign::Error), Retry));
+}
+
+#[test]
+fn p6_the_last_failures_of_many_workers_are_no_outage_if_another_worker_has_succeeded_since() {
+    let mut calls = Calls::default();
+    for worker in 1..20 {
+        let call = Attempted { place: Some(PlaceId(worker)), ..calls.call() };
+        assert_eq!(calls.fail_in(&call, worker, 1), Retry);
+        calls.succeed();
+    }
 }
 
 #[test]

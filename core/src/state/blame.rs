@@ -16,7 +16,8 @@ use crate::{
 };
 
 impl State {
-    /// Returns whether a node gets no work of a processor, because its calls fail there. The last place is never ejected.
+    /// Returns whether a node gets no work of a processor, because its calls fail there. The last place is never
+    /// ejected.
     #[must_use]
     pub fn is_ejected(&self, node: NodeId, processor: &Processor) -> bool {
         let Some(troubles) = self.troubles.get(&processor.id) else { return false };
@@ -116,7 +117,8 @@ impl State {
         self.cancel_hung(index, id, |_, call| only.is_none_or(|segment| call.segment == segment))
     }
 
-    /// Cancels the selected hung calls of a processor, by giving their claims new epochs. Returns whether there were any.
+    /// Cancels the selected hung calls of a processor, by giving their claims new epochs. Returns whether there were
+    /// any.
     pub(super) fn cancel_hung(
         &mut self,
         index: LogIndex,

@@ -24,6 +24,7 @@ impl<T: EventNames + Clone> Worker<T> {
                     position: work.position,
                     attempt: if nth == 0 { *attempt + self.unable_stalls } else { 1 },
                     is_letter: false,
+                    is_borrowed: false,
                 };
                 let results = works.iter().enumerate().skip(*handled).zip(faults);
                 (*handled > 0, results.map(|((nth, work), fault)| fault.map(|it| (failed(nth, work), it))).collect())
@@ -33,7 +34,9 @@ impl<T: EventNames + Clone> Worker<T> {
                     return;
                 };
                 let attempt = if positions.len() == 1 { first.attempts + 1 } else { 1 };
-                let failed = Failed { sequence: sequence.clone(), position: *last, attempt, is_letter: true };
+                let is_borrowed = self.settings.claim.is_none() && attempt <= self.settings.backoff.attempts;
+                let failed =
+                    Failed { sequence: sequence.clone(), position: *last, attempt, is_letter: true, is_borrowed };
                 (positions.len() > 1, Vec::from([fault.as_mut().map(|fault| (failed, fault))]))
             }
             _ => return,

@@ -45,7 +45,8 @@ impl Owner {
     /// Fails at the event of the stream with this number, and sets it aside after so many attempts.
     fn fail(&mut self, nth: u64, attempts: u32) -> Verdict {
         let (call, name) = (self.call(), std::format!("s{nth}"));
-        let event = Failed { sequence: key(&name), position: Position(nth), attempt: 1, is_letter: false };
+        let event =
+            Failed { sequence: key(&name), position: Position(nth), attempt: 1, is_letter: false, is_borrowed: false };
         self.evidence.failed(self.now, &call, &event, false);
         let ((segment, epoch), letter) = (place(&self.log, &name), set_aside(&self.log, &name, nth, attempts));
         assert_eq!(

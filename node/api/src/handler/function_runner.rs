@@ -167,8 +167,8 @@ impl FunctionRunner {
         Self { deadline, ..self }
     }
 
-    /// Returns the time for these deliveries, unless it is unlimited or a node watches it already. An operator's deadline
-    /// takes precedence over the program's.
+    /// Returns the time for these deliveries, unless it is unlimited or a node watches it already. An operator's
+    /// deadline takes precedence over the program's.
     fn limit(&self, deliveries: &[Delivery]) -> Option<Duration> {
         let timing = &deliveries.first()?.timing;
         timing.allowed.or(self.deadline).filter(|_| timing.deadline.remaining().is_none())

@@ -69,8 +69,8 @@ impl SequenceLocks {
         SequenceGuard { held: Some(Arc::new(HeldLock { table: table.clone(), key, sequence })) }
     }
 
-    /// Does the same, but gives up on a cancelled handler that hangs, so that the event can go to another node. That uses
-    /// an attempt if the processor has a deadline.
+    /// Does the same, but gives up on a cancelled handler that hangs, so that the event can go to another node. That
+    /// uses an attempt if the processor has a deadline.
     pub(crate) async fn lock_in_time(
         &self,
         processor: u64,

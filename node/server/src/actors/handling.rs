@@ -221,7 +221,8 @@ impl Handling {
         }
     }
 
-    /// Records that a run begins, or a try of a sequence. `repeated` is its first event, if that may have failed before.
+    /// Records that a run begins, or a try of a sequence. `repeated` is its first event, if that may have failed
+    /// before.
     fn begin_call(
         &mut self,
         sequence: Option<&SequenceKey>,

@@ -212,12 +212,12 @@ async fn the_coordinator_of_a_deleted_processor_is_not_restarted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_announcer_and_the_watcher_of_the_state_are_restarted() {
+async fn the_tasks_of_the_root_are_restarted() {
     let node = Node::start().await;
     let tasks = node.children::<String>();
-    assert_eq!(tasks.len(), 2);
+    assert_eq!(tasks.len(), 3);
     tasks.iter().for_each(ActorCell::kill);
-    until("the failures are counted", || node.restarts() == 2).await;
+    until("the failures are counted", || node.restarts() == 3).await;
     node.change(Change::Create(definition(r#"{"name":"r","remote":true}"#).into())).await;
     let _worker = node.remote.connect("r", 1, Abilities::default());
     let id = node.engine.cluster().state().processor("r").unwrap().id;

@@ -3,9 +3,9 @@
 //!
 //! A program has at most as many unanswered events as its credits, and one of each segment unless it offers to handle
 //! several at the same time, or to keep them in order. If it is disconnected, its unanswered events have failed, since
-//! one of them may be the cause, which [`evener_core::blame`] finds; and so has an event whose deadline passes. Its handler may still run in both cases, so
-//! the attempt is abandoned, and the next one has a higher epoch. Segments go to the nodes that have programs: see
-//! `placement`.
+//! one of them may be the cause, which [`evener_core::blame`] finds; and so has an event whose deadline passes. Its
+//! handler may still run in both cases, so the attempt is abandoned, and the next one has a higher epoch. Segments go
+//! to the nodes that have programs: see `placement`.
 //!
 //! A program may write the progress to its own database, in the transactions of its handlers. Then this node decides
 //! what is written, as for its own handlers, and the program only does it: see `checkpoint`.
