@@ -1,12 +1,13 @@
 //! Operators: during the faults they pause, resume, edit, throttle, scale and reset processors, release, claim, split,
 //! merge and move segments, retry events that are set aside, and promote the versions of a permanent processor in turn.
+//! They also drain nodes, and undrain them.
 //! Changes that give up events are made to a temporary processor with two versions, which they delete at the end.
 
 use std::time::Duration;
 
 use evener_core::{
     command::{Change, Command, LetterChange, Operate, Outcome, Selection},
-    id::{NodeId, Position, SegmentId},
+    id::{FeatureLevel, NodeId, Position, SegmentId},
     processor::{DefinitionEdit, Processor},
     replay::ResetTo,
     scale::Scale,
@@ -23,21 +24,47 @@ const REPLAY_EVENTS_MAX: u64 = 20;
 
 /// Makes random changes until the run stops, then resumes all processors and deletes the temporary one.
 pub async fn run(context: RunContext, mut rng: SimRng) {
+    let draining = drain_nodes(&context, rng.derive("drains"));
+    tokio::join!(biased; change_processors(&context, &mut rng), draining);
+}
+
+/// Drains one node after the other for a while, until the run stops.
+async fn drain_nodes(context: &RunContext, mut rng: SimRng) {
+    loop {
+        let pause = rng.time(Duration::from_secs(1), Duration::from_secs(8));
+        if context.stop.run_until_cancelled(sleep(pause)).await.is_none() {
+            return;
+        }
+        let Some(process) = rng.pick(&context.machines).process() else { continue };
+        let (level, members) =
+            process.cluster.with_state(|it, _| (it.level, Vec::from_iter(it.members.keys().copied())));
+        if level < FeatureLevel::BLAME || members.is_empty() {
+            continue;
+        }
+        let (node, time) = (rng.pick(&members), rng.time(Duration::ZERO, Duration::from_secs(4)));
+        // Both need an outcome, or the drain could take effect after the undrain.
+        propose(context, &mut rng, Change::Drain(node, true), u64::MAX).await;
+        context.stop.run_until_cancelled(sleep(time)).await;
+        propose(context, &mut rng, Change::Drain(node, false), u64::MAX).await;
+    }
+}
+
+async fn change_processors(context: &RunContext, rng: &mut SimRng) {
     let second = Change::Create(Box::new(handlers::definition(handlers::VERSIONS[1])));
-    propose(&context, &mut rng, second, u64::MAX).await;
+    propose(context, rng, second, u64::MAX).await;
     while !context.stop.is_cancelled() {
         let pause = rng.time(Duration::from_millis(200), Duration::from_secs(1));
         sleep(pause).await;
-        operate(&context, &mut rng).await;
+        operate(context, rng).await;
     }
     // No pause and no limit on the rate remains: the run waits until all events are handled.
     for name in handlers::PROCESSOR_NAMES {
-        propose(&context, &mut rng, Change::Pause(address(name), false), u64::MAX).await;
-        propose(&context, &mut rng, Change::Throttle(address(name), None), u64::MAX).await;
+        propose(context, rng, Change::Pause(address(name), false), u64::MAX).await;
+        propose(context, rng, Change::Throttle(address(name), None), u64::MAX).await;
     }
     // The version in place is deleted last.
     for name in ["brief@2", "brief@1", "brief@2", "brief"] {
-        propose(&context, &mut rng, Change::Delete(name.into()), u64::MAX).await;
+        propose(context, rng, Change::Delete(name.into()), u64::MAX).await;
     }
 }
 

@@ -1,5 +1,5 @@
-//! P7: every segment has an active owner, and the numbers of segments per node differ by at most one, as far as
-//! segments may move.
+//! P7: every segment has an active owner that is not drained, and the numbers of segments per node differ by at most
+//! one, as far as segments may move.
 
 use std::collections::BTreeMap;
 
@@ -118,6 +118,14 @@ mod tests {
         let segments = state.processors.values_mut().flat_map(|processor| processor.segments.values_mut());
         segments.for_each(|share| share.claim.pin = Some(Box::new(Pin { node: NodeId(1), reason: None })));
         assert_eq!(check(&state), []);
+    }
+
+    #[test]
+    fn a_drained_node_has_no_segments() {
+        for (owners, violations) in [([Some(1), Some(1)], 0), ([Some(1), Some(2)], 1)] {
+            let state = State { drained: [NodeId(2)].into(), ..owned_by(&owners) };
+            assert_eq!(check(&state).len(), violations);
+        }
     }
 
     #[test]
