@@ -17,6 +17,7 @@
 
 #[cfg(test)]
 mod tests;
+mod weigh;
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;

@@ -16,7 +16,6 @@ mod message;
 mod sequences;
 #[cfg(test)]
 pub(crate) mod tests;
-mod weigh;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -279,8 +278,25 @@ impl<T: EventNames + Clone> Worker<T> {
             || self.tries.get(sequence).is_some_and(Try::runs)
     }
 
+    /// Returns the events that the handler has, and the attempt at the first, with those at which it was not called.
+    pub(crate) fn running(&self) -> Option<(&[Work<T>], u32)> {
+        let Phase::Running(works, attempt) = &self.phase else { return None };
+        Some((works, *attempt + self.unable_stalls))
+    }
+
+    /// Returns the attempt at the first letter of a sequence that is being tried.
+    pub(crate) fn trying(&self, sequence: &SequenceKey) -> Option<u32> {
+        let Some(Try::Running(first)) = self.tries.get(sequence) else { return None };
+        Some(first.attempts + 1)
+    }
+
+    /// Returns whether a letter at this attempt is lent to the worker with attempts left.
+    pub(crate) fn borrows(&self, attempt: u32) -> bool {
+        self.settings.claim.is_none() && attempt <= self.settings.backoff.attempts
+    }
+
     /// Returns the sequence of an event.
-    fn sequence_of(&self, work: &Work<T>) -> SequenceKey {
+    pub(crate) fn sequence_of(&self, work: &Work<T>) -> SequenceKey {
         let (component, sequencing) = &self.component;
         SequenceKey { component: *component, name: work.event.sequence(sequencing) }
     }

@@ -41,11 +41,11 @@ impl SharedEvidence {
         result: &mut Input<Arc<LogEvent>>,
     ) {
         let mut evidence = self.lock();
-        if let (Some(place), Some((work, fault))) = (call.place, worker.first_failure(result)) {
+        if let (Some(place), Some((work, fault))) = (call.place, Evidence::first_failure(worker, result)) {
             self.errors.lock().insert(place, (fault.cause.clone(), LogEvent::clone(&work.event)));
         }
         let was_clear = evidence.is_clear();
-        worker.weigh(now, &mut evidence, call, result);
+        evidence.weigh(now, worker, call, result);
         if !was_clear || !evidence.is_clear() {
             self.changed.notify_one();
         }

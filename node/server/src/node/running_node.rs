@@ -156,9 +156,8 @@ async fn assemble(
     let services = NodeServices::new(cluster.clone(), environment.clock, handlers, board, metrics, environment.seed)
         .with_disk(&environment.disk)
         .with_progress_wait(operating.progress_wait);
-    let notice = environment::actors(&settings, remote);
     let embedded = embedded.into_iter().map(|(request, runner)| (request.definition, runner)).collect();
-    let starting = async move { Actors::start(services, embedded, notice).await };
+    let starting = Actors::start(services, embedded, environment::actors(&settings, remote));
     let actors = node_threads.spawn(starting).await.map_err(start_panicked)?;
     let actors = actors.map_err(|why| ApiError::new(&codes::START, why))?;
     let drain_wait = settings.hand_over_wait + DRAIN_MARGIN;

@@ -3,26 +3,29 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{EventNames, Fault, FaultKind, Input, Phase, Try, Work, Worker};
+use super::{Evidence, Failed, Verdict};
 use crate::{
     blame::Attempted,
-    evidence::{Evidence, Failed, Verdict},
     time::Moment,
+    worker::{EventNames, Fault, FaultKind, Input, Work, Worker},
 };
 
-impl<T: EventNames + Clone> Worker<T> {
-    /// Adds the result of a run or a try to the evidence, and replaces the kinds of its faults with the verdicts.
-    pub fn weigh(&self, now: Moment, evidence: &mut Evidence, call: &Attempted, result: &mut Input<T>) {
+impl Evidence {
+    /// Adds the result of a worker's run or try, and replaces the kinds of its faults with the verdicts.
+    pub fn weigh<T>(&mut self, now: Moment, worker: &Worker<T>, call: &Attempted, result: &mut Input<T>)
+    where
+        T: EventNames + Clone,
+    {
         // Each result from the first failure on: `None` is a success.
         let (has_handled, mut results): (bool, Vec<Option<(Failed, &mut Fault)>>) = match result {
-            Input::Abandoned(result) => return self.weigh(now, evidence, call, result),
+            Input::Abandoned(result) => return self.weigh(now, worker, call, result),
             Input::Ran { handled, fault, later, .. } => {
-                let Phase::Running(works, attempt) = &self.phase else { return };
+                let Some((works, attempt)) = worker.running() else { return };
                 let faults = fault.as_mut().map(Some).into_iter().chain(later.iter_mut().map(Option::as_mut));
                 let failed = |nth: usize, work: &Work<T>| Failed {
-                    sequence: self.sequence_of(work),
+                    sequence: worker.sequence_of(work),
                     position: work.position,
-                    attempt: if nth == 0 { *attempt + self.unable_stalls } else { 1 },
+                    attempt: if nth == 0 { attempt } else { 1 },
                     is_letter: false,
                     is_borrowed: false,
                 };
@@ -30,11 +33,9 @@ impl<T: EventNames + Clone> Worker<T> {
                 (*handled > 0, results.map(|((nth, work), fault)| fault.map(|it| (failed(nth, work), it))).collect())
             }
             Input::Tried { sequence, positions, fault, .. } => {
-                let (Some(Try::Running(first)), Some(last)) = (self.tries.get(sequence), positions.last()) else {
-                    return;
-                };
-                let attempt = if positions.len() == 1 { first.attempts + 1 } else { 1 };
-                let is_borrowed = self.settings.claim.is_none() && attempt <= self.settings.backoff.attempts;
+                let (Some(attempt), Some(last)) = (worker.trying(sequence), positions.last()) else { return };
+                let attempt = if positions.len() == 1 { attempt } else { 1 };
+                let is_borrowed = worker.borrows(attempt);
                 let failed =
                     Failed { sequence: sequence.clone(), position: *last, attempt, is_letter: true, is_borrowed };
                 (positions.len() > 1, Vec::from([fault.as_mut().map(|fault| (failed, fault))]))
@@ -42,16 +43,16 @@ impl<T: EventNames + Clone> Worker<T> {
             _ => return,
         };
         if has_handled {
-            evidence.succeeded(now, call);
+            self.succeeded(now, call);
         }
         for result in &results {
             match result {
-                None => evidence.succeeded(now, call),
+                None => self.succeeded(now, call),
                 Some((failed, fault)) if is_evidence(fault) => {
-                    evidence.failed(now, call, failed, fault.kind != FaultKind::Retry);
+                    self.failed(now, call, failed, fault.kind != FaultKind::Retry);
                 }
                 Some((failed, Fault { kind: FaultKind::SetAside | FaultKind::Skip, .. })) => {
-                    evidence.decided(now, call, failed);
+                    self.decided(now, call, failed);
                 }
                 Some(_) => {}
             }
@@ -59,7 +60,7 @@ impl<T: EventNames + Clone> Worker<T> {
         let done = results.iter().rposition(Option::is_none).unwrap_or(0);
         for (nth, result) in results.iter_mut().enumerate() {
             let Some((failed, fault)) = result.as_mut().filter(|(_, it)| it.kind == FaultKind::Retry) else { continue };
-            fault.kind = match evidence.verdict(now, call, failed) {
+            fault.kind = match self.verdict(now, call, failed) {
                 Verdict::Retry => FaultKind::Retry,
                 Verdict::Doubted => FaultKind::Doubted,
                 Verdict::Wait if nth < done => FaultKind::Deferred,
@@ -71,8 +72,11 @@ impl<T: EventNames + Clone> Worker<T> {
 
     /// Returns the event that has failed first in the result of a run.
     #[must_use]
-    pub fn first_failure<'w>(&'w self, result: &'w Input<T>) -> Option<(&'w Work<T>, &'w Fault)> {
-        let (Input::Ran { handled, fault, .. }, Phase::Running(works, _)) = (result.result(), &self.phase) else {
+    pub fn first_failure<'w, T>(worker: &'w Worker<T>, result: &'w Input<T>) -> Option<(&'w Work<T>, &'w Fault)>
+    where
+        T: EventNames + Clone,
+    {
+        let (Input::Ran { handled, fault, .. }, Some((works, _))) = (result.result(), worker.running()) else {
             return None;
         };
         works.get(*handled).zip(fault.as_ref().filter(|fault| is_evidence(fault)))
