@@ -71,10 +71,15 @@ impl Blame {
 pub struct Trouble {
     /// How many sequences have failed there since the last success, up to [`FAILURES_MIN`].
     pub failing: u8,
+    /// Whether its calls succeed although that many sequences fail elsewhere, which refutes an outage.
+    pub succeeds: bool,
     /// Whether the node itself is ejected.
     pub is_ejected: bool,
     /// The instances of the workers that it has ejected.
     pub ejected_workers: Vec<u32>,
+    /// The instances of the workers whose latest calls have failed there, each with whether another place has just
+    /// handled one of those events. A worker's calls are spread over its nodes, and so is the evidence against it.
+    pub failing_workers: Vec<(u32, bool)>,
     /// Its calls that have not returned within [`HUNG_AFTER`].
     pub hung: Vec<Hung>,
     /// Whether it has an event that must be the only suspect in the processor's workers.
@@ -94,7 +99,7 @@ pub struct Hung {
     pub is_batch: bool,
     /// Whether its event is lent to the node.
     pub is_lent: bool,
-    /// Whether it has passed a deadline that its task cannot enforce: a new one, or any if it blocks its thread.
+    /// Whether it has passed a deadline that was set after it began.
     pub is_overdue: bool,
 }
 

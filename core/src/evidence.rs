@@ -6,11 +6,12 @@
 //! **Outage.** Once [`FAILURES_MIN`] sequences have begun to fail since the last successes of their nodes, the events
 //! are *in doubt* at each place that has not succeeded since. Their attempts go on, but none is the last, and those
 //! that have died during a streak are retried. A run of bad events looks the same, and they die once another event
-//! succeeds.
+//! succeeds, on any node. A success says nothing about the calls that began after it.
 //!
 //! **Place.** A place is ejected if an event of its streak was handled elsewhere without failing there, and the place
-//! fails again after that. If retries are too slow to show that, it is enough that the streak keeps growing while no
-//! other place fails. An ejected place is on trial after a wait, which doubles each time that it fails one.
+//! fails again after that. If retries are too slow to show that, it is enough that the streak keeps growing while only
+//! other places succeed. An ejected place is on trial after a wait, which doubles each time that it fails one. Nodes that
+//! share a worker tell each other of its failures, so that a retry on another node is also one at another worker.
 //!
 //! **Lost programs.** All events in flight fail with their program. Such a failure is the last attempt only if no other
 //! suspect was in flight, so an event that was lost before runs alone when its attempts are about to end.
@@ -30,7 +31,7 @@ use crate::{
     id::{Generation, NodeId, Position, ProcessorId},
     letter::{SequenceKey, WaitsFor},
     processor::Processor,
-    skips::Passed,
+    skips::{Passed, SkippedBy},
     state::{Fate, Routed, State},
     time::Moment,
 };
@@ -47,6 +48,8 @@ const OUTAGE_AFTER: Duration = Duration::from_secs(3);
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// A streak that grows for so long, to so many sequences, ejects its place if no other place fails.
 const LONE_STREAK: (Duration, usize) = (Duration::from_secs(10), 3);
+/// For how long the other nodes are told that an event which failed at a worker was handled elsewhere.
+const ACQUITTAL_TIME: Duration = Duration::from_secs(30);
 /// The failures of an event at one worker, after which it goes to another one; and the attempt from which a lost event
 /// runs alone.
 const OWN_ATTEMPTS: u32 = 3;
@@ -57,6 +60,9 @@ const NOT_FOUND_ATTEMPTS_MAX: u32 = 10;
 /// How much the wait grows from one probe of an endpoint to the next, and the longest wait.
 const PROBE_WAIT_STEP: Duration = Duration::from_secs(1);
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Has the streaks of the workers that are gone, until the node's next success. A worker may exit at every call.
+const GONE: PlaceId = PlaceId(u64::MAX);
 
 /// An event that has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,6 +108,8 @@ pub enum Ejection {
 struct Entry {
     event: Routed,
     since: Moment,
+    /// When the call began that has failed first.
+    began: Moment,
     /// The node's successes before its first failure.
     successes: u64,
     /// How often it has failed here; at least [`OWN_ATTEMPTS`] if the handler could not be called.
@@ -109,6 +117,8 @@ struct Entry {
     has_failed_elsewhere: bool,
     is_dead: bool,
     was_revived: bool,
+    /// Whether `on_error: skip` has skipped it.
+    is_skipped: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -117,8 +127,10 @@ struct Place {
     success: Option<(u64, Moment)>,
     /// By the hashes of the sequences.
     streak: BTreeMap<u64, Entry>,
-    /// How many events of the streak were handled elsewhere, and when the first one was.
-    acquitted: Option<(usize, Moment)>,
+    /// Up to two sequences of the streak whose events were handled elsewhere, and when the first one was.
+    acquitted: Option<([u64; 2], Moment)>,
+    /// Since when another node says that of this worker.
+    heard: Option<Moment>,
     /// When the latest call began that has failed at an event which no other place has failed at.
     failed: Moment,
     ejection: Option<Ejection>,
@@ -136,9 +148,15 @@ pub struct Evidence {
     successes: u64,
     /// The sequences in the streaks of other nodes.
     elsewhere: usize,
+    /// The workers that fail for other nodes, each with whether one of its events was then handled elsewhere.
+    failing_elsewhere: BTreeMap<PlaceId, bool>,
     /// Since when events are in doubt, and the successes before.
     doubt: Option<(Moment, u64)>,
     has_doubted: bool,
+    /// Whether another node has successes; `None` if none has said so during the present doubt.
+    succeeds_elsewhere: Option<bool>,
+    /// The events of streaks that were ended by calls which began before theirs, with when theirs began.
+    unrefuted: BTreeMap<Position, Moment>,
     /// When the recovery from the last outage ends.
     recovered: Moment,
     /// When each event was first in flight while a program was lost.
@@ -155,6 +173,11 @@ impl Evidence {
         if self.sees_outage(now) == Some(true) {
             self.recovered = now.after(RECOVERY_TIME);
         }
+        let later = self.entries().filter(|entry| entry.began > call.began).map(|it| (it.event.position, it.began));
+        let later: Vec<_> = later.collect();
+        self.unrefuted.retain(|_, began| *began > call.began);
+        later.into_iter().for_each(|(position, began)| remember(&mut self.unrefuted, position, began));
+        self.places.remove(&GONE);
         self.successes += 1;
         let place = self.places.entry(id).or_default();
         let began = place.success.map_or(call.began, |(_, before)| before.max(call.began));
@@ -177,32 +200,38 @@ impl Evidence {
             self.last_loss = Some(now);
         }
         let (hash, position) = (failed.sequence.hash(), failed.position);
-        let mut has_failed_elsewhere = false;
+        let (unrefuted, mut has_failed_elsewhere) = (self.unrefuted.remove(&position), false);
         for (_, other) in self.places.iter_mut().filter(|(other, _)| **other != id) {
             if let Some(entry) = other.streak.get_mut(&hash).filter(|entry| entry.event.position == position) {
                 (entry.has_failed_elsewhere, has_failed_elsewhere) = (true, true);
+                entry.successes = if unrefuted.is_some() { self.successes } else { entry.successes };
             }
         }
         let place = self.places.entry(id).or_default();
         // After a restart, retries are all that a node knows of an outage.
-        let is_new = failed.attempt == 1 || (self.successes == 0 && !self.has_doubted && !failed.is_borrowed);
+        let is_new = failed.attempt == 1
+            || unrefuted.is_some()
+            || (self.successes == 0 && !self.has_doubted && !failed.is_borrowed);
         let is_known = place.streak.get(&hash).is_some_and(|entry| entry.event.position == position);
         if is_new && !is_known && !has_failed_elsewhere && place.streak.len() < STREAK_MAX {
             let (component, sequence) = (failed.sequence.component, Some(failed.sequence.clone()));
             let entry = Entry {
                 event: Routed { position, component, sequence, is_selected: true },
                 since: now,
+                began: unrefuted.unwrap_or(call.began),
                 successes: self.successes,
                 failures: 0,
                 has_failed_elsewhere: false,
                 is_dead: false,
                 was_revived: false,
+                is_skipped: false,
             };
             place.streak.insert(hash, entry);
         }
         let mut is_own = failed.attempt == 1;
         if let Some(entry) = place.streak.get_mut(&hash) {
             entry.failures = entry.failures.saturating_add(if is_uncalled { OWN_ATTEMPTS } else { 1 });
+            entry.successes = if unrefuted.is_some() { self.successes } else { entry.successes };
             is_own = !entry.has_failed_elsewhere;
         }
         if is_own {
@@ -210,6 +239,9 @@ impl Evidence {
         }
         if failed.attempt == 1 && matches!(place.ejection, Some(Ejection::OnTrial(_))) {
             place.eject(now);
+        }
+        if unrefuted.is_some() {
+            self.doubt = self.doubt.map(|(since, _)| (since, self.successes));
         }
         self.update_doubt(now);
     }
@@ -260,12 +292,17 @@ impl Evidence {
         if is_final { Verdict::Dead } else { Verdict::Retry }
     }
 
-    /// Returns the worker that should not get an event, because the event has failed only there.
+    /// Returns the workers that should not get an event. One that has failed before avoids all that are failing, after
+    /// its first attempts at one of them.
     #[must_use]
-    pub fn avoided(&self, hash: u64, position: Position) -> Option<PlaceId> {
-        let is_stuck =
-            |it: &Entry| it.event.position == position && it.failures >= OWN_ATTEMPTS && !it.has_failed_elsewhere;
-        self.places.iter().find(|(_, place)| place.streak.get(&hash).is_some_and(is_stuck)).map(|(id, _)| *id)
+    pub fn avoided(&self, hash: u64, position: Position, is_retry: bool) -> Vec<PlaceId> {
+        let mut entries = self.places.values().filter_map(|place| place.streak.get(&hash));
+        let entry = entries.find(|it| it.event.position == position);
+        if !entry.map_or(is_retry, |it| it.failures >= OWN_ATTEMPTS || it.has_failed_elsewhere) {
+            return Vec::new();
+        }
+        let here = self.places.iter().filter(|(_, place)| !place.streak.is_empty()).map(|(id, _)| id);
+        here.chain(self.failing_elsewhere.keys()).copied().collect()
     }
 
     /// Returns whether an event has to be the only suspect in flight at this one of so many `attempts`.
@@ -298,13 +335,21 @@ impl Evidence {
         for id in &ejected {
             self.places.entry(*id).or_default();
         }
+        self.hear(now, others().flat_map(|(_, trouble)| &trouble.failing_workers));
         self.places.values_mut().for_each(|place| place.compare(now, state, processor, me));
         let failing = self.streaks().count() + self.elsewhere;
+        let succeeds_elsewhere = others().any(|(_, trouble)| trouble.succeeds);
         for (id, place) in &mut self.places {
-            let is_lone = place.ejection.is_none() && place.streak.len() == failing;
-            place.decide(now, has_other(*id), is_lone, ejected.contains(id));
+            let others_succeed = succeeds_elsewhere || place.streak.values().any(|it| it.successes < self.successes);
+            let is_lone = place.ejection.is_none() && place.streak.len() == failing && others_succeed;
+            place.decide(now, *id != GONE && has_other(*id), is_lone, ejected.contains(id));
         }
         self.update_doubt(now);
+        if succeeds_elsewhere && self.succeeds_elsewhere.is_none() && self.has_doubted_without_success(now) {
+            self.recovered = now.after(RECOVERY_TIME);
+        }
+        let was_said = self.doubt.is_some() && (succeeds_elsewhere || self.succeeds_elsewhere.is_some());
+        self.succeeds_elsewhere = was_said.then_some(succeeds_elsewhere);
         let doubted: Vec<PlaceId> = self.places.keys().copied().filter(|id| self.doubts(*id)).collect();
         let places = self.places.iter_mut().filter(|(id, _)| doubted.contains(id));
         let dead = places.flat_map(|(_, place)| place.streak.values_mut()).filter(|it| it.is_dead && !it.was_revived);
@@ -317,9 +362,15 @@ impl Evidence {
         entries.for_each(|entry| entry.was_revived = true);
     }
 
-    /// Forgets the workers that are not connected any more.
+    /// Forgets the workers that are not connected any more, except for their failures since the node's last success.
     pub fn retain_workers(&mut self, is_connected: impl Fn(PlaceId) -> bool) {
-        self.places.retain(|id, _| *id == PlaceId::NODE || is_connected(*id));
+        let gone = self.places.extract_if(.., |id, _| *id != PlaceId::NODE && !is_connected(*id));
+        let entries = gone.filter(|(_, place)| place.ejection.is_none()).flat_map(|(_, place)| place.streak);
+        let streak: BTreeMap<_, _> = entries.filter(|(_, entry)| entry.successes == self.successes).collect();
+        if !streak.is_empty() {
+            let streak = streak.into_iter().take(STREAK_MAX).collect();
+            self.places.insert(GONE, Place { streak, ..Place::default() });
+        }
     }
 
     /// Returns what the other nodes have to know.
@@ -327,8 +378,16 @@ impl Evidence {
     pub fn trouble(&self, now: Moment) -> Trouble {
         let failing = self.entries().filter(|entry| now.since(entry.since) >= ANNOUNCE_AFTER).count();
         let ejected = || self.ejections().filter(|(_, it)| matches!(it, Ejection::Until(_))).map(|(id, _)| id);
+        let has_succeeded = |since| self.places.values().filter_map(|it| it.success).any(|(_, began)| began >= since);
+        let failing_workers = self.places.iter().filter_map(|(id, place)| {
+            let has_acquittal = place.has_recent_acquittal(now);
+            let fails = has_acquittal || place.streak.values().any(|entry| now.since(entry.since) >= ANNOUNCE_AFTER);
+            Some((id.instance().filter(|_| fails)?, has_acquittal))
+        });
         Trouble {
+            failing_workers: failing_workers.take(ANNOUNCED_MAX).collect(),
             failing: failing.min(FAILURES_MIN) as u8,
+            succeeds: failing == 0 && self.doubt.is_some_and(|(since, _)| has_succeeded(since)),
             is_ejected: ejected().any(|id| id == PlaceId::NODE),
             ejected_workers: ejected().filter_map(PlaceId::instance).take(ANNOUNCED_MAX).collect(),
             ..Trouble::default()
@@ -354,15 +413,32 @@ impl Evidence {
     #[must_use]
     pub fn is_unsettled(&self, now: Moment) -> bool {
         let is_recent = |since: Moment| now.since(since) <= 2 * OUTAGE_AFTER;
-        let is_open = |place: &Place| place.streak.values().any(|entry| !entry.is_dead || is_recent(entry.since));
+        let is_open =
+            |place: &Place| place.streak.values().any(|it| !(it.is_dead || it.is_skipped) || is_recent(it.since));
         self.doubt.is_some_and(|(since, _)| is_recent(since))
             || self.places.values().any(|place| place.ejection.is_some() || is_open(place))
+            || self.places.iter().any(|(id, place)| *id != PlaceId::NODE && place.has_recent_acquittal(now))
     }
 
     /// Returns whether a success would change nothing that was concluded.
     #[must_use]
     pub fn is_clear(&self) -> bool {
         self.doubt.is_none() && self.places.values().all(|place| place.streak.is_empty() && place.ejection.is_none())
+    }
+
+    /// Takes what the other nodes say of workers. A success here refutes what was said before.
+    fn hear<'a>(&mut self, now: Moment, workers: impl Iterator<Item = &'a (u32, bool)>) {
+        let before = core::mem::take(&mut self.failing_elsewhere);
+        for (instance, has_acquittal) in workers {
+            let id = PlaceId((*instance).into());
+            *self.failing_elsewhere.entry(id).or_default() |= has_acquittal;
+            if *has_acquittal && before.get(&id) != Some(&true) {
+                self.places.entry(id).or_default().heard = Some(now);
+            }
+        }
+        for (id, place) in &mut self.places {
+            place.heard.take_if(|_| self.failing_elsewhere.get(id) != Some(&true));
+        }
     }
 
     /// Returns the streaks of the places that are not ejected.
@@ -393,11 +469,13 @@ impl Evidence {
 
     /// Returns whether a failure at a place says nothing about its event.
     fn doubts(&self, id: PlaceId) -> bool {
-        let Some(place) = self.places.get(&id) else { return self.doubt.is_some() };
+        let is_refuted = self.succeeds_elsewhere == Some(true) && self.entries().count() < FAILURES_MIN;
+        let doubt = self.doubt.filter(|_| !is_refuted);
+        let Some(place) = self.places.get(&id) else { return doubt.is_some() };
         let has_succeeded_since = |successes| place.success.is_some_and(|(last, _)| last > successes);
         place.ejection.is_some()
             || place.streak.len() >= FAILURES_MIN
-            || self.doubt.is_some_and(|(_, successes)| !has_succeeded_since(successes))
+            || doubt.is_some_and(|(_, successes)| !has_succeeded_since(successes))
     }
 }
 
@@ -417,9 +495,13 @@ impl Place {
                     let mut bars = processor.share_of(*hash).into_iter().flat_map(|(_, share)| &share.claim.bars);
                     entry.has_failed_elsewhere |= bars.any(|bar| bar.node != me);
                 }
+                Fate::Passed(passed) if entry.is_skipped || passed == Passed::Skipped(SkippedBy::Policy) => {
+                    entry.is_skipped = true;
+                }
                 Fate::Passed(passed) => {
                     if passed == Passed::Handled && !entry.has_failed_elsewhere {
-                        acquitted.get_or_insert((0, now)).0 += 1;
+                        let ([first, second], _) = acquitted.get_or_insert(([*hash; 2], now));
+                        *second = if first == hash { *second } else { *hash };
                     }
                     return false;
                 }
@@ -429,7 +511,7 @@ impl Place {
         });
     }
 
-    /// Ejects or readmits the place. `is_lone` if no other place has a streak.
+    /// Ejects or readmits the place. `is_lone` if no other place has a streak, and one succeeds.
     fn decide(&mut self, now: Moment, has_other: bool, is_lone: bool, is_ejected_elsewhere: bool) {
         match self.ejection {
             Some(Ejection::Until(until)) if now < until => {}
@@ -439,15 +521,22 @@ impl Place {
                 self.ejection = Some(Ejection::OnTrial(now.after(TRIAL_TIME)));
             }
             Some(Ejection::OnTrial(until)) if now < until => {}
-            Some(Ejection::OnTrial(_)) => (self.ejection, self.acquitted) = (None, None),
+            Some(Ejection::OnTrial(_)) => (self.ejection, self.acquitted, self.heard) = (None, None, None),
             None if has_other && self.is_at_fault(is_lone) => self.eject(now),
             None => {}
         }
     }
 
+    fn has_recent_acquittal(&self, now: Moment) -> bool {
+        self.acquitted.is_some_and(|(_, since)| now.since(since) < ACQUITTAL_TIME)
+    }
+
     fn is_at_fault(&self, is_lone: bool) -> bool {
-        if let Some((count, since)) = self.acquitted {
-            return count + self.streak.len() > 1 && self.failed >= since;
+        if self.heard.is_some_and(|since| self.failed >= since && !self.streak.is_empty()) {
+            return true;
+        }
+        if let Some(([first, second], since)) = self.acquitted {
+            return self.streak.keys().chain([&second]).any(|other| *other != first) && self.failed >= since;
         }
         let times = || self.streak.values().map(|entry| entry.since);
         let span = times().max().unwrap_or_default().since(times().min().unwrap_or_default());

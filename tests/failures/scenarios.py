@@ -268,9 +268,6 @@ def outage(cell, is_explicit=False, **shape):
         cell.cluster.receiver.kill()
     else:
         cell.set({"*": ["unavailable" if is_explicit else plain_error(cell), 0]})
-    if shape.get("on_error") == "skip":
-        # A skip is final, so the evidence has to arrive before any event has used up its attempts.
-        cell.append(*KEYS)
     with cell.load():
         cell.observe(12)
     if is_explicit:
@@ -280,6 +277,35 @@ def outage(cell, is_explicit=False, **shape):
     cell.repair()
     if is_unreachable:
         cell.cluster.receiver.start()
+    skipped = []
+    if shape.get("on_error") == "skip":
+        # A skip is final, and the first four failures are no outage yet.
+        cell.wait_caught_up()
+        skipped = [at for at in sorted(cell.events)[len(KEYS) :][:4] if not cell.journal.lines(position=at, what="end")]
+    cell.check_recovery(skipped)
+
+
+def crashing_workers(cell):
+    """Every call ends its worker."""
+    cell.start(retry=FEW_ATTEMPTS)
+    cell.may_crash, cell.may_die = cell.cluster.workers, KEYS
+    cell.set({"*": ["crash", 0]})
+    with cell.load():
+        cell.expect(["outage"], "outage", within=EJECTED_WITHIN)
+        cell.observe(10)
+    cell.repair()
+    cell.check_recovery()
+
+
+def outage_with_slow_retries(cell):
+    """Only one place has a segment, and no retry shows that the others would fail too."""
+    cell.start(segments=1, retry={"first": "20000ms", "max": "20000ms", "attempts": 10})
+    cell.forbidden = ["place-failing"]
+    cell.set({"*": [plain_error(cell), 0]})
+    with cell.load(KEYS[:16]):
+        cell.expect(["outage"], "outage")
+        cell.observe(10)
+    cell.repair()
     cell.check_recovery()
 
 

@@ -56,6 +56,8 @@ EXTRAS = {
     "trials": row(["embedded", "python"], scenarios.trials),
     "last_place": row(["python"], scenarios.outage, workers=1),
     "outage_skip": row(["embedded", "python"], scenarios.outage, on_error="skip"),
+    "outage_crash": row(["rust"], scenarios.crashing_workers),
+    "outage_slow_retries": row(["embedded"], scenarios.outage_with_slow_retries),
 }
 
 CELLS = [

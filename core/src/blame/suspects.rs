@@ -72,8 +72,10 @@ pub enum Precaution {
     None,
     /// With a note on the disk.
     Noted,
-    /// With a note, and while no other noted call runs.
+    /// With a note, and while no other noted call runs, except for slow ones.
     Alone,
+    /// The same without that exception, because the next crash decides.
+    StrictlyAlone,
     /// Not at all: the event has ended the process this many times.
     Refused(usize),
     /// Not at all: an operator has skipped the event.
@@ -172,6 +174,7 @@ impl Suspects {
             count if count >= CRASHES_MAX && crashes().any(|(_, is_alone)| *is_alone) => {
                 Some(Precaution::Refused(count))
             }
+            count if count + 1 >= CRASHES_MAX => Some(Precaution::StrictlyAlone),
             _ => Some(Precaution::Alone),
         }
     }

@@ -129,7 +129,8 @@ impl OwnedSegment {
             epoch: segment_view.epoch,
             token: segment_view.token.clone(),
             handled,
-            phase: Phase::Owned,
+            // A claim that was renewed during a move gets no further calls, each of which could renew it again.
+            phase: if segment_view.motion == Motion::Stay { Phase::Owned } else { Phase::Drained },
             from,
             is_read: false,
             worker: None,

@@ -105,6 +105,33 @@ fn p6_the_last_failures_of_many_workers_are_no_outage_if_another_worker_has_succ
 }
 
 #[test]
+fn the_success_of_a_call_that_began_before_an_outage_does_not_hide_it() {
+    let mut calls = Calls::default();
+    let slow = calls.call();
+    (0..5).for_each(|position| _ = calls.fail(position, 1, Sign::Error));
+    calls.evidence.succeeded(calls.now, &slow);
+    (0..5).for_each(|position| _ = calls.fail(position, 2, Sign::Error));
+    assert_eq!(calls.fail(0, 3, Sign::Error), Doubted);
+    calls.succeed();
+    assert_eq!([0, 1, 2, 3, 4].map(|at| calls.fail(at, 4, Sign::Error)), [Retry; 5]);
+}
+
+#[test]
+fn workers_that_exit_at_every_call_are_an_outage() {
+    let mut calls = Calls::default();
+    calls.succeed();
+    let verdicts = [1, 2, 3, 4, 5].map(|worker| {
+        let call = Attempted { place: Some(PlaceId(worker)), ..calls.call() };
+        calls.evidence.retain_workers(|_| false);
+        calls.fail_in(&call, worker, 1)
+    });
+    assert_eq!(verdicts, [Retry, Retry, Retry, Retry, Doubted]);
+    calls.succeed();
+    calls.evidence.retain_workers(|_| false);
+    assert!(calls.evidence.is_clear());
+}
+
+#[test]
 fn a_lost_event_is_blamed_only_if_it_ran_alone() {
     let mut calls = Calls::default();
     calls.succeed();
@@ -160,6 +187,7 @@ fn no_event_dies_while_an_endpoint_is_down_and_probes_are_rare() {
             assert_eq!([calls.fail(0, 2, sign), calls.fail(position, 1, sign)], [Wait, Doubted]);
         }
         calls.succeed();
+        calls.now = calls.now.after(RECOVERY_TIME);
         assert_eq!(calls.fail(200, 1, sign), Retry);
     }
 }

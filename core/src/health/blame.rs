@@ -66,7 +66,10 @@ impl Conclusion {
                 let state = match is_on_trial {
                     true => "It has its segments back for a trial, and keeps them if a call succeeds.".into(),
                     false => {
-                        format!("Its segments have moved, and it gets a trial at least every {}.", span(TRIAL_WAIT_MAX))
+                        format!(
+                            "Its segments have moved. It returns with a trial within {}, or at once after a restart.",
+                            span(TRIAL_WAIT_MAX)
+                        )
                     }
                 };
                 let message = format!("Every call fails on {place}, but not elsewhere. Fix the cause there. {state}");
@@ -77,8 +80,8 @@ impl Conclusion {
                 let skips = if *is_batch { "" } else { " Only if the event itself is at fault, skip it for good." };
                 let message = format!(
                     "The handler on node {node} has not returned for {} from {what} at position {position} (segment \
-                     {segment}). The command cancels the call, which is then repeated. To end such calls \
-                     automatically, give the processor a deadline.{skips}",
+                     {segment}). Release the segment to cancel the call and repeat it. To end such calls \
+                     automatically, use `evener processor edit {name} --deadline 30s`.{skips}",
                     span(*time)
                 );
                 let remedy = format!("evener processor release {name} --segment {segment}");
@@ -87,12 +90,15 @@ impl Conclusion {
             }
             Self::Crashes { segment, position, count } => {
                 let what = format!(
-                    "A node's process has ended {} while it handled the event at position {position}, so no handler \
-                     gets that event.",
+                    "A node's process has ended at least {} while it handled the event at position {position}, so no \
+                     handler gets that event.",
                     some(*count, "time")
                 );
                 let Some(segment) = segment else {
-                    let message = format!("{what} Fix the handler, then retry its sequence; or skip the event.");
+                    let message = format!(
+                        "{what} Fix the handler before you retry its sequence, or nodes will end again. To give the \
+                         event up, use `evener dead-letter skip {name} --sequence KEY`."
+                    );
                     return finding(Code::EventCrashes, message, format!("evener dead-letter list {name}"));
                 };
                 let message = format!(

@@ -238,6 +238,12 @@ impl ProcessorFacts {
         if !agrees && let Some((_, message, remedy)) = warnings.into_iter().next() {
             explained.add_finding(&message, remedy);
         }
+        let place = self.conclusions.iter().find(|(it, _)| matches!(it, Conclusion::Place { .. }));
+        if let Some((place, _)) = place.filter(|_| explained.remedy.is_none() && thresholds.reports(Code::PlaceFailing))
+        {
+            let Finding { message, remedy, .. } = place.finding(&self.name, None);
+            explained.add_finding(&message, remedy);
+        }
         explained
     }
 
@@ -290,6 +296,11 @@ impl ProcessorFacts {
     /// Returns the code, message and remedy of each finding that blocks no segment, in the order of the verdict.
     fn warnings(&self, thresholds: &Thresholds) -> Vec<(Code, String, String)> {
         let dead = (self.dead > 0).then(|| {
+            if self.conclusions.iter().any(|(it, _)| matches!(it, Conclusion::Crashes { segment: None, .. })) {
+                let advice = "One has an event that ends its node, so fix the handler before you retry.";
+                let message = format!("{} will not be tried again. {advice}", some(self.dead, "dead sequence"));
+                return (Code::DeadSequences, message, format!("evener dead-letter list {}", quoted(&self.name)));
+            }
             // Only findings with equal messages are folded, so this one does not name the processor.
             let advice = "Run `evener dead-letter why` with the processor's name, fix the causes, then retry.";
             (

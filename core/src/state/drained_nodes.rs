@@ -6,7 +6,6 @@ use crate::{
     claim::Motion,
     command::Outcome,
     id::{LogIndex, NodeId},
-    processor::Processor,
     reason::{Invalid, NotFound},
     session::Session,
 };
@@ -31,15 +30,15 @@ impl State {
 
     /// Drains a member, or undrains it.
     pub(super) fn set_drained(&mut self, index: LogIndex, node: NodeId, is_drained: bool) -> Outcome {
-        let Some(member) = self.members.get(&node) else { return not_found(NotFound::Member(node)) };
-        if self.drained.contains(&node) == is_drained {
+        if !self.members.contains_key(&node) {
+            return not_found(NotFound::Member(node));
+        } else if self.drained.contains(&node) == is_drained {
             return Outcome::Changed(0);
         }
         if !is_drained {
             self.drained.remove(&node);
-        } else if let Some(stopped) = self.processors.values().find(|processor| self.depends_on(processor, node)) {
-            let (member, processor) = (member.name.clone(), stopped.definition.name.clone());
-            return invalid(Invalid::LastNode { member, processor });
+        } else if let Some(refusal) = self.refuse_as_last(node) {
+            return refusal;
         } else {
             self.drained.insert(node);
         }
@@ -50,9 +49,12 @@ impl State {
         Outcome::Changed(1)
     }
 
-    /// Returns whether a processor runs, and would stop without this node.
-    fn depends_on(&self, processor: &Processor, node: NodeId) -> bool {
-        !processor.paused && self.sessions.keys().filter(|it| self.can_run(**it, processor)).eq([&node])
+    /// Returns the refusal to do without a node, if a processor runs and would stop without it.
+    pub(super) fn refuse_as_last(&self, node: NodeId) -> Option<Outcome> {
+        let is_last = |processor| self.sessions.keys().filter(|it| self.can_run(**it, processor)).eq([&node]);
+        let stopped = self.processors.values().find(|processor| !processor.paused && is_last(processor))?;
+        let (member, processor) = (self.members.get(&node)?.name.clone(), stopped.definition.name.clone());
+        Some(invalid(Invalid::LastNode { member, processor }))
     }
 
     /// Cancels the moves to drained nodes, and asks those nodes to release the segments that are not moving yet. The

@@ -129,6 +129,13 @@ impl State {
     /// Asks a member to leave. An active one is given no more work, and ends when it has handed over.
     pub(super) fn leave(&mut self, index: LogIndex, node: NodeId) -> Outcome {
         let others_stay = self.members.values().any(|other| other.node != node && !other.leaving);
+        // An operator easily forgets that the other nodes are drained.
+        if others_stay
+            && !self.drained.is_empty()
+            && let Some(refusal) = self.refuse_as_last(node)
+        {
+            return refusal;
+        }
         let Some(member) = self.members.get_mut(&node) else { return not_found(NotFound::Member(node)) };
         if !others_stay {
             return invalid(Invalid::LastMember(member.name.clone()));

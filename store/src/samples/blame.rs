@@ -1,16 +1,19 @@
 //! What feature level 22 adds to commands and to the state.
 
 use evener_core::{
-    blame::{Call, Crash, Hung, Trouble},
-    command::{Announcement, Change, Command, Entry, Operate, Outcome, RefusalReason, WorkerChange},
-    event::Event,
-    id::{ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    blame::{Call, Crash, Hung, Trouble, Troubles},
+    command::{Announcement, Change, Command, Operate, Outcome, RefusalReason, WorkerChange},
+    id::{Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     reason::Invalid,
     segment::Segment,
     state::{ChangeKind, Goal, Operation, State, Subject},
     time::Timestamp,
 };
 use uuid::Uuid;
+
+use crate::codec;
+
+const CALL: Call = Call { part: Segment::ROOT, first: Position(4), last: Position(5_000) };
 
 pub(crate) fn commands() -> Vec<Command> {
     let drain = |is_drained| {
@@ -20,31 +23,28 @@ pub(crate) fn commands() -> Vec<Command> {
     let announced = Announcement { workers: 3, stand_ins: 1, overdue: vec![5] };
     let instances =
         WorkerChange::AnnounceInstances(NodeId(1), SessionId(2), ProcessorId(3), announced, vec![0, 5, 600]);
-    let of_workers = [instances, trouble(NodeId(1), SessionId(2), ProcessorId(3)), crash(NodeId(1), ProcessorId(3))];
+    let crash = Crash { session: SessionId(6), calls: vec![CALL], is_alone: true };
+    let troubled = WorkerChange::Trouble(NodeId(1), SessionId(2), ProcessorId(3), trouble());
+    let of_workers = [instances, troubled, WorkerChange::Crash(NodeId(1), ProcessorId(3), crash)];
     let others = [Command::RaiseLevel(FeatureLevel::BLAME), drain(true), drain(false)];
     others.into_iter().chain(of_workers.map(Command::Workers)).collect()
 }
 
-fn trouble(node: NodeId, session: SessionId, processor: ProcessorId) -> WorkerChange {
+fn trouble() -> Trouble {
     let (segment, epoch, position) = (SegmentId(4), Epoch(5), Position(6));
-    let hung = vec![Hung { segment, epoch, position, is_batch: true, is_lent: false, is_overdue: false }];
-    let trouble = Trouble { failing: 7, is_ejected: true, ejected_workers: vec![8, 900], hung, wants_turn: true };
-    WorkerChange::Trouble(node, session, processor, trouble)
-}
-
-fn crash(node: NodeId, processor: ProcessorId) -> WorkerChange {
-    let calls = vec![Call { part: Segment::ROOT, first: Position(4), last: Position(5_000) }];
-    WorkerChange::Crash(node, processor, Crash { session: SessionId(6), calls, is_alone: true })
+    let hung = vec![Hung { segment, epoch, position, is_batch: true, is_lent: true, is_overdue: true }];
+    let (ejected_workers, failing_workers) = (vec![8, 900], vec![(10, true)]);
+    Trouble { failing: 7, succeeds: true, is_ejected: true, ejected_workers, failing_workers, hung, wants_turn: true }
 }
 
 pub(crate) fn add_to(state: &mut State) {
-    let (session, processor) = (state.sessions.values().next(), state.processors.keys().next());
-    let (session, processor) = session.cloned().zip(processor.copied()).expect("the state has sessions and processors");
-    let changes = [trouble(session.node, session.session, processor), crash(session.node, processor)];
-    let commands = changes.map(Command::Workers).into();
-    let mut troubled = state.clone();
-    troubled.apply(LogIndex(9), &Entry::<Event> { proposed: Timestamp(1), context: ContextId::DEFAULT, commands });
-    state.troubles = troubled.troubles;
+    // The fields of suspects are private: a generation, a watch, the crashed calls, their sessions, and skipped events.
+    let watch = Some((Position(1), LogIndex(2), Timestamp(3), true));
+    let fields = (Generation(4), watch, vec![(CALL, true)], vec![(NodeId(5), SessionId(6))], vec![CALL]);
+    let suspects = codec::decode_image(&codec::encode_image(&fields)).expect("these are the fields of suspects");
+    let troubles =
+        Troubles { nodes: [(NodeId(1), trouble())].into(), turns: vec![NodeId(1)], suspects, loans_from: Epoch(7) };
+    state.troubles.insert(ProcessorId(3), troubles);
     state.drained.insert(NodeId(2));
     state.instances.insert(NodeId(1), [(ProcessorId(3), vec![0, 5, 600])].into());
     let refused = RefusalReason::Invalid(Invalid::LastNode { member: "m".into(), processor: "p".into() });

@@ -23,18 +23,20 @@ struct Owner {
     log: Log,
     evidence: Evidence,
     now: Moment,
+    place: PlaceId,
 }
 
 impl Owner {
     fn new() -> Self {
-        let mut owner = Self { log: set_up(OnError::SetAside, 12), evidence: Evidence::default(), now: Moment(0) };
+        let (log, place) = (set_up(OnError::SetAside, 12), PlaceId::NODE);
+        let mut owner = Self { log, evidence: Evidence::default(), now: Moment(0), place };
         owner.succeed();
         owner
     }
 
     fn call(&mut self) -> Attempted {
         self.wait(Duration::from_millis(500));
-        Attempted { place: Some(PlaceId::NODE), began: self.now, ..Attempted::default() }
+        Attempted { place: Some(self.place), began: self.now, ..Attempted::default() }
     }
 
     fn succeed(&mut self) {
@@ -132,6 +134,32 @@ fn the_waits_between_trials_double_and_a_success_ends_them() {
 }
 
 #[test]
+fn a_node_announces_a_failing_worker_and_that_its_event_was_handled_elsewhere() {
+    let mut owner = Owner { place: PlaceId(7), ..Owner::new() };
+    let announced = |owner: &mut Owner, seconds| {
+        owner.wait(Duration::from_secs(seconds));
+        owner.evidence.trouble(owner.now).failing_workers
+    };
+    owner.fail(0, 3);
+    assert_eq!(announced(&mut owner, 1), [(7, false)]);
+    owner.try_elsewhere(0, true);
+    assert_eq!([announced(&mut owner, 1), announced(&mut owner, 30)], [vec![(7, true)], vec![]]);
+}
+
+#[test]
+fn p7_a_worker_that_fails_for_another_node_gets_no_retries_and_is_ejected_when_it_fails_here_too() {
+    for (has_acquittal, succeeds, is_ejected) in [(true, false, true), (true, true, false), (false, false, false)] {
+        let mut owner = Owner { place: PlaceId(7), ..Owner::new() };
+        announce(&mut owner.log, 2, Trouble { failing_workers: vec![(7, has_acquittal)], ..Trouble::default() });
+        assert_eq!(owner.ejection(), None);
+        assert_eq!([true, false].map(|it| owner.evidence.avoided(1, Position(5), it)), [vec![PlaceId(7)], vec![]]);
+        succeeds.then(|| owner.succeed());
+        owner.fail(0, 1);
+        assert_eq!(owner.ejection().is_some(), is_ejected);
+    }
+}
+
+#[test]
 fn p6_events_that_fail_elsewhere_too_eject_no_place() {
     let mut owner = Owner::new();
     for nth in 0..8 {
@@ -143,10 +171,11 @@ fn p6_events_that_fail_elsewhere_too_eject_no_place() {
 }
 
 #[test]
-fn with_slow_retries_a_place_is_ejected_if_no_other_fails() {
-    for (elsewhere, is_ejected) in [(0, true), (1, false)] {
+fn with_slow_retries_a_place_is_ejected_if_another_succeeds_and_none_fails() {
+    for (elsewhere, succeeds, is_ejected) in [(0, true, true), (1, true, false), (0, false, false)] {
         let mut owner = Owner::new();
         announce(&mut owner.log, 2, Trouble { failing: elsewhere, ..Trouble::default() });
+        announce(&mut owner.log, 3, Trouble { succeeds, ..Trouble::default() });
         for nth in 0..3 {
             assert_eq!(owner.ejection(), None);
             owner.wait(Duration::from_secs(5));
@@ -154,6 +183,19 @@ fn with_slow_retries_a_place_is_ejected_if_no_other_fails() {
         }
         assert_eq!(owner.ejection().is_some(), is_ejected);
     }
+}
+
+#[test]
+fn p6_a_success_on_one_node_ends_the_doubt_of_the_others() {
+    let mut owner = Owner::new();
+    announce(&mut owner.log, 2, Trouble { failing: 5, ..Trouble::default() });
+    owner.wait(Duration::from_secs(1));
+    assert!(!owner.evidence.trouble(owner.now).succeeds, "its success is older");
+    assert_eq!(owner.fail(0, 1), Verdict::Doubted);
+    announce(&mut owner.log, 3, Trouble { succeeds: true, ..Trouble::default() });
+    assert_eq!(owner.fail(1, 1), Verdict::Retry);
+    owner.succeed();
+    assert!(owner.evidence.trouble(owner.now).succeeds);
 }
 
 #[test]
@@ -217,16 +259,16 @@ fn an_event_is_refused_after_three_noted_crashes_and_its_neighbours_are_not() {
     );
     crash(&mut log, 1, false);
     crash(&mut log, 1, false);
-    assert_eq!(precaution(&log, 0), Precaution::Alone, "it has never run alone");
+    assert_eq!(precaution(&log, 0), Precaution::StrictlyAlone, "it has never run alone");
     crash(&mut log, 0, true);
-    assert_eq!([0, 1].map(|nth| precaution(&log, nth)), [Precaution::Refused(4), Precaution::Alone]);
+    assert_eq!([0, 1].map(|nth| precaution(&log, nth)), [Precaution::Refused(4), Precaution::StrictlyAlone]);
 
     let letter = set_aside(&log, "s0", 0, 1);
     send(&mut log, 1, vec![letter], vec![]);
     let refused = |log: &Log| log.state.troubles[&log.processor().id].suspects.refused(log.processor());
     assert_eq!(refused(&log), [(Position(0), 4)].into());
     log.change(Change::Letters("p".into(), Selection::All, LetterChange::Retry));
-    assert_eq!((precaution(&log, 0), refused(&log).len()), (Precaution::Alone, 0));
+    assert_eq!((precaution(&log, 0), refused(&log).len()), (Precaution::StrictlyAlone, 0));
     log.reset(ResetTo::Beginning, None);
     assert_eq!(precaution(&log, 0), Precaution::None);
 }

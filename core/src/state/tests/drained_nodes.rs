@@ -82,7 +82,9 @@ fn the_last_node_of_a_processor_is_drained_only_while_that_is_paused() {
     let mut log = shared();
     drain(&mut log, 1, true);
     drain(&mut log, 2, true);
-    assert_eq!(drain(&mut log, 3, true), invalid(Invalid::LastNode { member: "n3".into(), processor: "p".into() }));
+    let refused = invalid(Invalid::LastNode { member: "n3".into(), processor: "p".into() });
+    assert_eq!(drain(&mut log, 3, true), refused);
+    assert_eq!(log.change(Change::Leave(NodeId(3))), refused);
     log.change(Change::Pause("p".into(), true));
     assert_eq!(drain(&mut log, 3, true), Outcome::Changed(1));
     assert_eq!(settle(&mut log), [0, 0, 0]);

@@ -181,7 +181,7 @@ struct Observed {
     /// The node by default, or [`NOWHERE`].
     place: AtomicU64,
     signs: Mutex<BTreeMap<Position, Sign>>,
-    avoided: Option<PlaceId>,
+    avoided: Vec<PlaceId>,
 }
 
 /// The place of events that no worker has taken.
@@ -191,20 +191,20 @@ impl Timing {
     /// Creates the limit from the processor's own deadline.
     #[must_use]
     pub fn new(allowed: Option<Duration>) -> Self {
-        Self::avoiding(allowed, None)
+        Self::avoiding(allowed, Vec::new())
     }
 
-    /// Does the same for events that should go to another worker than this one, if there is one.
+    /// Does the same for events that should go to another worker than these, if there is one.
     #[must_use]
-    pub fn avoiding(allowed: Option<Duration>, avoided: Option<PlaceId>) -> Self {
+    pub fn avoiding(allowed: Option<Duration>, avoided: Vec<PlaceId>) -> Self {
         let observed = Some(Arc::new(Observed { avoided, ..Observed::default() }));
         Self { allowed, deadline: Deadline::default(), observed }
     }
 
     /// Returns the worker that should not get the events.
     #[must_use]
-    pub fn avoided(&self) -> Option<PlaceId> {
-        self.observed.as_ref()?.avoided
+    pub fn avoided(&self) -> &[PlaceId] {
+        self.observed.as_ref().map_or(&[], |observed| &observed.avoided)
     }
 
     /// Notes that the node no longer waits for a handler that may still run.

@@ -20,7 +20,7 @@ use tempfile::NamedTempFile;
 use super::{Server, block_on};
 
 /// The fields whose text may come from an event, a handler, a command line or an operator.
-const PRIVATE: &[&str] = &["exec", "webhook", "webhook_headers", "tags", "sequence", "reason", "last_error"];
+const PRIVATE: &[&str] = &["exec", "webhook", "webhook_headers", "tags", "sequence", "reason", "last_error", "detail"];
 
 /// Write one archive for a bug report, without payloads or secrets
 ///
@@ -111,4 +111,18 @@ fn write(file: &Path, parts: &[Part], time: u64) -> io::Result<()> {
         archive.append_data(&mut header, format!("evener-bundle/{name}.json"), text.as_bytes())?;
     }
     archive.into_inner()?.finish()?.persist_noclobber(file).map(drop).map_err(|error| error.error)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_detail_of_a_finding_is_masked() {
+        let mut health = json!({"findings": [{"code": "outage", "detail": "no account 4711"}]});
+        mask("health", &mut health);
+        assert_eq!(health, json!({"findings": [{"code": "outage", "detail": MASK}]}));
+    }
 }

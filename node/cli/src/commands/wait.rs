@@ -345,7 +345,7 @@ fn imbalance(processor: &Processor, nodes: Vec<&str>) -> Option<String> {
     let parts = |node: &str| nodes.iter().filter(|other| **other == node).count().max(1);
     let giving = may_give.iter().map(|node| shares[node].div_ceil(parts(node)));
     let (least, most) = (nodes.iter().map(|node| shares[node] / parts(node)).min()?, giving.max()?);
-    let why = "a node that was behind gets fewer for a while, as the leader's log reports";
+    let why = "a node gets fewer if it was behind (see the leader's log) or if its calls fail (see `evener doctor`)";
     (most > least + 1).then(|| format!("the nodes own {shares:?} segments of {}; {why}", processor.name))
 }
 

@@ -163,8 +163,8 @@ impl Handling {
     ) {
         self.stop = Arc::default();
         let (segment, epoch) = self.settings.claim.unwrap_or_default();
-        // Only an event that has blocked the segment is alone in its run.
-        let repeated = if let [only] = &works[..] { Some((only.hash, only.position)) } else { None };
+        // An event that has blocked the segment is alone in its run.
+        let repeated = if let [only] = &works[..] { Some((only.hash, only.position, attempt > 1)) } else { None };
         let timing = self.begin_call(None, repeated, &host, &admission);
         let deliver = self.delivery(&host, Right::Claim(segment, epoch), self.settings.mask, None, timing.clone());
         let run = Run {
@@ -211,7 +211,8 @@ impl Handling {
         admission: Admission,
     ) -> impl Future<Output = Input<Arc<LogEvent>>> + Send + use<H> {
         let (handlers, processor) = (self.handlers.clone(), self.processor.clone());
-        let timing = self.begin_call(Some(&sequence), Some((sequence.hash(), first.position)), &host, &admission);
+        let repeated = Some((sequence.hash(), first.position, first.attempt > 1));
+        let timing = self.begin_call(Some(&sequence), repeated, &host, &admission);
         let deliver = self.delivery(&host, right, mask, Some(checkpoint), timing.clone());
         let letters = Letters { host, handlers, runner, processor, right, timing, deliver };
         async move {
@@ -222,16 +223,16 @@ impl Handling {
     }
 
     /// Records that a run begins, or a try of a sequence. `repeated` is its first event, if that may have failed
-    /// before.
+    /// before, with whether it is known to have.
     fn begin_call(
         &mut self,
         sequence: Option<&SequenceKey>,
-        repeated: Option<(u64, Position)>,
+        repeated: Option<(u64, Position, bool)>,
         host: &impl Host,
         admission: &Admission,
     ) -> Timing {
-        let avoided = repeated.and_then(|(hash, position)| self.evidence.lock().avoided(hash, position));
-        let timing = Timing::avoiding(host.deadline(), avoided);
+        let avoided = repeated.map(|(hash, position, is_retry)| self.evidence.lock().avoided(hash, position, is_retry));
+        let timing = Timing::avoiding(host.deadline(), avoided.unwrap_or_default());
         let call = Attempted { began: self.now, is_alone: admission.is_alone, ..Attempted::default() };
         self.calls.insert(sequence.cloned(), (timing.clone(), call));
         timing

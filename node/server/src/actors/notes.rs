@@ -15,7 +15,7 @@ use std::{
 
 use bytes::{Buf, BufMut};
 use evener_core::{
-    blame::{Call, Crash, NOTES_MAX},
+    blame::{Call, Crash, NOTES_MAX, Precaution},
     hash::xxh64,
     id::{Position, ProcessorId, SessionId},
     segment::Segment,
@@ -30,6 +30,8 @@ const VERSION: u16 = 1;
 const SLOT_BYTES: usize = 48;
 /// How long a call keeps others from running beside it. One that hangs must not stop them.
 const EXCLUSION_MAX: Duration = Duration::from_secs(10);
+/// The same if one of the two has to be strictly alone.
+const STRICT_EXCLUSION_MAX: Duration = Duration::from_secs(300);
 
 /// See the [module](self). By default there is no disk, and nothing is noted.
 #[derive(Default)]
@@ -39,6 +41,8 @@ pub(super) struct Notes {
     slots: Mutex<Slots>,
     /// Held by each noted call, and exclusively by one that runs alone.
     running: Arc<RwLock<()>>,
+    /// The same for a call that runs strictly alone.
+    strictly: Arc<RwLock<()>>,
 }
 
 #[derive(Default)]
@@ -84,15 +88,20 @@ impl Notes {
     }
 
     /// Waits until a call may begin, and notes it.
-    pub(super) async fn note(self: Arc<Self>, of: (ProcessorId, SessionId), call: Call, is_alone: bool) -> Note {
-        let running = self.running.clone();
-        let held = match is_alone {
-            true => (Some(running.write_owned().await), None),
-            false => (None, Some(running.read_owned().await)),
+    pub(super) async fn note(self: Arc<Self>, of: (ProcessorId, SessionId), call: Call, how: Precaution) -> Note {
+        let hold = |lock: Arc<RwLock<()>>, is_alone| async move {
+            match is_alone {
+                true => (Some(lock.write_owned().await), None),
+                false => (None, Some(lock.read_owned().await)),
+            }
         };
+        let strict = hold(self.strictly.clone(), how == Precaution::StrictlyAlone).await;
+        let usual = hold(self.running.clone(), how != Precaution::Noted).await;
         let _exclusion = AbortOnDropHandle::new(tokio::spawn(async move {
             sleep(EXCLUSION_MAX).await;
-            drop(held);
+            drop(usual);
+            sleep(STRICT_EXCLUSION_MAX.saturating_sub(EXCLUSION_MAX)).await;
+            drop(strict);
         }));
         let slot = self.take_slot();
         slot.into_iter().for_each(|slot| self.write(slot, encode(of, call)));
@@ -173,7 +182,10 @@ mod tests {
     use futures::FutureExt;
     use tokio::time::Instant;
 
-    use super::*;
+    use super::{
+        Precaution::{Alone, Noted, StrictlyAlone},
+        *,
+    };
 
     const OF: (ProcessorId, SessionId) = (ProcessorId(2), SessionId(3));
     const CALL: Call = Call { part: Segment { id: 4, mask: 7 }, first: Position(5), last: Position(6) };
@@ -192,7 +204,7 @@ mod tests {
     #[tokio::test]
     async fn only_the_calls_in_flight_are_left() {
         let (_data, _disk, notes) = notes();
-        let (first, second) = (notes.clone().note(OF, CALL, false).await, notes.clone().note(OF, CALL, false).await);
+        let (first, second) = (notes.clone().note(OF, CALL, Noted).await, notes.clone().note(OF, CALL, Noted).await);
         assert_eq!(notes.left(), crash(2, false));
         drop(first);
         assert_eq!(notes.left(), crash(1, true));
@@ -216,7 +228,7 @@ mod tests {
     #[tokio::test]
     async fn p10_calls_beyond_the_limit_run_without_a_note() {
         let (_data, _disk, notes) = notes();
-        let calls = (0..=NOTES_MAX).map(|_| notes.clone().note(OF, CALL, false));
+        let calls = (0..=NOTES_MAX).map(|_| notes.clone().note(OF, CALL, Noted));
         let _running = futures::future::join_all(calls).await;
         assert_eq!(notes.left(), crash(NOTES_MAX, false));
     }
@@ -224,9 +236,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn p6_a_suspect_runs_alone_unless_it_hangs() {
         let (notes, begun) = (Arc::new(Notes::default()), Instant::now());
-        let _suspect = notes.clone().note(OF, CALL, true).await;
-        assert!(notes.clone().note(OF, CALL, false).now_or_never().is_none());
-        notes.note(OF, CALL, false).await;
+        let _suspect = notes.clone().note(OF, CALL, Alone).await;
+        assert!(notes.clone().note(OF, CALL, Noted).now_or_never().is_none());
+        notes.note(OF, CALL, Noted).await;
         assert_eq!(begun.elapsed(), EXCLUSION_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn p6_a_suspect_of_two_crashes_waits_for_slow_calls_and_they_for_it() {
+        for (first, second) in [(Noted, StrictlyAlone), (StrictlyAlone, Noted)] {
+            let (notes, begun) = (Arc::new(Notes::default()), Instant::now());
+            let _slow = notes.clone().note(OF, CALL, first).await;
+            notes.note(OF, CALL, second).await;
+            assert_eq!(begun.elapsed(), STRICT_EXCLUSION_MAX);
+        }
     }
 }

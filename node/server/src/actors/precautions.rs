@@ -84,16 +84,16 @@ pub(super) fn plan(services: &Arc<NodeServices>, id: ProcessorId, next: &Next<'_
         Precaution::None => return Plan::Call(count, events[count.min(events.len()) - 1].1, Admission::default()),
         Precaution::Skipped => return refuse(FaultKind::Skip, "an operator has skipped it while it hung".into()),
         Precaution::Refused(crashes) => {
-            let cause = format!("the process has ended {crashes} times while its handler had this event");
+            let cause = format!("the process has ended at least {crashes} times while its handler had this event");
             return refuse(if on_error == OnError::Stop { FaultKind::Retry } else { FaultKind::SetAside }, cause);
         }
         Precaution::Noted => (count.min(next.noted_max).min(events.len()), false),
-        Precaution::Alone => (1, true),
+        Precaution::Alone | Precaution::StrictlyAlone => (1, true),
     };
     let ((hash, first), (_, last)) = (events[0], events[count - 1]);
     let call = Call { part: if count == 1 { Segment::of_hash(hash) } else { next.part }, first, last };
     let session = services.session().borrow().unwrap_or_default();
-    let note = services.notes.clone().note((id, session), call, is_alone);
+    let note = services.notes.clone().note((id, session), call, precaution);
     Plan::Call(count, last, Admission { wait: Some(note.map(|note| Box::new(note) as _).boxed()), is_alone })
 }
 

@@ -35,6 +35,8 @@ struct Review {
     suspicions: Vec<(Suspicion, Option<LogEvent>)>,
     /// The places that are ejected or on trial, each with its processor and the name of its worker.
     ejected: BTreeSet<(String, Option<String>)>,
+    /// The processors that have an outage.
+    outages: BTreeSet<String>,
     is_unsettled: bool,
 }
 
@@ -42,6 +44,7 @@ struct Review {
 pub(super) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
     report_crash(&services).await;
     let (mut changes, mut session, mut ejected) = (services.changes(), services.session(), BTreeSet::new());
+    let mut outages = BTreeSet::new();
     loop {
         let (present, calls) = (*session.borrow_and_update(), services.handlers.watch().long_calls(HUNG_AFTER));
         let mut review = Review::default();
@@ -52,6 +55,7 @@ pub(super) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
             }
         });
         log_ejections(&std::mem::replace(&mut ejected, review.ejected.clone()), &review.ejected);
+        log_outages(&std::mem::replace(&mut outages, review.outages.clone()), &review.outages);
         services.board.set_suspicions(review.suspicions);
         // A command that fails is found missing by the next review.
         let has_proposed = !review.announcements.is_empty() || !review.revived.is_empty();
@@ -114,11 +118,20 @@ fn log_ejections(before: &BTreeSet<(String, Option<String>)>, now: &BTreeSet<(St
         crate::log::warn!(
             processor,
             worker,
-            "every call fails in this place; its segments move until it passes a trial"
+            "every call fails on this node, or in the named worker; its segments move until it passes a trial"
         );
     }
     for (processor, worker) in before.difference(now) {
         crate::log::info!(processor, worker, "a failing place is not ejected any more");
+    }
+}
+
+fn log_outages(before: &BTreeSet<String>, now: &BTreeSet<String>) {
+    for processor in now.difference(before) {
+        crate::log::warn!(processor, "an outage: no call succeeds on this node, so no sequence stays dead");
+    }
+    for processor in before.difference(now) {
+        crate::log::info!(processor, "the outage has ended on this node");
     }
 }
 
@@ -183,6 +196,7 @@ impl Review {
         // Below that level, a node cannot tell an outage from its own failure.
         if let Some(is_outage) = evidence.sees_outage(now).filter(|_| state.level >= FeatureLevel::BLAME) {
             let kind = if is_outage { SuspicionKind::Outage } else { SuspicionKind::NoOutage };
+            self.outages.extend(is_outage.then(|| name.clone()));
             self.suspect(id, kind, shared.error(None));
         }
         evidence.trouble(now)
@@ -207,7 +221,8 @@ impl Review {
             let (edited, position) = (state.deadline(id), call.event.position);
             let is_overdue = match edited.or(runner.deadline()) {
                 Some(deadline) if call.allowed != edited => call.elapsed > deadline,
-                Some(deadline) if call.blocked > deadline.max(HUNG_AFTER) => true,
+                // Its result counts when it returns, so only an operator may discard it.
+                Some(deadline) if call.blocked > deadline.max(HUNG_AFTER) => false,
                 Some(_) => continue,
                 None => false,
             };

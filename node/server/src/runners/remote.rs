@@ -226,7 +226,7 @@ impl Remote {
         tasks: &[Task],
         timing: Option<&Timing>,
     ) -> Result<Arc<Program>, NoAnswer> {
-        let needed = match (needed, timing.and_then(Timing::avoided)) {
+        let needed = match (needed, timing.map(Timing::avoided)) {
             (Needed::OfSegment(segment), Some(avoided)) => Needed::OtherThan(segment, avoided),
             _ => needed,
         };

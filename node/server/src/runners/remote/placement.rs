@@ -295,7 +295,7 @@ impl Pool {
         let found = match needed {
             Needed::OfSegment(_) => in_turn.find(|it| !it.is_stuck_at(tasks)),
             Needed::OtherThan(_, avoided) => {
-                in_turn.filter(|it| !it.is_stuck_at(tasks)).min_by_key(|it| it.place == avoided)
+                in_turn.filter(|it| !it.is_stuck_at(tasks)).min_by_key(|it| avoided.contains(&it.place))
             }
             Needed::WithHooks(_) => programs.iter().find(|it| it.abilities.hooks).or_else(|| in_turn.next()),
             Needed::WithFunction(component, function) => {

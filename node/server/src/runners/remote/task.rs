@@ -128,8 +128,8 @@ impl Abilities {
 pub(super) enum Needed<'t> {
     /// The one for this segment.
     OfSegment(SegmentId),
-    /// The same, or the next one if that is this place.
-    OtherThan(SegmentId, PlaceId),
+    /// The same, or the next one that is none of these places.
+    OtherThan(SegmentId, &'t [PlaceId]),
     /// One with hooks, if any has them; else the one for this segment.
     WithHooks(SegmentId),
     /// One in which this component has this function.
