@@ -975,10 +975,14 @@ class Explanation(TypedDict):
 class Finding(TypedDict):
     """Something that needs attention."""
 
+    #: Who is at fault if a handler fails: `event`, `place` (a node or a worker) or `outage`.
+    blame: NotRequired[str | None]
     #: Its kind, such as `member-down`.
     code: str
     #: The number of its subjects.
     count: int
+    #: A handler's error, or the key of an event. Only callers that may read the processor's events get it.
+    detail: NotRequired[str | None]
     #: A command that cannot be undone, for the case that the message names.
     last_resort: NotRequired[str | None]
     #: What is wrong, and what to do.

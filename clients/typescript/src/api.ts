@@ -1033,10 +1033,14 @@ export interface Explanation {
 
 /** Something that needs attention. */
 export interface Finding {
+  /** Who is at fault if a handler fails: `event`, `place` (a node or a worker) or `outage`. */
+  blame?: string | null;
   /** Its kind, such as `member-down`. */
   code: string;
   /** The number of its subjects. */
   count: number;
+  /** A handler's error, or the key of an event. Only callers that may read the processor's events get it. */
+  detail?: string | null;
   /** A command that cannot be undone, for the case that the message names. */
   last_resort?: string | null;
   /** What is wrong, and what to do. */
