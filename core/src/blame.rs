@@ -80,6 +80,8 @@ pub struct Trouble {
     /// The instances of the workers whose latest calls have failed there, each with whether another place has just
     /// handled one of those events. A worker's calls are spread over its nodes, and so is the evidence against it.
     pub failing_workers: Vec<(u32, bool)>,
+    /// The instances of the workers that have succeeded there since another node has said that of them.
+    pub sound_workers: Vec<u32>,
     /// Its calls that have not returned within [`HUNG_AFTER`].
     pub hung: Vec<Hung>,
     /// Whether it has an event that must be the only suspect in the processor's workers.

@@ -9,13 +9,14 @@
 //! succeeds, on any node. A success says nothing about the calls that began after it.
 //!
 //! **Place.** A place is ejected if an event of its streak was handled elsewhere without failing there, and the place
-//! fails again after that. If retries are too slow to show that, it is enough that the streak keeps growing while only
-//! other places succeed. An ejected place is on trial after a wait, which doubles each time that it fails one. Nodes that
-//! share a worker tell each other of its failures, so that a retry on another node is also one at another worker.
+//! fails again after that. If retries are too slow to show that, it is enough that the streak keeps growing while
+//! other places only succeed. An ejected place is on trial after a wait, which doubles each time that it fails one.
+//! Nodes that share a worker tell each other of its failures, so that a retry on another node is at another worker.
 //!
 //! **Lost programs.** All events in flight fail with their program. Such a failure is the last attempt only if no other
 //! suspect was in flight, so an event that was lost before runs alone when its attempts are about to end.
 
+mod place;
 #[cfg(test)]
 mod tests;
 mod weigh;
@@ -23,16 +24,12 @@ mod weigh;
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
 
+use self::place::{Entry, Place};
 use crate::{
-    blame::{
-        ANNOUNCED_MAX, Attempted, FAILURES_MIN, PlaceId, Refusal, Sign, TRIAL_TIME, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX,
-        Trouble,
-    },
+    blame::{ANNOUNCED_MAX, Attempted, FAILURES_MIN, PlaceId, Refusal, Sign, Trouble},
     id::{Generation, NodeId, Position, ProcessorId},
-    letter::{SequenceKey, WaitsFor},
-    processor::Processor,
-    skips::{Passed, SkippedBy},
-    state::{Fate, Routed, State},
+    letter::SequenceKey,
+    state::{Routed, State},
     time::Moment,
 };
 
@@ -46,10 +43,6 @@ const ANNOUNCE_AFTER: Duration = Duration::from_millis(200);
 const OUTAGE_AFTER: Duration = Duration::from_secs(3);
 /// No attempt that begins so soon after such an outage is the last one: places recover one after the other.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
-/// A streak that grows for so long, to so many sequences, ejects its place if no other place fails.
-const LONE_STREAK: (Duration, usize) = (Duration::from_secs(10), 3);
-/// For how long the other nodes are told that an event which failed at a worker was handled elsewhere.
-const ACQUITTAL_TIME: Duration = Duration::from_secs(30);
 /// The failures of an event at one worker, after which it goes to another one; and the attempt from which a lost event
 /// runs alone.
 const OWN_ATTEMPTS: u32 = 3;
@@ -101,43 +94,6 @@ pub enum Ejection {
     Elsewhere,
     /// It is on trial until then.
     OnTrial(Moment),
-}
-
-/// A sequence of a streak.
-#[derive(Clone, Debug)]
-struct Entry {
-    event: Routed,
-    since: Moment,
-    /// When the call began that has failed first.
-    began: Moment,
-    /// The node's successes before its first failure.
-    successes: u64,
-    /// How often it has failed here; at least [`OWN_ATTEMPTS`] if the handler could not be called.
-    failures: u32,
-    has_failed_elsewhere: bool,
-    is_dead: bool,
-    was_revived: bool,
-    /// Whether `on_error: skip` has skipped it.
-    is_skipped: bool,
-}
-
-#[derive(Clone, Debug, Default)]
-struct Place {
-    /// The node's successes up to the last one here, and when that call began.
-    success: Option<(u64, Moment)>,
-    /// By the hashes of the sequences.
-    streak: BTreeMap<u64, Entry>,
-    /// Up to two sequences of the streak whose events were handled elsewhere, and when the first one was.
-    acquitted: Option<([u64; 2], Moment)>,
-    /// Since when another node says that of this worker.
-    heard: Option<Moment>,
-    /// When the latest call began that has failed at an event which no other place has failed at.
-    failed: Moment,
-    ejection: Option<Ejection>,
-    /// The ejections since the last success.
-    ejections: u32,
-    /// When an endpoint was last probed, and the wait until the next probe.
-    probe: Option<(Moment, Duration)>,
 }
 
 /// See the [module](self).
@@ -292,17 +248,17 @@ impl Evidence {
         if is_final { Verdict::Dead } else { Verdict::Retry }
     }
 
-    /// Returns the workers that should not get an event. One that has failed before avoids all that are failing, after
-    /// its first attempts at one of them.
+    /// Returns the workers that should not get an event, the worst last. One that has failed before avoids all that are
+    /// failing, after its first attempts at one of them.
     #[must_use]
     pub fn avoided(&self, hash: u64, position: Position, is_retry: bool) -> Vec<PlaceId> {
-        let mut entries = self.places.values().filter_map(|place| place.streak.get(&hash));
-        let entry = entries.find(|it| it.event.position == position);
-        if !entry.map_or(is_retry, |it| it.failures >= OWN_ATTEMPTS || it.has_failed_elsewhere) {
+        let mut entries = self.places.iter().filter_map(|(id, place)| Some((id, place.streak.get(&hash)?)));
+        let entry = entries.find(|(_, it)| it.event.position == position);
+        if !entry.map_or(is_retry, |(_, it)| it.failures >= OWN_ATTEMPTS || it.has_failed_elsewhere) {
             return Vec::new();
         }
-        let here = self.places.iter().filter(|(_, place)| !place.streak.is_empty()).map(|(id, _)| id);
-        here.chain(self.failing_elsewhere.keys()).copied().collect()
+        let here = self.places.iter().filter(|(_, place)| place.streak.values().any(Entry::is_open)).map(|(id, _)| id);
+        self.failing_elsewhere.keys().chain(here).chain(entry.map(|(id, _)| id)).copied().collect()
     }
 
     /// Returns whether an event has to be the only suspect in flight at this one of so many `attempts`.
@@ -336,7 +292,18 @@ impl Evidence {
             self.places.entry(*id).or_default();
         }
         self.hear(now, others().flat_map(|(_, trouble)| &trouble.failing_workers));
-        self.places.values_mut().for_each(|place| place.compare(now, state, processor, me));
+        let sound: Vec<_> = others().flat_map(|(_, it)| &it.sound_workers).map(|it| PlaceId((*it).into())).collect();
+        let is_owned = |hash| processor.share_of(hash).is_some_and(|(_, share)| share.claim.owner == Some(me));
+        for (id, place) in &mut self.places {
+            place.compare(now, state, processor, me);
+            if sound.contains(id) {
+                (place.acquitted, place.heard) = (None, None);
+            }
+            // No success may ever end the streak of a place that has lost its segments.
+            if self.doubt.is_none() && place.ejection.is_none() {
+                place.streak.retain(|hash, entry| entry.is_open() || is_owned(*hash));
+            }
+        }
         let failing = self.streaks().count() + self.elsewhere;
         let succeeds_elsewhere = others().any(|(_, trouble)| trouble.succeeds);
         for (id, place) in &mut self.places {
@@ -381,10 +348,15 @@ impl Evidence {
         let has_succeeded = |since| self.places.values().filter_map(|it| it.success).any(|(_, began)| began >= since);
         let failing_workers = self.places.iter().filter_map(|(id, place)| {
             let has_acquittal = place.has_recent_acquittal(now);
-            let fails = has_acquittal || place.streak.values().any(|entry| now.since(entry.since) >= ANNOUNCE_AFTER);
+            let fails =
+                has_acquittal || place.streak.values().any(|it| it.is_open() && now.since(it.since) >= ANNOUNCE_AFTER);
             Some((id.instance().filter(|_| fails)?, has_acquittal))
         });
+        let is_sound = |place: &Place| place.heard.is_none() && place.success.is_some() && place.streak.is_empty();
+        let accused = self.failing_elsewhere.iter().filter(|(_, has_acquittal)| **has_acquittal).map(|(id, _)| id);
+        let sound = accused.filter(|id| self.places.get(id).is_some_and(is_sound)).filter_map(|id| id.instance());
         Trouble {
+            sound_workers: sound.take(ANNOUNCED_MAX).collect(),
             failing_workers: failing_workers.take(ANNOUNCED_MAX).collect(),
             failing: failing.min(FAILURES_MIN) as u8,
             succeeds: failing == 0 && self.doubt.is_some_and(|(since, _)| has_succeeded(since)),
@@ -413,8 +385,7 @@ impl Evidence {
     #[must_use]
     pub fn is_unsettled(&self, now: Moment) -> bool {
         let is_recent = |since: Moment| now.since(since) <= 2 * OUTAGE_AFTER;
-        let is_open =
-            |place: &Place| place.streak.values().any(|it| !(it.is_dead || it.is_skipped) || is_recent(it.since));
+        let is_open = |place: &Place| place.streak.values().any(|it| it.is_open() || is_recent(it.since));
         self.doubt.is_some_and(|(since, _)| is_recent(since))
             || self.places.values().any(|place| place.ejection.is_some() || is_open(place))
             || self.places.iter().any(|(id, place)| *id != PlaceId::NODE && place.has_recent_acquittal(now))
@@ -423,7 +394,11 @@ impl Evidence {
     /// Returns whether a success would change nothing that was concluded.
     #[must_use]
     pub fn is_clear(&self) -> bool {
-        self.doubt.is_none() && self.places.values().all(|place| place.streak.is_empty() && place.ejection.is_none())
+        self.doubt.is_none()
+            && self
+                .places
+                .values()
+                .all(|place| place.streak.is_empty() && place.ejection.is_none() && place.heard.is_none())
     }
 
     /// Takes what the other nodes say of workers. A success here refutes what was said before.
@@ -476,77 +451,6 @@ impl Evidence {
         place.ejection.is_some()
             || place.streak.len() >= FAILURES_MIN
             || doubt.is_some_and(|(_, successes)| !has_succeeded_since(successes))
-    }
-}
-
-impl Place {
-    /// Learns from the log what has become of the events of the streak.
-    fn compare(&mut self, now: Moment, state: &State, processor: &Processor, me: NodeId) {
-        let acquitted = &mut self.acquitted;
-        self.streak.retain(|hash, entry| {
-            entry.is_dead = false;
-            match state.fate(processor, &entry.event) {
-                Fate::SetAside(_, aside) if aside.first().position == entry.event.position => {
-                    entry.has_failed_elsewhere |= aside.attempts.iter().any(|attempt| attempt.node != me);
-                    entry.is_dead = aside.waits_for == WaitsFor::Operator;
-                }
-                Fate::Stalled(_) => {
-                    // A claim moves in the entry that records the failure, and its former owner is barred.
-                    let mut bars = processor.share_of(*hash).into_iter().flat_map(|(_, share)| &share.claim.bars);
-                    entry.has_failed_elsewhere |= bars.any(|bar| bar.node != me);
-                }
-                Fate::Passed(passed) if entry.is_skipped || passed == Passed::Skipped(SkippedBy::Policy) => {
-                    entry.is_skipped = true;
-                }
-                Fate::Passed(passed) => {
-                    if passed == Passed::Handled && !entry.has_failed_elsewhere {
-                        let ([first, second], _) = acquitted.get_or_insert(([*hash; 2], now));
-                        *second = if first == hash { *second } else { *hash };
-                    }
-                    return false;
-                }
-                Fate::SetAside(..) | Fate::NotSelected | Fate::Pending | Fate::Unknown => {}
-            }
-            true
-        });
-    }
-
-    /// Ejects or readmits the place. `is_lone` if no other place has a streak, and one succeeds.
-    fn decide(&mut self, now: Moment, has_other: bool, is_lone: bool, is_ejected_elsewhere: bool) {
-        match self.ejection {
-            Some(Ejection::Until(until)) if now < until => {}
-            _ if is_ejected_elsewhere => self.ejection = Some(Ejection::Elsewhere),
-            Some(Ejection::Until(_) | Ejection::Elsewhere) => {
-                self.ejections += u32::from(self.ejection == Some(Ejection::Elsewhere));
-                self.ejection = Some(Ejection::OnTrial(now.after(TRIAL_TIME)));
-            }
-            Some(Ejection::OnTrial(until)) if now < until => {}
-            Some(Ejection::OnTrial(_)) => (self.ejection, self.acquitted, self.heard) = (None, None, None),
-            None if has_other && self.is_at_fault(is_lone) => self.eject(now),
-            None => {}
-        }
-    }
-
-    fn has_recent_acquittal(&self, now: Moment) -> bool {
-        self.acquitted.is_some_and(|(_, since)| now.since(since) < ACQUITTAL_TIME)
-    }
-
-    fn is_at_fault(&self, is_lone: bool) -> bool {
-        if self.heard.is_some_and(|since| self.failed >= since && !self.streak.is_empty()) {
-            return true;
-        }
-        if let Some(([first, second], since)) = self.acquitted {
-            return self.streak.keys().chain([&second]).any(|other| *other != first) && self.failed >= since;
-        }
-        let times = || self.streak.values().map(|entry| entry.since);
-        let span = times().max().unwrap_or_default().since(times().min().unwrap_or_default());
-        let is_untested = self.streak.values().all(|entry| !entry.has_failed_elsewhere);
-        is_lone && is_untested && span >= LONE_STREAK.0 && self.streak.len() >= LONE_STREAK.1
-    }
-
-    fn eject(&mut self, now: Moment) {
-        let wait = TRIAL_WAIT_FIRST.saturating_mul(1 << self.ejections.min(16)).min(TRIAL_WAIT_MAX);
-        (self.ejection, self.ejections) = (Some(Ejection::Until(now.after(wait))), self.ejections + 1);
     }
 }
 

@@ -97,6 +97,8 @@ def test_a_handler_recovers_by_its_next_attempt(database, evener_node, evener_cl
         handle_events(evener_client)
         terminate()
         handle_events(evener_client, 3)
+        # A processor has caught up while a retry is still to come.
+        until(lambda: not causes(evener_client))
     assert (causes(evener_client), database.steps()) == ({}, [0, 1, 2, 3])
 
 

@@ -49,6 +49,7 @@ impl State {
         trouble.hung.truncate(ANNOUNCED_MAX);
         trouble.ejected_workers.truncate(ANNOUNCED_MAX);
         trouble.failing_workers.truncate(ANNOUNCED_MAX);
+        trouble.sound_workers.truncate(ANNOUNCED_MAX);
         let was_ejected = self.troubles.entry(id).or_default().set(node, trouble.clone()).is_ejected;
         self.changed = index;
         if was_ejected != trouble.is_ejected {

@@ -317,8 +317,8 @@ impl From<RefusalReason> for ApiError {
                 "to erase them permanently, add --erase-events, or send POST /erasures with \"delete_context\": true",
             ),
             RefusalReason::Invalid(Invalid::LastNode { processor, .. }) => error.hint(format!(
-                "start, repair or undrain another node that has its handler or one of its workers, or pause it first with \
-                 `evener processor pause {processor}`"
+                "start, repair or undrain another node that has its handler or one of its workers, or pause it \
+                 first with `evener processor pause {processor}`"
             )),
             _ => error,
         }

@@ -34,7 +34,16 @@ fn trouble() -> Trouble {
     let (segment, epoch, position) = (SegmentId(4), Epoch(5), Position(6));
     let hung = vec![Hung { segment, epoch, position, is_batch: true, is_lent: true, is_overdue: true }];
     let (ejected_workers, failing_workers) = (vec![8, 900], vec![(10, true)]);
-    Trouble { failing: 7, succeeds: true, is_ejected: true, ejected_workers, failing_workers, hung, wants_turn: true }
+    Trouble {
+        failing: 7,
+        sound_workers: vec![11],
+        succeeds: true,
+        is_ejected: true,
+        ejected_workers,
+        failing_workers,
+        hung,
+        wants_turn: true,
+    }
 }
 
 pub(crate) fn add_to(state: &mut State) {

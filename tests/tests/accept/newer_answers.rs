@@ -17,8 +17,8 @@ use super::{EVENER, RECORD};
 fn add_fields(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            // The keys of these are the names of members, not fields.
-            let maps = ["directories", "disallowed", "versions", "zones"];
+            // The keys of these are the names of members or processors, not fields.
+            let maps = ["directories", "disallowed", "versions", "workers_balanced", "zones"];
             fields.iter_mut().filter(|(key, _)| !maps.contains(&key.as_str())).for_each(|(_, value)| add_fields(value));
             fields.insert("added_later".into(), json!({"any": [1]}));
         }

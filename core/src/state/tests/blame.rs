@@ -160,6 +160,30 @@ fn p7_a_worker_that_fails_for_another_node_gets_no_retries_and_is_ejected_when_i
 }
 
 #[test]
+fn p6_a_worker_that_succeeds_for_a_third_node_is_not_ejected() {
+    let accused = Trouble { failing_workers: vec![(7, true)], ..Trouble::default() };
+    let [mut third, mut owner] = [(); 2].map(|()| Owner { place: PlaceId(7), ..Owner::new() });
+    announce(&mut third.log, 2, accused.clone());
+    third.succeed();
+    announce(&mut owner.log, 2, accused);
+    announce(&mut owner.log, 3, third.evidence.trouble(third.now));
+    owner.fail(0, 1);
+    assert_eq!(owner.ejection(), None);
+}
+
+#[test]
+fn p6_a_node_forgets_the_dead_sequences_of_segments_that_it_has_lost() {
+    let mut owner = Owner::new();
+    owner.fail(0, 1);
+    let last = failed(&owner.log, "s0", 0, 2, true);
+    send(&mut owner.log, 1, vec![last], vec![]);
+    owner.wait(Duration::from_secs(1));
+    assert_eq!(owner.evidence.trouble(owner.now).failing, 1);
+    owner.evidence.review(owner.now, (&owner.log.state, owner.log.processor().id, NodeId(2)), |_| true);
+    assert!(owner.evidence.is_clear());
+}
+
+#[test]
 fn p6_events_that_fail_elsewhere_too_eject_no_place() {
     let mut owner = Owner::new();
     for nth in 0..8 {

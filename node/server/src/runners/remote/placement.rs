@@ -294,9 +294,9 @@ impl Pool {
         let mut in_turn = from.iter().chain(before).filter(takes);
         let found = match needed {
             Needed::OfSegment(_) => in_turn.find(|it| !it.is_stuck_at(tasks)),
-            Needed::OtherThan(_, avoided) => {
-                in_turn.filter(|it| !it.is_stuck_at(tasks)).min_by_key(|it| avoided.contains(&it.place))
-            }
+            Needed::OtherThan(_, avoided) => in_turn
+                .filter(|it| !it.is_stuck_at(tasks))
+                .min_by_key(|it| avoided.iter().rposition(|id| *id == it.place)),
             Needed::WithHooks(_) => programs.iter().find(|it| it.abilities.hooks).or_else(|| in_turn.next()),
             Needed::WithFunction(component, function) => {
                 in_turn.find(|it| it.abilities.functions.get(component).is_some_and(|known| known == function))

@@ -128,7 +128,7 @@ impl Abilities {
 pub(super) enum Needed<'t> {
     /// The one for this segment.
     OfSegment(SegmentId),
-    /// The same, or the next one that is none of these places.
+    /// The same, or the next one that is none of these places, or else the earliest of them.
     OtherThan(SegmentId, &'t [PlaceId]),
     /// One with hooks, if any has them; else the one for this segment.
     WithHooks(SegmentId),

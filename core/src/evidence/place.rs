@@ -1,0 +1,135 @@
+//! The streak of one place, and its ejection.
+
+use alloc::collections::BTreeMap;
+use core::time::Duration;
+
+use super::Ejection;
+use crate::{
+    blame::{TRIAL_TIME, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX},
+    id::NodeId,
+    letter::WaitsFor,
+    processor::Processor,
+    skips::{Passed, SkippedBy},
+    state::{Fate, Routed, State},
+    time::Moment,
+};
+
+/// A streak that grows for so long, to so many sequences, ejects its place if no other place fails.
+const LONE_STREAK: (Duration, usize) = (Duration::from_secs(10), 3);
+/// For how long the other nodes are told that an event which failed at a worker was handled elsewhere.
+const ACQUITTAL_TIME: Duration = Duration::from_secs(30);
+
+/// A sequence of a streak.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub event: Routed,
+    pub since: Moment,
+    /// When the call began that has failed first.
+    pub began: Moment,
+    /// The node's successes before its first failure.
+    pub successes: u64,
+    /// How often it has failed here; at least [`OWN_ATTEMPTS`](super::OWN_ATTEMPTS) if the handler could not be called.
+    pub failures: u32,
+    pub has_failed_elsewhere: bool,
+    pub is_dead: bool,
+    pub was_revived: bool,
+    /// Whether `on_error: skip` has skipped it.
+    pub is_skipped: bool,
+}
+
+impl Entry {
+    /// Returns whether its event gets further attempts.
+    pub(super) const fn is_open(&self) -> bool {
+        !self.is_dead && !self.is_skipped
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Place {
+    /// The node's successes up to the last one here, and when that call began.
+    pub success: Option<(u64, Moment)>,
+    /// By the hashes of the sequences.
+    pub streak: BTreeMap<u64, Entry>,
+    /// Up to two sequences of the streak whose events were handled elsewhere, and when the first one was.
+    pub acquitted: Option<([u64; 2], Moment)>,
+    /// Since when another node says that of this worker.
+    pub heard: Option<Moment>,
+    /// When the latest call began that has failed at an event which no other place has failed at.
+    pub failed: Moment,
+    pub ejection: Option<Ejection>,
+    /// The ejections since the last success.
+    pub ejections: u32,
+    /// When an endpoint was last probed, and the wait until the next probe.
+    pub probe: Option<(Moment, Duration)>,
+}
+
+impl Place {
+    /// Learns from the log what has become of the events of the streak.
+    pub(super) fn compare(&mut self, now: Moment, state: &State, processor: &Processor, me: NodeId) {
+        let acquitted = &mut self.acquitted;
+        self.streak.retain(|hash, entry| {
+            entry.is_dead = false;
+            match state.fate(processor, &entry.event) {
+                Fate::SetAside(_, aside) if aside.first().position == entry.event.position => {
+                    entry.has_failed_elsewhere |= aside.attempts.iter().any(|attempt| attempt.node != me);
+                    entry.is_dead = aside.waits_for == WaitsFor::Operator;
+                }
+                Fate::Stalled(_) => {
+                    // A claim moves in the entry that records the failure, and its former owner is barred.
+                    let mut bars = processor.share_of(*hash).into_iter().flat_map(|(_, share)| &share.claim.bars);
+                    entry.has_failed_elsewhere |= bars.any(|bar| bar.node != me);
+                }
+                Fate::Passed(passed) if entry.is_skipped || passed == Passed::Skipped(SkippedBy::Policy) => {
+                    entry.is_skipped = true;
+                }
+                Fate::Passed(passed) => {
+                    if passed == Passed::Handled && !entry.has_failed_elsewhere {
+                        let ([first, second], _) = acquitted.get_or_insert(([*hash; 2], now));
+                        *second = if first == hash { *second } else { *hash };
+                    }
+                    return false;
+                }
+                Fate::SetAside(..) | Fate::NotSelected | Fate::Pending | Fate::Unknown => {}
+            }
+            true
+        });
+    }
+
+    /// Ejects or readmits the place. `is_lone` if no other place has a streak, and one succeeds.
+    pub(super) fn decide(&mut self, now: Moment, has_other: bool, is_lone: bool, is_ejected_elsewhere: bool) {
+        match self.ejection {
+            Some(Ejection::Until(until)) if now < until => {}
+            _ if is_ejected_elsewhere => self.ejection = Some(Ejection::Elsewhere),
+            Some(Ejection::Until(_) | Ejection::Elsewhere) => {
+                self.ejections += u32::from(self.ejection == Some(Ejection::Elsewhere));
+                self.ejection = Some(Ejection::OnTrial(now.after(TRIAL_TIME)));
+            }
+            Some(Ejection::OnTrial(until)) if now < until => {}
+            Some(Ejection::OnTrial(_)) => (self.ejection, self.acquitted, self.heard) = (None, None, None),
+            None if has_other && self.is_at_fault(is_lone) => self.eject(now),
+            None => {}
+        }
+    }
+
+    pub(super) fn has_recent_acquittal(&self, now: Moment) -> bool {
+        self.acquitted.is_some_and(|(_, since)| now.since(since) < ACQUITTAL_TIME)
+    }
+
+    fn is_at_fault(&self, is_lone: bool) -> bool {
+        if self.heard.is_some_and(|since| self.failed >= since && !self.streak.is_empty()) {
+            return true;
+        }
+        if let Some(([first, second], since)) = self.acquitted {
+            return self.streak.keys().chain([&second]).any(|other| *other != first) && self.failed >= since;
+        }
+        let times = || self.streak.values().map(|entry| entry.since);
+        let span = times().max().unwrap_or_default().since(times().min().unwrap_or_default());
+        let is_untested = self.streak.values().all(|entry| !entry.has_failed_elsewhere);
+        is_lone && is_untested && span >= LONE_STREAK.0 && self.streak.len() >= LONE_STREAK.1
+    }
+
+    pub(super) fn eject(&mut self, now: Moment) {
+        let wait = TRIAL_WAIT_FIRST.saturating_mul(1 << self.ejections.min(16)).min(TRIAL_WAIT_MAX);
+        (self.ejection, self.ejections) = (Some(Ejection::Until(now.after(wait))), self.ejections + 1);
+    }
+}
