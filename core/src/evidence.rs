@@ -43,6 +43,8 @@ const ANNOUNCE_AFTER: Duration = Duration::from_millis(200);
 const OUTAGE_AFTER: Duration = Duration::from_secs(3);
 /// No attempt that begins so soon after such an outage is the last one: places recover one after the other.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
+/// For how long an outage still revives the dead sequences of a segment that has moved.
+const LOST_STREAK_TIME: Duration = Duration::from_secs(60);
 /// The failures of an event at one worker, after which it goes to another one; and the attempt from which a lost event
 /// runs alone.
 const OWN_ATTEMPTS: u32 = 3;
@@ -301,7 +303,9 @@ impl Evidence {
             }
             // No success may ever end the streak of a place that has lost its segments.
             if self.doubt.is_none() && place.ejection.is_none() {
-                place.streak.retain(|hash, entry| entry.is_open() || is_owned(*hash));
+                place.streak.retain(|hash, entry| {
+                    entry.is_open() || is_owned(*hash) || now.since(entry.since) < LOST_STREAK_TIME
+                });
             }
         }
         let failing = self.streaks().count() + self.elsewhere;

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::{Evidence, Failed, Verdict};
 use crate::{
-    blame::Attempted,
+    blame::{Attempted, PlaceId},
     time::Moment,
     worker::{EventNames, Fault, FaultKind, Input, Work, Worker},
 };
@@ -18,7 +18,17 @@ impl Evidence {
     {
         // Each result from the first failure on: `None` is a success.
         let (has_handled, mut results): (bool, Vec<Option<(Failed, &mut Fault)>>) = match result {
-            Input::Abandoned(result) => return self.weigh(now, worker, call, result),
+            Input::Abandoned(result) => {
+                // One event that blocks a worker makes its other calls late too. That ejects no worker: a hung one gets
+                // no events anyway.
+                let spared = call.place.filter(|id| *id != PlaceId::NODE);
+                let before = spared.and_then(|id| self.places.get(&id)).map(|place| place.failed);
+                self.weigh(now, worker, call, result);
+                if let Some(place) = spared.and_then(|id| self.places.get_mut(&id)) {
+                    place.failed = before.unwrap_or_default();
+                }
+                return;
+            }
             Input::Ran { handled, fault, later, .. } => {
                 let Some((works, attempt)) = worker.running() else { return };
                 let faults = fault.as_mut().map(Some).into_iter().chain(later.iter_mut().map(Option::as_mut));

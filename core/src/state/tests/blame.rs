@@ -179,8 +179,11 @@ fn p6_a_node_forgets_the_dead_sequences_of_segments_that_it_has_lost() {
     send(&mut owner.log, 1, vec![last], vec![]);
     owner.wait(Duration::from_secs(1));
     assert_eq!(owner.evidence.trouble(owner.now).failing, 1);
-    owner.evidence.review(owner.now, (&owner.log.state, owner.log.processor().id, NodeId(2)), |_| true);
-    assert!(owner.evidence.is_clear());
+    for (seconds, is_forgotten) in [(1, false), (60, true)] {
+        let now = owner.now.after(Duration::from_secs(seconds));
+        owner.evidence.review(now, (&owner.log.state, owner.log.processor().id, NodeId(2)), |_| true);
+        assert_eq!(owner.evidence.is_clear(), is_forgotten);
+    }
 }
 
 #[test]
