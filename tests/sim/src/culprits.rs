@@ -55,8 +55,8 @@ const CRASHING: u64 = 9;
 const CRASHES_MAX: u32 = 6;
 /// The time within which a failing node loses its segments, unless other faults strike.
 const EJECTION_TIME: Duration = Duration::from_secs(30);
-/// The time for any other step. It exceeds the longest wait for a trial.
-const STEP_TIME: Duration = Duration::from_secs(180);
+/// The time for any other step. It exceeds the longest wait for a trial, and the 243 s of the default retries.
+const STEP_TIME: Duration = Duration::from_secs(360);
 
 /// What the handlers do and have done. Clones share it.
 #[derive(Clone, Default)]
