@@ -213,3 +213,16 @@ fn stalls_are_blamed_on_their_events_unless_every_segment_has_one() {
     assert_eq!([blame(1, 1), blame(2, 8), blame(4, 4)], [Blame::Event, Blame::Event, Blame::Outage]);
     assert_eq!(Blame::of_stalls(6, 16, true), Blame::Outage);
 }
+
+#[test]
+fn p10_the_evidence_of_many_failures_is_bounded() {
+    let mut calls = Calls::default();
+    for position in 0..=REMEMBERED_MAX as u64 {
+        let signs = [(Position(position), Sign::Refused(Refusal::NotFound))].into();
+        let call = Attempted { is_lost: true, signs, ..calls.call() };
+        calls.fail_in(&call, position, 1);
+    }
+    let Evidence { lost, refused, places, .. } = &calls.evidence;
+    assert_eq!([lost.len(), refused.len()], [REMEMBERED_MAX; 2]);
+    assert_eq!(places[&PlaceId::NODE].streak.len(), STREAK_MAX);
+}
