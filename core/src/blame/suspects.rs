@@ -4,11 +4,13 @@
 //!    them on its own disk. Before that, nothing is noted.
 //! 2. A node that starts reports the notes that it finds, before it calls any handler. Their events become *suspects*.
 //! 3. A suspect is handled alone, while no other noted call runs on its node.
-//! 4. An event that was in flight at [`CRASHES_MAX`] crashes, and alone at one of them, is not passed to a handler
-//!    again.
+//! 4. A kill looks like a crash, but does not wait for the event. So after two noted crashes, the event gets only
+//!    *deciding* calls, each after a time in which no session has ended. Its sequence is set aside meanwhile.
+//! 5. An event that was in flight at [`CRASHES_MAX`] crashes, one of them in a deciding call, is not passed to a
+//!    handler again.
 //!
 //! The first crash has no note, and one more can happen while a crashed node is still down. So an event causes at most
-//! `CRASHES_MAX + 2` crashes. A kill looks like a crash, but one kill or power cut only makes suspects.
+//! `CRASHES_MAX + 2` crashes.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
@@ -23,7 +25,11 @@ use crate::{
 };
 
 /// The number of noted crashes after which an event is at fault.
-pub const CRASHES_MAX: usize = 3;
+pub const CRASHES_MAX: usize = 4;
+/// The number of noted crashes from which the calls with an event are deciding.
+const DECIDING_FROM: usize = 2;
+/// For how long no session must have ended before the first deciding call, and before each further one.
+const QUIET_TIMES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(20)];
 /// The most calls that are noted on one node, and remembered for one processor.
 pub const NOTES_MAX: usize = 4_096;
 /// How long the tries of letters are noted after a session has ended. Their positions do not tell when they were due.
@@ -61,8 +67,8 @@ pub struct Crash {
     pub session: SessionId,
     /// The calls.
     pub calls: Vec<Call>,
-    /// Whether the process had no other noted call, of any processor.
-    pub is_alone: bool,
+    /// Whether the process had a [deciding](Precaution::Deciding) call, and no other noted call of any processor.
+    pub is_deciding: bool,
 }
 
 /// How events are to be passed to an embedded handler.
@@ -74,8 +80,8 @@ pub enum Precaution {
     Noted,
     /// With a note, and while no other noted call runs, except for slow ones.
     Alone,
-    /// The same without that exception, because the next crash decides.
-    StrictlyAlone,
+    /// The same without that exception, and only after this time without a crash: see [`Suspects::delay`].
+    Deciding(Duration),
     /// Not at all: the event has ended the process this many times.
     Refused(usize),
     /// Not at all: an operator has skipped the event.
@@ -98,7 +104,7 @@ pub struct Suspects {
     /// The generation of the processor. A reset voids the rest.
     generation: Generation,
     watch: Option<Watch>,
-    /// The calls of all crashes, the oldest first, each with whether it was a single event that ran alone.
+    /// The calls of all crashes, the oldest first, each with whether it was a deciding one.
     crashed: Vec<(Call, bool)>,
     /// The last session of each node whose crash is known.
     reported: BTreeMap<NodeId, SessionId>,
@@ -141,10 +147,18 @@ impl Suspects {
         Some((watch.index, REPORT_WAIT.saturating_sub(now.since(watch.recorded))))
     }
 
+    /// Returns what is left of the time for which no session must have ended before a deciding call.
+    #[must_use]
+    pub fn delay(&self, quiet_time: Duration, now: Timestamp) -> Duration {
+        // The log's time may have been set back.
+        let watch = self.watch.filter(|watch| watch.recorded <= now);
+        watch.map_or(Duration::ZERO, |watch| quiet_time.saturating_sub(now.since(watch.recorded)))
+    }
+
     /// Returns the events that are refused and wait for an operator, each with the number of its crashes.
     #[must_use]
     pub fn refused(&self, processor: &Processor) -> BTreeMap<Position, usize> {
-        let alone = self.crashed.iter().filter(|(_, is_alone)| *is_alone && self.generation == processor.generation);
+        let deciding = self.crashed.iter().filter(|(_, decides)| *decides && self.generation == processor.generation);
         let refused = |(call, _): &(Call, bool)| {
             let is_letter = || processor.set_aside_in(call.part).any(|(_, it)| it.first().position == call.first);
             let (_, share) = processor.share_of(call.part.id.into())?;
@@ -152,7 +166,7 @@ impl Suspects {
             let Precaution::Refused(crashes) = self.of_event(call.part.id.into(), call.first)? else { return None };
             (is_stall || is_letter()).then_some((call.first, crashes))
         };
-        alone.filter_map(refused).collect()
+        deciding.filter_map(refused).collect()
     }
 
     /// Returns whether an operator has skipped an event while it was hung.
@@ -171,10 +185,8 @@ impl Suspects {
         let crashes = || self.crashed.iter().filter(|(call, _)| call.has(hash, position));
         match crashes().count() {
             0 => None,
-            count if count >= CRASHES_MAX && crashes().any(|(_, is_alone)| *is_alone) => {
-                Some(Precaution::Refused(count))
-            }
-            count if count + 1 >= CRASHES_MAX => Some(Precaution::StrictlyAlone),
+            count if count >= CRASHES_MAX && crashes().any(|(_, decides)| *decides) => Some(Precaution::Refused(count)),
+            count @ DECIDING_FROM.. => Some(Precaution::Deciding(QUIET_TIMES[usize::from(count > DECIDING_FROM)])),
             _ => Some(Precaution::Alone),
         }
     }
@@ -202,7 +214,7 @@ impl Suspects {
         }
         self.renew(processor);
         let calls = crash.calls.iter().take(NOTES_MAX);
-        self.crashed.extend(calls.map(|call| (*call, crash.is_alone && call.first == call.last)));
+        self.crashed.extend(calls.map(|call| (*call, crash.is_deciding && call.first == call.last)));
         self.prune(processor);
         self.crashed.drain(..self.crashed.len().saturating_sub(NOTES_MAX));
     }
@@ -216,7 +228,7 @@ impl Suspects {
 
     /// Lets the refused events in `part` run once more.
     pub(crate) fn pardon(&mut self, part: Segment) {
-        self.crashed.iter_mut().for_each(|(call, is_alone)| *is_alone &= !call.part.overlaps(part));
+        self.crashed.iter_mut().for_each(|(call, decides)| *decides &= !call.part.overlaps(part));
     }
 
     /// Forgets the sessions of nodes that are no members.

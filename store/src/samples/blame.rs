@@ -23,7 +23,7 @@ pub(crate) fn commands() -> Vec<Command> {
     let announced = Announcement { workers: 3, stand_ins: 1, overdue: vec![5] };
     let instances =
         WorkerChange::AnnounceInstances(NodeId(1), SessionId(2), ProcessorId(3), announced, vec![0, 5, 600]);
-    let crash = Crash { session: SessionId(6), calls: vec![CALL], is_alone: true };
+    let crash = Crash { session: SessionId(6), calls: vec![CALL], is_deciding: true };
     let troubled = WorkerChange::Trouble(NodeId(1), SessionId(2), ProcessorId(3), trouble());
     let of_workers = [instances, troubled, WorkerChange::Crash(NodeId(1), ProcessorId(3), crash)];
     let others = [Command::RaiseLevel(FeatureLevel::BLAME), drain(true), drain(false)];

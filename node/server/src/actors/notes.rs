@@ -4,7 +4,7 @@
 //! ```text
 //! the file `calls`, in slots of 48 bytes; a free slot has zeros, and numbers are little-endian
 //!
-//! version 2 | 0 2 | processor 4 | session 8 | segment 4 | mask 4 | first 8 | last 8 | xxh64 of all that 8
+//! version 2 | is deciding 2 | processor 4 | session 8 | segment 4 | mask 4 | first 8 | last 8 | xxh64 of all that 8
 //! ```
 
 use std::{
@@ -30,7 +30,7 @@ const VERSION: u16 = 1;
 const SLOT_BYTES: usize = 48;
 /// How long a call keeps others from running beside it. One that hangs must not stop them.
 const EXCLUSION_MAX: Duration = Duration::from_secs(10);
-/// The same if one of the two has to be strictly alone.
+/// The same if one of the two is a deciding call.
 const STRICT_EXCLUSION_MAX: Duration = Duration::from_secs(300);
 
 /// See the [module](self). By default there is no disk, and nothing is noted.
@@ -41,7 +41,7 @@ pub(super) struct Notes {
     slots: Mutex<Slots>,
     /// Held by each noted call, and exclusively by one that runs alone.
     running: Arc<RwLock<()>>,
-    /// The same for a call that runs strictly alone.
+    /// The same for a deciding call.
     strictly: Arc<RwLock<()>>,
 }
 
@@ -73,8 +73,8 @@ impl Notes {
         let bytes = self.disk().and_then(read).unwrap_or_default();
         let notes: Vec<_> = bytes.as_chunks().0.iter().filter_map(decode).collect();
         let mut crashes = BTreeMap::new();
-        for &(processor, session, call) in &notes {
-            let new = || Crash { session, calls: Vec::new(), is_alone: notes.len() == 1 };
+        for &((processor, session), call, is_deciding) in &notes {
+            let new = || Crash { session, calls: Vec::new(), is_deciding: is_deciding && notes.len() == 1 };
             let crash = crashes.entry(processor).or_insert_with(new);
             crash.session = crash.session.max(session);
             crash.calls.push(call);
@@ -95,7 +95,8 @@ impl Notes {
                 false => (None, Some(lock.read_owned().await)),
             }
         };
-        let strict = hold(self.strictly.clone(), how == Precaution::StrictlyAlone).await;
+        let is_deciding = matches!(how, Precaution::Deciding(_));
+        let strict = hold(self.strictly.clone(), is_deciding).await;
         let usual = hold(self.running.clone(), how != Precaution::Noted).await;
         let _exclusion = AbortOnDropHandle::new(tokio::spawn(async move {
             sleep(EXCLUSION_MAX).await;
@@ -104,7 +105,7 @@ impl Notes {
             drop(strict);
         }));
         let slot = self.take_slot();
-        slot.into_iter().for_each(|slot| self.write(slot, encode(of, call)));
+        slot.into_iter().for_each(|slot| self.write(slot, encode(of, call, is_deciding)));
         Note { notes: self, slot, _exclusion }
     }
 
@@ -155,9 +156,11 @@ impl Drop for Note {
     }
 }
 
-fn encode((processor, session): (ProcessorId, SessionId), Call { part, first, last }: Call) -> Vec<u8> {
+fn encode((processor, session): (ProcessorId, SessionId), call: Call, is_deciding: bool) -> Vec<u8> {
+    let Call { part, first, last } = call;
     let mut bytes = Vec::with_capacity(SLOT_BYTES);
-    bytes.put_u32_le(VERSION.into());
+    bytes.put_u16_le(VERSION);
+    bytes.put_u16_le(is_deciding.into());
     bytes.put_u32_le(processor.0);
     bytes.put_u64_le(session.0);
     [part.id, part.mask].into_iter().for_each(|number| bytes.put_u32_le(number));
@@ -166,14 +169,15 @@ fn encode((processor, session): (ProcessorId, SessionId), Call { part, first, la
     bytes
 }
 
-fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(ProcessorId, SessionId, Call)> {
+fn decode(slot: &[u8; SLOT_BYTES]) -> Option<((ProcessorId, SessionId), Call, bool)> {
     let (mut bytes, checksum) = slot.split_last_chunk()?;
-    if xxh64(bytes, 0) != u64::from_le_bytes(*checksum) || bytes.get_u32_le() != u32::from(VERSION) {
+    if xxh64(bytes, 0) != u64::from_le_bytes(*checksum) || bytes.get_u16_le() != VERSION {
         return None;
     }
-    let (processor, session) = (ProcessorId(bytes.get_u32_le()), SessionId(bytes.get_u64_le()));
+    let is_deciding = bytes.get_u16_le() != 0;
+    let of = (ProcessorId(bytes.get_u32_le()), SessionId(bytes.get_u64_le()));
     let part = Segment { id: bytes.get_u32_le(), mask: bytes.get_u32_le() };
-    Some((processor, session, Call { part, first: Position(bytes.get_u64_le()), last: Position(bytes.get_u64_le()) }))
+    Some((of, Call { part, first: Position(bytes.get_u64_le()), last: Position(bytes.get_u64_le()) }, is_deciding))
 }
 
 #[cfg(test)]
@@ -183,10 +187,11 @@ mod tests {
     use tokio::time::Instant;
 
     use super::{
-        Precaution::{Alone, Noted, StrictlyAlone},
+        Precaution::{Alone, Noted},
         *,
     };
 
+    const DECIDING: Precaution = Precaution::Deciding(Duration::ZERO);
     const OF: (ProcessorId, SessionId) = (ProcessorId(2), SessionId(3));
     const CALL: Call = Call { part: Segment { id: 4, mask: 7 }, first: Position(5), last: Position(6) };
 
@@ -197,8 +202,8 @@ mod tests {
         (data, disk, notes)
     }
 
-    fn crash(calls: usize, is_alone: bool) -> BTreeMap<ProcessorId, Crash> {
-        [(OF.0, Crash { session: OF.1, calls: vec![CALL; calls], is_alone })].into()
+    fn crash(calls: usize, is_deciding: bool) -> BTreeMap<ProcessorId, Crash> {
+        [(OF.0, Crash { session: OF.1, calls: vec![CALL; calls], is_deciding })].into()
     }
 
     #[tokio::test]
@@ -207,15 +212,17 @@ mod tests {
         let (first, second) = (notes.clone().note(OF, CALL, Noted).await, notes.clone().note(OF, CALL, Noted).await);
         assert_eq!(notes.left(), crash(2, false));
         drop(first);
-        assert_eq!(notes.left(), crash(1, true));
+        assert_eq!(notes.left(), crash(1, false));
         drop(second);
         assert_eq!(notes.left(), [].into());
+        let _deciding = notes.clone().note(OF, CALL, DECIDING).await;
+        assert_eq!(notes.left(), crash(1, true));
     }
 
     #[tokio::test]
     async fn a_stored_note_of_version_1_is_read_and_a_damaged_one_is_ignored() {
         let (data, _disk, notes) = notes();
-        let numbers: [u64; 5] = [1 | 2 << 32, 3, 4 | 7 << 32, 5, 6];
+        let numbers: [u64; 5] = [1 | 1 << 16 | 2 << 32, 3, 4 | 7 << 32, 5, 6];
         let mut stored: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
         stored.extend(xxh64(&stored, 0).to_le_bytes());
         let damaged = [&[9][..], &stored[1..]].concat();
@@ -244,7 +251,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn p6_a_suspect_of_two_crashes_waits_for_slow_calls_and_they_for_it() {
-        for (first, second) in [(Noted, StrictlyAlone), (StrictlyAlone, Noted)] {
+        for (first, second) in [(Noted, DECIDING), (DECIDING, Noted)] {
             let (notes, begun) = (Arc::new(Notes::default()), Instant::now());
             let _slow = notes.clone().note(OF, CALL, first).await;
             notes.note(OF, CALL, second).await;

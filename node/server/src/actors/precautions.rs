@@ -1,7 +1,7 @@
 //! How a worker passes events to a handler that they may end: with a note, alone, or not at all. The rules are those of
 //! [`evener_core::blame`].
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use evener_core::{
     blame::{Call, Precaution},
@@ -88,13 +88,28 @@ pub(super) fn plan(services: &Arc<NodeServices>, id: ProcessorId, next: &Next<'_
             return refuse(if on_error == OnError::Stop { FaultKind::Retry } else { FaultKind::SetAside }, cause);
         }
         Precaution::Noted => (count.min(next.noted_max).min(events.len()), false),
-        Precaution::Alone | Precaution::StrictlyAlone => (1, true),
+        Precaution::Alone => (1, true),
+        Precaution::Deciding(quiet_time) => match postponed(services, id, quiet_time) {
+            Some(fault) => return Plan::Refuse(fault),
+            None => (1, true),
+        },
     };
     let ((hash, first), (_, last)) = (events[0], events[count - 1]);
     let call = Call { part: if count == 1 { Segment::of_hash(hash) } else { next.part }, first, last };
     let session = services.session().borrow().unwrap_or_default();
     let note = services.notes.clone().note((id, session), call, precaution);
     Plan::Call(count, last, Admission { wait: Some(note.map(|note| Box::new(note) as _).boxed()), is_alone })
+}
+
+/// Returns the fault with which an event waits for its deciding call, if a session has ended too recently.
+fn postponed(services: &NodeServices, id: ProcessorId, quiet_time: Duration) -> Option<Fault> {
+    let now = services.log_time();
+    let delay = services.look(|state, _| Some(state.troubles.get(&id)?.suspects.delay(quiet_time, now)))?;
+    let cause = format!(
+        "the process has ended repeatedly while its handler had this event; it runs again once no node has ended for \
+         {quiet_time:?}"
+    );
+    (!delay.is_zero()).then(|| Fault { cause, kind: FaultKind::Doubted, after: Some(delay), random: services.random() })
 }
 
 /// Lists the letters that one try of a sequence may reach.
