@@ -20,11 +20,16 @@ mod place;
 #[cfg(test)]
 mod tests;
 mod weigh;
+mod workers;
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
 
-use self::place::{Entry, Place};
+pub use self::workers::Workers;
+use self::{
+    place::{Entry, Place},
+    workers::Exited,
+};
 use crate::{
     blame::{ANNOUNCED_MAX, Attempted, FAILURES_MIN, PlaceId, Refusal, Sign, Trouble},
     id::{Generation, NodeId, Position, ProcessorId},
@@ -41,6 +46,8 @@ const REMEMBERED_MAX: usize = 4_096;
 const ANNOUNCE_AFTER: Duration = Duration::from_millis(200);
 /// An outage is reported after this time, in which a healthy place usually succeeds.
 const OUTAGE_AFTER: Duration = Duration::from_secs(3);
+/// The same if a program was lost. All its events have failed together, and its supervisor may be restarting it.
+const OUTAGE_AFTER_LOSS: Duration = Duration::from_secs(15);
 /// No attempt that begins so soon after such an outage is the last one: places recover one after the other.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// For how long an outage still revives the dead sequences of a segment that has moved.
@@ -103,6 +110,8 @@ pub enum Ejection {
 pub struct Evidence {
     generation: Generation,
     places: BTreeMap<PlaceId, Place>,
+    workers: Workers,
+    exited: Vec<Exited>,
     successes: u64,
     /// The sequences in the streaks of other nodes.
     elsewhere: usize,
@@ -128,7 +137,7 @@ impl Evidence {
     /// Takes the success of a call.
     pub fn succeeded(&mut self, now: Moment, call: &Attempted) {
         let Some(id) = call.place else { return };
-        if self.sees_outage(now) == Some(true) {
+        if self.time_without_success(now).is_some_and(|time| time >= OUTAGE_AFTER) {
             self.recovered = now.after(RECOVERY_TIME);
         }
         let later = self.entries().filter(|entry| entry.began > call.began).map(|it| (it.event.position, it.began));
@@ -166,6 +175,9 @@ impl Evidence {
             }
         }
         let place = self.places.entry(id).or_default();
+        if id != PlaceId::NODE {
+            place.note_failure(call.is_lost, failed.attempt == 1);
+        }
         // After a restart, retries are all that a node knows of an outage.
         let is_new = failed.attempt == 1
             || unrefuted.is_some()
@@ -285,6 +297,7 @@ impl Evidence {
         let Some(processor) = state.processors.get(&id) else { return Vec::new() };
         if core::mem::replace(&mut self.generation, processor.generation) != processor.generation {
             self.places.values_mut().for_each(|place| (place.streak, place.acquitted) = Default::default());
+            self.exited.clear();
         }
         let others = || state.troubles.get(&id).into_iter().flat_map(|it| &it.nodes).filter(|(node, _)| **node != me);
         self.elsewhere = others().map(|(_, trouble)| usize::from(trouble.failing)).sum();
@@ -333,17 +346,6 @@ impl Evidence {
         entries.for_each(|entry| entry.was_revived = true);
     }
 
-    /// Forgets the workers that are not connected any more, except for their failures since the node's last success.
-    pub fn retain_workers(&mut self, is_connected: impl Fn(PlaceId) -> bool) {
-        let gone = self.places.extract_if(.., |id, _| *id != PlaceId::NODE && !is_connected(*id));
-        let entries = gone.filter(|(_, place)| place.ejection.is_none()).flat_map(|(_, place)| place.streak);
-        let streak: BTreeMap<_, _> = entries.filter(|(_, entry)| entry.successes == self.successes).collect();
-        if !streak.is_empty() {
-            let streak = streak.into_iter().take(STREAK_MAX).collect();
-            self.places.insert(GONE, Place { streak, ..Place::default() });
-        }
-    }
-
     /// Returns what the other nodes have to know.
     #[must_use]
     pub fn trouble(&self, now: Moment) -> Trouble {
@@ -378,17 +380,13 @@ impl Evidence {
     /// Returns whether nothing has succeeded on this node since events are in doubt; `None` if they are not.
     #[must_use]
     pub fn sees_outage(&self, now: Moment) -> Option<bool> {
-        let (since, successes) = self.doubt?;
-        let mut recent: Vec<_> = self.entries().map(|it| it.since).collect();
-        recent.sort_unstable();
-        let since = if successes == self.successes { Some(&since) } else { recent.get(FAILURES_MIN - 1) };
-        Some(since.is_some_and(|since| now.since(*since) >= OUTAGE_AFTER))
+        self.time_without_success(now).map(|time| time >= self.outage_after())
     }
 
     /// Returns whether a [`review`](Self::review) can find something new without a new result or an operator's change.
     #[must_use]
     pub fn is_unsettled(&self, now: Moment) -> bool {
-        let is_recent = |since: Moment| now.since(since) <= 2 * OUTAGE_AFTER;
+        let is_recent = |since: Moment| now.since(since) <= self.outage_after() + OUTAGE_AFTER;
         let is_open = |place: &Place| place.streak.values().any(|it| it.is_open() || is_recent(it.since));
         self.doubt.is_some_and(|(since, _)| is_recent(since))
             || self.places.values().any(|place| place.ejection.is_some() || is_open(place))
@@ -418,6 +416,20 @@ impl Evidence {
         for (id, place) in &mut self.places {
             place.heard.take_if(|_| self.failing_elsewhere.get(id) != Some(&true));
         }
+    }
+
+    /// Returns for how long too many sequences have failed without a success; `None` if events are not in doubt.
+    fn time_without_success(&self, now: Moment) -> Option<Duration> {
+        let (since, successes) = self.doubt?;
+        let mut recent: Vec<_> = self.entries().map(|it| it.since).collect();
+        recent.sort_unstable();
+        let since = if successes == self.successes { Some(&since) } else { recent.get(FAILURES_MIN - 1) };
+        Some(since.map_or(Duration::ZERO, |since| now.since(*since)))
+    }
+
+    fn outage_after(&self) -> Duration {
+        let is_after_loss = |(lost, (since, _)): (Moment, (Moment, _))| lost.after(OUTAGE_AFTER) >= since;
+        if self.last_loss.zip(self.doubt).is_some_and(is_after_loss) { OUTAGE_AFTER_LOSS } else { OUTAGE_AFTER }
     }
 
     /// Returns the streaks of the places that are not ejected.

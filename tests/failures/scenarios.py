@@ -14,6 +14,10 @@ FOREVER_MS = 3_600_000
 HUNG_AFTER, EJECTED_WITHIN, FIRST_TRIAL_AFTER, TRIAL_DELAY_MAX = 30, 30, 10, 120
 #: The most crashes of nodes that one event may cause.
 CRASHES_MAX = 6
+#: An event that was in flight at two crashes waits for this time without one.
+QUIET_TIME = 10
+#: The longest time from an event's first crash to its finding: two quiet times, and the restarts.
+CRASH_FOUND_WITHIN = 90
 #: If an event is at fault, neither a place nor an outage is blamed.
 NOT_THE_EVENT = ["place-failing", "outage"]
 
@@ -164,8 +168,8 @@ def crashing_event_under_stop(cell):
     segment = cell.segment_of[bad]
     wait_stalled(cell, segment, position)
     cell.wait_handled(keys_outside(cell, bad))
+    cell.expect(["event-crashes"], "event", CRASH_FOUND_WITHIN, message=[number(position)])
     cell.observe(10)
-    cell.expect(["event-crashes"], "event", message=[number(position)])
     cell.command("skip-event", segment=segment, position=position)
     cell.repair()
     cell.check_recovery(skipped=[position])
@@ -213,6 +217,21 @@ def bad_place(cell, is_late=False, **declaration):
     with cell.load():
         wait_ejected(cell, place)
         cell.expect(codes, "place", message=[] if is_late and cell.kind in WORKERS else [place], detail=detail)
+        cell.wait_handled()
+        check_return(cell, place)
+    cell.check_recovery()
+
+
+def exiting_worker(cell):
+    """One worker exits at every call, and its supervisor restarts it."""
+    cell.start()
+    place = victim(cell)
+    cell.forbidden, cell.may_crash = ["outage"], cell.cluster.places()[-1:]
+    cell.set({place: ["crash", 0]})
+    with cell.load():
+        # Its restarts take time too.
+        cell.expect(["place-failing"], "place", 2 * EJECTED_WITHIN, message=[place], detail=["ended"])
+        wait_ejected(cell, place)
         cell.wait_handled()
         check_return(cell, place)
     cell.check_recovery()
@@ -323,5 +342,28 @@ def kills(cell, kills_all):
     for service in killed:
         service.start()
     cell.wait("the event runs again", lambda: len(cell.journal.lines(position=position, what="begin")) > 1)
+    cell.repair()
+    cell.check_recovery()
+
+
+def repeated_kills(cell):
+    """Kills each node that begins a good, slow event, for as long as that happens in quick succession."""
+    cell.start(retry=FEW_ATTEMPTS)
+    [key] = bad_keys(cell)
+    cell.forbidden = ["place-failing", "event-crashes", "dead-sequences"]
+    cell.set({key: ["ok", FOREVER_MS]})
+    position = cell.append(key, *KEYS)
+
+    def calls():
+        return cell.journal.lines(position=position, what="begin")
+
+    for count in range(CRASHES_MAX):
+        cell.observe(QUIET_TIME, until=lambda count=count: len(calls()) > count)
+        if len(calls()) == count:
+            break
+        [service] = [it for it in cell.cluster.nodes if it.name == calls()[-1]["place"]]
+        service.kill()
+        service.start()
+    assert len(calls()) >= 3, "the event was not repeated"
     cell.repair()
     cell.check_recovery()

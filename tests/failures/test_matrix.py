@@ -52,6 +52,8 @@ EXTRAS = {
     "crash_stop": row(["embedded"], scenarios.crashing_event_under_stop),
     "kill_owner": row(["embedded", "exec", "python"], scenarios.kills, kills_all=False),
     "kill_all": row(["embedded", "exec", "python"], scenarios.kills, kills_all=True),
+    "kill_often": row(["embedded"], scenarios.repeated_kills),
+    "exiting_place": row(WORKERS, scenarios.exiting_worker),
     "bad_place_stop": row(["embedded", "exec", "python", "webhook"], scenarios.bad_place, on_error="stop"),
     "trials": row(["embedded", "python"], scenarios.trials),
     "last_place": row(["python"], scenarios.outage, workers=1),

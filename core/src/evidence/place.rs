@@ -16,7 +16,9 @@ use crate::{
 
 /// A streak that grows for so long, to so many sequences, ejects its place if no other place fails.
 const LONE_STREAK: (Duration, usize) = (Duration::from_secs(10), 3);
-/// For how long the other nodes are told that an event which failed at a worker was handled elsewhere.
+/// The exits in a row from which a worker may be at fault. Fewer may be kills, or the fault of one event.
+const EXITS_MIN: u32 = 3;
+/// For how long a node announces that another place has handled an event of a worker's streak.
 const ACQUITTAL_TIME: Duration = Duration::from_secs(30);
 
 /// A sequence of a streak.
@@ -59,6 +61,10 @@ pub(super) struct Place {
     pub ejection: Option<Ejection>,
     /// The ejections since the last success.
     pub ejections: u32,
+    /// The predecessors of this worker that have exited during calls with new events, since the last success.
+    pub exits: u32,
+    /// Whether this worker was lost during a call, and if so, whether it had a new event.
+    pub loss: Option<bool>,
     /// When an endpoint was last probed, and the wait until the next probe.
     pub probe: Option<(Moment, Duration)>,
 }
@@ -111,11 +117,42 @@ impl Place {
         }
     }
 
+    /// Takes the way in which a call has failed at a worker.
+    pub(super) fn note_failure(&mut self, is_lost: bool, is_new: bool) {
+        if is_lost {
+            self.loss = Some(is_new || self.loss == Some(true));
+        } else if self.exits > 0 {
+            // The worker answers, so the exits of its predecessors say nothing about it.
+            *self = Self { ejection: self.ejection, ejections: self.ejections, ..Self::default() };
+        }
+    }
+
+    /// Takes the end of this worker. Returns whether the evidence passes to its successor: not if the worker was
+    /// ejected and had no call, because then an operator has restarted it.
+    pub(super) fn count_exit(&mut self) -> bool {
+        let is_idle = matches!(self.ejection, Some(Ejection::Until(_) | Ejection::Elsewhere));
+        let loss = self.loss.take();
+        self.exits += u32::from(loss == Some(true));
+        self.exits > 0 && (loss.is_some() || !is_idle)
+    }
+
+    pub(super) const fn keeps_exiting(&self) -> bool {
+        self.exits >= EXITS_MIN
+    }
+
     pub(super) fn has_recent_acquittal(&self, now: Moment) -> bool {
-        self.acquitted.is_some_and(|(_, since)| now.since(since) < ACQUITTAL_TIME)
+        !self.has_few_exits() && self.acquitted.is_some_and(|(_, since)| now.since(since) < ACQUITTAL_TIME)
+    }
+
+    /// Returns whether its streak may be the bystanders of a kill, or of one event that ends the worker.
+    const fn has_few_exits(&self) -> bool {
+        self.exits > 0 && !self.keeps_exiting()
     }
 
     fn is_at_fault(&self, is_lone: bool) -> bool {
+        if self.has_few_exits() {
+            return false;
+        }
         if self.heard.is_some_and(|since| self.failed >= since && !self.streak.is_empty()) {
             return true;
         }

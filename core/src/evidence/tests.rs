@@ -122,13 +122,37 @@ fn workers_that_exit_at_every_call_are_an_outage() {
     calls.succeed();
     let verdicts = [1, 2, 3, 4, 5].map(|worker| {
         let call = Attempted { place: Some(PlaceId(worker)), ..calls.call() };
-        calls.evidence.retain_workers(|_| false);
+        calls.evidence.set_workers(calls.now, &Workers::new());
         calls.fail_in(&call, worker, 1)
     });
     assert_eq!(verdicts, [Retry, Retry, Retry, Retry, Doubted]);
     calls.succeed();
-    calls.evidence.retain_workers(|_| false);
+    calls.evidence.set_workers(calls.now, &Workers::new());
     assert!(calls.evidence.is_clear());
+}
+
+#[test]
+fn p6_the_events_that_are_lost_with_one_program_are_no_outage_while_it_restarts() {
+    let mut calls = Calls::default();
+    let call = Attempted { is_lost: true, ..calls.call() };
+    (0..10).for_each(|position| assert_eq!(calls.fail_in(&call, position, 1), Doubted));
+    let is_outage = |seconds| calls.evidence.sees_outage(calls.now.after(Duration::from_secs(seconds)));
+    assert_eq!([14, 15].map(is_outage), [Some(false), Some(true)]);
+}
+
+#[test]
+fn p10_the_workers_that_wait_for_a_successor_are_limited_in_number_and_time() {
+    let mut calls = Calls::default();
+    let workers: Workers = (1..100).map(|id| (PlaceId(id), None)).collect();
+    calls.evidence.set_workers(calls.now, &workers);
+    for id in workers.keys() {
+        let call = Attempted { place: Some(*id), is_lost: true, ..calls.call() };
+        calls.fail_in(&call, id.0, 1);
+    }
+    for (time, count) in [(Duration::ZERO, workers::EXITED_MAX), (LOSS_REMEMBERED, 0)] {
+        calls.evidence.set_workers(calls.now.after(time), &Workers::new());
+        assert_eq!(calls.evidence.exited.len(), count);
+    }
 }
 
 #[test]

@@ -24,19 +24,21 @@ struct Owner {
     evidence: Evidence,
     now: Moment,
     place: PlaceId,
+    /// Whether the calls end their program.
+    is_lost: bool,
 }
 
 impl Owner {
     fn new() -> Self {
         let (log, place) = (set_up(OnError::SetAside, 12), PlaceId::NODE);
-        let mut owner = Self { log, evidence: Evidence::default(), now: Moment(0), place };
+        let mut owner = Self { log, evidence: Evidence::default(), now: Moment(0), place, is_lost: false };
         owner.succeed();
         owner
     }
 
     fn call(&mut self) -> Attempted {
         self.wait(Duration::from_millis(500));
-        Attempted { place: Some(self.place), began: self.now, ..Attempted::default() }
+        Attempted { place: Some(self.place), began: self.now, is_lost: self.is_lost, ..Attempted::default() }
     }
 
     fn succeed(&mut self) {
@@ -171,6 +173,52 @@ fn p6_a_worker_that_succeeds_for_a_third_node_is_not_ejected() {
     assert_eq!(owner.ejection(), None);
 }
 
+impl Owner {
+    /// Lets the worker exit during a call with a new event, and another process connect from this host.
+    fn restart(&mut self, lost: Option<u64>, host: u8) {
+        self.is_lost = true;
+        lost.into_iter().for_each(|nth| _ = self.fail(nth, 3));
+        self.evidence.set_workers(self.now, &[].into());
+        self.place = PlaceId(self.place.0 + 1);
+        self.evidence.set_workers(self.now, &[(self.place, Some([10, 0, 0, host].into()))].into());
+    }
+
+    /// Has a worker that has exited so often, and whose first event was handled elsewhere.
+    fn with_exits(count: u64, host: u8) -> Self {
+        let mut owner = Self { place: PlaceId(7), ..Self::new() };
+        owner.restart(None, 1);
+        owner.restart(Some(0), 1);
+        owner.try_elsewhere(0, true);
+        (1..count).for_each(|nth| owner.restart(Some(nth), host));
+        owner
+    }
+}
+
+#[test]
+fn p7_a_worker_that_keeps_exiting_is_ejected_and_its_successors_too() {
+    assert_eq!([Owner::with_exits(2, 1).ejection(), Owner::with_exits(3, 2).ejection()], [None, None]);
+    let mut owner = Owner::with_exits(3, 1);
+    assert_eq!(owner.ejection(), Some(Ejection::Until(owner.now.after(Duration::from_secs(10)))));
+    owner.wait(Duration::from_secs(10));
+    owner.restart(Some(3), 1);
+    assert_eq!(owner.ejection(), Some(Ejection::Until(owner.now.after(Duration::from_secs(20)))));
+    owner.restart(None, 1);
+    assert_eq!(owner.ejection(), None, "an operator has restarted it");
+}
+
+#[test]
+fn p6_a_worker_is_not_blamed_for_the_exits_before_its_last_success_or_for_one_bad_event_after_a_kill() {
+    let mut owner = Owner::with_exits(2, 1);
+    owner.succeed();
+    owner.restart(Some(2), 1);
+    assert_eq!(owner.ejection(), None);
+
+    let mut owner = Owner::with_exits(1, 1);
+    owner.is_lost = false;
+    owner.fail(1, 1);
+    assert_eq!(owner.ejection(), None);
+}
+
 #[test]
 fn p6_a_node_forgets_the_dead_sequences_of_segments_that_it_has_lost() {
     let mut owner = Owner::new();
@@ -260,11 +308,11 @@ fn precaution(log: &Log, nth: u64) -> Precaution {
 }
 
 /// Restarts node 1, which reports a call with the events from 0 to `last`. Returns the report.
-fn crash(log: &mut Log, last: u64, is_alone: bool) -> Command {
+fn crash(log: &mut Log, last: u64, is_deciding: bool) -> Command {
     let session: SessionId = log.session(1).unwrap();
     log.begin(1);
     let part = if last == 0 { Segment::of_hash(key("s0").hash()) } else { Segment::ROOT };
-    let crash = Crash { session, calls: vec![Call { part, first: Position(0), last: Position(last) }], is_alone };
+    let crash = Crash { session, calls: vec![Call { part, first: Position(0), last: Position(last) }], is_deciding };
     let report = Command::Workers(WorkerChange::Crash(NodeId(1), log.processor().id, crash));
     assert_eq!(log.apply(report.clone()), Outcome::Done);
     let processor = log.processor().id;
@@ -275,29 +323,41 @@ fn crash(log: &mut Log, last: u64, is_alone: bool) -> Command {
 }
 
 #[test]
-fn an_event_is_refused_after_three_noted_crashes_and_its_neighbours_are_not() {
+fn an_event_is_refused_after_four_noted_crashes_and_its_neighbours_are_not() {
     let mut log = set_up(OnError::SetAside, 3);
     assert_eq!(precaution(&log, 0), Precaution::None);
-    let report = crash(&mut log, 1, true);
+    let (report, deciding) = (crash(&mut log, 1, true), |seconds| Precaution::Deciding(Duration::from_secs(seconds)));
     (0..5).for_each(|_| drop(log.apply(report.clone())));
     assert_eq!(
         [0, 1, 2, 3].map(|nth| precaution(&log, nth)),
         [Precaution::Alone, Precaution::Alone, Precaution::Noted, Precaution::None]
     );
-    crash(&mut log, 1, false);
-    crash(&mut log, 1, false);
-    assert_eq!(precaution(&log, 0), Precaution::StrictlyAlone, "it has never run alone");
+    for seconds in [10, 20, 20] {
+        crash(&mut log, 1, false);
+        assert_eq!(precaution(&log, 0), deciding(seconds), "no call has decided");
+    }
     crash(&mut log, 0, true);
-    assert_eq!([0, 1].map(|nth| precaution(&log, nth)), [Precaution::Refused(4), Precaution::StrictlyAlone]);
+    assert_eq!([0, 1].map(|nth| precaution(&log, nth)), [Precaution::Refused(5), deciding(20)]);
 
     let letter = set_aside(&log, "s0", 0, 1);
     send(&mut log, 1, vec![letter], vec![]);
     let refused = |log: &Log| log.state.troubles[&log.processor().id].suspects.refused(log.processor());
-    assert_eq!(refused(&log), [(Position(0), 4)].into());
+    assert_eq!(refused(&log), [(Position(0), 5)].into());
     log.change(Change::Letters("p".into(), Selection::All, LetterChange::Retry));
-    assert_eq!((precaution(&log, 0), refused(&log).len()), (Precaution::StrictlyAlone, 0));
+    assert_eq!((precaution(&log, 0), refused(&log).len()), (deciding(20), 0));
     log.reset(ResetTo::Beginning, None);
     assert_eq!(precaution(&log, 0), Precaution::None);
+}
+
+#[test]
+fn p6_a_deciding_call_waits_for_a_quiet_time_unless_the_clock_was_set_back() {
+    let mut log = set_up(OnError::SetAside, 3);
+    log.state.recorded = log.state.recorded.after(Duration::from_secs(100));
+    crash(&mut log, 0, false);
+    let (suspects, crashed) = (&log.state.troubles[&log.processor().id].suspects, log.state.recorded);
+    let times = [0, 4, 10].map(|seconds| crashed.after(Duration::from_secs(seconds)));
+    let delay = |now| suspects.delay(Duration::from_secs(10), now).as_secs();
+    assert_eq!((times.map(delay), delay(crate::time::Timestamp(0))), ([10, 6, 0], 0));
 }
 
 #[test]

@@ -301,7 +301,11 @@ fn text(report: &ClusterReport) -> String {
         report.workers.iter().for_each(|it| workers.entry((&it.processor, &it.name)).or_default().push(it));
         let rows = workers.into_iter().map(|((processor, name), all)| {
             let nodes: Vec<_> = all.iter().map(|it| it.node.as_str()).collect();
-            let state = if all.iter().any(|it| it.hung) { "hung" } else { "ok" };
+            let state = match (all.iter().any(|it| it.hung), all.iter().any(|it| it.ejected)) {
+                (true, _) => "hung",
+                (false, true) => "ejected",
+                (false, false) => "ok",
+            };
             [
                 name.clone(),
                 processor.clone(),

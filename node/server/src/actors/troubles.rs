@@ -18,7 +18,7 @@ use futures::future::{OptionFuture, join_all};
 use tokio::time::sleep;
 
 use super::{NodeServices, runners::Runners};
-use crate::event::LogEvent;
+use crate::{event::LogEvent, runners::remote::Ejected};
 
 /// The shortest time between two reviews, which bounds their cost if many calls fail.
 const REVIEW_PAUSE: Duration = Duration::from_millis(20);
@@ -44,7 +44,7 @@ struct Review {
 pub(super) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
     report_crash(&services).await;
     let (mut changes, mut session, mut ejected) = (services.changes(), services.session(), BTreeSet::new());
-    let mut outages = BTreeSet::new();
+    let (mut outages, mut workers) = (BTreeSet::new(), runners.settings.remote.changes());
     loop {
         let (present, calls) = (*session.borrow_and_update(), services.handlers.watch().long_calls(HUNG_AFTER));
         let mut review = Review::default();
@@ -69,6 +69,7 @@ pub(super) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
             () = services.concluded.notified() => {}
             changed = changes.changed() => if changed.is_err() { return },
             _ = session.changed() => {}
+            Ok(()) = workers.changed() => {}
             Some(()) = OptionFuture::from(wait.map(sleep)) => {}
             () = services.handlers.watch().until_running(), if wait.is_none() => {}
         }
@@ -168,7 +169,8 @@ impl Review {
         let (id, me, now, name) = (processor.id, services.me(), services.now(), &processor.definition.name);
         let (shared, remote) = (services.evidence(id), &runners.settings.remote);
         let mut evidence = shared.lock();
-        let workers = remote.places(name);
+        let (addresses, workers) = remote.places(name);
+        evidence.set_workers(now, &addresses);
         // The log has to know of an ejection, so that other nodes take the segments.
         let has_other = |place: PlaceId| match place {
             _ if state.level < FeatureLevel::BLAME => false,
@@ -180,7 +182,8 @@ impl Review {
             }
         };
         let revived = evidence.review(now, (state, id, me), has_other);
-        evidence.retain_workers(|place| workers.contains_key(&place));
+        // The review has added the workers that other nodes have ejected.
+        evidence.set_workers(now, &addresses);
         shared.retain_errors(|place| !evidence.is_clear() && (place == PlaceId::NODE || workers.contains_key(&place)));
         self.revived.extend(revived.into_iter().map(|sequence| (id, state.address(processor), sequence)));
         self.is_unsettled |= evidence.is_unsettled(now);
@@ -190,9 +193,17 @@ impl Review {
             let (worker, is_on_trial) = (workers.get(&place).cloned(), matches!(ejection, Ejection::OnTrial(_)));
             excluded.extend((!is_on_trial).then_some(place));
             self.ejected.insert((name.clone(), worker.clone()));
-            self.suspect(id, SuspicionKind::Place { worker, is_on_trial }, shared.error(Some(place)));
+            let kind = SuspicionKind::Place { worker, is_on_trial };
+            match evidence.exits(place) {
+                0 => self.suspect(id, kind, shared.error(Some(place))),
+                exits => {
+                    let detail = Some(format!("Its process has ended during a call at least {exits} times in a row."));
+                    self.suspicions.push((Suspicion { processor: id.0, kind, detail }, None));
+                }
+            }
         }
-        remote.eject(name, excluded);
+        let reviewed = evidence.suspects_next_worker().then(|| workers.into_keys().collect());
+        remote.eject(name, Ejected { places: excluded, reviewed });
         // Below that level, a node cannot tell an outage from its own failure.
         if let Some(is_outage) = evidence.sees_outage(now).filter(|_| state.level >= FeatureLevel::BLAME) {
             let kind = if is_outage { SuspicionKind::Outage } else { SuspicionKind::NoOutage };

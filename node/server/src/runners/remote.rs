@@ -45,6 +45,7 @@ use self::{
 };
 pub(crate) use self::{
     placement::Placement,
+    places::Ejected,
     program::Connection,
     task::{Abilities, CheckpointTables, Reply, Task, worker_name},
 };

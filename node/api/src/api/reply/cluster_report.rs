@@ -64,6 +64,9 @@ pub struct Worker {
     /// Whether it has missed a deadline or heartbeats, and gets events only if no other worker answers.
     #[serde(default)]
     pub hung: bool,
+    /// Whether every call fails in it, so that it gets events only if there is no other worker.
+    #[serde(default)]
+    pub ejected: bool,
 }
 
 impl Worker {

@@ -13,7 +13,6 @@ use std::{
 use evener_api::internal::SequenceLocks;
 use evener_core::{
     balance::{Quotas, deal},
-    blame::PlaceId,
     command::Announcement,
     id::SegmentId,
     responsiveness::Standing,
@@ -26,7 +25,7 @@ use tokio::{
 
 use super::{
     Abilities, CONNECT_WAIT, Connection, Needed, NeededTypes, NoAnswer, PROGRAMS_MAX, Program, Remote, RemotePrograms,
-    SEGMENT_PERMITS, Task,
+    SEGMENT_PERMITS, Task, places::Ejected,
 };
 use crate::{api::Worker, handler::Verdict, literal::Literal};
 
@@ -54,7 +53,7 @@ pub(super) struct Pool {
     /// All programs in the order in which they connected, each with the standing that it had at the last update.
     pub connected: Mutex<Vec<(Arc<Program>, Standing)>>,
     /// Those at which every call fails.
-    pub ejected: Mutex<BTreeSet<PlaceId>>,
+    pub ejected: Mutex<Ejected>,
     /// Those that get tasks.
     pub programs: watch::Sender<Vec<Arc<Program>>>,
     /// Signalled when a task that no program could take may find one.
@@ -98,7 +97,7 @@ impl RemotePrograms {
         let connected = pool.connected.lock();
         let workers = u16::try_from(pool.programs.borrow().len()).expect("there are at most PROGRAMS_MAX");
         let ejected = pool.ejected.lock();
-        let has_responsive = connected.iter().any(|it| it.1 == Standing::Responsive && !ejected.contains(&it.0.place));
+        let has_responsive = connected.iter().any(|it| it.1 == Standing::Responsive && !ejected.contains(it.0.place));
         let overdue = connected.iter().filter(|(it, _)| it.is_overdue()).map(|(it, _)| it.abilities.instance);
         let overdue = overdue.collect::<BTreeSet<_>>().into_iter().collect();
         Announcement { workers, stand_ins: if has_responsive { 0 } else { workers }, overdue }
@@ -139,6 +138,7 @@ impl RemotePrograms {
                     node: node.into(),
                     segments: pool.count_of(program),
                     hung: *standing != Standing::Responsive,
+                    ejected: pool.ejected.lock().places.contains(&program.place),
                 }
                 .build()
             }));
@@ -244,7 +244,7 @@ impl Pool {
         }
         let of = |wanted| connected.iter().filter(move |(_, standing)| *standing == wanted).map(|(it, _)| it.clone());
         let (mut usable, ejected): (Vec<_>, _) =
-            of(Standing::Responsive).partition(|it| !self.ejected.lock().contains(&it.place));
+            of(Standing::Responsive).partition(|it| !self.ejected.lock().contains(it.place));
         if usable.is_empty() && !placement.is_responsive_elsewhere {
             usable = if ejected.is_empty() { of(Standing::Hung).collect() } else { ejected };
         }

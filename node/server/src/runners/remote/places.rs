@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use evener_core::blame::PlaceId;
+use evener_core::{blame::PlaceId, evidence::Workers};
 
 use super::RemotePrograms;
 
@@ -15,15 +15,30 @@ pub(super) fn of_instance(instance: u32) -> PlaceId {
     PlaceId(if instance == 0 { NEXT.fetch_add(1, Relaxed) } else { instance.into() })
 }
 
+/// The workers of a processor that get events only if no node has another one.
+#[derive(Default, PartialEq)]
+pub(crate) struct Ejected {
+    pub places: BTreeSet<PlaceId>,
+    /// If there is a list, all workers that are not on it too: they may be the successors of an ejected one.
+    pub reviewed: Option<BTreeSet<PlaceId>>,
+}
+
+impl Ejected {
+    pub(super) fn contains(&self, place: PlaceId) -> bool {
+        self.places.contains(&place) || self.reviewed.as_ref().is_some_and(|it| !it.contains(&place))
+    }
+}
+
 impl RemotePrograms {
-    /// Returns the workers of a processor that are connected, each with its name.
-    pub(crate) fn places(&self, processor: &str) -> BTreeMap<PlaceId, String> {
-        let Some(pool) = self.pools.lock().get(processor).cloned() else { return BTreeMap::new() };
-        pool.connected.lock().iter().map(|(program, _)| (program.place, program.name.clone())).collect()
+    /// Returns the workers of a processor that are connected, and their names.
+    pub(crate) fn places(&self, processor: &str) -> (Workers, BTreeMap<PlaceId, String>) {
+        let Some(pool) = self.pools.lock().get(processor).cloned() else { return Default::default() };
+        let connected = pool.connected.lock();
+        connected.iter().map(|(it, _)| ((it.place, it.abilities.address), (it.place, it.name.clone()))).unzip()
     }
 
-    /// Sets the workers of a processor that get events only if no node has another one.
-    pub(crate) fn eject(&self, processor: &str, places: BTreeSet<PlaceId>) {
+    /// Sets the ejected workers of a processor.
+    pub(crate) fn eject(&self, processor: &str, places: Ejected) {
         let Some(pool) = self.pools.lock().get(processor).cloned() else { return };
         if *pool.ejected.lock() != places {
             *pool.ejected.lock() = places;
