@@ -1156,6 +1156,8 @@ class NodeSummary(TypedDict):
 
     #: Whether it answers and has a session.
     alive: bool
+    #: Whether an operator has drained it of its segments.
+    drained: NotRequired[bool]
     #: Its address for clients.
     http: str
     #: Its name.
@@ -1783,6 +1785,8 @@ class WantedBy(TypedDict):
 class Worker(TypedDict):
     """A program that handles the events of a remote processor, once for each node that it is connected to."""
 
+    #: Whether every call fails in it, so that it gets events only if there is no other worker.
+    ejected: NotRequired[bool]
     #: Whether it has missed a deadline or heartbeats, and gets events only if no other worker answers.
     hung: NotRequired[bool]
     #: The number by which nodes recognize it on all its connections; 0 if it sends none.

@@ -1203,6 +1203,8 @@ export interface NodeStorage {
 export interface NodeSummary {
   /** Whether it answers and has a session. */
   alive: boolean;
+  /** Whether an operator has drained it of its segments. */
+  drained?: boolean;
   /** Its address for clients. */
   http: string;
   /** Its name. */
@@ -2256,6 +2258,8 @@ export interface WhyOptions {
 
 /** A program that handles the events of a remote processor, once for each node that it is connected to. */
 export interface Worker {
+  /** Whether every call fails in it, so that it gets events only if there is no other worker. */
+  ejected?: boolean;
   /** Whether it has missed a deadline or heartbeats, and gets events only if no other worker answers. */
   hung?: boolean;
   /** The number by which nodes recognize it on all its connections; 0 if it sends none. */

@@ -130,6 +130,9 @@ pub struct NodeSummary {
     pub http: String,
     /// Whether it answers and has a session.
     pub alive: bool,
+    /// Whether an operator has drained it of its segments.
+    #[serde(default)]
+    pub drained: bool,
     /// The number of segments that it owns.
     pub segments: u64,
     /// Its zone.

@@ -4,6 +4,7 @@
 use evener_core::{
     access::{AccessRefusal, INVITATIONS_MAX, TOKEN_NAME_BYTES_MAX, TOKENS_MAX},
     append::{Expected, Refusal},
+    blame::HUNG_AFTER,
     command::RefusalReason,
     coordinator::Halt,
     limits::{EventPart, InvalidLimits, LimitExceeded, LimitName, Measured},
@@ -308,12 +309,18 @@ fn invalid(wrong: &Invalid) -> String {
         Invalid::Backoff => "the retry policy needs at least one attempt and a wait of at least one millisecond".into(),
         Invalid::StartBeyondHead { start, head } => format!("the start position {start} is beyond the head, {head}"),
         Invalid::CannotRun { node, processor } => {
-            format!("node {node} is down, is leaving, is drained, or cannot run {processor}")
+            format!(
+                "node {node} is down, is leaving, is drained, or cannot run {processor}; see `evener cluster status`"
+            )
         }
-        Invalid::WaitsWithOther { processor, segment, position, waits_with } => {
-            let now = waits_with.map_or_else(|| "no event".into(), |at| format!("the event at position {at}"));
-            format!("the segment {processor}/{segment} is blocked by {now}, not by the one at position {position}")
-        }
+        Invalid::WaitsWithOther { processor, segment, position, waits_with: None } => format!(
+            "the segment {processor}/{segment} is blocked by no event, not by the one at position {position}; an event \
+             can be skipped once its call has failed, or has hung for {HUNG_AFTER:?}"
+        ),
+        Invalid::WaitsWithOther { processor, segment, position, waits_with: Some(at) } => format!(
+            "the segment {processor}/{segment} is blocked by the event at position {at}, not by the one at position \
+             {position}"
+        ),
         Invalid::NotFirst { processor, segment, position } => {
             format!("{processor}/{segment} still has unfinished events before position {position}")
         }

@@ -79,7 +79,7 @@ async fn overview(engine: &Engine) -> Overview {
     let mut processors = lag::processors(engine, &owners).await;
     let (first_event, now) = (first_event(engine).await, engine.cluster().wall_time());
     let (last_backup, is_backup_refused) = backups(engine, &reports, now).await;
-    let ClusterReport { status, zones, workers, .. } = cluster_of(engine, &reports);
+    let ClusterReport { status, zones, workers, drained, .. } = cluster_of(engine, &reports);
     let bridges = bridges::list(engine, &reports).await;
     let (mut members, mut nodes) = (Vec::new(), Vec::new());
     for Member { name, id, role, peer, http, alive, segments, .. } in status.members {
@@ -91,7 +91,8 @@ async fn overview(engine: &Engine) -> Overview {
             MemberFacts { name: name.clone(), http: http.clone(), peer, zone: zone.clone(), votes, is_alive, node };
         let vitals =
             report.map(|it| it.details.as_ref().map_or_else(|| basic_vitals(&it.status), |it| it.vitals.clone()));
-        nodes.push(Literal::<NodeSummary> { name, role, http, alive: member.is_up(), segments, zone, vitals }.build());
+        let (alive, drained) = (member.is_up(), drained.contains(&name));
+        nodes.push(Literal::<NodeSummary> { name, role, http, alive, drained, segments, zone, vitals }.build());
         members.push(member);
     }
     let up = members.iter().filter(|member| member.votes && member.is_up()).count() as u64;

@@ -76,9 +76,12 @@ fn style(verdict: &str) -> Style {
 
 fn lines(overview: &Overview, width: u16) -> Vec<Line<'static>> {
     let mut lines = Vec::new();
-    for Finding { severity, code, subject, message, remedy, last_resort, detail, .. } in &overview.health.findings {
+    for Finding { severity, code, subject, message, remedy, last_resort, blame, detail, .. } in
+        &overview.health.findings
+    {
+        let blame = blame.as_ref().map(|blame| format!(" (blame: {blame})")).unwrap_or_default();
         lines.push(Line::styled(
-            printable(&format!("{severity} {code}: {subject}")).into_owned(),
+            printable(&format!("{severity} {code}: {subject}{blame}")).into_owned(),
             style(severity).bold(),
         ));
         let last = last_resort.as_ref().map(|command| format!("only as a last resort: {command}"));
@@ -110,7 +113,7 @@ pub(super) fn node_row(node: &NodeSummary) -> [String; 8] {
     };
     [
         node.name.clone(),
-        if node.alive { node.role.clone() } else { "down".into() },
+        if node.alive { node.role.clone() } else { "down".into() } + if node.drained { ", drained" } else { "" },
         maybe(node.zone.as_ref()),
         count(node.segments),
         maybe(vitals.map(|vitals| size(vitals.disk.free_bytes))),

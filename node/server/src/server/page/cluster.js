@@ -47,7 +47,11 @@ export async function clusterView({ caller }) {
 /** @type {(overview: Overview, workers: Worker[]) => import('./dom.js').Content} */
 export const workersCard = (overview, workers) => workers.length > 0 && card('Connected workers', null,
   paged(byWorker(workers), (rows) => table(rows, ([key]) => key, [
-    ['Worker', ([, all]) => [all[0]?.name, all.some((it) => it.hung) && [' ', badge('warning', 'hung')]], 'name'],
+    ['Worker', ([, all]) => [
+      all[0]?.name,
+      all.some((it) => it.hung) && [' ', badge('warning', 'hung')],
+      all.some((it) => it.ejected) && [' ', badge('warning', 'ejected')],
+    ], 'name'],
     ['Processor', ([, all]) => processorLink(all[0]?.processor ?? '')],
     ['Nodes', ([, all]) => h('span.inline', {}, all.map((it) => owner(overview, it.node)))],
     ['Segments', ([, all]) => number(all.reduce((sum, it) => sum + it.segments, 0)), 'number'],

@@ -38,7 +38,10 @@ export const processorsView = async () => (page) =>
   [heading('Processors'), card('Worst first', searchBox('Search by name or state'), processorTable(page))];
 
 /** @param {NodeRow} node */
-export const nodeBadge = (node) => (node.alive ?? node.vitals ? badge('ok', 'up') : badge('critical', 'down'));
+export const nodeBadge = (node) => [
+  node.alive ?? node.vitals ? badge('ok', 'up') : badge('critical', 'down'),
+  node.drained && [' ', badge('warning', 'drained')],
+];
 
 /** @param {Overview} overview */
 function nodesCard(overview) {

@@ -13,7 +13,9 @@ export interface SetAside { sequences: number; letters: number; dead: number }
 export interface Lag { lag_events: number; lag_seconds: number }
 export interface State { state: string; display_state: string; set_aside: SetAside }
 export interface Sample extends Lag { time: number; append_rate: number }
-export interface Worker { processor: string; name: string; node: string; segments: number; hung?: boolean }
+export interface Worker {
+  processor: string; name: string; node: string; segments: number; hung?: boolean; ejected?: boolean;
+}
 
 export interface Vitals {
   version: string; uptime_s: number; days_left: number | null; fsync_ms: number | null; memory_bytes: number | null;
@@ -21,7 +23,8 @@ export interface Vitals {
 }
 
 export interface NodeRow {
-  name: string; role: string; segments: number; alive?: boolean; zone?: string | null; vitals?: Vitals | null;
+  name: string; role: string; segments: number; alive?: boolean; drained?: boolean; zone?: string | null;
+  vitals?: Vitals | null;
 }
 
 export interface ProcessorRow extends Lag, State {
