@@ -55,7 +55,7 @@ const LOST_STREAK_TIME: Duration = Duration::from_secs(60);
 /// The failures of an event at one worker, after which it goes to another one; and the attempt from which a lost event
 /// runs alone.
 const OWN_ATTEMPTS: u32 = 3;
-/// For how long after a lost program every last attempt runs alone. The event may have been lost on another node.
+/// For how long after a lost program or a late call every last attempt runs alone. The event may have been lost on another node.
 const LOSS_REMEMBERED: Duration = Duration::from_secs(600);
 /// The attempts after which an endpoint's "not found" is the event's fault even without evidence.
 const NOT_FOUND_ATTEMPTS_MAX: u32 = 10;
@@ -129,6 +129,8 @@ pub struct Evidence {
     /// When each event was first in flight while a program was lost.
     lost: BTreeMap<Position, Moment>,
     last_loss: Option<Moment>,
+    /// When a call last missed its deadline. Its event may block a program, and so make the other calls late too.
+    last_late: Option<Moment>,
     /// When an endpoint first refused each event.
     refused: BTreeMap<Position, Moment>,
 }
@@ -137,6 +139,7 @@ impl Evidence {
     /// Takes the success of a call.
     pub fn succeeded(&mut self, now: Moment, call: &Attempted) {
         let Some(id) = call.place else { return };
+        self.recall(id);
         if self.time_without_success(now).is_some_and(|time| time >= OUTAGE_AFTER) {
             self.recovered = now.after(RECOVERY_TIME);
         }
@@ -157,6 +160,7 @@ impl Evidence {
     /// Takes a failure that says nothing yet about who is at fault. `is_uncalled` if the handler could not be called.
     pub fn failed(&mut self, now: Moment, call: &Attempted, failed: &Failed, is_uncalled: bool) {
         let Some(id) = call.place else { return };
+        self.recall(id);
         match call.sign(failed.position) {
             Sign::Answered => return self.succeeded(now, call),
             Sign::Refused(_) => remember(&mut self.refused, failed.position, now),
@@ -283,7 +287,7 @@ impl Evidence {
         if self.lost.contains_key(&position) {
             return is_late || attempt >= OWN_ATTEMPTS;
         }
-        is_late && self.last_loss.is_some_and(|lost| now.since(lost) < LOSS_REMEMBERED)
+        is_late && self.last_loss.max(self.last_late).is_some_and(|lost| now.since(lost) < LOSS_REMEMBERED)
     }
 
     /// Compares the streaks with the state of the log, and ejects and readmits places. Returns the dead sequences that
@@ -323,7 +327,12 @@ impl Evidence {
         }
         let failing = self.streaks().count() + self.elsewhere;
         let succeeds_elsewhere = others().any(|(_, trouble)| trouble.succeeds);
+        let is_common = self.doubt.is_some() && self.elsewhere > 0 && !succeeds_elsewhere;
         for (id, place) in &mut self.places {
+            // An outage may come and go while a place has no event.
+            if is_common {
+                (place.acquitted, place.heard) = (None, None);
+            }
             let others_succeed = succeeds_elsewhere || place.streak.values().any(|it| it.successes < self.successes);
             let is_lone = place.ejection.is_none() && place.streak.len() == failing && others_succeed;
             place.decide(now, *id != GONE && has_other(*id), is_lone, ejected.contains(id));
@@ -389,7 +398,7 @@ impl Evidence {
         let is_recent = |since: Moment| now.since(since) <= self.outage_after() + OUTAGE_AFTER;
         let is_open = |place: &Place| place.streak.values().any(|it| it.is_open() || is_recent(it.since));
         self.doubt.is_some_and(|(since, _)| is_recent(since))
-            || self.places.values().any(|place| place.ejection.is_some() || is_open(place))
+            || self.places.values().any(|place| place.ejection.is_some() || place.accused.is_some() || is_open(place))
             || self.places.iter().any(|(id, place)| *id != PlaceId::NODE && place.has_recent_acquittal(now))
     }
 

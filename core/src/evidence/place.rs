@@ -16,6 +16,8 @@ use crate::{
 
 /// A streak that grows for so long, to so many sequences, ejects its place if no other place fails.
 const LONE_STREAK: (Duration, usize) = (Duration::from_secs(10), 3);
+/// For how long the evidence against a place must hold. In this time, other nodes announce a failure that is common.
+const ACCUSATION_TIME: Duration = Duration::from_secs(1);
 /// The exits in a row from which a worker may be at fault. Fewer may be kills, or the fault of one event.
 const EXITS_MIN: u32 = 3;
 /// For how long a node announces that another place has handled an event of a worker's streak.
@@ -58,6 +60,8 @@ pub(super) struct Place {
     pub heard: Option<Moment>,
     /// When the latest call began that has failed at an event which no other place has failed at.
     pub failed: Moment,
+    /// Since when the evidence is against it.
+    pub accused: Option<Moment>,
     pub ejection: Option<Ejection>,
     /// The ejections since the last success.
     pub ejections: u32,
@@ -105,14 +109,15 @@ impl Place {
     pub(super) fn decide(&mut self, now: Moment, has_other: bool, is_lone: bool, is_ejected_elsewhere: bool) {
         match self.ejection {
             Some(Ejection::Until(until)) if now < until => {}
-            _ if is_ejected_elsewhere => self.ejection = Some(Ejection::Elsewhere),
+            _ if is_ejected_elsewhere => (self.ejection, self.accused) = (Some(Ejection::Elsewhere), None),
             Some(Ejection::Until(_) | Ejection::Elsewhere) => {
                 self.ejections += u32::from(self.ejection == Some(Ejection::Elsewhere));
                 self.ejection = Some(Ejection::OnTrial(now.after(TRIAL_TIME)));
             }
             Some(Ejection::OnTrial(until)) if now < until => {}
             Some(Ejection::OnTrial(_)) => (self.ejection, self.acquitted, self.heard) = (None, None, None),
-            None if has_other && self.is_at_fault(is_lone) => self.eject(now),
+            None if !has_other || !self.is_at_fault(is_lone) => self.accused = None,
+            None if now.since(*self.accused.get_or_insert(now)) >= ACCUSATION_TIME => self.eject(now),
             None => {}
         }
     }
@@ -127,17 +132,20 @@ impl Place {
         }
     }
 
-    /// Takes the end of this worker. Returns whether the evidence passes to its successor: not if the worker was
-    /// ejected and had no call, because then an operator has restarted it.
-    pub(super) fn count_exit(&mut self) -> bool {
-        let is_idle = matches!(self.ejection, Some(Ejection::Until(_) | Ejection::Elsewhere));
-        let loss = self.loss.take();
-        self.exits += u32::from(loss == Some(true));
-        self.exits > 0 && (loss.is_some() || !is_idle)
+    /// Returns the exits of its predecessors, and its own.
+    pub(super) fn all_exits(&self) -> u32 {
+        self.exits + u32::from(self.loss == Some(true))
     }
 
-    pub(super) const fn keeps_exiting(&self) -> bool {
-        self.exits >= EXITS_MIN
+    /// Returns whether the evidence against a worker that has ended passes to its successor: not if the worker was
+    /// ejected and had no call, because then an operator has restarted it.
+    pub(super) fn passes_on(&self) -> bool {
+        let is_idle = matches!(self.ejection, Some(Ejection::Until(_) | Ejection::Elsewhere));
+        self.all_exits() > 0 && (self.loss.is_some() || !is_idle)
+    }
+
+    pub(super) fn may_keep_exiting(&self) -> bool {
+        self.all_exits() >= EXITS_MIN || self.ejection.is_some()
     }
 
     pub(super) fn has_recent_acquittal(&self, now: Moment) -> bool {
@@ -146,7 +154,7 @@ impl Place {
 
     /// Returns whether its streak may be the bystanders of a kill, or of one event that ends the worker.
     const fn has_few_exits(&self) -> bool {
-        self.exits > 0 && !self.keeps_exiting()
+        self.exits > 0 && self.exits < EXITS_MIN
     }
 
     fn is_at_fault(&self, is_lone: bool) -> bool {
@@ -168,5 +176,6 @@ impl Place {
     pub(super) fn eject(&mut self, now: Moment) {
         let wait = TRIAL_WAIT_FIRST.saturating_mul(1 << self.ejections.min(16)).min(TRIAL_WAIT_MAX);
         (self.ejection, self.ejections) = (Some(Ejection::Until(now.after(wait))), self.ejections + 1);
+        self.accused = None;
     }
 }

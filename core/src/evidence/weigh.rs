@@ -23,6 +23,7 @@ impl Evidence {
                 // no events anyway.
                 let spared = call.place.filter(|id| *id != PlaceId::NODE);
                 let before = spared.and_then(|id| self.places.get(&id)).map(|place| place.failed);
+                self.last_late = Some(now);
                 self.weigh(now, worker, call, result);
                 if let Some(place) = spared.and_then(|id| self.places.get_mut(&id)) {
                     place.failed = before.unwrap_or_default();

@@ -86,12 +86,26 @@ impl Owner {
         self.evidence.ejections().next().map(|(_, ejection)| ejection)
     }
 
-    fn ejected() -> Self {
+    /// Returns the ejection once the evidence has held for long enough.
+    fn lasting_ejection(&mut self) -> Option<Ejection> {
+        self.wait(Duration::ZERO);
+        self.wait(Duration::from_secs(1));
+        self.ejection()
+    }
+
+    /// Has failed again after one of its events was handled elsewhere.
+    fn accused() -> Self {
         let mut owner = Self::new();
         owner.fail(0, 3);
         owner.try_elsewhere(0, true);
-        assert_eq!(owner.ejection(), None, "an outage may just have ended");
+        assert_eq!(owner.lasting_ejection(), None, "an outage may just have ended");
         owner.fail(1, 1);
+        owner
+    }
+
+    fn ejected() -> Self {
+        let mut owner = Self::accused();
+        owner.lasting_ejection();
         owner
     }
 }
@@ -117,6 +131,16 @@ fn p7_a_node_whose_events_succeed_elsewhere_loses_its_segments_unless_it_is_the_
         owner.log.apply(Command::Expire(NodeId(node), owner.log.session(node).unwrap()));
     }
     assert!(owner.log.state.can_run(NodeId(1), owner.log.processor()));
+}
+
+#[test]
+fn p6_an_outage_that_returns_ejects_no_node_that_has_had_no_event_in_between() {
+    let mut owner = Owner::accused();
+    assert_eq!(owner.ejection(), None);
+    for failing in [4, 0] {
+        announce(&mut owner.log, 2, Trouble { failing, ..Trouble::default() });
+        assert_eq!(owner.lasting_ejection(), None);
+    }
 }
 
 #[test]
@@ -157,7 +181,7 @@ fn p7_a_worker_that_fails_for_another_node_gets_no_retries_and_is_ejected_when_i
         assert_eq!([true, false].map(|it| owner.evidence.avoided(1, Position(5), it)), [vec![PlaceId(7)], vec![]]);
         succeeds.then(|| owner.succeed());
         owner.fail(0, 1);
-        assert_eq!(owner.ejection().is_some(), is_ejected);
+        assert_eq!(owner.lasting_ejection().is_some(), is_ejected);
     }
 }
 
@@ -170,15 +194,16 @@ fn p6_a_worker_that_succeeds_for_a_third_node_is_not_ejected() {
     announce(&mut owner.log, 2, accused);
     announce(&mut owner.log, 3, third.evidence.trouble(third.now));
     owner.fail(0, 1);
-    assert_eq!(owner.ejection(), None);
+    assert_eq!(owner.lasting_ejection(), None);
 }
 
 impl Owner {
     /// Lets the worker exit during a call with a new event, and another process connect from this host.
     fn restart(&mut self, lost: Option<u64>, host: u8) {
         self.is_lost = true;
-        lost.into_iter().for_each(|nth| _ = self.fail(nth, 3));
+        // Its end is known before the result of its call.
         self.evidence.set_workers(self.now, &[].into());
+        lost.into_iter().for_each(|nth| _ = self.fail(nth, 3));
         self.place = PlaceId(self.place.0 + 1);
         self.evidence.set_workers(self.now, &[(self.place, Some([10, 0, 0, host].into()))].into());
     }
@@ -196,9 +221,9 @@ impl Owner {
 
 #[test]
 fn p7_a_worker_that_keeps_exiting_is_ejected_and_its_successors_too() {
-    assert_eq!([Owner::with_exits(2, 1).ejection(), Owner::with_exits(3, 2).ejection()], [None, None]);
+    assert_eq!([(2, 1), (3, 2)].map(|(count, host)| Owner::with_exits(count, host).lasting_ejection()), [None, None]);
     let mut owner = Owner::with_exits(3, 1);
-    assert_eq!(owner.ejection(), Some(Ejection::Until(owner.now.after(Duration::from_secs(10)))));
+    assert_eq!(owner.lasting_ejection(), Some(Ejection::Until(owner.now.after(Duration::from_secs(10)))));
     owner.wait(Duration::from_secs(10));
     owner.restart(Some(3), 1);
     assert_eq!(owner.ejection(), Some(Ejection::Until(owner.now.after(Duration::from_secs(20)))));
@@ -211,12 +236,12 @@ fn p6_a_worker_is_not_blamed_for_the_exits_before_its_last_success_or_for_one_ba
     let mut owner = Owner::with_exits(2, 1);
     owner.succeed();
     owner.restart(Some(2), 1);
-    assert_eq!(owner.ejection(), None);
+    assert_eq!(owner.lasting_ejection(), None);
 
     let mut owner = Owner::with_exits(1, 1);
     owner.is_lost = false;
     owner.fail(1, 1);
-    assert_eq!(owner.ejection(), None);
+    assert_eq!(owner.lasting_ejection(), None);
 }
 
 #[test]
@@ -241,7 +266,7 @@ fn p6_events_that_fail_elsewhere_too_eject_no_place() {
         owner.fail(nth, 3);
         owner.try_elsewhere(nth, false);
         owner.wait(Duration::from_secs(7));
-        assert_eq!(owner.ejection(), None);
+        assert_eq!(owner.lasting_ejection(), None);
     }
 }
 
@@ -256,7 +281,7 @@ fn with_slow_retries_a_place_is_ejected_if_another_succeeds_and_none_fails() {
             owner.wait(Duration::from_secs(5));
             owner.fail(nth, 1);
         }
-        assert_eq!(owner.ejection().is_some(), is_ejected);
+        assert_eq!(owner.lasting_ejection().is_some(), is_ejected);
     }
 }
 
