@@ -22,12 +22,14 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     attempt::{Attempted, PlaceId, Refusal, Sign},
-    suspects::{CRASHES_MAX, Call, Crash, NOTES_MAX, Precaution, Suspects},
+    suspects::{CRASHES_MAX, Call, Crash, NOTES_MAX, Precaution, Suspects, is_crashing_place},
 };
 use crate::id::{Epoch, NodeId, Position, SegmentId};
 
 /// The number of sequences that fail without a success before their events are in doubt.
 pub const FAILURES_MIN: usize = 5;
+/// The exits in a row from which a place may be at fault. Fewer may be kills, or the fault of one event.
+pub const EXITS_MIN: u32 = 3;
 /// The wait before the first trial of an ejected place.
 pub const TRIAL_WAIT_FIRST: Duration = Duration::from_secs(10);
 /// The longest wait before a trial.

@@ -58,7 +58,7 @@ pub use self::{
     contention::{CONFLICTS_TIME_MAX, Contention, conflict_wait, is_conflict},
     expected::{Expected, RETRIED_MAX, Retried, SKIPPED_MAX},
     origin::{Origin, Restored, beyond_head},
-    sharing::{SHARED_EVENTS_MAX, Suspects, next_shared},
+    sharing::{CommitBound, SHARED_EVENTS_MAX, Suspects, next_shared},
     survey::survey,
 };
 pub use crate::command::{Receipts, Repair};

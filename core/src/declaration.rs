@@ -121,12 +121,32 @@ impl Declared {
         self.types.iter().find(|(_, instances)| instances.contains(&instance)).map(|(types, _)| types)
     }
 
-    /// Returns whether only a worker with a handler may get a type. A processor that selects every type needs handlers
+    /// Returns who has named a type, so that it needs a handler. A processor that selects every type needs handlers
     /// only for those that some worker has declared.
     #[must_use]
-    pub fn needs(&self, criteria: &Criteria, kind: &str) -> bool {
-        criteria.0.iter().flat_map(|item| &item.types).any(|named| named == kind)
-            || self.types.iter().any(|(types, _)| types.contains(kind))
+    pub fn named_by(&self, criteria: &Criteria, kind: &str) -> Option<NamedBy> {
+        if self.types.iter().any(|(types, _)| types.contains(kind)) {
+            return Some(NamedBy::Worker);
+        }
+        criteria.0.iter().flat_map(|item| &item.types).any(|named| named == kind).then_some(NamedBy::Processor)
+    }
+}
+
+/// Who has named a type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NamedBy {
+    /// Only the processor's definition.
+    Processor,
+    /// The declaration of a worker.
+    Worker,
+}
+
+impl NamedBy {
+    /// Returns whether a worker gets the type although it has declared only others. During a deployment, even a handler
+    /// that takes other types leaves a type to the workers that have declared it.
+    #[must_use]
+    pub fn allows(self, takes_other_types: bool) -> bool {
+        takes_other_types && self == Self::Processor
     }
 }
 
@@ -150,9 +170,9 @@ mod tests {
         (2..3 + INSTANCES_MAX as u32).for_each(|instance| declared.add(Policy::default(), &types(1), instance));
         assert_eq!([1, 2, 3].map(|it| declared.types_of(it).cloned()), [Some(types(0)), None, Some(types(1))]);
         (2..=TYPE_SETS_MAX).for_each(|name| declared.add(Policy::default(), &types(name), 0));
-        assert_eq!(["0", "1"].map(|kind| declared.needs(&Criteria::ANY, kind)), [false, true]);
+        assert_eq!(["0", "1"].map(|kind| declared.named_by(&Criteria::ANY, kind)), [None, Some(NamedBy::Worker)]);
         declared.add(Policy::default(), &["x".repeat(TYPE_SET_BYTES_MAX + 1)].into(), 1);
         assert_eq!(declared.types_of(1), None);
-        assert!(declared.needs(&Criteria::types(["0"]), "0"));
+        assert_eq!(declared.named_by(&Criteria::types(["0"]), "0"), Some(NamedBy::Processor));
     }
 }

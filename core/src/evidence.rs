@@ -179,9 +179,7 @@ impl Evidence {
             }
         }
         let place = self.places.entry(id).or_default();
-        if id != PlaceId::NODE {
-            place.note_failure(call.is_lost, failed.attempt == 1);
-        }
+        place.note_failure(call.is_lost, failed.attempt == 1);
         // After a restart, retries are all that a node knows of an outage.
         let is_new = failed.attempt == 1
             || unrefuted.is_some()

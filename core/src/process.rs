@@ -84,6 +84,24 @@ pub fn derives_from(stream: &str, prefix: &str) -> bool {
     stream.starts_with(prefix) || stream.contains(&format!("/{prefix}"))
 }
 
+/// An event that follows from a manager's own records, and whose type its processor does not name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Echo {
+    /// One of those records, with its type.
+    Own(String),
+    /// What another manager has recorded in reaction to them.
+    OfOther,
+}
+
+impl Echo {
+    /// Returns whether a reaction to it would repeat without end, as that of a handler which records every event.
+    #[must_use]
+    pub fn loops(&self, reaction: &[Event], stream: &str) -> bool {
+        let mut records = reaction.iter().filter(|it| it.stream.as_deref() == Some(stream) && it.kind != END_TYPE);
+        records.any(|record| !matches!(self, Self::Own(kind) if *kind != record.kind))
+    }
+}
+
 /// Returns whether a record has one of the extensions of this module.
 #[must_use]
 pub fn is_marked(record: &Event, extension: &str) -> bool {

@@ -29,7 +29,7 @@ async fn main() -> Result {
     let folder = tempfile::tempdir()?;
     let pool = SqlitePool::connect(&format!("sqlite:{}/bank.db?mode=rwc", folder.path().display())).await?;
     let builder = || Node::from_args([format!("--data={}/node", folder.path().display())]);
-    let first = || Processor::new("balances").on(project).with_state(pool.clone());
+    let first = || Processor::new("balances").on(project).share_transactions().with_state(pool.clone());
     let credited = |cents| Credited { account: "7".into(), cents };
 
     // The first release of the program.

@@ -222,8 +222,8 @@ def bad_place(cell, is_late=False, **declaration):
     cell.check_recovery()
 
 
-def exiting_worker(cell):
-    """One worker exits at every call, and its supervisor restarts it."""
+def exiting_place(cell):
+    """One worker or node exits at every call, and its supervisor restarts it."""
     cell.start()
     place = victim(cell)
     cell.forbidden, cell.may_crash = ["outage"], cell.cluster.places()[-1:]
@@ -253,14 +253,21 @@ def trials(cell):
     cell.forbidden = ["outage"]
     cell.set({place: [plain_error(cell), 0]})
     with cell.load():
+        # An ejection is noticed late, so its time counts from the last moment at which it had not begun.
+        before = time.monotonic()
         for delay in (FIRST_TRIAL_AFTER, 2 * FIRST_TRIAL_AFTER):
             wait_ejected(cell, place)
-            ejected = time.monotonic()
             # Its last calls end meanwhile. The journal then shows a trial even if that is shorter than a poll.
             cell.observe(2)
-            cell.wait(f"{place} gets a trial", watch(cell, place=place, what="begin"), within=delay + 15)
-            # The ejection is noticed late, by up to a poll and a move.
-            assert time.monotonic() - ejected > 0.7 * delay, f"the trial comes before {delay} s"
+            has_begun, polls = watch(cell, place=place, what="begin"), [time.monotonic()]
+
+            def is_on_trial(has_begun=has_begun, polls=polls):
+                now = time.monotonic()
+                return has_begun() or polls.append(now)
+
+            cell.wait(f"{place} gets a trial", is_on_trial, within=delay + 15)
+            assert time.monotonic() - before > delay, f"the trial comes before {delay} s"
+            before = polls[-1]
         check_return(cell, place)
     cell.check_recovery()
 

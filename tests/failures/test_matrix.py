@@ -53,7 +53,7 @@ EXTRAS = {
     "kill_owner": row(["embedded", "exec", "python"], scenarios.kills, kills_all=False),
     "kill_all": row(["embedded", "exec", "python"], scenarios.kills, kills_all=True),
     "kill_often": row(["embedded"], scenarios.repeated_kills),
-    "exiting_place": row(WORKERS, scenarios.exiting_worker),
+    "exiting_place": row(["embedded", *WORKERS], scenarios.exiting_place),
     "bad_place_stop": row(["embedded", "exec", "python", "webhook"], scenarios.bad_place, on_error="stop"),
     "trials": row(["embedded", "python"], scenarios.trials),
     "last_place": row(["python"], scenarios.outage, workers=1),

@@ -9,8 +9,10 @@
 //! 5. An event that was in flight at [`CRASHES_MAX`] crashes, one of them in a deciding call, is not passed to a
 //!    handler again.
 //!
-//! The first crash has no note, and one more can happen while a crashed node is still down. So an event causes at most
-//! `CRASHES_MAX + 2` crashes.
+//! The first crash has no note, and with three nodes one more can happen while a crashed node is still down. So an event
+//! causes at most `CRASHES_MAX + 2` crashes there.
+//!
+//! A node also notes all its calls during a deciding one, and until its first success: see [`is_crashing_place`].
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
@@ -71,6 +73,14 @@ pub struct Crash {
     pub is_deciding: bool,
 }
 
+/// Returns whether these crashes of one node, without a success between them, are too many and have no event in common.
+#[must_use]
+pub fn is_crashing_place(crashes: &[Vec<Call>]) -> bool {
+    let shares = |a: &Call, b: &Call| a.part.overlaps(b.part) && a.first <= b.last && b.first <= a.last;
+    let is_common = |call| crashes.iter().all(|calls| calls.iter().any(|other| shares(call, other)));
+    crashes.len() >= super::EXITS_MIN as usize && !crashes.iter().flatten().any(is_common)
+}
+
 /// How events are to be passed to an embedded handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precaution {
@@ -84,6 +94,8 @@ pub enum Precaution {
     Deciding(Duration),
     /// Not at all: the event has ended the process this many times.
     Refused(usize),
+    /// Not on this node, whose process ends at every call.
+    Elsewhere,
     /// Not at all: an operator has skipped the event.
     Skipped,
 }

@@ -23,6 +23,26 @@ pub fn next_shared(events: usize, took: Duration, deadline: Option<Duration>) ->
     in_time.clamp(1, (4 * events).min(SHARED_EVENTS_MAX) as u128) as usize
 }
 
+/// The transactions of a processor whose commits have taken longer than their handlers, less the others.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommitBound(u8);
+
+impl CommitBound {
+    /// The count stays between zero and this, so that only recent transactions matter.
+    const COUNT_MAX: u8 = 16;
+
+    /// Counts a transaction.
+    pub fn add(&mut self, is_commit_bound: bool) {
+        self.0 = if is_commit_bound { Self::COUNT_MAX.min(self.0 + 1) } else { self.0.saturating_sub(1) };
+    }
+
+    /// Returns whether shared transactions would make the processor much faster.
+    #[must_use]
+    pub const fn holds(self) -> bool {
+        self.0 > Self::COUNT_MAX / 2
+    }
+}
+
 /// The events of each segment that have last failed together.
 #[derive(Clone, Debug, Default)]
 pub struct Suspects(BTreeMap<SegmentId, RangeInclusive<Position>>);
@@ -50,6 +70,17 @@ impl Suspects {
 mod tests {
     use super::*;
     use crate::{checkpoint::Contention, time::Moment};
+
+    #[test]
+    fn only_the_recent_transactions_show_whether_commits_take_the_time() {
+        let mut bound = CommitBound::default();
+        for (count, is_commit_bound, holds) in
+            [(8, true, false), (300, true, true), (7, false, true), (1, false, false)]
+        {
+            (0..count).for_each(|_| bound.add(is_commit_bound));
+            assert_eq!(bound.holds(), holds);
+        }
+    }
 
     #[test]
     fn a_transaction_is_bounded_in_events_and_in_time() {

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::Ejection;
 use crate::{
-    blame::{TRIAL_TIME, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX},
+    blame::{EXITS_MIN, TRIAL_TIME, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX},
     id::NodeId,
     letter::WaitsFor,
     processor::Processor,
@@ -18,8 +18,6 @@ use crate::{
 const LONE_STREAK: (Duration, usize) = (Duration::from_secs(10), 3);
 /// For how long the evidence against a place must hold. In this time, other nodes announce a failure that is common.
 const ACCUSATION_TIME: Duration = Duration::from_secs(1);
-/// The exits in a row from which a worker may be at fault. Fewer may be kills, or the fault of one event.
-const EXITS_MIN: u32 = 3;
 /// For how long a node announces that another place has handled an event of a worker's streak.
 const ACQUITTAL_TIME: Duration = Duration::from_secs(30);
 
@@ -122,13 +120,15 @@ impl Place {
         }
     }
 
-    /// Takes the way in which a call has failed at a worker.
+    /// Takes the way in which a call has failed.
     pub(super) fn note_failure(&mut self, is_lost: bool, is_new: bool) {
         if is_lost {
             self.loss = Some(is_new || self.loss == Some(true));
         } else if self.exits > 0 {
-            // The worker answers, so the exits of its predecessors say nothing about it.
-            *self = Self { ejection: self.ejection, ejections: self.ejections, ..Self::default() };
+            // The worker answers, so the exits of its predecessors say nothing about it. Their events may still show an
+            // outage.
+            (self.exits, self.acquitted, self.heard) = (0, None, None);
+            self.streak.values_mut().for_each(|entry| entry.has_failed_elsewhere = true);
         }
     }
 

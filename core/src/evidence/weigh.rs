@@ -21,7 +21,7 @@ impl Evidence {
             Input::Abandoned(result) => {
                 // One event that blocks a worker makes its other calls late too. That ejects no worker: a hung one gets
                 // no events anyway.
-                let spared = call.place.filter(|id| *id != PlaceId::NODE);
+                let spared = call.place.filter(|id| *id != PlaceId::NODE && !call.is_lost);
                 let before = spared.and_then(|id| self.places.get(&id)).map(|place| place.failed);
                 self.last_late = Some(now);
                 self.weigh(now, worker, call, result);

@@ -1,11 +1,14 @@
-//! Workers that come and go. One that exits at every call is a new place after each restart, so the next worker that
-//! connects from its address takes over the evidence against it.
+//! Places that exit. A worker that does so at every call is a new place after each restart, so the next worker that
+//! connects from its address takes over the evidence against it. A node has that evidence on its disk.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::collections::BTreeMap;
 use core::{net::IpAddr, time::Duration};
 
-use super::{Evidence, GONE, LOSS_REMEMBERED, STREAK_MAX, place::Place};
-use crate::{blame::PlaceId, time::Moment};
+use super::{Ejection, Evidence, GONE, LOSS_REMEMBERED, STREAK_MAX, place::Place};
+use crate::{
+    blame::{EXITS_MIN, PlaceId},
+    time::Moment,
+};
 
 /// The most workers that wait for a successor.
 pub(super) const EXITED_MAX: usize = 64;
@@ -70,9 +73,30 @@ impl Evidence {
         self.exited.iter().any(|it| it.place.passes_on() && it.place.may_keep_exiting())
     }
 
-    /// Returns how many predecessors of a worker have exited during calls with new events, without a success.
+    /// Ejects this node, whose process has ended at so many [different](crate::blame::is_crashing_place) calls.
+    pub fn crashed(&mut self, now: Moment, exits: u32) {
+        let place = self.places.entry(PlaceId::NODE).or_default();
+        (place.exits, place.ejections) = (exits, exits.saturating_sub(EXITS_MIN));
+        place.eject(now);
+    }
+
+    /// Returns whether this node is ejected because its calls end its process.
     #[must_use]
-    pub fn exits(&self, id: PlaceId) -> u32 {
-        self.places.get(&id).map_or(0, |place| place.exits)
+    pub fn is_ejected_for_crashes(&self) -> bool {
+        self.places
+            .get(&PlaceId::NODE)
+            .is_some_and(|it| it.exits > 0 && matches!(it.ejection, Some(Ejection::Until(_))))
+    }
+
+    /// Returns whether a call has succeeded since this node has started.
+    #[must_use]
+    pub const fn has_succeeded(&self) -> bool {
+        self.successes > 0
+    }
+
+    /// Returns whether the predecessor of a place has exited during a call, and nothing has succeeded there since.
+    #[must_use]
+    pub fn follows_exit(&self, id: PlaceId) -> bool {
+        self.places.get(&id).is_some_and(|place| place.exits > 0)
     }
 }

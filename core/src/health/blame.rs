@@ -67,13 +67,13 @@ impl Conclusion {
                     true => "It has its segments back for a trial, and keeps them if a call succeeds.".into(),
                     false => {
                         format!(
-                            "Its segments have moved. It returns with a trial within {}, or at once after a restart.",
+                            "Its segments have moved. It returns with a trial within {}, or at once if you restart it.",
                             span(TRIAL_WAIT_MAX)
                         )
                     }
                 };
                 let message = format!("Every call fails on {place}, but not elsewhere. Fix the cause there. {state}");
-                finding(Code::PlaceFailing, message, format!("evener processor show {name}"))
+                finding(Code::PlaceFailing, message, "evener cluster status".into())
             }
             Self::Hung { node, segment, position, is_batch, time } => {
                 let what = if *is_batch { "the batch that begins" } else { "the event" };

@@ -11,6 +11,8 @@ const HOT_EVENTS_MIN: u64 = 100;
 const HOT_FACTOR: u64 = 2;
 /// The lag from which lock conflicts are a finding, unless the threshold for any lag is lower.
 const CONTENTION_LAG: Duration = Duration::from_secs(10);
+/// The lag from which shared transactions are suggested.
+const COMMITS_LAG: Duration = Duration::from_secs(1);
 
 /// The most events that block segments of one processor and get a finding of their own.
 const EVENTS_NAMED_MAX: usize = 16;
@@ -30,6 +32,8 @@ pub struct ProcessorFacts {
     pub retrying_time: Duration,
     /// Whether an operator has limited its rate.
     pub is_throttled: bool,
+    /// Whether each event has its own transaction, whose commit takes longer than the handler.
+    pub is_commit_bound: bool,
     /// Whether one of its workers has missed a deadline, and is not responsive since.
     pub has_hung_worker: bool,
     /// What the nodes have concluded about its failures, each with a text that may quote an event.
@@ -152,6 +156,16 @@ impl ProcessorFacts {
             Wait::Events => ("new events", None),
             Wait::Handler if self.is_throttled => {
                 ("the rate limit that an operator has set", run("processor throttle", " --unlimited"))
+            }
+            Wait::Handler | Wait::Replay
+                if self.is_commit_bound && !self.is_throttled && segment.lag >= COMMITS_LAG =>
+            {
+                (
+                    "commits in the handler's database, one for each event. If the handler neither relies on the end of \
+                 its transaction nor reads its rows through another connection, let waiting events share one: set \
+                 share_transactions (shareTransactions in TypeScript) in the program",
+                    run("wait caught-up", ""),
+                )
             }
             Wait::Handler => ("the handler to finish the waiting events", None),
             Wait::Replay => ("the replay to finish", None),

@@ -9,6 +9,7 @@ use crate::{
     claim::Motion,
     command::{Change, Outcome, RefusalReason},
     id::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    letter::WaitsFor,
     processor::{Handler, Processor},
     reason::NotFound,
     segment::Segment,
@@ -20,9 +21,18 @@ impl State {
     /// ejected.
     #[must_use]
     pub fn is_ejected(&self, node: NodeId, processor: &Processor) -> bool {
-        let Some(troubles) = self.troubles.get(&processor.id) else { return false };
-        let says_so = |node: &NodeId| troubles.nodes.get(node).is_some_and(|trouble| trouble.is_ejected);
-        says_so(&node) && self.sessions.keys().any(|other| !says_so(other) && self.is_available(*other, processor))
+        self.says_ejected(node, processor) && self.has_sound_node_beside(node, processor)
+    }
+
+    /// Returns whether another node can run a processor, and is not ejected.
+    #[must_use]
+    pub fn has_sound_node_beside(&self, node: NodeId, processor: &Processor) -> bool {
+        let mut others = self.sessions.keys().copied().filter(|other| *other != node);
+        others.any(|other| !self.says_ejected(other, processor) && self.is_available(other, processor))
+    }
+
+    fn says_ejected(&self, node: NodeId, processor: &Processor) -> bool {
+        self.troubles.get(&processor.id).and_then(|it| it.nodes.get(&node)).is_some_and(|trouble| trouble.is_ejected)
     }
 
     /// Returns the hung call of a single event in a segment.
@@ -59,12 +69,20 @@ impl State {
         Outcome::Done
     }
 
-    /// Records the calls that were in flight when a node's process ended.
-    pub(super) fn add_crash(&mut self, node: NodeId, id: ProcessorId, crash: &Crash) -> Outcome {
-        let Some(processor) = self.processors.get(&id) else { return not_found(NotFound::ProcessorNumber(id)) };
+    /// Records the calls that were in flight when a node's process ended. An event that is now refused does not wait
+    /// for its next deciding call.
+    pub(super) fn add_crash(&mut self, index: LogIndex, node: NodeId, id: ProcessorId, crash: &Crash) -> Outcome {
+        let Some(processor) = self.processors.get_mut(&id) else { return not_found(NotFound::ProcessorNumber(id)) };
         let suspects = &mut self.troubles.entry(id).or_default().suspects;
         suspects.add(processor, node, crash);
         suspects.retain_nodes(|node| self.members.contains_key(node));
+        let refused = suspects.refused(processor);
+        let waiting = processor.set_aside.iter().filter(|(_, it)| it.waits_for == WaitsFor::NextTry);
+        let waiting = waiting.filter(|(_, it)| refused.contains_key(&it.first().position));
+        for sequence in waiting.map(|(sequence, _)| sequence.clone()).collect::<Vec<_>>() {
+            processor.set_aside.get_mut(&sequence).into_iter().for_each(|it| it.restart_schedule(self.recorded));
+            (processor.changed, self.changed) = (index, index);
+        }
         Outcome::Done
     }
 

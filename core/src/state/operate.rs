@@ -378,7 +378,9 @@ impl State {
         };
         let waits_with = share.stalled.as_ref().map(|stall| stall.position);
         if waits_with != Some(position) {
-            let processor = name.into();
+            let hung = self.troubles.get(&processor.id).into_iter().flat_map(|it| it.hung()).map(|(_, call)| call);
+            let mut hung = hung.filter(|call| call.segment == segment && !call.is_batch && call.position != position);
+            let (processor, waits_with) = (name.into(), waits_with.or(hung.next().map(|call| call.position)));
             return invalid(Invalid::WaitsWithOther { processor, segment, position, waits_with });
         }
         if share.token.low() < position {

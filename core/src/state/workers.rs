@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::{State, advance::Held, not_found, processor_not_found};
 use crate::{
     command::{Announcement, LetterMove, Outcome, RefusalReason, WorkerChange},
-    declaration::{Declared, Policy},
+    declaration::{Declared, NamedBy, Policy},
     id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
     letter::Failure,
     processor::{Processor, Stall},
@@ -36,13 +36,13 @@ impl State {
         self.deadlines.get(&processor).map(|ms| Duration::from_millis(u64::from(*ms)))
     }
 
-    /// Returns whether a processor's events of this type may go only to a worker that has a handler for it.
+    /// Returns who has named a type of a processor's events, so that they need a worker with a handler.
     #[must_use]
-    pub fn needs_handler(&self, id: ProcessorId, kind: &str) -> bool {
-        let none = Declared::default();
-        self.processors
+    pub fn type_named_by(&self, id: ProcessorId, kind: &str) -> Option<NamedBy> {
+        self.declared
             .get(&id)
-            .is_some_and(|it| self.declared.get(&id).unwrap_or(&none).needs(&it.definition.criteria, kind))
+            .unwrap_or(&Declared::default())
+            .named_by(&self.processors.get(&id)?.definition.criteria, kind)
     }
 
     /// Returns the settings that a processor has now.
@@ -89,7 +89,7 @@ impl State {
             WorkerChange::Trouble(node, session, id, trouble) => {
                 self.set_trouble(index, (*node, *session), *id, trouble)
             }
-            WorkerChange::Crash(node, id, crash) => self.add_crash(*node, *id, crash),
+            WorkerChange::Crash(node, id, crash) => self.add_crash(index, *node, *id, crash),
             WorkerChange::EmitTo { operation, processor, context } => {
                 let last = self.operations.back().map(|last| (last.operation, last.index, &last.outcome));
                 let id = self.issued.processor;

@@ -134,6 +134,7 @@ async fn work(node: &Node, database: &str) -> Result {
     sqlx::query(TABLE).execute(&pool).await?;
     let fulfilment: Processor = Processor::new("fulfilment").on(fulfil).segments(4).deadline(30.secs());
     let table = Processor::new("order-table").on(project).before_replay(clear).segments(4).deadline(30.secs());
+    let table = table.share_transactions();
     tokio::try_join!(node.work(fulfilment), node.work(table.with_state(pool))).map(drop)
 }
 

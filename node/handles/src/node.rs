@@ -207,6 +207,15 @@ impl Node {
         self.context(DEFAULT).decide(stream, decide).await
     }
 
+    /// Lets decisions in the default context save a round trip: `node.pure().decide(…)`.
+    ///
+    /// By default, the function of a decision sees every append that was acknowledged before the call. A pure one may
+    /// first be called with the stale state of one node, and is called again unless its outcome is confirmed. So it
+    /// must have no effect but its result. A cluster of one node gains nothing.
+    pub fn pure(&self) -> ContextHandle {
+        self.context(DEFAULT).pure()
+    }
+
     /// Decides on one to four aggregates, each of which is derived from the events with one tag. The events of the
     /// decision are appended unless another event that one of the aggregates is derived from was appended in the
     /// meantime; then it decides again, as [`Self::decide`] does. So a limit on one aggregate holds whatever others do

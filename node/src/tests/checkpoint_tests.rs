@@ -244,7 +244,9 @@ async fn p6_waiting_events_share_a_transaction_and_a_failure_sets_only_its_own_s
         if event.account == 10 { Err(Error::set_aside("planned")) } else { Ok(()) }
     }
     let processor = || Processor::new("accounts").segments(1).on(note);
-    for (processor, expected) in [(processor(), 5..100), (processor().transaction_per_event(), 299..300)] {
+    let (shared, ruled_out) = (processor().share_transactions(), processor().transaction_per_event());
+    for (processor, expected) in [(shared, 5..100), (processor(), 299..300), (ruled_out.share_transactions(), 299..300)]
+    {
         let pool = database().await;
         let node = start(processor.with_state(pool.clone()), 300).await;
         node.caught_up("accounts").await.unwrap();
@@ -256,6 +258,42 @@ async fn p6_waiting_events_share_a_transaction_and_a_failure_sets_only_its_own_s
         );
         assert_eq!(node.dead_letters("accounts").list().await.unwrap().len(), 1);
     }
+}
+
+#[tokio::test]
+async fn why_suggests_shared_transactions_only_if_commits_cause_the_lag() {
+    async fn slow(_: Credited, _: Checkpoint<Sqlite>) {
+        tokio::time::sleep(Duration::from_millis(60)).await;
+    }
+    async fn fast(_: Credited, _: Checkpoint<Sqlite>) {}
+    let processor = || Processor::new("accounts").segments(1);
+    let all = [
+        (processor().on(fast), true),
+        (processor().on(slow), false),
+        (processor().on(fast).transaction_per_event(), false),
+    ];
+    let explained = all.map(|(processor, is_suggested)| async move {
+        let pool = database().await;
+        let mut connection = pool.acquire().await.unwrap();
+        connection.lock_handle().await.unwrap().set_commit_hook(|| {
+            std::thread::sleep(Duration::from_millis(15));
+            true
+        });
+        drop(connection);
+        let (node, mut texts) =
+            (start(processor.with_state(pool), if is_suggested { 3_000 } else { 150 }).await, vec![]);
+        let mut explain = crate::api::Explain::default();
+        explain.name = "accounts".into();
+        while let [it] = &node.get(explain.clone()).await.unwrap()[..]
+            && it.state != "caught-up"
+            && !texts.last().is_some_and(|text: &String| text.contains("share_transactions"))
+        {
+            texts.push(it.waits_for.clone());
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(texts.last().unwrap().contains("share_transactions"), is_suggested, "{texts:?}");
+    });
+    futures::future::join_all(explained).await;
 }
 
 #[tokio::test]
@@ -275,7 +313,8 @@ async fn p6_a_shared_transaction_that_becomes_slow_is_repeated_event_by_event() 
         insert(&event, &mut database).await
     }
     let pool = database().await;
-    let node = start(Processor::new("accounts").segments(1).on(slow).with_state(pool.clone()), 100).await;
+    let node =
+        start(Processor::new("accounts").segments(1).on(slow).share_transactions().with_state(pool.clone()), 100).await;
     node.caught_up("accounts").await.unwrap();
     let (at, calls) = (first_repeated().unwrap(), CALLS.lock().clone());
     let first = calls[at].1;
@@ -301,7 +340,9 @@ async fn p5_a_handler_that_ends_a_shared_transaction_harms_no_other_event() {
                 Ok(())
             }
         };
-        let node = start(Processor::new("accounts").segments(1).on(end).with_state(pool.clone()), 30).await;
+        let node =
+            start(Processor::new("accounts").segments(1).on(end).share_transactions().with_state(pool.clone()), 30)
+                .await;
         node.caught_up("accounts").await.unwrap();
         assert_eq!(entries(&pool).await, Vec::from_iter((0..30).map(|account| (account, 5))), "{statement}");
         assert_eq!(ends.try_recv().is_ok(), has_foreign_keys);

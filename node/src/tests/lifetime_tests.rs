@@ -183,7 +183,23 @@ async fn a_lagging_process_ignores_superseded_timers_and_so_does_its_copy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn managers_without_types_get_the_records_of_each_other_but_nothing_that_follows_from_their_own() {
+async fn a_manager_without_types_reacts_to_its_own_records() {
+    async fn ship(event: Raw, mut count: Process<Count>, emit: Emit) -> Result {
+        match event.event.stream.as_deref() {
+            Some("p/a") => emit.append("shipped", [Input::Wake]),
+            Some("a") => count.record(Counted { before: 0 }),
+            _ => Ok(()),
+        }
+    }
+    let node = builder().processor(Processor::new("p").on_any(ship)).start().await.unwrap();
+    node.append("a", [Input::Step]).await.unwrap();
+    sleep(3 * SECOND).await;
+    let log = node.read(Criteria::ANY).await.unwrap().events;
+    assert_eq!(Vec::from_iter(log.into_iter().filter_map(|it| it.event.stream)), ["a", "p/a", "shipped"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn managers_that_record_every_event_record_nothing_that_follows_from_their_own_records() {
     async fn count(_: Raw, mut count: Process<Count>) -> Result {
         count.record(Counted { before: count.0 })
     }

@@ -279,12 +279,39 @@ async fn p5_a_handler_that_ends_a_shared_transaction_harms_no_other_event() {
     let database = Database::start().await;
     sqlx::query("CREATE TABLE posted (key BIGINT, nth BIGINT)").execute(&database.pool).await.unwrap();
     database.append(0..40, 0).await;
-    let posting = Processor::new("posting").on(end).segments(1).with_state(database.pool.clone());
+    let posting = Processor::new("posting").on(end).share_transactions().segments(1).with_state(database.pool.clone());
     let running = database.store.run(posting).await.unwrap();
     caught_up(&running).await;
     let posted = sqlx::query_scalar::<_, i64>("SELECT key FROM posted ORDER BY key").fetch_all(&database.pool);
     assert_eq!(posted.await.unwrap(), Vec::from_iter(0..40));
     assert_eq!(ENDED.lock().unwrap()[..2], ["ROLLBACK", "COMMIT"]);
+    running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn p5_the_progress_is_stored_whatever_settings_a_handler_changes() {
+    async fn as_tenant(event: Counted, mut database: evener::Checkpoint<sqlx::Postgres>) -> Result {
+        let settings = ["SET LOCAL search_path = tenant", "SET search_path = tenant", "SET LOCAL ROLE pg_monitor"];
+        sqlx::query("INSERT INTO public.posted VALUES ($1, 0)")
+            .bind(i64::from(event.key))
+            .execute(&mut *database)
+            .await?;
+        sqlx::raw_sql(settings[event.key as usize % 3]).execute(&mut *database).await?;
+        Ok(())
+    }
+    let database = Database::start().await;
+    let create = "CREATE TABLE posted (key BIGINT, nth BIGINT); CREATE SCHEMA tenant";
+    sqlx::raw_sql(create).execute(&database.pool).await.unwrap();
+    database.append(0..40, 0).await;
+    let pool = PgPool::connect_lazy_with((*database.pool.connect_options()).clone());
+    let posting = Processor::new("posting").on(as_tenant).segments(4).retry(LONG, LONG, 1).with_state(pool);
+    let running = database.store.run(posting).await.unwrap();
+    caught_up(&running).await;
+    let posted = sqlx::query_scalar::<_, i64>("SELECT key FROM posted ORDER BY key").fetch_all(&database.pool);
+    assert_eq!(posted.await.unwrap(), Vec::from_iter(0..40));
+    let stray = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM pg_tables WHERE schemaname = 'tenant'");
+    assert_eq!(stray.fetch_one(&database.pool).await.unwrap(), 0);
     running.stop().await;
 }
 

@@ -41,6 +41,7 @@ pub fn processors(seed: u64, database: &Database) -> [Embedded; 2] {
     [(billing, SOURCES[0]), (ledger, MERGED)].map(|(processor, context)| {
         // Short, so that failed events are handled before the run ends.
         let processor = processor.retry(Duration::from_millis(200), Duration::from_secs(1), 10);
+        let processor = if seed.is_multiple_of(4) { processor } else { processor.share_transactions() };
         let (request, runner) = processor.with_state(state.clone()).into_parts().expect("the processor is complete");
         (Definition { context: context::of(context), ..request.definition }, runner)
     })

@@ -1,4 +1,4 @@
-//! Decisions on three nodes, whose loads skip the quorum: what they cost, and what confirms them.
+//! Decisions on three nodes: what their loads cost, and what confirms those of pure functions, which skip the quorum.
 
 use std::{
     process::Command,
@@ -36,7 +36,7 @@ async fn follower() -> (TestCluster, String, Node) {
 }
 
 #[tokio::test]
-async fn a_decision_that_appends_needs_no_confirmation_and_no_search() {
+async fn a_pure_decision_that_appends_needs_no_confirmation_and_no_search() {
     let (cluster, name, node) = follower().await;
     // The load of the second stream has several pages.
     for stream in ["short"].into_iter().chain(["long"; 5]) {
@@ -51,18 +51,21 @@ async fn a_decision_that_appends_needs_no_confirmation_and_no_search() {
         })
     };
     // The node's own tasks ask the quorum now and then, and so does a load if the node lags.
-    for (decided, confirmations) in
-        [(Ok(vec![Counted {}]), 0..25), (Ok(vec![]), 100..125), (Err("no".into()), 100..125)]
-    {
+    for (context, decided, confirmations) in [
+        (node.context("default"), Ok(vec![Counted {}]), 100..125),
+        (node.pure(), Ok(vec![Counted {}]), 0..25),
+        (node.pure(), Ok(vec![]), 100..125),
+        (node.pure(), Err("no".into()), 100..125),
+    ] {
         let before = counters().await;
         for _ in 0..100 {
-            assert_eq!(node.decide("short", |_: &Count| Decided::clone(&decided)).await.is_ok(), decided.is_ok());
+            assert_eq!(context.decide("short", |_: &Count| Decided::clone(&decided)).await.is_ok(), decided.is_ok());
         }
         let [confirmed, hits, misses] = counters().await;
         assert!(confirmations.contains(&(confirmed - before[0])), "{confirmed} after {before:?}");
         assert!(hits >= before[1] + 100 && misses == before[2], "{hits} and {misses} after {before:?}");
     }
-    node.decide("long", |count: &Count| Decided::Ok(vec![Counted {}; count.0 / 2_500])).await.unwrap();
+    node.pure().decide("long", |count: &Count| Decided::Ok(vec![Counted {}; count.0 / 2_500])).await.unwrap();
     assert_eq!(node.load::<Count>("long").await.unwrap().0, 5_002);
 }
 
@@ -93,7 +96,7 @@ async fn p2_no_outcome_of_an_outdated_load_reaches_the_caller() {
             assert!(changed.status.success(), "{changed:?}");
             outcome()
         };
-        let error = format!("{:?}", node.decide(&stream, decide).await.unwrap_err());
+        let error = format!("{:?}", node.pure().decide(&stream, decide).await.unwrap_err());
         assert!(error.contains(if erases { codes::ERASED.id } else { "it has 2 events" }), "{stream}: {error}");
     }
 }

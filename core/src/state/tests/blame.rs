@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     balance::plan,
-    blame::{Attempted, Call, Crash, Hung, PlaceId, Precaution, TRIAL_TIME, Trouble},
+    blame::{Attempted, Call, Crash, Hung, PlaceId, Precaution, TRIAL_TIME, Trouble, is_crashing_place},
     command::{Assign, Change, Command, LetterChange, LetterMove, Outcome, Right, Selection, TokenMove, WorkerChange},
     evidence::{Ejection, Evidence, Failed, Verdict},
     id::{NodeId, Position, SessionId},
@@ -245,6 +245,17 @@ fn p6_a_worker_is_not_blamed_for_the_exits_before_its_last_success_or_for_one_ba
 }
 
 #[test]
+fn p6_the_restart_of_a_worker_does_not_hide_an_outage() {
+    let mut owner = Owner { place: PlaceId(7), ..Owner::new() };
+    owner.restart(None, 1);
+    owner.is_lost = false;
+    (0..5).for_each(|nth| _ = owner.fail(nth, 1));
+    owner.restart(Some(5), 1);
+    owner.is_lost = false;
+    assert_eq!(owner.fail(6, 1), Verdict::Doubted);
+}
+
+#[test]
 fn p6_a_node_forgets_the_dead_sequences_of_segments_that_it_has_lost() {
     let mut owner = Owner::new();
     owner.fail(0, 1);
@@ -383,6 +394,18 @@ fn p6_a_deciding_call_waits_for_a_quiet_time_unless_the_clock_was_set_back() {
     let times = [0, 4, 10].map(|seconds| crashed.after(Duration::from_secs(seconds)));
     let delay = |now| suspects.delay(Duration::from_secs(10), now).as_secs();
     assert_eq!((times.map(delay), delay(crate::time::Timestamp(0))), ([10, 6, 0], 0));
+}
+
+#[test]
+fn p7_three_crashes_are_the_fault_of_their_node_unless_they_have_an_event_in_common() {
+    let call = |first, last| vec![Call { part: Segment::ROOT, first: Position(first), last: Position(last) }];
+    assert!(!is_crashing_place(&[call(0, 0), call(1, 1)]));
+    assert!(!is_crashing_place(&[call(0, 9), call(5, 5), call(5, 5), [call(5, 5), call(20, 20)].concat()]));
+    assert!(is_crashing_place(&[call(0, 9), call(5, 5), call(6, 6)]));
+    let mut owner = Owner::new();
+    owner.evidence.crashed(owner.now, 4);
+    assert_eq!(owner.ejection(), Some(Ejection::Until(owner.now.after(Duration::from_secs(20)))));
+    assert!(owner.evidence.is_ejected_for_crashes() && planned_for(&owner.log, 1) == 0);
 }
 
 #[test]

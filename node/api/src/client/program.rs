@@ -107,6 +107,7 @@ impl Work {
             own_ranges: true,
             shares_transactions: self.runner.shares_transactions(),
             types: self.identity.types.clone(),
+            takes_other_types: false,
         }
     }
 }
@@ -532,7 +533,9 @@ fn answer(delivery: u64, verdict: Verdict, progress: &SegmentCheckpoint) -> Answ
     match verdict {
         Verdict::Unable { cause, .. } if progress.is_unknown() => answer(TheirVerdict::Unknown, cause),
         Verdict::Unable { cause, after: None } if progress.is_given() => answer(TheirVerdict::Unable, cause),
-        Verdict::Handled => answer(TheirVerdict::Handled, String::new()),
+        Verdict::Handled => {
+            Answer { commit_bound: progress.is_commit_bound(), ..answer(TheirVerdict::Handled, String::new()) }
+        }
         Verdict::Emitted { events } => {
             // The node assigns the ids.
             let emit = events.into_iter().map(|event| evener::Event { id: String::new(), ..event.into() }).collect();

@@ -15,7 +15,11 @@ mod transaction;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod connection;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod settings;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod sql;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod sql_tables;
 
 pub use self::{
     failure::{Failure, unusable},

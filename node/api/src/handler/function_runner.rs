@@ -72,7 +72,8 @@ pub(super) struct FunctionRunner {
     /// The database in which the processor stores its progress, if its handlers take a `Checkpoint`.
     store: Option<Arc<dyn Store>>,
     /// Whether waiting events share a transaction there.
-    shares: bool,
+    /// Whether waiting events share a transaction, if the program has chosen.
+    shares: Option<bool>,
     emits_in_replay: bool,
     /// Names the sequences of events, if the processor's policy is a function.
     sequence: Option<SequenceFunction>,
@@ -122,7 +123,7 @@ impl FunctionRunner {
             hooks,
             store,
             emits_in_replay,
-            shares: false,
+            shares: None,
             sequence: None,
             decide: None,
             concurrency: 1,
@@ -194,7 +195,7 @@ impl FunctionRunner {
     }
 
     /// Sets whether waiting events share a transaction.
-    pub(super) fn sharing(self, shares: bool) -> Self {
+    pub(super) fn sharing(self, shares: Option<bool>) -> Self {
         Self { shares, ..self }
     }
 
@@ -256,7 +257,8 @@ impl FunctionRunner {
                 if is_shared { Guard::After.run(&deliveries[0].transaction).await } else { Ok(()) }
             })
         };
-        Box::pin(async move { progress.handle(&*store, deliveries, call).await })
+        let could_share = self.shares.is_none();
+        Box::pin(async move { progress.handle(&*store, deliveries, could_share, call).await })
     }
 
     /// Sets the runners of its components.
@@ -297,7 +299,7 @@ impl Runner for FunctionRunner {
     }
 
     fn shares_transactions(&self) -> bool {
-        self.shares && self.store.is_some()
+        self.shares == Some(true) && self.store.is_some()
     }
 
     fn component(&self, name: &str) -> Option<Arc<dyn Runner>> {
@@ -383,7 +385,7 @@ impl Runner for FunctionRunner {
             })
         };
         match self.store.clone() {
-            Some(store) => Box::pin(async move { progress.handle(&*store, deliveries, call).await }),
+            Some(store) => Box::pin(async move { progress.handle(&*store, deliveries, false, call).await }),
             None => Box::pin(call(deliveries).map(|result| result.map_or_else(Verdict::from, |()| Verdict::Handled))),
         }
     }

@@ -9,7 +9,11 @@ use std::{
     sync::{Arc, OnceLock, Weak},
 };
 
-use evener_core::{process::AsOf, sequence::Sequencing, worker::EventNames};
+use evener_core::{
+    process::{AsOf, Echo},
+    sequence::Sequencing,
+    worker::EventNames,
+};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -28,6 +32,8 @@ pub struct OwnStream {
     pub name: String,
     /// The part that has the state. A node of version 0.3.0 does not tell.
     pub as_of: OnceLock<AsOf>,
+    /// Set by the node if the event follows from the manager's own records.
+    pub echo: OnceLock<Echo>,
     /// The state, between its load and the call of a handler.
     loaded: Mutex<Option<Box<dyn Any + Send>>>,
 }
@@ -53,7 +59,7 @@ impl OwnStream {
     /// Creates one whose state is not loaded yet.
     #[must_use]
     pub fn new(context: String, name: String) -> Arc<Self> {
-        Arc::new(Self { context, name, as_of: OnceLock::new(), loaded: Mutex::default() })
+        Arc::new(Self { context, name, as_of: OnceLock::new(), echo: OnceLock::new(), loaded: Mutex::default() })
     }
 
     /// Takes the state that was loaded, if it has this type.

@@ -91,7 +91,8 @@ pub struct Processor<S = ()> {
     /// Decides about events that fail, if the program does.
     decide: Option<FailurePolicy>,
     concurrency: usize,
-    shares_transactions: bool,
+    /// `None` unless the program has chosen.
+    shares_transactions: Option<bool>,
     deadline: Option<Duration>,
     emit_to: Option<String>,
     /// The outermost comes first.
@@ -148,7 +149,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             stubs: false,
             sequence: None,
             decide: None,
-            shares_transactions: true,
+            shares_transactions: None,
             concurrency: 1,
             deadline: None,
             emit_to: None,

@@ -14,6 +14,8 @@ pub enum Blocker {
     DatabaseBehind,
     /// Transactions in the program's database keep conflicting.
     Locks,
+    /// Each event has its own transaction, whose commit takes longer than the handler.
+    Commits,
     /// One that only a later release knows.
     #[serde(other)]
     Other,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_core::{
-    checkpoint::{Contention, Receipts, Suspects},
+    checkpoint::{CommitBound, Contention, Receipts, Suspects},
     id::{Epoch, Position, SegmentId},
     time::Moment,
 };
@@ -24,6 +24,8 @@ pub struct SharedDatabase {
     /// What the database has committed, and the log has not learned yet.
     pub receipts: Mutex<Receipts>,
     contention: Mutex<Contention>,
+    /// Whether its commits take longer than its handlers.
+    pub commit_bound: Mutex<CommitBound>,
     pub(crate) suspects: Mutex<Suspects>,
     /// The number of requests for a check, and the segment whose worker is to be asked.
     pub requests: watch::Sender<(u64, Option<SegmentId>)>,
@@ -83,9 +85,9 @@ impl Checked {
 
 impl Default for SharedDatabase {
     fn default() -> Self {
-        let (receipts, contention, suspects, requests) = Default::default();
+        let (receipts, contention, commit_bound, suspects, requests) = Default::default();
         let checked = watch::Sender::new(Checked::without_database(0));
-        Self { receipts, contention, suspects, requests, checked, created: Instant::now() }
+        Self { receipts, contention, commit_bound, suspects, requests, checked, created: Instant::now() }
     }
 }
 

@@ -314,8 +314,8 @@ fn invalid(wrong: &Invalid) -> String {
             )
         }
         Invalid::WaitsWithOther { processor, segment, position, waits_with: None } => format!(
-            "the segment {processor}/{segment} is blocked by no event, not by the one at position {position}; an event \
-             can be skipped once its call has failed, or has hung for {HUNG_AFTER:?}"
+            "the segment {processor}/{segment} is blocked by no event; the one at position {position} can be skipped \
+             once it stalls the segment, or its call has hung for {HUNG_AFTER:?}"
         ),
         Invalid::WaitsWithOther { processor, segment, position, waits_with: Some(at) } => format!(
             "the segment {processor}/{segment} is blocked by the event at position {at}, not by the one at position \

@@ -234,7 +234,7 @@ impl Run<'_> {
         Ok([
             ("loads", Work::Load(streams), self.count(128)),
             ("scans", Work::Scan, self.count(32)),
-            ("commands", Work::Command(streams), self.count(128)),
+            ("commands", Work::Command(streams, false), self.count(128)),
             ("appends", Work::Append([ContextId::DEFAULT].into()), self.count(2_048)),
         ])
     }

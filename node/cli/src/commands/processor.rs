@@ -296,12 +296,12 @@ impl OfSegment {
         let (name, waits_with) = (&self.name, segment.and_then(|segment| segment.waits_with));
         let state = match waits_with {
             Some(position) if is_blocked => return Ok(position),
-            Some(_) => "waits until its handler can be called: no event is the cause",
-            None => "is not stalled by an event",
+            Some(position) => format!("waits at position {position}, but the handler has not failed at that event"),
+            None => "is not stalled by an event".into(),
         };
         let hint = format!(
-            "`evener processor show {name}` shows what each segment waits for; set-aside events are skipped with \
-             `evener dead-letter skip`"
+            "`evener processor show {name}` shows what each segment waits for. Skip a set-aside event with \
+             `evener dead-letter skip`, and one whose call has hung for 30 s with its --position, as `evener doctor` shows"
         );
         Err(ApiError::new(&codes::INVALID_CHANGE, format!("the segment {name}/{} {state}", self.segment)).hint(hint))
     }

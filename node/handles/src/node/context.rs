@@ -37,11 +37,18 @@ use crate::{
 pub struct ContextHandle {
     pub(super) node: Node,
     pub(super) name: String,
+    /// Whether the functions of its decisions may be called with a stale state.
+    pub(super) is_pure: bool,
 }
 
 impl ContextHandle {
     pub(super) fn new(node: Node, name: String) -> Self {
-        Self { node, name }
+        Self { node, name, is_pure: false }
+    }
+
+    /// Lets decisions save a round trip, as [`Node::pure`] does.
+    pub fn pure(&self) -> Self {
+        Self { is_pure: true, ..self.clone() }
     }
 
     /// Creates the context, unless it exists.
@@ -126,7 +133,7 @@ impl ContextHandle {
         decide: impl Fn(&A) -> D,
     ) -> Result<Appended, DecisionError<D::Refusal>> {
         let basis = OfStream::new(context::of(&self.name), stream.into());
-        decide_on(&self.node, basis, None, |basis| decide(basis.state())).await
+        decide_on(self, basis, None, |basis| decide(basis.state())).await
     }
 
     /// Decides on several aggregates and appends as [`Node::decide_by_tags`] does.
@@ -139,7 +146,7 @@ impl ContextHandle {
         decide: F,
     ) -> Result<Appended, DecisionError<<F::Decision as Decision>::Refusal>> {
         let basis = OfTags::<F::States, N>::new(context::of(&self.name), tags.map(Into::into));
-        decide_on(&self.node, basis, None, |basis| decide.decide(basis.states())).await
+        decide_on(self, basis, None, |basis| decide.decide(basis.states())).await
     }
 
     /// Reads events as [`Node::read`] does.

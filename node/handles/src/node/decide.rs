@@ -2,7 +2,8 @@
 //! resulting events on the condition that no others were added to the basis. If some were, it reads them and decides
 //! again.
 //!
-//! The first read does not ask the quorum, because the append confirms it. Any other outcome is confirmed by a read.
+//! If the function is pure, the first read does not ask the quorum, because the append confirms it. Any other outcome
+//! is confirmed by a read.
 
 mod idempotent;
 mod of_stream;
@@ -18,7 +19,7 @@ use evener_api::internal::inline;
 use evener_core::{append::Appended, basis::Basis as Unconfirmed, id::Position};
 use futures::future::join;
 
-use super::{Append, Node, read::Confirmed};
+use super::{Append, ContextHandle, Node, read::Confirmed};
 use crate::{
     aggregate::{Decision, DecisionError, Timed},
     api::{FindDecision, FoundDecision},
@@ -67,13 +68,13 @@ pub(super) trait Basis: Send {
 
 /// Decides and appends, and repeats that if the basis has changed in the meantime.
 pub(super) async fn decide_on<B: Basis, D: Decision>(
-    node: &Node,
+    ContextHandle { node, is_pure, .. }: &ContextHandle,
     mut basis: B,
     key: Option<&FindDecision>,
     decide: impl Fn(&B) -> D,
 ) -> Result<Appended, DecisionError<D::Refusal>> {
     let (mut attempts, mut turn) = (0, None);
-    let mut unconfirmed = match load(node, &mut basis).await {
+    let mut unconfirmed = match load(node, &mut basis, *is_pure).await {
         // Its events may have been erased since the first decision.
         Err(error) if !error.may_repeat() => return result_of(look_up(node, key).await?.as_ref()).ok_or(error.into()),
         loaded => loaded?,
@@ -144,10 +145,12 @@ fn result_of(found: Option<&FoundDecision>) -> Option<Appended> {
 }
 
 /// Reads all events, if possible without the quorum.
-async fn load(node: &Node, basis: &mut impl Basis) -> Result<Option<Unconfirmed>, ApiError> {
+async fn load(node: &Node, basis: &mut impl Basis, is_pure: bool) -> Result<Option<Unconfirmed>, ApiError> {
     // A panic about an outdated state could not be taken back.
-    let confirmed = if cfg!(panic = "abort") { Confirmed::Now(None) } else { Confirmed::Later };
-    match basis.update(node, confirmed).await {
+    if !is_pure || cfg!(panic = "abort") {
+        return basis.update(node, Confirmed::Now(None)).await.map(|_| None);
+    }
+    match basis.update(node, Confirmed::Later).await {
         // The node may only be behind, and lack the context or a snapshot.
         Err(error) if !error.may_repeat() && (node.is_client() || node.is_embedded()) => {
             reload(node, basis).await.map(|()| None)

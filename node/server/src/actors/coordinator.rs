@@ -513,7 +513,7 @@ impl State {
 
     fn publish(&mut self) {
         let (mut busy, mut open, mut count, mut reason, mut still) = (false, 0, 0, None, Vec::new());
-        let (mut blockers, locks) = (Vec::new(), self.database.has_contention().then_some(Blocker::Locks));
+        let (mut blockers, slowed_by) = (Vec::new(), self.database.slowed_by());
         for segment in self.machine.segments() {
             count += 1;
             open += segment.unfinished as u64;
@@ -521,7 +521,7 @@ impl State {
             let why = segment.reason.as_ref().map(describe::halt);
             let (blocker, of_database) = self.database.problem(segment.segment).unzip();
             let limit = matches!(segment.reason, Some(Halt::Limit(_))).then_some(Blocker::Limit);
-            blockers.extend(blocker.or(limit).or(locks).map(|blocker| (segment.epoch.0, blocker)));
+            blockers.extend(blocker.or(limit).or(slowed_by).map(|blocker| (segment.epoch.0, blocker)));
             if [STALLED, PREPARING].contains(&segment.phase) {
                 still.push(self.standstill(&segment, why.clone().unwrap_or_default(), segment.until));
             } else if let Some(reason) = of_database {

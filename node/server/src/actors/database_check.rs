@@ -48,7 +48,7 @@ struct Shared {
     /// The claims of this node, in the order of their segments' numbers.
     claims: Vec<(Segment, Epoch)>,
     problems: Vec<Problem>,
-    has_contention: bool,
+    slowed_by: Option<Blocker>,
 }
 
 impl DatabaseCheck {
@@ -88,9 +88,9 @@ impl DatabaseCheck {
         shared.problems.iter().find(|it| it.part.overlaps(segment)).map(|it| (it.blocker, it.reason.clone()))
     }
 
-    /// Returns whether transactions keep conflicting.
-    pub(super) fn has_contention(&self) -> bool {
-        self.shared.lock().has_contention
+    /// Returns what slows its transactions down.
+    pub(super) fn slowed_by(&self) -> Option<Blocker> {
+        self.shared.lock().slowed_by
     }
 }
 
@@ -154,9 +154,10 @@ impl Checks {
     fn show(&self, checked: Checked, problems: Vec<Problem>) {
         self.database.checked.send_replace(checked);
         let has_contention = self.database.with_contention(|contention, now| contention.lasts(now));
-        let mut shared = self.shared.lock();
-        if (&shared.problems, shared.has_contention) != (&problems, has_contention) {
-            (shared.problems, shared.has_contention) = (problems, has_contention);
+        let commits = self.database.commit_bound.lock().holds().then_some(Blocker::Commits);
+        let (slowed_by, mut shared) = (has_contention.then_some(Blocker::Locks).or(commits), self.shared.lock());
+        if (&shared.problems, shared.slowed_by) != (&problems, slowed_by) {
+            (shared.problems, shared.slowed_by) = (problems, slowed_by);
             let _ = self.coordinator.cast(CoordinatorMessage::Input(Input::Woken));
         }
     }

@@ -6,6 +6,8 @@
 //!
 //! version 2 | is deciding 2 | processor 4 | session 8 | segment 4 | mask 4 | first 8 | last 8 | xxh64 of all that 8
 //! ```
+//!
+//! The file `crashes` has the same slots: the notes of earlier processes, until a call of their processor succeeds.
 
 use std::{
     collections::BTreeMap,
@@ -26,6 +28,7 @@ use tokio::{sync::RwLock, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 const FILE: &str = "calls";
+const CRASHES_FILE: &str = "crashes";
 const VERSION: u16 = 1;
 const SLOT_BYTES: usize = 48;
 /// How long a call keeps others from running beside it. One that hangs must not stop them.
@@ -43,7 +46,14 @@ pub(super) struct Notes {
     running: Arc<RwLock<()>>,
     /// The same for a deciding call.
     strictly: Arc<RwLock<()>>,
+    /// Shared with each deciding call that waits or runs.
+    deciding: Arc<()>,
+    /// What the file of crashes has.
+    crashes: Mutex<Vec<Decoded>>,
 }
+
+/// A note, with whether its call is deciding.
+type Decoded = ((ProcessorId, SessionId), Call, bool);
 
 #[derive(Default)]
 struct Slots {
@@ -57,6 +67,7 @@ pub(super) struct Note {
     notes: Arc<Notes>,
     slot: Option<usize>,
     _exclusion: AbortOnDropHandle<()>,
+    _deciding: Option<Arc<()>>,
 }
 
 impl Notes {
@@ -66,12 +77,7 @@ impl Notes {
 
     /// Returns the calls of each processor that the previous process has left. Damaged notes are ignored.
     pub(super) fn left(&self) -> BTreeMap<ProcessorId, Crash> {
-        let read = |disk: Arc<dyn Disk>| {
-            let bytes = usize::try_from(disk.len(FILE).ok()??).ok()?.min(NOTES_MAX * SLOT_BYTES);
-            disk.read(FILE, 0, bytes).ok()
-        };
-        let bytes = self.disk().and_then(read).unwrap_or_default();
-        let notes: Vec<_> = bytes.as_chunks().0.iter().filter_map(decode).collect();
+        let notes = self.read(FILE);
         let mut crashes = BTreeMap::new();
         for &((processor, session), call, is_deciding) in &notes {
             let new = || Crash { session, calls: Vec::new(), is_deciding: is_deciding && notes.len() == 1 };
@@ -80,6 +86,40 @@ impl Notes {
             crash.calls.push(call);
         }
         crashes
+    }
+
+    /// Adds the notes of the previous process to those of the crashes before it. Returns the calls of each crash, for
+    /// the processors that had any in the last one. The others are forgotten.
+    pub(super) fn add_crash(&self) -> BTreeMap<ProcessorId, Vec<Vec<Call>>> {
+        let (left, mut all) = (self.read(FILE), self.read(CRASHES_FILE));
+        if left.is_empty() && all.is_empty() {
+            return BTreeMap::new();
+        }
+        let has = |wanted: ProcessorId| left.iter().any(|((processor, _), ..)| *processor == wanted);
+        all.retain(|note| has(note.0.0) && !left.contains(note));
+        all.extend(left);
+        all.drain(..all.len().saturating_sub(NOTES_MAX));
+        let mut crashes = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+        for ((processor, session), call, _) in &all {
+            crashes.entry(*processor).or_default().entry(*session).or_default().push(*call);
+        }
+        self.store_crashes(&all);
+        *self.crashes.lock() = all;
+        crashes.into_iter().map(|(processor, calls)| (processor, calls.into_values().collect())).collect()
+    }
+
+    /// Forgets the crashes of the processors that are not selected. Returns whether any are left.
+    pub(super) fn retain_crashes(&self, selects: impl Fn(ProcessorId) -> bool) -> bool {
+        let mut crashes = self.crashes.lock();
+        if crashes.extract_if(.., |((processor, _), ..)| !selects(*processor)).count() > 0 {
+            self.store_crashes(&crashes);
+        }
+        !crashes.is_empty()
+    }
+
+    /// Returns whether a deciding call waits or runs.
+    pub(super) fn has_deciding(&self) -> bool {
+        Arc::strong_count(&self.deciding) > 1
     }
 
     /// Removes the notes of the previous process.
@@ -96,6 +136,7 @@ impl Notes {
             }
         };
         let is_deciding = matches!(how, Precaution::Deciding(_));
+        let _deciding = is_deciding.then(|| self.deciding.clone());
         let strict = hold(self.strictly.clone(), is_deciding).await;
         let usual = hold(self.running.clone(), how != Precaution::Noted).await;
         let _exclusion = AbortOnDropHandle::new(tokio::spawn(async move {
@@ -106,7 +147,26 @@ impl Notes {
         }));
         let slot = self.take_slot();
         slot.into_iter().for_each(|slot| self.write(slot, encode(of, call, is_deciding)));
-        Note { notes: self, slot, _exclusion }
+        Note { notes: self, slot, _exclusion, _deciding }
+    }
+
+    fn read(&self, file: &str) -> Vec<Decoded> {
+        let read = |disk: Arc<dyn Disk>| {
+            let bytes = usize::try_from(disk.len(file).ok()??).ok()?.min(NOTES_MAX * SLOT_BYTES);
+            disk.read(file, 0, bytes).ok()
+        };
+        self.disk().and_then(read).unwrap_or_default().as_chunks().0.iter().filter_map(decode).collect()
+    }
+
+    fn store_crashes(&self, notes: &[Decoded]) {
+        if self.disk().is_some_and(|disk| matches!(disk.len(CRASHES_FILE), Ok(Some(_)))) {
+            self.perform(Op::Remove { file: CRASHES_FILE.into() });
+        }
+        if !notes.is_empty() {
+            let bytes: Vec<u8> = notes.iter().flat_map(|(of, call, decides)| encode(*of, *call, *decides)).collect();
+            self.perform(Op::Create { file: CRASHES_FILE.into(), preallocate: 0 });
+            self.perform(Op::Write { file: CRASHES_FILE.into(), offset: 0, bytes: bytes.into() });
+        }
     }
 
     fn take_slot(&self) -> Option<usize> {
@@ -169,7 +229,7 @@ fn encode((processor, session): (ProcessorId, SessionId), call: Call, is_decidin
     bytes
 }
 
-fn decode(slot: &[u8; SLOT_BYTES]) -> Option<((ProcessorId, SessionId), Call, bool)> {
+fn decode(slot: &[u8; SLOT_BYTES]) -> Option<Decoded> {
     let (mut bytes, checksum) = slot.split_last_chunk()?;
     if xxh64(bytes, 0) != u64::from_le_bytes(*checksum) || bytes.get_u16_le() != VERSION {
         return None;
@@ -230,6 +290,23 @@ mod tests {
         assert_eq!(notes.left(), crash(1, true));
         notes.clear();
         assert_eq!(notes.left(), [].into());
+    }
+
+    #[tokio::test]
+    async fn crashes_add_up_until_a_success_or_an_end_without_a_call() {
+        let (_data, disk, _) = notes();
+        let crash = async |session| {
+            let notes = Arc::new(Notes::new(&disk));
+            std::mem::forget(notes.note((OF.0, SessionId(session)), CALL, Noted).await);
+            let restarted = Notes::new(&disk);
+            let counts = [(); 2].map(|()| restarted.add_crash()[&OF.0].len());
+            restarted.clear();
+            (restarted, counts)
+        };
+        assert_eq!([crash(1).await.1, crash(2).await.1], [[1, 1], [2, 2]]);
+        assert!(!crash(3).await.0.retain_crashes(|_| false));
+        assert_eq!(crash(4).await.1, [1, 1]);
+        assert_eq!((Notes::new(&disk).add_crash().len(), crash(5).await.1), (0, [1, 1]));
     }
 
     #[tokio::test]

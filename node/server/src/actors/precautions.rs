@@ -59,9 +59,21 @@ pub(super) fn plan(services: &Arc<NodeServices>, id: ProcessorId, next: &Next<'_
     let now = next.is_try.then(|| services.log_time());
     let looked = services.look(|state: &State, _| {
         let processor = state.processors.get(&id)?;
-        let suspects = state.troubles.get(&id).filter(|_| processor.definition.handler == Handler::Embedded);
-        let events = suspects.map(|_| (next.events)(processor)).unwrap_or_default();
-        let precaution = suspects.map(|it| it.suspects.precaution(processor, events.iter().copied(), now));
+        let is_embedded = processor.definition.handler == Handler::Embedded;
+        let suspects = state.troubles.get(&id).filter(|_| is_embedded).map(|it| &it.suspects);
+        let (has_succeeded, is_ejected) = suspects.map_or((true, false), |_| {
+            let (evidence, me) = (services.evidence(id), services.me());
+            let evidence = evidence.lock();
+            (evidence.has_succeeded(), evidence.is_ejected_for_crashes() && state.has_sound_node_beside(me, processor))
+        });
+        let notes_all = !has_succeeded || (is_embedded && services.notes.has_deciding());
+        let events = if suspects.is_some() || notes_all { (next.events)(processor) } else { Vec::new() };
+        let precaution = match suspects.map(|it| it.precaution(processor, events.iter().copied(), now)) {
+            _ if is_ejected => Some((1, Precaution::Elsewhere)),
+            Some((count, Precaution::None)) if notes_all => Some((count, Precaution::Noted)),
+            None if notes_all => Some((usize::MAX, Precaution::Noted)),
+            precaution => precaution,
+        };
         // Each retry by `--exec` has a program of its own.
         let is_shared = !matches!(processor.definition.handler, Handler::Embedded | Handler::Exec(_));
         let attempts = is_shared.then_some(processor.definition.backoff.attempts);
@@ -82,6 +94,7 @@ pub(super) fn plan(services: &Arc<NodeServices>, id: ProcessorId, next: &Next<'_
     let (count, is_alone) = match precaution {
         Precaution::None if count >= events.len() && !next.is_try => return usual(Admission::default()),
         Precaution::None => return Plan::Call(count, events[count.min(events.len()) - 1].1, Admission::default()),
+        Precaution::Elsewhere => return refuse(FaultKind::Unable, "every call ends the process of this node".into()),
         Precaution::Skipped => return refuse(FaultKind::Skip, "an operator has skipped it while it hung".into()),
         Precaution::Refused(crashes) => {
             let cause = format!("the process has ended at least {crashes} times while its handler had this event");
@@ -90,6 +103,8 @@ pub(super) fn plan(services: &Arc<NodeServices>, id: ProcessorId, next: &Next<'_
         Precaution::Noted => (count.min(next.noted_max).min(events.len()), false),
         Precaution::Alone => (1, true),
         Precaution::Deciding(quiet_time) => match postponed(services, id, quiet_time) {
+            // A letter keeps its attempts.
+            Some(fault) if next.is_try => return Plan::Refuse(Fault { kind: FaultKind::Unable, ..fault }),
             Some(fault) => return Plan::Refuse(fault),
             None => (1, true),
         },

@@ -62,7 +62,7 @@ impl Runners {
             Handler::Remote => {
                 let Settings { remote, programs, .. } = &self.settings;
                 let node = services.clone();
-                let needed = move |kind: &str| node.look(|state, _| state.needs_handler(id, kind));
+                let needed = move |kind: &str| node.look(|state, _| state.type_named_by(id, kind));
                 Arc::new(remote.runner(name, services.name(), programs.answer_wait, Box::new(needed)))
             }
         })

@@ -68,6 +68,8 @@ pub struct NodeServices {
     pub(super) notes: Arc<Notes>,
     /// Set once the log knows the notes of the previous process. No handler is called before.
     pub(super) is_crash_known: watch::Sender<bool>,
+    /// Whether it has logged that a process manager's reactions to its own records are discarded.
+    pub(super) has_warned_of_loop: std::sync::atomic::AtomicBool,
 }
 
 impl NodeServices {
@@ -99,6 +101,7 @@ impl NodeServices {
             concluded: Arc::default(),
             notes: Arc::default(),
             is_crash_known: watch::Sender::new(false),
+            has_warned_of_loop: false.into(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
-    blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, PlaceId, Trouble},
+    blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, PlaceId, Trouble, is_crashing_place},
     command::{Change, Command, LetterChange, Operate, Selection, WorkerChange},
     evidence::Ejection,
     id::{FeatureLevel, ProcessorId, SessionId},
@@ -54,6 +54,7 @@ pub(super) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
                 review.add(&services, &runners, (state, processor), present, &calls);
             }
         });
+        review.is_unsettled |= services.notes.retain_crashes(|id| !services.evidence(id).lock().has_succeeded());
         log_ejections(&std::mem::replace(&mut ejected, review.ejected.clone()), &review.ejected);
         log_outages(&std::mem::replace(&mut outages, review.outages.clone()), &review.outages);
         services.board.set_suspicions(review.suspicions);
@@ -78,7 +79,10 @@ pub(super) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
 
 /// Reports the calls that were in flight when the previous process ended. Coordinators wait for this.
 async fn report_crash(services: &NodeServices) {
-    let crashes = if *services.is_crash_known.borrow() { Default::default() } else { services.notes.left() };
+    if *services.is_crash_known.borrow() {
+        return;
+    }
+    let crashes = services.notes.left();
     let is_understood = services.look(|state, _| state.level >= FeatureLevel::BLAME);
     for (id, crash) in crashes.iter().filter(|_| is_understood) {
         let processor = services.look(|state, _| state.processors.get(id).map(|it| state.address(it)));
@@ -93,6 +97,10 @@ async fn report_crash(services: &NodeServices) {
         while services.propose(command.clone()).await.is_err() {
             sleep(REVIEW_EVERY).await;
         }
+    }
+    let has_others = is_understood && services.look(|state, _| state.members.len() > 1);
+    for (id, all) in services.notes.add_crash().iter().filter(|(_, all)| has_others && is_crashing_place(all)) {
+        services.evidence(*id).lock().crashed(services.now(), u32::try_from(all.len()).unwrap_or(u32::MAX));
     }
     if !crashes.is_empty() {
         services.notes.clear();
@@ -116,11 +124,11 @@ async fn revive(services: &NodeServices, id: ProcessorId, processor: String, seq
 
 fn log_ejections(before: &BTreeSet<(String, Option<String>)>, now: &BTreeSet<(String, Option<String>)>) {
     for (processor, worker) in now.difference(before) {
-        crate::log::warn!(
-            processor,
-            worker,
-            "every call fails on this node, or in the named worker; its segments move until it passes a trial"
-        );
+        if worker.is_some() {
+            crate::log::warn!(processor, worker, "every call fails in a worker; it is ejected until it passes a trial");
+        } else {
+            crate::log::warn!(processor, "every call fails on this node; it is ejected until it passes a trial");
+        }
     }
     for (processor, worker) in before.difference(now) {
         crate::log::info!(processor, worker, "a failing place is not ejected any more");
@@ -194,12 +202,11 @@ impl Review {
             excluded.extend((!is_on_trial).then_some(place));
             self.ejected.insert((name.clone(), worker.clone()));
             let kind = SuspicionKind::Place { worker, is_on_trial };
-            match evidence.exits(place) {
-                0 => self.suspect(id, kind, shared.error(Some(place))),
-                exits => {
-                    let detail = Some(format!("Its process has ended during a call at least {exits} times in a row."));
-                    self.suspicions.push((Suspicion { processor: id.0, kind, detail }, None));
-                }
+            if evidence.follows_exit(place) {
+                let detail = Some("Its process has ended during its latest calls.".into());
+                self.suspicions.push((Suspicion { processor: id.0, kind, detail }, None));
+            } else {
+                self.suspect(id, kind, shared.error(Some(place)));
             }
         }
         let reviewed = evidence.suspects_next_worker().then(|| workers.into_keys().collect());

@@ -330,6 +330,7 @@ fn abandon(waiting: &Waiting, timing: Option<&Timing>) -> NoAnswer {
 fn verdict(answer: Result<Reply, NoAnswer>) -> Verdict {
     match answer {
         Ok(Reply::Verdict(verdict)) => verdict,
+        Ok(Reply::CommitBound) => Verdict::Handled,
         Ok(Reply::Conflict(cause)) => Verdict::retry(cause),
         Ok(_) => Verdict::retry("the program gave no verdict on the event"),
         Err(NoAnswer::NoHandler(cause)) => Verdict::NoHandler { cause },

@@ -154,7 +154,7 @@ macro_rules! ledger {
             let ledger = retry(Processor::new("ledger").version(version)).before_replay(clear);
             let ledger = match std::env::var_os("LEDGER_BATCHES") {
                 Some(_) => ledger.on_batch(add_all),
-                None => ledger.on_any(add).on_any(notify).no_replay().types(["t"]),
+                None => ledger.on_any(add).on_any(notify).no_replay().types(["t"]).share_transactions(),
             };
             ledger.with_state(pool)
         }

@@ -75,6 +75,8 @@ struct Known {
     /// The number of lock conflicts in a row, and when the first one occurred.
     conflicts: Option<(u32, Instant)>,
     has_new_conflict: bool,
+    /// Whether the latest commit has taken longer than its handler, which could share a transaction.
+    is_commit_bound: bool,
 }
 
 /// What a claim is for.
@@ -99,6 +101,7 @@ impl SegmentCheckpoint {
             confirmed: None,
             conflicts: None,
             has_new_conflict: false,
+            is_commit_bound: false,
         };
         Self { processor, state, known: Mutex::new(known), database: Arc::default(), given: None }
     }
@@ -140,11 +143,13 @@ impl SegmentCheckpoint {
         }
     }
 
-    /// Handles events in one transaction, except those of which the database has the effects already.
+    /// Handles events in one transaction, except those of which the database has the effects already. `could_share`
+    /// if the program has neither asked for shared transactions nor ruled them out.
     pub(in super::super) async fn handle<'a>(
         &'a self,
         store: &'a dyn Store,
         deliveries: Vec<Delivery>,
+        could_share: bool,
         call: impl FnOnce(Vec<Delivery>) -> BoxFuture<'static, Result> + Send + 'a,
     ) -> Verdict {
         let transact = |mut deliveries: Vec<Delivery>, save: Save| -> BoxFuture<'a, Result<(), Failure>> {
@@ -153,7 +158,7 @@ impl SegmentCheckpoint {
                     deliveries.iter_mut().for_each(|delivery| delivery.transaction = transaction.clone());
                     call(deliveries)
                 };
-                self.transact(store, &save, call).await
+                self.transact(store, &save, call).await.map(|it| self.set_commit_bound(it && could_share))
             })
         };
         match &self.given {
@@ -190,6 +195,8 @@ impl SegmentCheckpoint {
         match result {
             Ok(()) => {
                 self.add_receipts(&events);
+                let is_commit_bound = self.is_commit_bound();
+                self.database.commit_bound.lock().add(is_commit_bound);
                 Verdict::Handled
             }
             Err(Failure::Conflict(why)) => {
@@ -231,7 +238,7 @@ impl SegmentCheckpoint {
         hook: impl FnOnce(OpenTransaction) -> BoxFuture<'static, Result> + Send + 'a,
     ) -> Result {
         let transact = |save: Save| -> BoxFuture<'a, Result<(), Failure>> {
-            Box::pin(async move { self.transact(store, &save, hook).await })
+            Box::pin(async move { self.transact(store, &save, hook).await.map(drop) })
         };
         match &self.given {
             Some(given) => self.replay_result(transact(given.save.clone()).await),
@@ -421,6 +428,15 @@ impl SegmentCheckpoint {
         save(&known.checkpoint)
     }
 
+    /// Notes whether the commit has taken longer than its handler, which could share a transaction.
+    pub fn set_commit_bound(&self, is_commit_bound: bool) {
+        self.known.lock().is_commit_bound = is_commit_bound;
+    }
+
+    pub(crate) fn is_commit_bound(&self) -> bool {
+        self.known.lock().is_commit_bound
+    }
+
     /// Notes that the transaction is about to be committed, if it is not known when.
     pub fn commits(&self) {
         self.known.lock().is_committing = true;
@@ -438,13 +454,14 @@ impl SegmentCheckpoint {
         }
     }
 
-    /// Calls handlers in a transaction, and commits their effects together with the progress.
+    /// Calls handlers in a transaction, and commits their effects together with the progress. Returns whether the
+    /// commit has taken longer than the handlers.
     async fn transact(
         &self,
         store: &dyn Store,
         save: &Save,
         call: impl FnOnce(OpenTransaction) -> BoxFuture<'static, Result> + Send,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         let place = OpenTransaction::new(patiently(|| store.begin()).await.map_err(Failure::Unable)?);
         let begun = Instant::now();
         let result = call(place.clone()).await;
@@ -461,8 +478,10 @@ impl SegmentCheckpoint {
             return Err(Failure::Handler(Error::retry(kept)));
         };
         self.commits();
-        store.commit(transaction, &self.processor, save).await.map_err(|error| match error {
+        let committed = store.commit(transaction, &self.processor, save).await;
+        committed.map(|()| begun.elapsed() > 2 * took).map_err(|error| match error {
             CommitError::Fenced => Failure::Fenced("another node has claimed the segment".into()),
+            CommitError::Denied(cause) => Failure::Fenced(cause),
             CommitError::Failed(cause) | CommitError::Unknown(cause) if is_conflict(&*cause) => {
                 Failure::Conflict(cause)
             }

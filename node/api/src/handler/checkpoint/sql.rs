@@ -8,17 +8,17 @@ use std::{
 
 use evener_core::{
     checkpoint::{Changes, Record, Row, Save},
-    id::{ClusterId, Epoch, Position},
     segment::Segment,
 };
 use futures::future::BoxFuture;
 use sqlx::{Database, Pool, QueryBuilder};
 use tokio::sync::OnceCell;
-use uuid::Uuid;
 
 use super::{
     OpenTransaction, Outage, Store,
     connection::{Transaction, acquire},
+    settings::Settings,
+    sql_tables::{Columns, MOVE_ROW, READ_VERSION, RECORDS_MAX, check_version, column, not_created, record, row},
     store::{Cause, ClaimRule, CommitError, Tables},
     transaction::AnyTransaction,
 };
@@ -67,7 +67,7 @@ use crate::handler::{Delivery, Error, FromDelivery, FromState, Result, State};
 /// - Handlers cannot [emit](crate::Emit) events, because the log and the database do not commit together. Emit them
 ///   from another processor.
 /// - Handlers must not commit or roll back the transaction; savepoints are allowed.
-/// - Waiting events share a transaction, unless you choose [one for each](crate::Processor::transaction_per_event).
+/// - Each event has its own transaction, unless you let waiting ones [share one](crate::Processor::share_transactions).
 /// - The tables `evener_checkpoints` and `evener_letters` are created on first use. If the program's role may not do
 ///   that, create them with [`CheckpointDatabase::create_tables`], or with the statements of
 ///   [`CheckpointDatabase::TABLES`].
@@ -228,48 +228,13 @@ impl<S: HasPool<DB> + Clone, DB: CheckpointDatabase> FromState<S> for (Checkpoin
     }
 }
 
-/// The newest version of the tables that this build can use.
-const VERSION: i64 = 1;
-
-/// Reads the version of the tables, which is 1 if this row is missing. No processor has a name with a slash.
-///
-/// A table of its own would need privileges that existing roles lack. Only claims check the version, so a migration
-/// that writes the row must also fence the programs that hold claims.
-const READ_VERSION: &str = "SELECT next FROM evener_checkpoints WHERE processor = 'evener/version'";
-
-/// Moves `next`, and returns its new value if the row was as expected. Under `SERIALIZABLE`, an `UPDATE` would scan the
-/// small table, and so conflict with those of all other segments.
-const MOVE_ROW: &str = "INSERT INTO evener_checkpoints AS known (processor, segment, mask, epoch, next, cluster)
-    VALUES ($1, $2, $3, $4, -1, $5) ON CONFLICT (processor, segment, mask) DO UPDATE SET next = $6
-    WHERE known.epoch = $4 AND known.cluster = $5 AND known.next = $7 RETURNING next";
-
-/// Refuses tables that a later release has migrated.
-fn check_version(stored: Option<i64>) -> Result<(), String> {
-    match stored {
-        Some(version) if version > VERSION => Err(format!(
-            "the checkpoint tables have version {version}, but this program supports only version {VERSION}; rebuild \
-             it with the release of Evener that migrated them"
-        )),
-        _ => Ok(()),
-    }
-}
-
-fn not_created(error: sqlx::Error) -> String {
-    format!(
-        "the tables of checkpoints cannot be created ({error}); create them with the statements of \
-         `CheckpointDatabase::TABLES`"
-    )
-}
-
-/// The most records in a statement. SQLite allows 32,766 values.
-const RECORDS_MAX: usize = 4_096;
-
 /// A pool as a [`Store`].
 struct SqlStore<DB: Database> {
     given: Pool<DB>,
     /// The pool that replaces it behind a pooler, once that is known.
     #[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "SQLite has no pooler"))]
     replacement: OnceCell<Option<Pool<DB>>>,
+    settings: Settings<DB>,
 }
 
 #[cfg(feature = "sqlite")]
@@ -294,25 +259,6 @@ impl SqlStore<sqlx::Postgres> {
     }
 }
 
-/// A row or a record as its columns.
-type Columns = (i64, i64, i64, i64, String);
-
-/// Converts to the type of the columns. Positions and epochs are far below 2^63.
-const fn column(value: u64) -> i64 {
-    value.cast_signed()
-}
-
-fn row((segment, mask, epoch, next, cluster): Columns) -> Row {
-    let part = Segment { id: segment as u32, mask: mask as u32 };
-    // An invalid id is treated as that of an unknown cluster.
-    let cluster = ClusterId(Uuid::parse_str(&cluster).unwrap_or_default());
-    Row { part, epoch: Epoch(epoch.cast_unsigned()), next: Position(next.cast_unsigned()), cluster }
-}
-
-const fn record((position, hash, handled): (i64, i64, bool)) -> Record {
-    Record { position: Position(position.cast_unsigned()), hash: hash as u32, handled }
-}
-
 /// Implements the traits for a database. `sqlx` has no simple bounds for statements that run on several.
 macro_rules! database {
     (
@@ -324,7 +270,6 @@ macro_rules! database {
         for_update: $for_update:literal,
         for_key_share: $for_key_share:literal,
         lacks_table: $lacks_table:expr,
-        $(ensure_tables: $ensure_tables:path,)?
     ) => {
         impl CheckpointDatabase for $database {
             fn create_tables(pool: &Pool<Self>) -> BoxFuture<'_, Result<(), sqlx::Error>> {
@@ -338,7 +283,7 @@ macro_rules! database {
             }
 
             fn store(pool: &Pool<Self>) -> Arc<dyn Store> {
-                Arc::new(SqlStore { given: pool.clone(), replacement: OnceCell::new() })
+                Arc::new(SqlStore { given: pool.clone(), replacement: OnceCell::new(), settings: Settings::new() })
             }
         }
 
@@ -350,11 +295,10 @@ macro_rules! database {
                 if let Some(lock) = lock {
                     deadline.run(sqlx::query(lock).bind(processor).execute(&mut **connection)).await?;
                 }
-                $(
-                    let tables = <$database>::TABLES;
-                    let ensured = deadline.run($ensure_tables(&mut **connection, "evener_checkpoints", &tables)).await;
-                    ensured.map_err(not_created)?;
-                )?
+                deadline
+                    .run(self.settings.prepare_claim(connection, &<$database>::TABLES))
+                    .await
+                    .map_err(not_created)?;
                 let version = sqlx::query_scalar::<_, i64>(READ_VERSION);
                 check_version(deadline.run(version.fetch_optional(&mut **connection)).await?)?;
                 let rows = concat!(
@@ -372,12 +316,13 @@ macro_rules! database {
                 let records = deadline.run(records.fetch_all(&mut **connection)).await?;
                 let changes = rule(&rows, &records.into_iter().map(record).collect::<Vec<_>>())?;
                 if changes != Changes::default() {
-                    Self::change(&mut transaction, processor, changes).await?;
+                    self.change(&mut transaction, processor, changes).await?;
                 }
                 Ok(transaction.commit().await?)
             }
 
             async fn change(
+                &self,
                 transaction: &mut Transaction<$database>,
                 processor: &str,
                 changes: Changes,
@@ -410,20 +355,20 @@ macro_rules! database {
                     });
                     deadline.run(delete.push(")").build().execute(&mut **connection)).await?;
                 }
-                Self::pass_over(transaction, processor, changes.passed_over.iter().collect()).await
+                self.pass_over(transaction, processor, changes.passed_over.iter().collect()).await
             }
 
             /// Inserts the records of events that are passed over, unless they exist.
             async fn pass_over(
+                &self,
                 transaction: &mut Transaction<$database>,
                 processor: &str,
                 passed_over: Vec<&Record>,
             ) -> Result<(), sqlx::Error> {
                 // All events of a failed sequence since the last event of another one: there may be very many.
                 for records in passed_over.chunks(RECORDS_MAX) {
-                    let mut insert = QueryBuilder::<$database>::new(
-                        "INSERT INTO evener_letters (processor, position, hash, handled) ",
-                    );
+                    let insert = "INSERT INTO evener_letters (processor, position, hash, handled) ";
+                    let mut insert = QueryBuilder::<$database>::new(self.settings.qualify(insert).0);
                     insert.push_values(records, |mut row, Record { position, hash, .. }| {
                         row.push_bind(processor.to_owned()).push_bind(column(position.0));
                         row.push_bind(i64::from(*hash)).push_bind(false);
@@ -436,27 +381,29 @@ macro_rules! database {
 
             /// Writes the progress; returns whether the fence lets it.
             async fn save(
+                &self,
                 transaction: &mut Transaction<$database>,
                 processor: &str,
                 save: &Save,
             ) -> Result<bool, sqlx::Error> {
                 let Transaction { connection, deadline, .. } = &mut *transaction;
+                let role = deadline.run(self.settings.take_own_role(connection)).await?;
                 let cluster = save.cluster.to_string();
                 for (part, change) in &save.parts {
                     let (id, mask, epoch) = (i64::from(part.id), i64::from(part.mask), column(save.epoch.0));
                     let is_own = match change {
                         Some(change) => {
-                            let moved = sqlx::query_scalar::<_, i64>(MOVE_ROW);
+                            let moved = sqlx::query_scalar::<_, i64>(self.settings.qualify(MOVE_ROW));
                             let moved = moved.bind(processor).bind(id).bind(mask).bind(epoch).bind(&cluster);
                             let moved = moved.bind(column(change.to.0)).bind(column(change.from.0));
                             deadline.run(moved.fetch_all(&mut **connection)).await? == [column(change.to.0)]
                         }
                         None => {
-                            let found = sqlx::query(concat!(
+                            let found = sqlx::query(self.settings.qualify(concat!(
                                 "SELECT 1 FROM evener_checkpoints ",
                                 "WHERE processor = $1 AND segment = $2 AND mask = $3 AND epoch = $4 AND cluster = $5",
                                 $for_key_share
-                            ));
+                            )));
                             let found = found.bind(processor).bind(id).bind(mask).bind(epoch).bind(&cluster);
                             deadline.run(found.fetch_optional(&mut **connection)).await?.is_some()
                         }
@@ -466,24 +413,26 @@ macro_rules! database {
                     }
                 }
                 if let Some(from) = save.replayed_from {
-                    let delete = sqlx::query("DELETE FROM evener_letters WHERE processor = $1 AND position >= $2");
+                    let delete = "DELETE FROM evener_letters WHERE processor = $1 AND position >= $2";
+                    let delete = sqlx::query(self.settings.qualify(delete));
                     deadline.run(delete.bind(processor).bind(column(from.0)).execute(&mut **connection)).await?;
                 }
                 let (handled, passed_over): (Vec<&Record>, Vec<&Record>) =
                     save.records.iter().partition(|record| record.handled);
-                Self::pass_over(transaction, processor, passed_over).await?;
+                self.pass_over(transaction, processor, passed_over).await?;
                 for Record { position, hash, .. } in handled {
-                    let inserted = sqlx::query(
+                    let inserted = sqlx::query(self.settings.qualify(
                         "INSERT INTO evener_letters (processor, position, hash, handled) VALUES ($1, $2, $3, $4)
                             ON CONFLICT (processor, position, hash)
                             DO UPDATE SET handled = TRUE WHERE excluded.handled AND NOT evener_letters.handled",
-                    );
+                    ));
                     let inserted = inserted.bind(processor).bind(column(position.0)).bind(i64::from(*hash));
                     let inserted = inserted.bind(true).execute(&mut *transaction.connection);
                     if transaction.deadline.run(inserted).await?.rows_affected() == 0 {
                         return Ok(false);
                     }
                 }
+                transaction.deadline.run(self.settings.return_role(&mut transaction.connection, role)).await?;
                 Ok(!save.parts.is_empty())
             }
         }
@@ -513,7 +462,8 @@ macro_rules! database {
         impl Store for SqlStore<$database> {
             fn begin(&self) -> BoxFuture<'_, Result<AnyTransaction, Cause>> {
                 Box::pin(async move {
-                    let transaction = Transaction::begin(self.pool().await?, $begin, $statement_wait).await?;
+                    let mut transaction = Transaction::begin(self.pool().await?, $begin, $statement_wait).await?;
+                    transaction.deadline.run(self.settings.learn(&mut transaction.connection)).await?;
                     Ok(Box::new(transaction) as AnyTransaction)
                 })
             }
@@ -528,12 +478,13 @@ macro_rules! database {
                     let Ok(mut transaction) = transaction.downcast::<Transaction<$database>>() else {
                         return Err(CommitError::Failed("its transaction is one of another database".into()));
                     };
-                    match Self::save(&mut transaction, processor, save).await {
+                    match self.save(&mut transaction, processor, save).await {
                         Ok(true) => transaction.commit().await.map_err(|error| CommitError::Unknown(error.into())),
                         Ok(false) => Err(CommitError::Fenced),
                         Err(error) if transaction.deadline.has_expired() => {
                             Err(CommitError::Failed(Box::new(io::Error::new(io::ErrorKind::TimedOut, error))))
                         }
+                        Err(error) if self.settings.may_be_of_role(&error) => Err(CommitError::Denied(error.into())),
                         Err(error) => Err(CommitError::Failed(error.into())),
                     }
                 })
@@ -586,5 +537,4 @@ database! {
     // It waits for claims, and not for transactions that move `next`.
     for_key_share: " FOR KEY SHARE",
     lacks_table: |error| error.code().is_some_and(|code| code == "42P01"),
-    ensure_tables: crate::handler::search_path::ensure,
 }

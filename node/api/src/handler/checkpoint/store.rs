@@ -21,6 +21,8 @@ pub type ClaimRule<'a> = &'a (dyn Fn(&[Row], &[Record]) -> Result<Changes, Cause
 pub enum CommitError {
     /// A later claim has already written to the database. Nothing is committed.
     Fenced,
+    /// The progress could not be stored for lack of a privilege, which is no fault of the event.
+    Denied(Cause),
     /// The progress could not be written. Nothing is committed. A timeout is an `io::Error` of the kind `TimedOut`.
     Failed(Cause),
     /// There was no proper answer: it may be committed.

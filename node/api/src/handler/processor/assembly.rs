@@ -99,7 +99,7 @@ impl Processor {
         }
         let request = start.create(definition).map_err(|error| Incomplete::Start(name, error.message))?;
         let (emits_in_replay, stubs) = (self.emits_in_replay, self.stubs);
-        let shares = self.shares_transactions && components.iter().all(|part| part.shares_transactions);
+        let shares = components.iter().chain([&self]).filter_map(|part| part.shares_transactions).min();
         let (decide, concurrency, deadline) = (self.decide.clone(), self.concurrency, self.deadline);
         let (emit_to, wrappers) = (self.emit_to.take(), take(&mut self.wrappers));
         let runner = |part: Self| {
@@ -228,10 +228,20 @@ impl<S> Processor<S> {
         self
     }
 
-    /// Gives each event a transaction of its own. By default, waiting events of a segment share that of their
-    /// `Checkpoint`, and a failure repeats the calls for the others.
+    /// Lets waiting events of a segment share the transaction of their `Checkpoint`, which saves commits. A failure
+    /// then repeats the calls for the others.
+    ///
+    /// The handlers of all components must neither read their rows through another connection, nor rely on the end of
+    /// their transaction, as `SET LOCAL`, `now()` and deferred constraints do.
+    pub fn share_transactions(mut self) -> Self {
+        self.shares_transactions.get_or_insert(true);
+        self
+    }
+
+    /// Gives each event a transaction of its own, as by default, even with
+    /// [`share_transactions`](Self::share_transactions). `evener why` then does not suggest sharing.
     pub fn transaction_per_event(mut self) -> Self {
-        self.shares_transactions = false;
+        self.shares_transactions = Some(false);
         self
     }
 }

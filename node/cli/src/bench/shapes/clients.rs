@@ -49,7 +49,8 @@ pub(super) enum Work {
     /// Reads one of this many streams.
     Load(usize),
     /// Reads one of this many streams, and appends to it unless it has changed. A conflict counts as an answer.
-    Command(usize),
+    /// With `true`, the read is that of a pure decision.
+    Command(usize, bool),
     /// Reads the first events of the log.
     Scan,
 }
@@ -165,9 +166,9 @@ impl Work {
                 client.append(&Request { context, events, ..Request::default() }).await.map(drop)
             }
             Self::Load(streams) => load(client, nth * STRIDE % streams, false).await.map(drop),
-            Self::Command(streams) => {
+            Self::Command(streams, is_pure) => {
                 let ((revision, basis), event) =
-                    (load(client, nth * STRIDE % streams, true).await?, event(nth * STRIDE % streams));
+                    (load(client, nth * STRIDE % streams, *is_pure).await?, event(nth * STRIDE % streams));
                 let at = revision.map_or(Expected::NoStream, Expected::At);
                 let expect = vec![Expect { stream: event.stream.clone().unwrap_or_default(), at }];
                 match client.append_on(basis, &Request { expect, events: vec![event], ..Request::default() }).await {

@@ -19,6 +19,8 @@ pub(crate) struct CommandRow {
     pub commands_per_s: f64,
     /// The median time of a command.
     pub p50_ms: f64,
+    /// Commands per second if their functions are declared pure.
+    pub pure_per_s: f64,
 }
 
 /// Measures each number of clients for `time`. Returns `None` if interrupted.
@@ -36,12 +38,19 @@ pub(crate) async fn run_commands(
         for &clients in counts {
             let all = connect(clients)?;
             let loads = all.run(&Work::Load(streams), clients, time).await;
-            let commands = all.run(&Work::Command(streams), clients, time).await;
-            if let refusals @ 1.. = loads.refusals + commands.refusals {
+            let commands = all.run(&Work::Command(streams, false), clients, time).await;
+            let pure = all.run(&Work::Command(streams, true), clients, time).await;
+            if let refusals @ 1.. = loads.refusals + commands.refusals + pure.refusals {
                 return Err(format!("{refusals} requests of {clients} clients were refused; use fewer clients"));
             }
             let (loads_per_s, commands_per_s) = (loads.per_s, commands.per_s);
-            rows.push(CommandRow { clients, loads_per_s, commands_per_s, p50_ms: commands.p50_ms });
+            rows.push(CommandRow {
+                clients,
+                loads_per_s,
+                commands_per_s,
+                p50_ms: commands.p50_ms,
+                pure_per_s: pure.per_s,
+            });
         }
         Ok(rows)
     })

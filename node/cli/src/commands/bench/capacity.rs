@@ -114,9 +114,9 @@ impl CommandsArgs {
             let rows = rows.iter().map(|it| {
                 let [clients, loads, commands] =
                     [it.clients as u64, it.loads_per_s as u64, it.commands_per_s as u64].map(count);
-                [clients, loads, commands, format!("{:.2}", it.p50_ms)]
+                [clients, loads, commands, format!("{:.2}", it.p50_ms), count(it.pure_per_s as u64)]
             });
-            table(["CLIENTS", "LOADS/S", "COMMANDS/S", "P50 MS"], rows)
+            table(["CLIENTS", "LOADS/S", "COMMANDS/S", "P50 MS", "PURE/S"], rows)
         })
     }
 }

@@ -47,7 +47,7 @@ impl Idempotent {
     ) -> Result<Appended, DecisionError<D::Refusal>> {
         let stream = stream.into();
         let (key, basis) = (self.on([stream.clone()]), OfStream::new(context::of(&self.context.name), stream));
-        decide_on(&self.context.node, basis, Some(&key), |basis| decide(basis.state())).await
+        decide_on(&self.context, basis, Some(&key), |basis| decide(basis.state())).await
     }
 
     /// Decides as [`Node::decide_by_tags`] does.
@@ -61,7 +61,7 @@ impl Idempotent {
     ) -> Result<Appended, DecisionError<<F::Decision as Decision>::Refusal>> {
         let tags = tags.map(Into::into);
         let (key, basis) = (self.on(tags.clone()), OfTags::<F::States, N>::new(context::of(&self.context.name), tags));
-        decide_on(&self.context.node, basis, Some(&key), |basis| decide.decide(basis.states())).await
+        decide_on(&self.context, basis, Some(&key), |basis| decide.decide(basis.states())).await
     }
 
     fn on<const N: usize>(&self, names: [String; N]) -> FindDecision {

@@ -1,14 +1,18 @@
 //! Applies the [rules of processes](evener_core::process) before and after each call of a process manager.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use evener_api::internal::OwnStream;
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::{Command, Output},
     erasure::StorageChange,
+    event::Event,
     id::Position,
-    process::{self, END_TYPE, Origin},
+    process::{self, END_TYPE, Echo, Origin},
     state::State,
     version::{AddedPhase, split},
 };
@@ -34,8 +38,13 @@ impl HandlingNode {
         if !self.services.look(|state, _| state.can_have_manager(self.processor_id)) {
             return Err(Verdict::unable(MANAGER_EMITS_ELSEWHERE));
         }
-        if self.has_manager() && self.services.look(|state, _| self.is_unnamed_record(state, delivery)) {
-            return Err(Verdict::Handled);
+        let event = &delivery.stored.event;
+        if self.has_manager() && !self.services.look(|state, _| self.names_type(state, &event.kind)) {
+            if event.kind == END_TYPE {
+                return Err(Verdict::Handled);
+            } else if let Some(echo) = self.services.look(|state, _| self.echo(state, event)) {
+                own.echo.set(echo).expect("a delivery is prepared once");
+            }
         }
         let (stored, context) = (delivery.stored.clone(), self.context);
         let handler = (split(&self.processor).0, if self.component.is_empty() { "0" } else { &self.component });
@@ -68,6 +77,18 @@ impl HandlingNode {
             (Some(as_of), Verdict::Emitted { events }) if self.has_manager() => (*as_of, events),
             (_, verdict) => return Ok(verdict),
         };
+        if own.echo.get().is_some_and(|echo| echo.loops(&events, &own.name)) {
+            drop(self.timers.take(position));
+            if !self.services.has_warned_of_loop.swap(true, Relaxed) {
+                crate::log::warn!(
+                    processor = %self.processor,
+                    position = position.0,
+                    "a process manager records in reaction to its own records, which would never end; such reactions \
+                     are discarded. Name the types that it handles"
+                );
+            }
+            return Ok(Verdict::Handled);
+        }
         self.register().await?;
         let mut pending = None;
         let ends = !as_of.is_repeated && events.iter().any(|event| process::ends(event, &own.name));
@@ -104,20 +125,21 @@ impl HandlingNode {
         self.runner.has_manager().unwrap_or_else(|| self.services.look(is_known))
     }
 
-    /// Returns whether an event is an end or follows from its own records, unless the processor names its type.
-    fn is_unnamed_record(&self, state: &State, delivery: &Delivery) -> bool {
-        let event = &delivery.stored.event;
-        let is_of_manager = |Origin { processor, .. }| {
-            processor == split(&self.processor).0
-                || state.processes.values().any(|it| it.managers.contains_key(processor))
-        };
-        let is_own =
-            |stream| process::derives_from(stream, &process::prefix(split(&self.processor).0, &self.component));
-        let is_echo =
-            Origin::of_record(event).is_some_and(is_of_manager) && event.stream.as_deref().is_some_and(is_own);
+    fn names_type(&self, state: &State, kind: &String) -> bool {
         let mut criteria =
             state.processors.get(&self.processor_id).into_iter().flat_map(|it| &it.definition.criteria.0);
-        (event.kind == END_TYPE || is_echo) && !criteria.any(|item| item.types.contains(&event.kind))
+        criteria.any(|item| item.types.contains(kind))
+    }
+
+    /// Returns how an event follows from the manager's own records, if it does.
+    fn echo(&self, state: &State, event: &Event) -> Option<Echo> {
+        let (name, Origin { processor, .. }) = (split(&self.processor).0, Origin::of_record(event)?);
+        if !process::derives_from(event.stream.as_deref()?, &process::prefix(name, &self.component)) {
+            return None;
+        } else if processor == name {
+            return Some(Echo::Own(event.kind.clone()));
+        }
+        state.processes.values().any(|it| it.managers.contains_key(processor)).then_some(Echo::OfOther)
     }
 
     /// Returns whether a promotion delivers an event out of order. Such events must see each other's records.

@@ -34,17 +34,18 @@ impl Remote {
             let task = Task::handle(deliveries, component, Some(save));
             // If this is cancelled, the program may still commit.
             checkpoint.commits();
-            Box::pin(self.transact(task, guard))
+            Box::pin(async { self.transact(task, guard).await.map(|it| checkpoint.set_commit_bound(it)) })
         };
         checkpoint.handle_by(&tables, deliveries, transact).await
     }
 
-    /// Gives a program a task with a transaction.
-    pub(super) async fn transact(&self, task: Task, guard: Option<Guard>) -> Result<(), Failure> {
+    /// Gives a program a task with a transaction. Returns whether its commit has taken longer than its handler.
+    pub(super) async fn transact(&self, task: Task, guard: Option<Guard>) -> Result<bool, Failure> {
         match self.ask(task, guard).await {
+            Ok(Reply::CommitBound) => Ok(true),
             Ok(Reply::Conflict(cause)) => Err(Failure::Conflict(cause.into())),
             // Earlier clients do not mark conflicts.
-            Ok(Reply::Verdict(verdict)) => failure_of(verdict).map(Failure::or_conflict).map_or(Ok(()), Err),
+            Ok(Reply::Verdict(verdict)) => failure_of(verdict).map(Failure::or_conflict).map_or(Ok(false), Err),
             Ok(Reply::Unknown(cause)) => Err(Failure::Unknown(cause.into()).or_conflict()),
             Err(NoAnswer::Lost(cause)) => Err(Failure::Unknown(cause.into())),
             Ok(_) => Err(Failure::Unknown("the program gave no verdict".into())),
@@ -83,9 +84,7 @@ async fn claim<F: Future<Output = Result<Reply, NoAnswer>>>(
             Ok(Reply::Changed) => return Ok(()),
             Ok(Reply::Unusable(cause)) => return Err(cause.into()),
             Err(no_answer) => return Err(no_answer.into_cause().into()),
-            Ok(Reply::Verdict(_) | Reply::Emitted(_) | Reply::Unknown(_) | Reply::Conflict(_) | Reply::Names(_)) => {
-                return Err("the program sent no tables".into());
-            }
+            Ok(_) => return Err("the program sent no tables".into()),
         };
         let wanted = rule(&tables.rows, &tables.records)?;
         if wanted == Changes::default() {

@@ -25,7 +25,7 @@ impl Remote {
         let guard = permits.map(|permits| Guard { permits, _sequence: SequenceGuard::default(), _others: Vec::new() });
         let from = hook.from;
         let transact = |save: Option<Save>| -> BoxFuture<'_, Result<(), Failure>> {
-            Box::pin(self.transact(Task::Hook(hook, save), guard))
+            Box::pin(futures::TryFutureExt::map_ok(self.transact(Task::Hook(hook, save), guard), drop))
         };
         if moves_rows {
             return reset.checkpoint().prepare_replay_by(self, from, |save| transact(Some(save))).await;

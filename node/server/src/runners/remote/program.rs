@@ -319,12 +319,12 @@ impl Connection {
     /// Passes the answer to the task of this number on, unless it is overdue. Returns whether the task was unanswered.
     pub(crate) fn answer(&self, number: u64, reply: Reply) -> bool {
         let (program, now) = (&*self.program, self.program.now());
-        let is_success = matches!(reply, Reply::Verdict(Verdict::Handled) | Reply::Emitted(_));
+        let is_success = matches!(reply, Reply::Verdict(Verdict::Handled) | Reply::CommitBound | Reply::Emitted(_));
         let mut ledger = program.ledger.lock();
         let before = ledger.responsiveness.standing(now);
         let (next, is_late) = if let Some(task) = ledger.unanswered.remove(&number) {
             // A worker whose handlers hang still answers the checks of its database.
-            if task.place.until().is_some() || matches!(reply, Reply::Verdict(_)) {
+            if task.place.until().is_some() || matches!(reply, Reply::Verdict(_) | Reply::CommitBound) {
                 ledger.responsiveness.answered(is_success);
             }
             let reply = match (reply, task.timers) {

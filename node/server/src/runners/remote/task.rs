@@ -6,7 +6,7 @@ use evener_core::{
     blame::PlaceId,
     checkpoint::{Changes, Record, Row, Save},
     coordinator::Hook,
-    declaration::Types,
+    declaration::{NamedBy, Types},
     id::SegmentId,
     segment::Segment,
 };
@@ -28,8 +28,8 @@ pub(crate) fn worker_name(given: &str) -> String {
     evener_core::letter::truncate(&given.replace(char::is_control, " "), NAME_BYTES_MAX)
 }
 
-/// Tells whether the events of a type need a handler, as the log says now.
-pub(crate) type NeededTypes = dyn Fn(&str) -> bool + Send + Sync;
+/// Tells who has named a type, as the log says now.
+pub(crate) type NeededTypes = dyn Fn(&str) -> Option<NamedBy> + Send + Sync;
 
 /// What a program does beside handling events.
 #[derive(Clone, Debug, Default)]
@@ -60,6 +60,8 @@ pub(crate) struct Abilities {
     pub hides_failures: bool,
     /// The types that it handles; none if it handles all.
     pub types: Types,
+    /// Its handler takes other types too.
+    pub takes_other_types: bool,
     /// Its own name, if it has one.
     pub name: String,
     /// The number by which all nodes know it; 0 if it has none.
@@ -71,7 +73,9 @@ pub(crate) struct Abilities {
 impl Abilities {
     /// Returns whether it may get an event of this type: it has a handler, or none is needed.
     pub(super) fn takes(&self, kind: &str, needed: &NeededTypes) -> bool {
-        self.types.is_empty() || self.types.contains(kind) || !needed(kind)
+        self.types.is_empty()
+            || self.types.contains(kind)
+            || needed(kind).is_none_or(|by| by.allows(self.takes_other_types))
     }
 
     /// Returns how many events a component of the program handles together.
@@ -169,6 +173,8 @@ pub(crate) enum Reply {
     Verdict(Verdict),
     /// It has handled the event and emitted this. The connection turns it into a verdict.
     Emitted(evener_core::command::Output),
+    /// It has handled the event, and the commit has taken longer than the handler.
+    CommitBound,
     /// It is not known whether the transaction was committed.
     Unknown(String),
     /// The transaction was rolled back because of another one.

@@ -24,7 +24,12 @@ impl Node {
     fn new() -> Self {
         let programs = RemotePrograms::default();
         Self {
-            runner: programs.runner("p", "n1", ANSWER_WAIT, Box::new(|_| true)),
+            runner: programs.runner(
+                "p",
+                "n1",
+                ANSWER_WAIT,
+                Box::new(|_| Some(evener_core::declaration::NamedBy::Processor)),
+            ),
             programs,
             locks: SequenceLocks::default(),
         }
@@ -189,7 +194,9 @@ async fn a_program_that_stops_answers_what_it_has_and_others_take_the_rest() {
 async fn the_rows_that_a_program_sends_are_limited() {
     let programs = RemotePrograms::default();
     let mut connection = programs.connect("p", 1, Abilities { checkpoint: true, ..Abilities::default() }).unwrap();
-    let remote = programs.runner("p", "n1", Duration::from_secs(60), Box::new(|_| true)).remote;
+    let remote = programs
+        .runner("p", "n1", Duration::from_secs(60), Box::new(|_| Some(evener_core::declaration::NamedBy::Processor)))
+        .remote;
     let segment = evener_core::segment::Segment { id: 0, mask: 0 };
     let asking = tokio::spawn(async move { remote.ask(Task::Claim(segment, None), None).await.ok() });
     let (number, _) = connection.next().await.unwrap();

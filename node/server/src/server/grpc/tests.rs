@@ -363,7 +363,12 @@ async fn a_program_that_works_gets_events_and_gives_verdicts() {
     let Given::Accepted(accepted) = next().await.unwrap().unwrap() else { panic!("it is accepted first") };
     assert_eq!(accepted.credits, 1_024);
 
-    let runner = remote.runner("remote", "n1", Duration::from_secs(30), Box::new(|_| true));
+    let runner = remote.runner(
+        "remote",
+        "n1",
+        Duration::from_secs(30),
+        Box::new(|_| Some(evener_core::declaration::NamedBy::Processor)),
+    );
     let handled = tokio::spawn(runner.run(delivery(3, 7)));
     let Given::Delivery(got) = next().await.unwrap().unwrap() else { panic!("it is an event") };
     assert_eq!((got.segment, got.mask, got.epoch, got.event.unwrap().position), (3, 3, 8, 7));

@@ -67,8 +67,13 @@ impl Processing for Service {
             .and_then(|()| caller.stream(StreamKind::Other))
             .map_err(|error| status(&error))?;
         let received = request.extensions().get::<Received>().cloned().unwrap_or_default();
+        let is_typescript = request.metadata().get("user-agent").is_some_and(|it| is_grpc_js(it.as_bytes()));
         let mut requests = request.into_inner();
-        let offer = requests.message().await?.and_then(|first| first.request);
+        let mut offer = requests.message().await?.and_then(|first| first.request);
+        if let Some(work_request::Request::Offer(offer)) = &mut offer {
+            // The TypeScript client of 0.3.0 sends no `types`, and passes every event to its handler.
+            offer.takes_other_types |= is_typescript && offer.types.is_empty();
+        }
         let has_heartbeats = matches!(&offer, Some(work_request::Request::Offer(offer)) if offer.heartbeats);
         let (processor, notes, connection) = connect(&caller, offer).await.map_err(|error| status(&error))?;
         let &Abilities { checkpoint, hooks, .. } = connection.abilities();
@@ -112,6 +117,10 @@ impl Processing for Service {
     }
 }
 
+fn is_grpc_js(user_agent: &[u8]) -> bool {
+    user_agent.split(u8::is_ascii_whitespace).any(|product| product.starts_with(b"grpc-node-js/"))
+}
+
 /// Connects a program to the processor that it offers itself for. Returns its exact name, and notes for the program.
 async fn connect(
     caller: &Caller,
@@ -139,6 +148,7 @@ async fn connect(
         shares_transactions: checkpoint && offer.shares_transactions,
         hides_failures: false,
         types,
+        takes_other_types: offer.takes_other_types,
         name,
         instance,
         address: None,
@@ -251,7 +261,7 @@ fn reply(answer: evener::Answer) -> Result<remote::Reply, ApiError> {
         TheirVerdict::Retry if answer.conflict => Ok(remote::Reply::Conflict(cause(answer.cause))),
         TheirVerdict::Unknown => Ok(remote::Reply::Unknown(cause(answer.cause))),
         TheirVerdict::Handled if answer.emit.is_empty() && answer.timers.is_empty() => {
-            Ok(remote::Reply::Verdict(Verdict::Handled))
+            Ok(if answer.commit_bound { remote::Reply::CommitBound } else { remote::Reply::Verdict(Verdict::Handled) })
         }
         TheirVerdict::Handled if answer.timers.is_empty() => Ok(output(answer)),
         TheirVerdict::HandledWithTimers => Ok(output(answer)),

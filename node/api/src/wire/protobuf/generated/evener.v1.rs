@@ -869,6 +869,10 @@ pub struct Offer {
     /// for each, in one transaction. If that fails, the node sends those events again one at a time.
     #[prost(bool, tag = "18")]
     pub shares_transactions: bool,
+    /// The handler takes events of any type, although it declares `types`. It also gets the other types that the processor
+    /// selects, unless another program has declared them.
+    #[prost(bool, tag = "19")]
+    pub takes_other_types: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -894,6 +898,10 @@ pub struct Answer {
     /// lock timeout. The node repeats it in smaller batches, without using an attempt.
     #[prost(bool, tag = "7")]
     pub conflict: bool,
+    /// With `VERDICT_HANDLED`: storing the `save` and committing took longer than the handler, and the program has neither
+    /// asked for shared transactions nor ruled them out. `evener why` suggests them if such a processor lags.
+    #[prost(bool, tag = "8")]
+    pub commit_bound: bool,
 }
 /// Nested message and enum types in `Answer`.
 pub mod answer {
