@@ -94,6 +94,7 @@ function project(path: string) {
     {
       create: { types, segments: 4 },
       database: () => new Database(path).exec(TABLE),
+      shareTransactions: true,
       beforeReplay: ({ from, transaction }) => {
         if (from > 0) throw new Error("cannot undo single events: reset with --to beginning");
         transaction.prepare("DELETE FROM orders").run();

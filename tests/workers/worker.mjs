@@ -94,11 +94,13 @@ function batch(delivery) {
   });
 }
 
-const client = new Client({ strict: true });
+// It is not strict, because benchmarks also run this program on clients that lack some options.
+const client = new Client();
 await client.work(env.WORKER_PROCESSOR, size > 1 ? { batch, size } : handle, {
   create,
   concurrency: Number(env.WORKER_CONCURRENCY || 1),
   database,
+  shareTransactions: !env.WORKER_NO_SHARING,
   beforeReplay: clear && !env.WORKER_NO_HOOK ? ({ transaction, from }) => clear(transaction, from) : undefined,
 });
 client.close();

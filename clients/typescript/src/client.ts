@@ -44,7 +44,7 @@ const RANGE_OPTIONS = ["from", "to", "since", "limit", "history", "erased"];
 const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", ...RANGE_OPTIONS, ...CALL_OPTIONS, "signal"];
 const HOOKS = ["beforeReplay", "afterReplay"];
 const WORKER_OPTIONS = ["create", "credits", "concurrency", "signal", "functions", "worker", "wrap"];
-const WORK_OPTIONS = [...WORKER_OPTIONS, ...HOOKS, "database", "transactionPerEvent"];
+const WORK_OPTIONS = [...WORKER_OPTIONS, ...HOOKS, "database", "shareTransactions", "transactionPerEvent"];
 
 export interface ClientOptions extends Credentials {
   /** How long a call may take with all its attempts, in milliseconds, unless the call has its own timeout. */

@@ -108,7 +108,9 @@ export interface WorkerOptions<Db = any, Stored = StoredEvent>
   extends Omit<WorkOptions, "beforeReplay" | "afterReplay"> {
   /** The database in which each event takes effect exactly once: handlers and `beforeReplay` get a `transaction`. */
   database?: Db;
-  /** Gives each event its own transaction. By default waiting events share one, and a failure repeats their calls. */
+  /** Lets waiting events share a transaction, which is faster. A failure repeats the calls for all of them. */
+  shareTransactions?: boolean;
+  /** Gives each event its own transaction, which is the default, even with `shareTransactions`. */
   transactionPerEvent?: boolean;
   /** Runs around each call of a handler, such as for logging or a tenant's scope. */
   wrap?: Wrapper<Stored, Db>;

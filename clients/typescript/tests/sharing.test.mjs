@@ -16,7 +16,8 @@ const insert = ({ run }, { transaction, event }) => run(transaction, `INSERT INT
 /** Handles a backlog, and returns its first position. */
 async function project({ t, name }, { database }, handler, options, all = ALL) {
   const { first } = await client.append(all.map((data) => ({ type: name, subject: `s${data}`, data })));
-  work(t, client, name, handler, { database, create: { retry: { attempts: 1 } }, ...options });
+  const create = { retry: { attempts: 1 } };
+  work(t, client, name, handler, { database, shareTransactions: true, create, ...options });
   await caughtUp(client, name);
   return first;
 }
@@ -26,12 +27,29 @@ async function checkOnlyOddFailed({ name }, db) {
   assert.deepEqual((await client.admin.deadLetterList(name)).map(({ sequence }) => sequence), [`s${ODD}`]);
 }
 
-for (const transactionPerEvent of [false, true]) {
-  test(`events ${transactionPerEvent ? "can have their own" : "share a"} transaction`, async (context) => {
+for (const [options, shares] of [
+  [{ shareTransactions: undefined }, false],
+  [{ shareTransactions: true }, true],
+  [{ shareTransactions: true, transactionPerEvent: true }, false],
+  [{ shareTransactions: undefined, transactionPerEvent: false }, false],
+]) {
+  test(`with ${JSON.stringify(options)}, events ${shares ? "share a" : "have their own"} transaction`, async (it) => {
     const db = await postgres();
-    await project(context, db, (delivery) => insert(db, delivery), { transactionPerEvent });
+    await project(it, db, (delivery) => insert(db, delivery), options);
     assert.deepEqual(await seen(db), ALL);
-    assert.equal((await db.query("SELECT DISTINCT xmin::text FROM seen")).length === ALL.length, transactionPerEvent);
+    assert.equal((await db.query("SELECT DISTINCT xmin::text FROM seen")).length < ALL.length, shares);
+  });
+}
+
+for (const [kind, open] of Object.entries(DATABASES)) {
+  test(`${kind}: by default, another connection sees the rows of all earlier events`, async (context) => {
+    const [db, counts] = [await open(), []];
+    const handler = async (delivery) => {
+      counts.push((await seen(db)).length);
+      await insert(db, delivery);
+    };
+    await project(context, db, handler, { shareTransactions: undefined });
+    assert.deepEqual(counts, ALL);
   });
 }
 

@@ -53,7 +53,8 @@ export class Program {
     const ownStreams = hasManager([...this.handlers.values()], options);
     if (options.database !== undefined) this.checkpoints = new Checkpoints(options.database);
     const [hooks, checkpoint] = [Boolean(options.beforeReplay ?? options.afterReplay), Boolean(this.checkpoints)];
-    const sharesTransactions = checkpoint && !options.transactionPerEvent && batches.length < this.handlers.size;
+    const mayShare = Boolean(options.shareTransactions) && !options.transactionPerEvent;
+    const sharesTransactions = checkpoint && mayShare && batches.length < this.handlers.size;
     const modes = { ownStreams, ownRanges: ownStreams, sharesTransactions };
     this.abilities = { hooks, checkpoint, functions, ...modes, batches: Object.fromEntries(batches) };
   }
