@@ -26,7 +26,7 @@ const orders = client.aggregate({
 
 function place(order: string, item: string, seconds: number) {
   const stream = streamOf(order);
-  return orders.decide({ stream }, (status) => {
+  return orders.decide({ stream, pure: true }, (status) => {
     if (status !== "unknown") throw new Refused("it exists already");
     return [
       { type: "order.placed.v1", data: { order, item } },
@@ -39,7 +39,7 @@ function place(order: string, item: string, seconds: number) {
 function pay(order: string) {
   const stream = streamOf(order);
   const reasons = { unknown: "it does not exist", paid: "it is paid already", expired: "it has expired" };
-  return orders.decide({ stream }, (status) => {
+  return orders.decide({ stream, pure: true }, (status) => {
     if (status !== "open") throw new Refused(reasons[status]);
     return [{ type: "order.paid.v1", data: { order } }, Timer.cancel(stream)];
   });

@@ -1,4 +1,4 @@
-// Makes commands on Evener or PostgreSQL, and prints their rate: `decide.mjs URL STREAMS DATA SECONDS`.
+// Makes commands on Evener or PostgreSQL, and prints their rate: `decide.mjs URL STREAMS DATA SECONDS [pure]`.
 
 import assert from "node:assert/strict";
 import { randomInt } from "node:crypto";
@@ -8,7 +8,8 @@ import { Client } from "evener";
 import pg from "pg";
 
 const url = process.argv[2];
-const [streams, data, seconds] = process.argv.slice(3).map((argument) => JSON.parse(argument));
+const [streams, data, seconds] = process.argv.slice(3, 6).map((argument) => JSON.parse(argument));
+const pure = process.argv[6] === "pure";
 /** For the JIT compiler. Both sides have the same number, so that their streams grow alike. */
 const WARM_UP_COMMANDS = Math.min(1000 * seconds, 3000);
 const SELECT = "SELECT position, id, revision, data FROM streams WHERE stream = $1 ORDER BY revision";
@@ -21,7 +22,7 @@ function decide(events) {
 
 function onEvener() {
   const client = new Client(url);
-  return (n) => client.decide({ stream: `account-${n}` }, (events) => ({ type: "paid", data: decide(events) }));
+  return (n) => client.decide({ stream: `account-${n}`, pure }, (events) => ({ type: "paid", data: decide(events) }));
 }
 
 async function onPostgres() {

@@ -13,7 +13,7 @@ const BASIS_OPTIONS = ["stream", "types", "tags", "criteria", "context", "erased
 
 /** The calls for an aggregate. */
 export interface Aggregates<State, New = NewEvent, On = Basis> {
-  load(basis: Omit<On, "attempts" | "idempotencyKey">): Promise<Loaded<State>>;
+  load(basis: Omit<On, "attempts" | "idempotencyKey" | "pure">): Promise<Loaded<State>>;
   /** As `Client.decide`, with the state instead of the events. The function must not change the state. */
   decide(basis: On, decision: (state: State) => Decided<New>): Promise<Appended>;
 }
@@ -49,7 +49,7 @@ export function aggregateOn<State>(
       return loaded;
     },
     async decide(basis, decision) {
-      refuseUnknown("an option of decide", basis, [...BASIS_OPTIONS, "attempts", "idempotencyKey"]);
+      refuseUnknown("an option of decide", basis, [...BASIS_OPTIONS, "attempts", "idempotencyKey", "pure"]);
       return decide(new Fold(owner, aggregate, basis), decision);
     },
     manager(manager) {

@@ -1,7 +1,8 @@
 /**
  * A decision: reading, deciding, and appending on the condition that no such event was added.
  *
- * The first read may be stale, because the append confirms it. Any other outcome waits until a read has confirmed it.
+ * For a pure function, the first read may be stale, because the append confirms it. Any other outcome waits until a
+ * read has confirmed it.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
@@ -42,9 +43,9 @@ export async function decide<State>(
   fold: Fold<State>,
   decision: (state: State) => Decided<NewEvent | Timer>,
 ): Promise<Appended> {
-  const { attempts = DECISION_ATTEMPTS_MAX } = fold.basis;
+  const { attempts = DECISION_ATTEMPTS_MAX, pure = false } = fold.basis;
   // A stale state could use up the only attempt.
-  fold.allowsStale = attempts > 1;
+  fold.allowsStale = Boolean(pure) && attempts > 1;
   try {
     await fold.update();
   } catch (error) {

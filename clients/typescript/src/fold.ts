@@ -57,6 +57,8 @@ export interface Basis extends Selection {
   erased?: "fail" | "skip" | "stubs";
   /** How often the decision is made if others append first: by default 32. */
   attempts?: number;
+  /** Saves a round trip to the quorum. The function may first get a stale state, so it must have no side effects. */
+  pure?: boolean;
   /** Identifies the request within the context: a repetition returns the first result without deciding again. */
   idempotencyKey?: string | null;
 }

@@ -68,10 +68,26 @@ for (const paragraph of readFileSync(FILE, "utf8").trim().split("\n\n").slice(1)
   test(title, async ({ t }) => {
     const { client, decide, steps } = await scripted(t, script);
     const snapshots = title.includes("snapshots") ? { name: "types.v1", every: 1 } : undefined;
-    const basis = { stream: "s", attempts: title.includes("one attempt") ? 1 : 3 };
+    const basis = { stream: "s", attempts: title.includes("one attempt") ? 1 : 3, pure: true };
     const decided = client.aggregate({ ...TYPES, snapshots }).decide(basis, decide);
     const end = await decided.then(() => "returns", (error) => `throws ${error.code ?? error.name}`);
     assert.deepEqual([...steps, end], script);
+  });
+}
+
+for (const [form, decideOn] of Object.entries({
+  events: (client, basis, decide) => client.decide(basis, (all) => decide(all.map(({ type }) => type).join(""))),
+  aggregate: (client, basis, decide) => client.aggregate(TYPES).decide(basis, decide),
+  typed: (client, basis, decide) => client.typed().aggregate(TYPES).decide({ ...basis, pure: false }, decide),
+})) {
+  test(`${form}: unless it is pure, a function gets only confirmed states, once for each attempt`, async ({ t }) => {
+    const script = [
+      ...["ReadPage from=0 -> events=a marker=1", "decide a -> event", "Append revision=0 -> EV0201"],
+      ...["ReadPage from=1 -> events=b marker=2", "decide ab -> refusal"],
+    ];
+    const { client, decide, steps } = await scripted(t, script);
+    const code = await decideOn(client, { stream: "s" }, decide).catch((error) => error.code);
+    assert.deepEqual([steps, code], [script, "refusal"]);
   });
 }
 
