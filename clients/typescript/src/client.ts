@@ -79,7 +79,7 @@ export class Client {
     this.admin = new Admin(sender(this.servers));
   }
 
-  /** Returns this client with the types of a union of events. It refuses data that JSON would lose. */
+  /** Returns this client with the types of a union of events. It warns about data that JSON changes. */
   typed<Events extends EventType>(): TypedClient<Events> {
     return Object.create(this, { codec: { value: new Codec(this.codec.parse, this.codec.upcasters, true) } });
   }

@@ -6,16 +6,16 @@ import { identified, message, type NewEvent } from "./event.js";
 import { ExactNumber, type Parse } from "./json.js";
 import { warnOnce } from "./options.js";
 
-/** Throws if JSON would lose a value. Warns if one changes only its form, as a `Date` does: programs rely on that. */
+/** Warns if JSON loses a value or changes its form. Programs rely on both, so the event is stored all the same. */
 export function checkRoundTrip(event: NewEvent, parse: Parse): void {
   const { json } = message(identified(event), () => {});
-  if (!json?.length) return;
+  if (event.data === undefined || !json?.length) return;
   compare(event.data, parse(json.toString()), "data", (path, given, read) => {
     const what = `${path} of the event ${event.type} is ${kindOf(given)}`;
     const hint = "convert it to plain JSON";
-    if (isLost(given, read)) throw new TypeError(`${what}, which would be stored as ${JSON.stringify(read)}: ${hint}`);
+    const result = `is read back as ${kindOf(read)}${isLost(given, read) ? ", which loses its value" : ""}`;
     const remedy = typeof given === "bigint" || given instanceof ExactNumber ? "see the option `exactNumbers`" : hint;
-    warnOnce(`${what}, and is read back as ${kindOf(read)}: ${remedy}`, `${kindOf(given)} in ${event.type}`);
+    warnOnce(`${what}, and ${result}: ${remedy}`, `${kindOf(given)} in ${event.type}`);
   });
 }
 
