@@ -6,6 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 
 import { Client } from "evener";
+import pg from "pg";
 import { onExit } from "signal-exit";
 
 const [url, name, host, deadline = "5m"] = process.argv.slice(2);
@@ -17,14 +18,15 @@ function handleOrder({ event, attempt }) {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, event.data ?? 0);
 }
 
-async function work(processor = name) {
-  await client.work(processor, handleOrder, { create: { types: [processor], deadline, retry: { attempts: 1 } } });
+async function work(processor = name, options = {}) {
+  const create = { types: [processor], deadline, retry: { attempts: 1 } };
+  await client.work(processor, handleOrder, { create, ...options });
   console.log("returned");
 }
 
 const serve = () => createServer().listen(0, "127.0.0.1");
 
-/** This is longer than a program may go on without cleaning up, in milliseconds. */
+/** This is longer than a server may go on without cleaning up, in milliseconds. */
 const LONG = 6000;
 
 async function cleanup() {
@@ -49,6 +51,14 @@ await {
   longCleanup,
   serverAndCleanup: () => (serve(), longCleanup()),
   callback: () => work().then(() => void setTimeout(console.log, LONG, "clean")),
+  // The pool closes its idle connections after 10 s.
+  projection: () => work(name, { database: new pg.Pool(JSON.parse(process.env.HOST_POOL)) }),
+  async pending() {
+    let end = Infinity;
+    void work().then(() => (end = performance.now() + LONG));
+    while (performance.now() < end) await sleep(20);
+    console.log("flushed");
+  },
   async background() {
     cleanup().catch(console.error);
     for (;;) await sleep(20);

@@ -45,7 +45,8 @@ export class Cleanup {
   }
 }
 
-function hasServer(): boolean {
+/** Returns whether a server listens, and keeps the process alive. */
+export function hasServer(): boolean {
   const { getActiveResourcesInfo } = process as { getActiveResourcesInfo?: () => string[] };
   return getActiveResourcesInfo?.().includes("TCPServerWrap") ?? false;
 }

@@ -1,15 +1,21 @@
 /**
  * Ctrl-C and SIGTERM. A listener keeps a signal from ending the process, so the workers only postpone that end: unless
- * the program listens too, the signal is raised again once they have stopped and the program has cleaned up.
+ * the program listens too, the signal is raised again if they have stopped, and the program has cleaned up but does not
+ * exit.
  */
 
 import { constants } from "node:os";
 
-import { Cleanup } from "./cleanup.js";
+import { Cleanup, hasServer } from "./cleanup.js";
 
 const SIGNALS = ["SIGINT", "SIGTERM"] as const;
 /** How often a program whose workers have returned is checked for the end of its cleanup, in milliseconds. */
 const CLEANUP_INTERVAL = 5000;
+/**
+ * How long a program without a server has for older work, in milliseconds. A pool's idle connections or a queue that
+ * drains end by themselves, but cannot be told from an endless loop.
+ */
+const OLDER_WORK_WAIT = 60_000;
 
 /** The functions that stop the workers that have not returned. */
 const workers = new Set<() => void>();
@@ -28,7 +34,8 @@ export function stopAtSignal(stop: () => void): () => void {
     workers.delete(stop);
     if (workers.size === 0) unlisten();
     if (!postponed) return;
-    if (workers.size === 0) setInterval(raiseAfterCleanup, CLEANUP_INTERVAL, postponed).unref();
+    const end = performance.now() + OLDER_WORK_WAIT;
+    if (workers.size === 0) setInterval(raiseAfterCleanup, CLEANUP_INTERVAL, postponed, end).unref();
     (cleanup ??= new Cleanup()).follow();
   };
 }
@@ -56,8 +63,8 @@ function passiveListeners(): number {
   return (version3?.count ?? 0) + (version4?.count ?? 0);
 }
 
-function raiseAfterCleanup(signal: NodeJS.Signals): void {
-  if (cleanup?.isUnderWay()) return;
+function raiseAfterCleanup(signal: NodeJS.Signals, end: number): void {
+  if (cleanup?.isUnderWay() || (!hasServer() && performance.now() < end)) return;
   const hint = `to shut down in your own time, listen for ${signal}`;
   console.warn(`${signal} ends the program, whose workers have stopped; ${hint}`);
   raise(signal);
