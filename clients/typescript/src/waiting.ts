@@ -38,12 +38,13 @@ export function within<Value>(promise: Promise<Value>, wait: number, signal?: Ab
 /** Lets a limited number of holders proceed at a time, in the order of their arrival. */
 export class Semaphore {
   private readonly waiting: (() => void)[] = [];
+  private pauses = 0;
 
   constructor(private free: number) {}
 
   /** Waits as `within` does. An urgent caller goes to the front of the queue. */
   async acquire(wait: number, signal?: AbortSignal, isUrgent = false): Promise<void> {
-    if (this.free > 0) return void this.free--;
+    if (this.free > 0 && this.pauses === 0) return void this.free--;
     let grant!: () => void;
     const granted = new Promise<void>((resolve) => (grant = resolve));
     this.waiting.splice(isUrgent ? 0 : this.waiting.length, 0, grant);
@@ -58,8 +59,20 @@ export class Semaphore {
   }
 
   release(): void {
-    const grant = this.waiting.shift();
-    if (grant) grant();
-    else this.free++;
+    this.free++;
+    this.admit();
+  }
+
+  /** Admits nobody until the returned function is called. */
+  pause(): () => void {
+    this.pauses++;
+    return () => {
+      this.pauses--;
+      this.admit();
+    };
+  }
+
+  private admit(): void {
+    for (; this.free > 0 && this.pauses === 0 && this.waiting.length > 0; this.free--) this.waiting.shift()!();
   }
 }

@@ -63,7 +63,7 @@ export class Checkpoints {
   /** Returns the tables, or changes them if they still have the digest. The answer may have several parts. */
   async claim(processor: string, claim: pb.ClaimCheckpoint): Promise<pb.CheckpointTables[]> {
     const { number, segment = 0, mask = 0, changes } = claim;
-    const transaction = await this.driver.beginClaim(processor, CLAIM_WAIT);
+    const transaction = await this.driver.beginClaim(processor, CLAIM_WAIT, changes !== undefined);
     try {
       const tables = new Tables(this.driver, transaction, processor);
       const { rows, records, digest } = await tables.read(segment, mask);

@@ -42,8 +42,8 @@ export interface Driver {
    * is the time that the handler has, in milliseconds.
    */
   begin(wait: number, signal: AbortSignal, allowed?: number): Promise<Transaction>;
-  /** Begins the transaction of a claim, in which the tables exist and no other claim of the processor runs. */
-  beginClaim(processor: string, wait: number): Promise<Transaction>;
+  /** Begins the transaction of a claim, in which the tables exist and no other claim changes the processor's rows. */
+  beginClaim(processor: string, wait: number, writes: boolean): Promise<Transaction>;
   /** Returns whether an error says that there is no such savepoint. */
   lacksSavepoint(error: unknown): boolean;
   close(): void;

@@ -18,6 +18,8 @@ const beginHandler = (idleWait: number) => `BEGIN;
 /** Each statement sees what was committed before it, and none queues for long behind a frozen worker. */
 const BEGIN_CLAIM = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s';
   SET LOCAL idle_in_transaction_session_timeout = '5s'`;
+/** A timer with this interval shows a blocked event loop if it is late by as much, in milliseconds. */
+const BLOCK_PROBE = 100;
 const LOCK_CLAIMS = "SELECT pg_advisory_xact_lock(hashtextextended('evener/' || $1, 0))";
 /** A commit runs the query of such a cursor, and so fails. */
 const GUARD = "DECLARE evener_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit')";
@@ -71,7 +73,12 @@ export class Postgres implements Driver {
   }
 
   async beginClaim(processor: string, wait: number): Promise<Transaction> {
-    const transaction = new PostgresTransaction(await this.connect(wait));
+    const resume = this.pauseIfBlocked();
+    const connection = await this.connect(wait).catch((error) => {
+      resume();
+      throw error;
+    });
+    const transaction = new PostgresTransaction(connection, resume);
     return transaction.open(async () => {
       await within(transaction.begin(BEGIN_CLAIM), wait);
       await transaction.query(LOCK_CLAIMS, [processor]);
@@ -85,6 +92,23 @@ export class Postgres implements Driver {
 
   /** The pool belongs to the program. */
   close(): void {}
+
+  /**
+   * Keeps further handlers from starting once the event loop was blocked, until the returned function is called.
+   * Otherwise each statement of a claim would wait for another blocking handler.
+   */
+  private pauseIfBlocked(): () => void {
+    let resume: (() => void) | undefined;
+    let last = performance.now();
+    const probe = setInterval(() => {
+      if (performance.now() - last > 2 * BLOCK_PROBE) resume ??= this.permits.pause();
+      last = performance.now();
+    }, BLOCK_PROBE);
+    return () => {
+      clearInterval(probe);
+      resume?.();
+    };
+  }
 
   private connect(wait: number, signal?: AbortSignal): Promise<Connection> {
     const connecting = this.pool.connect();
@@ -108,7 +132,7 @@ class PostgresTransaction implements Transaction {
 
   constructor(
     private readonly connection: Connection,
-    private readonly released?: () => void,
+    private readonly released: () => void,
   ) {
     connection.on("error", this.fail);
     connection.connection?.on("errorMessage", this.noteError).on("readyForQuery", this.noteStatus);
@@ -206,7 +230,7 @@ class PostgresTransaction implements Transaction {
     this.connection.connection?.off("errorMessage", this.noteError).off("readyForQuery", this.noteStatus);
     this.connection.release(destroy);
     if (!destroy) this.connection.off("error", this.fail);
-    this.released?.();
+    this.released();
   }
 
   private readonly noteError = (error: unknown): void => {

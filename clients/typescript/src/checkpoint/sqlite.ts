@@ -11,6 +11,8 @@ import { TABLES } from "./tables.js";
 const COMMIT_WAIT = 5000;
 /** The longest pause between two attempts to get the lock of the file, in milliseconds. */
 const LOCK_RETRY_MAX = 5;
+/** A transaction that reads first and writes later would fail if another one writes in between. */
+const BEGIN_WRITE = "BEGIN IMMEDIATE";
 /** A commit fails while this row violates its foreign key. If those are off, the insert fails, and no events share. */
 const GUARD = `CREATE TEMP TABLE IF NOT EXISTS evener_guard
   (id INTEGER PRIMARY KEY, parent NOT NULL REFERENCES evener_guard DEFERRABLE INITIALLY DEFERRED);
@@ -37,11 +39,13 @@ export class Sqlite implements Driver {
   }
 
   begin(wait: number, signal: AbortSignal): Promise<Transaction> {
-    return this.open(SAVEPOINT, wait, signal);
+    return this.open(BEGIN_WRITE, SAVEPOINT, wait, signal);
   }
 
-  beginClaim(_: string, wait: number): Promise<Transaction> {
-    return this.open(TABLES.join(";"), wait);
+  /** A read takes no write lock, which the handlers of another connection may hold nearly all the time. */
+  beginClaim(_: string, wait: number, writes: boolean): Promise<Transaction> {
+    const tables = TABLES.join(";");
+    return writes ? this.open(BEGIN_WRITE, tables, wait) : this.open(`${tables}; BEGIN`, "", wait);
   }
 
   lacksSavepoint(error: unknown): boolean {
@@ -63,8 +67,8 @@ export class Sqlite implements Driver {
     return (this.connection = connection as Connection);
   }
 
-  /** Begins a transaction with these statements. A claim has no signal, and goes before the handlers. */
-  private async open(first: string, wait: number, signal?: AbortSignal): Promise<Transaction> {
+  /** Begins a transaction, and runs its first statements. A claim has no signal, and goes before the handlers. */
+  private async open(begin: string, first: string, wait: number, signal?: AbortSignal): Promise<Transaction> {
     const end = performance.now() + wait;
     await this.turn.acquire(wait, signal, !signal).catch((error) => {
       throw error instanceof TimedOut ? new Error("another handler still uses the SQLite connection") : error;
@@ -74,8 +78,7 @@ export class Sqlite implements Driver {
       // Otherwise a row of synchronous handlers would hold back answers and cancellations.
       await nextTurn();
       const connection = this.connect();
-      // A transaction that reads first and writes later would fail if another one writes in between.
-      await whenUnlocked(connection, "BEGIN IMMEDIATE", end, signal);
+      await whenUnlocked(connection, begin, end, signal);
       transaction = this.transaction(connection);
       connection.exec(first);
       return transaction;
