@@ -45,6 +45,22 @@ for (const [kind, { drizzle, rows, run }] of Object.entries(KINDS)) {
   });
 }
 
+for (const [kind, open] of Object.entries({ pg: (pool) => pool, Drizzle: onPostgres })) {
+  test(`${kind}: each call of a shared transaction gets objects of its own`, async ({ t, name }) => {
+    const [db, found] = [await postgres(), []];
+    const handler = ({ event, transaction }) => {
+      for (const it of [transaction, transaction.session ?? {}]) {
+        if (it.tenant) found.push(it.tenant);
+        it.tenant = event.subject;
+      }
+    };
+    await append(name, 1, 2, 3, 4, 5, 6);
+    work(t, client, name, handler, { database: open(db.database), shareTransactions: true });
+    await caughtUp(client, name);
+    assert.deepEqual(found, []);
+  });
+}
+
 test("a deadlock that Drizzle has wrapped uses no attempt", async ({ t, name }) => {
   const db = await postgres({ options: "-c deadlock_timeout=10ms" });
   const [locked, codes] = [[gate(t), gate(t)], []];

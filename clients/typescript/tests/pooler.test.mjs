@@ -5,6 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after } from "node:test";
 
+import { sql } from "drizzle-orm";
+import { drizzle } from "drizzle-orm/node-postgres";
 import pg from "pg";
 
 import { postgres } from "./databases.mjs";
@@ -35,31 +37,57 @@ async function startPooler({ database: { options }, schema }) {
   return { host: folder, port: 6432, user, database: "pooled" };
 }
 
-test("projections that share PgBouncer are exact through failures, lost servers and a replay", async ({ t, name }) => {
-  const numbers = Array.from({ length: 150 }, (_, nth) => nth);
-  await client.append(numbers.map((data) => ({ type: name, subject: `s${data % 30}`, data })));
-  const project = async (table) => {
-    await db.query(`CREATE TABLE ${table} (n INTEGER, origin TEXT)`);
-    const faults = new Map([[40, "SELECT 1 / 0"], [80, "SELECT pg_terminate_backend(pg_backend_pid())"]]);
-    const insert = async ({ event, events = [event], transaction, replaying }) => {
-      for (const { data } of events) {
-        await transaction.query(`INSERT INTO ${table} VALUES ($1, $2)`, [data, `${table} ${replaying}`]);
-        const fault = faults.get(data);
-        if (faults.delete(data)) await transaction.query(fault);
+/** For each driver, the `database` on a pool, and how a handler runs a statement and inserts a row. */
+const DRIVERS = {
+  pg: {
+    open: (pool) => pool,
+    run: (transaction, text) => transaction.query(text),
+    insert: (transaction, table, row) => transaction.query(`INSERT INTO ${table} VALUES ($1, $2)`, row),
+  },
+  drizzle: {
+    open: (pool) => drizzle(pool),
+    run: (transaction, text) => transaction.execute(sql.raw(text)),
+    insert: (transaction, table, row) => transaction.execute(sql`INSERT INTO ${sql.identifier(table)} VALUES ${row}`),
+  },
+};
+const MODES = {
+  singles: {},
+  shared: { shareTransactions: true },
+  batches: { size: 8 },
+  narrow: { max: 1 },
+  // Such a setting would stay on the server's connection, for whichever client gets that next.
+  tenant: { last: "SET search_path = nowhere" },
+};
+
+for (const [driver, { open, run, insert }] of Object.entries(DRIVERS)) {
+  test(`${driver}: projections that share PgBouncer are exact through failures and a replay`, async ({ t, name }) => {
+    const numbers = Array.from({ length: 150 }, (_, nth) => nth);
+    await client.append(numbers.map((data) => ({ type: name, subject: `s${data % 30}`, data })));
+    const project = async ([mode, { size, max, last, shareTransactions }]) => {
+      const table = `${driver}_${mode}`;
+      await db.query(`CREATE TABLE ${table} (n INTEGER, origin TEXT)`);
+      const faults = new Map([[40, "SELECT 1 / 0"], [80, "SELECT pg_terminate_backend(pg_backend_pid())"]]);
+      const handle = async ({ event, events = [event], transaction, replaying }) => {
+        for (const { data } of events) {
+          await insert(transaction, table, [data, `${table} ${replaying}`]);
+          const fault = faults.get(data);
+          if (faults.delete(data)) await run(transaction, fault);
+        }
+        if (last) await run(transaction, last);
+      };
+      const pool = new pg.Pool({ ...pooled, max });
+      const beforeReplay = ({ transaction }) => run(transaction, `DELETE FROM ${table}`);
+      const create = { ...withDeadline("30s"), types: [name], segments: 4 };
+      const options = { database: open(pool), shareTransactions, beforeReplay, create };
+      work(t, client, table, size ? { batch: handle, size } : handle, options);
+      t.after(() => pool.end());
+      for (const replaying of [false, true]) {
+        if (replaying) await client.admin.processorReset(table, { to: "beginning" });
+        await caughtUp(client, table);
+        const expected = numbers.map((n) => ({ n, origin: `${table} ${replaying}` }));
+        assert.deepEqual(await db.query(`SELECT * FROM ${table} ORDER BY n`), expected);
       }
     };
-    const database = new pg.Pool(pooled);
-    const beforeReplay = ({ transaction }) => transaction.query(`DELETE FROM ${table}`);
-    const create = { ...withDeadline("30s"), types: [name], segments: 4 };
-    const handler = table === "batches" ? { batch: insert, size: 8 } : insert;
-    work(t, client, table, handler, { database, beforeReplay, create });
-    t.after(() => database.end());
-    for (const replaying of [false, true]) {
-      if (replaying) await client.admin.processorReset(table, { to: "beginning" });
-      await caughtUp(client, table);
-      const expected = numbers.map((n) => ({ n, origin: `${table} ${replaying}` }));
-      assert.deepEqual(await db.query(`SELECT * FROM ${table} ORDER BY n`), expected);
-    }
-  };
-  await Promise.all(["singles", "others", "batches"].map(project));
-});
+    await Promise.all(Object.entries(MODES).map(project));
+  });
+}

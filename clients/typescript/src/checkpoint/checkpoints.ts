@@ -8,7 +8,7 @@ import { causeOf } from "../worker/cause.js";
 import type { Task } from "../worker/task.js";
 import { LockConflict, RetryAfter, SetAside, Skip, Unable, Unavailable, UnknownOutcome } from "../worker/verdict.js";
 import { conflictIn } from "./conflict.js";
-import { type Database, type Driver, SAVEPOINT, type Transaction } from "./database.js";
+import type { Database, Driver, Transaction } from "./database.js";
 import { type Adapt, drizzleAdapter } from "./drizzle.js";
 import { isSlowHandler, outageIn, UNAVAILABLE } from "./outage.js";
 import { Postgres } from "./postgres.js";
@@ -101,7 +101,7 @@ export class Checkpoints {
 
   private async save(transaction: Transaction, processor: string, save: pb.CheckpointSave): Promise<void> {
     try {
-      await transaction.query(`RELEASE ${SAVEPOINT}`);
+      await transaction.takeBack();
       if (await new Tables(this.driver, transaction, processor).save(save)) return;
     } catch (error) {
       // Each retry would commit the handler's writes once more.

@@ -59,6 +59,8 @@ export interface Transaction {
   noteOutage(outage: unknown): void;
   /** Calls a handler with what it writes with. */
   lend<Result>(handler: (transaction: unknown) => Promise<Result>): Promise<Result>;
+  /** Releases `SAVEPOINT` after the handlers, and undoes the settings on which `query` must not depend. */
+  takeBack(): Promise<unknown>;
   /** Runs a statement with parameters such as `$1`. `count` is the number of rows that it returns or changes. */
   query(sql: string, values?: Value[]): Promise<{ rows: Row[]; count: number }>;
   /** Makes a commit fail until `allowCommits`. */

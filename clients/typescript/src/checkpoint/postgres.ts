@@ -6,6 +6,7 @@ import { Semaphore, TimedOut, within } from "../waiting.js";
 import { causeOf } from "../worker/cause.js";
 import { type Driver, type PostgresPool, type Row, SAVEPOINT, type Transaction, type Value } from "./database.js";
 import { ensureTables } from "./search-path.js";
+import { differences, READ_SETTINGS, setting } from "./settings.js";
 
 /** How long each of the client's own statements may take, in milliseconds. Those of handlers have the deadline. */
 const STATEMENT_WAIT = 30_000;
@@ -25,6 +26,9 @@ const LOCK_CLAIMS = "SELECT pg_advisory_xact_lock(hashtextextended('evener/' || 
 const GUARD = "DECLARE evener_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit')";
 /** The codes of "no active transaction" and "no such savepoint". */
 const NO_SAVEPOINT = ["25P01", "3B001"];
+const READ_ONLY = "the database is read-only; connect to the primary";
+/** The OID of the type `boolean`. */
+const BOOLEAN = 16;
 
 interface Pool extends EventEmitter {
   options?: { max?: number };
@@ -35,6 +39,7 @@ interface Connection extends EventEmitter {
   /** Emits the messages of the server. `pg-native` lacks it. */
   connection?: EventEmitter;
   query(...args: unknown[]): Promise<Rows | Rows[]>;
+  getTypeParser(type: number, format?: string): unknown;
   release(destroy?: boolean): void;
 }
 
@@ -124,11 +129,14 @@ class PostgresTransaction implements Transaction {
   /** Later statements only say that the connection has ended. */
   lostBy?: Error;
   private isReleased = false;
-  /** Whether the connection may lead to a former primary. */
+  /** Whether the connection may lead to a former primary, or have the settings of a handler. */
   private isStale = false;
   /** The statements that the server has not finished, and whether the last one has left a usable transaction. */
   private unfinished = 0;
   private isUsable = false;
+  /** The settings at the beginning, and those that the handlers have changed. */
+  private initial: Row = {};
+  private changed: [string, string][] = [];
 
   constructor(
     private readonly connection: Connection,
@@ -140,8 +148,8 @@ class PostgresTransaction implements Transaction {
 
   /** Runs the statements that begin it. After a failover, the pool may have connections to a demoted server. */
   async begin(statements: string): Promise<void> {
-    const { rows } = await this.query(`${statements}; SHOW transaction_read_only`);
-    if (rows[0]?.transaction_read_only === "on") throw new Error("the database is read-only; connect to the primary");
+    this.initial = (await this.query(`${statements}; ${READ_SETTINGS}`)).rows[0]!;
+    if (this.initial.transaction_read_only === "on") throw new Error(READ_ONLY);
   }
 
   /** Runs the first statements, and closes the connection if they fail. */
@@ -169,10 +177,21 @@ class PostgresTransaction implements Transaction {
     }
   }
 
-  async query(sql: string, values?: Value[]) {
+  /** Restores the settings for the session, because a pool or a pooler would pass a handler's `SET` on to others. */
+  async takeBack(): Promise<void> {
+    const { rows } = await this.query(`RELEASE ${SAVEPOINT}; ${READ_SETTINGS}`).catch((error) => {
+      this.isStale ||= NO_SAVEPOINT.includes(error.code);
+      throw error;
+    });
+    this.changed = differences(this.initial, rows[0]!);
+    if (this.changed.length > 0) await this.query(...setting(differences(rows[0]!, this.initial), "session"));
+  }
+
+  async query(text: string, values?: Value[]) {
     if (this.lostBy) throw this.lostBy;
     try {
-      const { rows, rowCount } = [await within(this.send(sql, values), STATEMENT_WAIT)].flat().at(-1)!;
+      const sent = this.send({ text, values, types: { getTypeParser: this.parserOf } });
+      const { rows, rowCount } = [await within(sent, STATEMENT_WAIT)].flat().at(-1)!;
       return { rows, count: rowCount ?? 0 };
     } catch (error) {
       if (error instanceof TimedOut) {
@@ -198,6 +217,8 @@ class PostgresTransaction implements Transaction {
   }
 
   async commit(): Promise<void> {
+    // Deferred triggers run with the settings of the handler.
+    if (this.changed.length > 0) await this.query(...setting(this.changed, "transaction"));
     await this.query("COMMIT");
     this.release(false);
   }
@@ -232,6 +253,12 @@ class PostgresTransaction implements Transaction {
     if (!destroy) this.connection.off("error", this.fail);
     this.released();
   }
+
+  /** Replaces the program's parsers, which may return anything. */
+  private readonly parserOf = (type: number, format?: string): unknown => {
+    if (format === "binary") return this.connection.getTypeParser(type, format);
+    return (text: string) => (type === BOOLEAN ? text === "t" : text);
+  };
 
   private readonly noteError = (error: unknown): void => {
     this.abortedBy ??= error;

@@ -99,6 +99,7 @@ export class Sqlite implements Driver {
     };
     return {
       lend: (handler) => handler(connection),
+      takeBack: async () => connection.exec(`RELEASE ${SAVEPOINT}`),
       query: async (sql, values) => query(connection, sql, values),
       refuseCommits: async () => connection.exec(GUARD),
       checkShared: async () => connection.exec(`RELEASE ${SAVEPOINT}; ${SAVEPOINT}`),
