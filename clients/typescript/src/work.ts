@@ -112,6 +112,11 @@ export interface WorkerOptions<Db = any, Stored = StoredEvent>
   shareTransactions?: boolean;
   /** Gives each event its own transaction, which is the default, even with `shareTransactions`. */
   transactionPerEvent?: boolean;
+  /**
+   * Whether events of a type that `create` lacks wait for another worker. By default they do only if the client is
+   * typed or has upcasters: any other handler takes every event.
+   */
+  onlyDeclaredTypes?: boolean;
   /** Runs around each call of a handler, such as for logging or a tenant's scope. */
   wrap?: Wrapper<Stored, Db>;
   /** The functions that name sequences, for each policy `function:NAME` in `create`. An event must keep its name. */

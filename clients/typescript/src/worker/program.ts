@@ -55,7 +55,8 @@ export class Program {
     const [hooks, checkpoint] = [Boolean(options.beforeReplay ?? options.afterReplay), Boolean(this.checkpoints)];
     const mayShare = Boolean(options.shareTransactions) && !options.transactionPerEvent;
     const sharesTransactions = checkpoint && mayShare && batches.length < this.handlers.size;
-    const modes = { ownStreams, ownRanges: ownStreams, sharesTransactions };
+    const takesOtherTypes = !(options.onlyDeclaredTypes ?? codec.knowsTypes);
+    const modes = { ownStreams, ownRanges: ownStreams, sharesTransactions, takesOtherTypes };
     this.abilities = { hooks, checkpoint, functions, ...modes, batches: Object.fromEntries(batches) };
   }
 
