@@ -43,6 +43,7 @@ export class Checkpoints {
     const { adapt } = this;
     const handlers = adapt ? calls.map((call) => async (lent: unknown) => call(await adapt(lent))) : calls;
     const transaction = await this.begin(task);
+    const begun = performance.now();
     const handling = handlers.length > 1 ? share(transaction, handlers) : transaction.lend(handlers[0]!);
     try {
       await within(handling, Infinity, task.signal).catch(async (error) => {
@@ -50,9 +51,11 @@ export class Checkpoints {
         await handling.catch(() => {});
         throw error;
       });
+      const handled = performance.now();
       await this.save(transaction, processor, save);
       task.throwIfCancelled();
       await transaction.commit().catch((cause) => Promise.reject(new UnknownOutcome(causeOf(cause), { cause })));
+      task.isCommitBound = performance.now() - handled > handled - begun;
     } catch (error) {
       throw blamed(error, transaction);
     } finally {

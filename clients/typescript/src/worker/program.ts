@@ -74,7 +74,8 @@ export class Program {
         return (transaction: unknown) => this.callHandler(task, processor, message, stored, transaction);
       });
       const emitted = await this.running.run(task, scope, () => this.transact(task, processor, message.save, calls));
-      return { verdict: emitted?.timers.length ? "VERDICT_HANDLED_WITH_TIMERS" : "VERDICT_HANDLED", ...emitted };
+      const verdict = emitted?.timers.length ? "VERDICT_HANDLED_WITH_TIMERS" : "VERDICT_HANDLED";
+      return { verdict, ...emitted, ...(task.isCommitBound && this.couldShare(component) && { commitBound: true }) };
     } catch (error) {
       const reason = error instanceof UnknownOutcome ? error : (task.signal.reason ?? error);
       if (isShared) {
@@ -162,6 +163,12 @@ export class Program {
     let result: Result | undefined;
     for (const call of checked) result = await call();
     return result;
+  }
+
+  /** Returns whether a component could share transactions, and the program has neither asked for nor refused that. */
+  private couldShare(component?: string): boolean {
+    const { shareTransactions, transactionPerEvent } = this.options;
+    return shareTransactions === undefined && !transactionPerEvent && typeof this.handlerOf(component) === "function";
   }
 
   private handlerOf(component = ""): Handler | undefined {

@@ -23,6 +23,8 @@ let begun = 0;
 export class Task {
   /** Whether its connection was lost. */
   isLost = false;
+  /** Whether saving the progress and committing have taken longer than the handler. */
+  isCommitBound = false;
   /** Resolves when the task has ended. */
   readonly ended: Promise<void>;
   private readonly controller = new AbortController();
