@@ -90,3 +90,13 @@ for (const [kind, open] of Object.entries(DATABASES).filter(([kind]) => kind.sta
     await project(context, db, (delivery) => (delivery.transaction.defaultSafeIntegers(), insert(db, delivery)));
   });
 }
+
+for (const [kind, open] of Object.entries(DATABASES).filter(([kind]) => kind === "node:sqlite")) {
+  test(`${kind}: the program's connection may return arrays`, async (context) => {
+    const db = open();
+    const database = new db.database.constructor(db.database.prepare("PRAGMA database_list").get().file, {
+      returnArrays: true,
+    });
+    await project(context, db, (delivery) => insert(db, delivery), { database });
+  });
+}

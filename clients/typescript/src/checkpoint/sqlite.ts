@@ -19,7 +19,14 @@ const GUARD = `CREATE TEMP TABLE IF NOT EXISTS evener_guard
   INSERT OR REPLACE INTO temp.evener_guard SELECT 2, nullif(foreign_keys, 0) FROM pragma_foreign_keys`;
 
 interface Connection extends SqliteConnection {
-  prepare(sql: string): { all(...values: Value[]): Row[]; run(...values: Value[]): { changes: number | bigint } };
+  prepare(sql: string): Statement;
+}
+
+interface Statement {
+  all(...values: Value[]): Row[];
+  run(...values: Value[]): { changes: number | bigint };
+  /** Overrides the connection's option `returnArrays` in `node:sqlite`. */
+  setReturnArrays?(enabled: boolean): void;
 }
 
 /** Workers that share a connection take turns. */
@@ -149,14 +156,15 @@ function query(connection: Connection, sql: string, values: Value[] = []) {
     return "?";
   });
   const statement = connection.prepare(text);
-  if (!/^SELECT|RETURNING/.test(sql)) return { rows: [], count: Number(statement.run(...ordered).changes) };
+  if (!/^SELECT|^PRAGMA|RETURNING/.test(sql)) return { rows: [], count: Number(statement.run(...ordered).changes) };
+  statement.setReturnArrays?.(false);
   const rows = statement.all(...ordered);
   return { rows, count: rows.length };
 }
 
 /** Runs a statement that needs a lock of the file. SQLite's own waiting would block the event loop. */
 async function whenUnlocked(connection: Connection, sql: string, end: number, signal?: AbortSignal): Promise<void> {
-  const timeout = Number(connection.prepare("PRAGMA busy_timeout").all()[0]?.timeout ?? 0);
+  const timeout = Number(query(connection, "PRAGMA busy_timeout").rows[0]?.timeout ?? 0);
   for (;;) {
     try {
       return void connection.exec(`PRAGMA busy_timeout = 0; ${sql}`);
