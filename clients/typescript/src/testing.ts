@@ -73,7 +73,9 @@ export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
 
 async function start(options: NodeOptions, canAdvance: boolean): Promise<TestNode> {
   const { binary = process.env.EVENER_BINARY || "evener", args = [], timeout = START_TIMEOUT } = options;
-  const node = new NodeProcess(binary, canAdvance ? [TEST_FLAG, ...args] : args);
+  // A member of another cluster cannot skip time.
+  const joins = args.some((arg) => /^--join(=|$)/.test(arg));
+  const node = new NodeProcess(binary, canAdvance && !joins ? [TEST_FLAG, ...args] : args);
   try {
     const url = await node.ready(timeout);
     const client = new Client(url, options.client ?? {});

@@ -13,6 +13,14 @@ test("a node that cannot start says why", async () => {
   await assert.rejects(startNode({ args: ["--nonsense"] }), /ended with status \d.*--nonsense/s);
 });
 
+test("a node may ask to join another one", async ({ t }) => {
+  const { client, stop } = await startNode();
+  t.after(stop);
+  const [{ peer }] = (await client.admin.clusterStatus()).members;
+  // The other node refuses it, because both have the same name.
+  await assert.rejects(startNode({ args: ["--join", peer] }), /EV0508/);
+});
+
 for (const [how, last] of Object.entries({ exits: "", "is killed": 'process.kill(process.pid, "SIGKILL");' })) {
   test(`a node leaves nothing behind if its process ${how}`, async ({ t }) => {
     const folder = mkdtempSync(join(tmpdir(), "evener-tmp-"));
