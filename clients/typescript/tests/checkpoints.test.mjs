@@ -122,7 +122,7 @@ test("a commit whose answer is lost is not repeated", async ({ t, name }) => {
     const query = connection.query.bind(connection);
     connection.query = async (sql, values) => {
       const result = await query(sql, values);
-      if (sql === "COMMIT" && calls === 1 && calls++) throw new Error("the connection was reset");
+      if (sql.text === "COMMIT" && calls === 1 && calls++) throw new Error("the connection was reset");
       return result;
     };
   });
