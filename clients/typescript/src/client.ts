@@ -43,8 +43,9 @@ const APPEND_OPTIONS = [...CONDITION_OPTIONS, "tracking", ...CALL_OPTIONS];
 const RANGE_OPTIONS = ["from", "to", "since", "limit", "history", "erased"];
 const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", ...RANGE_OPTIONS, ...CALL_OPTIONS, "signal"];
 const HOOKS = ["beforeReplay", "afterReplay"];
-const WORKER_OPTIONS = ["create", "credits", "concurrency", "signal", "functions", "worker", "wrap", "onlyDeclaredTypes"];
-const WORK_OPTIONS = [...WORKER_OPTIONS, ...HOOKS, "database", "shareTransactions", "transactionPerEvent"];
+const WORKER_OPTIONS = ["create", "credits", "concurrency", "signal", "functions", "worker", "wrap"];
+const DATABASE_OPTIONS = ["database", "shareTransactions", "transactionPerEvent"];
+const WORK_OPTIONS = [...WORKER_OPTIONS, "onlyDeclaredTypes", ...HOOKS, ...DATABASE_OPTIONS];
 
 export interface ClientOptions extends Credentials {
   /** How long a call may take with all its attempts, in milliseconds, unless the call has its own timeout. */
