@@ -44,7 +44,8 @@ const RANGE_OPTIONS = ["from", "to", "since", "limit", "history", "erased"];
 const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", ...RANGE_OPTIONS, ...CALL_OPTIONS, "signal"];
 const HOOKS = ["beforeReplay", "afterReplay"];
 const WORKER_OPTIONS = ["create", "credits", "concurrency", "signal", "functions", "worker", "wrap"];
-const WORK_OPTIONS = [...WORKER_OPTIONS, ...HOOKS, "database", "transactionPerEvent"];
+const DATABASE_OPTIONS = ["database", "shareTransactions", "transactionPerEvent"];
+const WORK_OPTIONS = [...WORKER_OPTIONS, "onlyDeclaredTypes", ...HOOKS, ...DATABASE_OPTIONS];
 
 export interface ClientOptions extends Credentials {
   /** How long a call may take with all its attempts, in milliseconds, unless the call has its own timeout. */
@@ -79,7 +80,7 @@ export class Client {
     this.admin = new Admin(sender(this.servers));
   }
 
-  /** Returns this client with the types of a union of events. It refuses data that JSON would lose. */
+  /** Returns this client with the types of a union of events. It warns about data that JSON changes. */
   typed<Events extends EventType>(): TypedClient<Events> {
     return Object.create(this, { codec: { value: new Codec(this.codec.parse, this.codec.upcasters, true) } });
   }

@@ -8,7 +8,7 @@ import { causeOf } from "../worker/cause.js";
 import type { Task } from "../worker/task.js";
 import { LockConflict, RetryAfter, SetAside, Skip, Unable, Unavailable, UnknownOutcome } from "../worker/verdict.js";
 import { conflictIn } from "./conflict.js";
-import { type Database, type Driver, SAVEPOINT, type Transaction } from "./database.js";
+import type { Database, Driver, Transaction } from "./database.js";
 import { type Adapt, drizzleAdapter } from "./drizzle.js";
 import { isSlowHandler, outageIn, UNAVAILABLE } from "./outage.js";
 import { Postgres } from "./postgres.js";
@@ -43,6 +43,7 @@ export class Checkpoints {
     const { adapt } = this;
     const handlers = adapt ? calls.map((call) => async (lent: unknown) => call(await adapt(lent))) : calls;
     const transaction = await this.begin(task);
+    const begun = performance.now();
     const handling = handlers.length > 1 ? share(transaction, handlers) : transaction.lend(handlers[0]!);
     try {
       await within(handling, Infinity, task.signal).catch(async (error) => {
@@ -50,9 +51,11 @@ export class Checkpoints {
         await handling.catch(() => {});
         throw error;
       });
+      const handled = performance.now();
       await this.save(transaction, processor, save);
       task.throwIfCancelled();
       await transaction.commit().catch((cause) => Promise.reject(new UnknownOutcome(causeOf(cause), { cause })));
+      task.isCommitBound = performance.now() - handled > handled - begun;
     } catch (error) {
       throw blamed(error, transaction);
     } finally {
@@ -63,7 +66,7 @@ export class Checkpoints {
   /** Returns the tables, or changes them if they still have the digest. The answer may have several parts. */
   async claim(processor: string, claim: pb.ClaimCheckpoint): Promise<pb.CheckpointTables[]> {
     const { number, segment = 0, mask = 0, changes } = claim;
-    const transaction = await this.driver.beginClaim(processor, CLAIM_WAIT);
+    const transaction = await this.driver.beginClaim(processor, CLAIM_WAIT, changes !== undefined);
     try {
       const tables = new Tables(this.driver, transaction, processor);
       const { rows, records, digest } = await tables.read(segment, mask);
@@ -101,7 +104,7 @@ export class Checkpoints {
 
   private async save(transaction: Transaction, processor: string, save: pb.CheckpointSave): Promise<void> {
     try {
-      await transaction.query(`RELEASE ${SAVEPOINT}`);
+      await transaction.takeBack();
       if (await new Tables(this.driver, transaction, processor).save(save)) return;
     } catch (error) {
       // Each retry would commit the handler's writes once more.

@@ -42,8 +42,8 @@ export interface Driver {
    * is the time that the handler has, in milliseconds.
    */
   begin(wait: number, signal: AbortSignal, allowed?: number): Promise<Transaction>;
-  /** Begins the transaction of a claim, in which the tables exist and no other claim of the processor runs. */
-  beginClaim(processor: string, wait: number): Promise<Transaction>;
+  /** Begins the transaction of a claim, in which the tables exist and no other claim changes the processor's rows. */
+  beginClaim(processor: string, wait: number, writes: boolean): Promise<Transaction>;
   /** Returns whether an error says that there is no such savepoint. */
   lacksSavepoint(error: unknown): boolean;
   close(): void;
@@ -59,6 +59,8 @@ export interface Transaction {
   noteOutage(outage: unknown): void;
   /** Calls a handler with what it writes with. */
   lend<Result>(handler: (transaction: unknown) => Promise<Result>): Promise<Result>;
+  /** Releases `SAVEPOINT` after the handlers, and undoes the settings on which `query` must not depend. */
+  takeBack(): Promise<unknown>;
   /** Runs a statement with parameters such as `$1`. `count` is the number of rows that it returns or changes. */
   query(sql: string, values?: Value[]): Promise<{ rows: Row[]; count: number }>;
   /** Makes a commit fail until `allowCommits`. */

@@ -6,6 +6,7 @@ import { Semaphore, TimedOut, within } from "../waiting.js";
 import { causeOf } from "../worker/cause.js";
 import { type Driver, type PostgresPool, type Row, SAVEPOINT, type Transaction, type Value } from "./database.js";
 import { ensureTables } from "./search-path.js";
+import { differences, READ_SETTINGS, setting } from "./settings.js";
 
 /** How long each of the client's own statements may take, in milliseconds. Those of handlers have the deadline. */
 const STATEMENT_WAIT = 30_000;
@@ -18,11 +19,16 @@ const beginHandler = (idleWait: number) => `BEGIN;
 /** Each statement sees what was committed before it, and none queues for long behind a frozen worker. */
 const BEGIN_CLAIM = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s';
   SET LOCAL idle_in_transaction_session_timeout = '5s'`;
+/** A timer with this interval shows a blocked event loop if it is late by as much, in milliseconds. */
+const BLOCK_PROBE = 100;
 const LOCK_CLAIMS = "SELECT pg_advisory_xact_lock(hashtextextended('evener/' || $1, 0))";
 /** A commit runs the query of such a cursor, and so fails. */
 const GUARD = "DECLARE evener_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit')";
 /** The codes of "no active transaction" and "no such savepoint". */
 const NO_SAVEPOINT = ["25P01", "3B001"];
+const READ_ONLY = "the database is read-only; connect to the primary";
+/** The OID of the type `boolean`. */
+const BOOLEAN = 16;
 
 interface Pool extends EventEmitter {
   options?: { max?: number };
@@ -33,6 +39,7 @@ interface Connection extends EventEmitter {
   /** Emits the messages of the server. `pg-native` lacks it. */
   connection?: EventEmitter;
   query(...args: unknown[]): Promise<Rows | Rows[]>;
+  getTypeParser(type: number, format?: string): unknown;
   release(destroy?: boolean): void;
 }
 
@@ -71,7 +78,12 @@ export class Postgres implements Driver {
   }
 
   async beginClaim(processor: string, wait: number): Promise<Transaction> {
-    const transaction = new PostgresTransaction(await this.connect(wait));
+    const resume = this.pauseIfBlocked();
+    const connection = await this.connect(wait).catch((error) => {
+      resume();
+      throw error;
+    });
+    const transaction = new PostgresTransaction(connection, resume);
     return transaction.open(async () => {
       await within(transaction.begin(BEGIN_CLAIM), wait);
       await transaction.query(LOCK_CLAIMS, [processor]);
@@ -85,6 +97,23 @@ export class Postgres implements Driver {
 
   /** The pool belongs to the program. */
   close(): void {}
+
+  /**
+   * Keeps further handlers from starting once the event loop was blocked, until the returned function is called.
+   * Otherwise each statement of a claim would wait for another blocking handler.
+   */
+  private pauseIfBlocked(): () => void {
+    let resume: (() => void) | undefined;
+    let last = performance.now();
+    const probe = setInterval(() => {
+      if (performance.now() - last > 2 * BLOCK_PROBE) resume ??= this.permits.pause();
+      last = performance.now();
+    }, BLOCK_PROBE);
+    return () => {
+      clearInterval(probe);
+      resume?.();
+    };
+  }
 
   private connect(wait: number, signal?: AbortSignal): Promise<Connection> {
     const connecting = this.pool.connect();
@@ -100,15 +129,18 @@ class PostgresTransaction implements Transaction {
   /** Later statements only say that the connection has ended. */
   lostBy?: Error;
   private isReleased = false;
-  /** Whether the connection may lead to a former primary. */
+  /** Whether the connection may lead to a former primary, or have the settings of a handler. */
   private isStale = false;
   /** The statements that the server has not finished, and whether the last one has left a usable transaction. */
   private unfinished = 0;
   private isUsable = false;
+  /** The settings at the beginning, and those that the handlers have changed. */
+  private initial: Row = {};
+  private changed: [string, string][] = [];
 
   constructor(
     private readonly connection: Connection,
-    private readonly released?: () => void,
+    private readonly released: () => void,
   ) {
     connection.on("error", this.fail);
     connection.connection?.on("errorMessage", this.noteError).on("readyForQuery", this.noteStatus);
@@ -116,8 +148,8 @@ class PostgresTransaction implements Transaction {
 
   /** Runs the statements that begin it. After a failover, the pool may have connections to a demoted server. */
   async begin(statements: string): Promise<void> {
-    const { rows } = await this.query(`${statements}; SHOW transaction_read_only`);
-    if (rows[0]?.transaction_read_only === "on") throw new Error("the database is read-only; connect to the primary");
+    this.initial = (await this.query(`${statements}; ${READ_SETTINGS}`)).rows[0]!;
+    if (this.initial.transaction_read_only === "on") throw new Error(READ_ONLY);
   }
 
   /** Runs the first statements, and closes the connection if they fail. */
@@ -145,10 +177,21 @@ class PostgresTransaction implements Transaction {
     }
   }
 
-  async query(sql: string, values?: Value[]) {
+  /** Restores the settings for the session, because a pool or a pooler would pass a handler's `SET` on to others. */
+  async takeBack(): Promise<void> {
+    const { rows } = await this.query(`RELEASE ${SAVEPOINT}; ${READ_SETTINGS}`).catch((error) => {
+      this.isStale ||= NO_SAVEPOINT.includes(error.code);
+      throw error;
+    });
+    this.changed = differences(this.initial, rows[0]!);
+    if (this.changed.length > 0) await this.query(...setting(differences(rows[0]!, this.initial), "session"));
+  }
+
+  async query(text: string, values?: Value[]) {
     if (this.lostBy) throw this.lostBy;
     try {
-      const { rows, rowCount } = [await within(this.send(sql, values), STATEMENT_WAIT)].flat().at(-1)!;
+      const sent = this.send({ text, values, types: { getTypeParser: this.parserOf } });
+      const { rows, rowCount } = [await within(sent, STATEMENT_WAIT)].flat().at(-1)!;
       return { rows, count: rowCount ?? 0 };
     } catch (error) {
       if (error instanceof TimedOut) {
@@ -174,6 +217,8 @@ class PostgresTransaction implements Transaction {
   }
 
   async commit(): Promise<void> {
+    // Deferred triggers run with the settings of the handler.
+    if (this.changed.length > 0) await this.query(...setting(this.changed, "transaction"));
     await this.query("COMMIT");
     this.release(false);
   }
@@ -206,8 +251,14 @@ class PostgresTransaction implements Transaction {
     this.connection.connection?.off("errorMessage", this.noteError).off("readyForQuery", this.noteStatus);
     this.connection.release(destroy);
     if (!destroy) this.connection.off("error", this.fail);
-    this.released?.();
+    this.released();
   }
+
+  /** Replaces the program's parsers, which may return anything. */
+  private readonly parserOf = (type: number, format?: string): unknown => {
+    if (format === "binary") return this.connection.getTypeParser(type, format);
+    return (text: string) => (type === BOOLEAN ? text === "t" : text);
+  };
 
   private readonly noteError = (error: unknown): void => {
     this.abortedBy ??= error;

@@ -11,13 +11,22 @@ import { TABLES } from "./tables.js";
 const COMMIT_WAIT = 5000;
 /** The longest pause between two attempts to get the lock of the file, in milliseconds. */
 const LOCK_RETRY_MAX = 5;
+/** A transaction that reads first and writes later would fail if another one writes in between. */
+const BEGIN_WRITE = "BEGIN IMMEDIATE";
 /** A commit fails while this row violates its foreign key. If those are off, the insert fails, and no events share. */
 const GUARD = `CREATE TEMP TABLE IF NOT EXISTS evener_guard
   (id INTEGER PRIMARY KEY, parent NOT NULL REFERENCES evener_guard DEFERRABLE INITIALLY DEFERRED);
   INSERT OR REPLACE INTO temp.evener_guard SELECT 2, nullif(foreign_keys, 0) FROM pragma_foreign_keys`;
 
 interface Connection extends SqliteConnection {
-  prepare(sql: string): { all(...values: Value[]): Row[]; run(...values: Value[]): { changes: number | bigint } };
+  prepare(sql: string): Statement;
+}
+
+interface Statement {
+  all(...values: Value[]): Row[];
+  run(...values: Value[]): { changes: number | bigint };
+  /** Overrides the connection's option `returnArrays` in `node:sqlite`. */
+  setReturnArrays?(enabled: boolean): void;
 }
 
 /** Workers that share a connection take turns. */
@@ -37,11 +46,13 @@ export class Sqlite implements Driver {
   }
 
   begin(wait: number, signal: AbortSignal): Promise<Transaction> {
-    return this.open(SAVEPOINT, wait, signal);
+    return this.open(BEGIN_WRITE, SAVEPOINT, wait, signal);
   }
 
-  beginClaim(_: string, wait: number): Promise<Transaction> {
-    return this.open(TABLES.join(";"), wait);
+  /** A read takes no write lock, which the handlers of another connection may hold nearly all the time. */
+  beginClaim(_: string, wait: number, writes: boolean): Promise<Transaction> {
+    const tables = TABLES.join(";");
+    return writes ? this.open(BEGIN_WRITE, tables, wait) : this.open(`${tables}; BEGIN`, "", wait);
   }
 
   lacksSavepoint(error: unknown): boolean {
@@ -63,8 +74,8 @@ export class Sqlite implements Driver {
     return (this.connection = connection as Connection);
   }
 
-  /** Begins a transaction with these statements. A claim has no signal, and goes before the handlers. */
-  private async open(first: string, wait: number, signal?: AbortSignal): Promise<Transaction> {
+  /** Begins a transaction, and runs its first statements. A claim has no signal, and goes before the handlers. */
+  private async open(begin: string, first: string, wait: number, signal?: AbortSignal): Promise<Transaction> {
     const end = performance.now() + wait;
     await this.turn.acquire(wait, signal, !signal).catch((error) => {
       throw error instanceof TimedOut ? new Error("another handler still uses the SQLite connection") : error;
@@ -74,8 +85,7 @@ export class Sqlite implements Driver {
       // Otherwise a row of synchronous handlers would hold back answers and cancellations.
       await nextTurn();
       const connection = this.connect();
-      // A transaction that reads first and writes later would fail if another one writes in between.
-      await whenUnlocked(connection, "BEGIN IMMEDIATE", end, signal);
+      await whenUnlocked(connection, begin, end, signal);
       transaction = this.transaction(connection);
       connection.exec(first);
       return transaction;
@@ -96,6 +106,7 @@ export class Sqlite implements Driver {
     };
     return {
       lend: (handler) => handler(connection),
+      takeBack: async () => connection.exec(`RELEASE ${SAVEPOINT}`),
       query: async (sql, values) => query(connection, sql, values),
       refuseCommits: async () => connection.exec(GUARD),
       checkShared: async () => connection.exec(`RELEASE ${SAVEPOINT}; ${SAVEPOINT}`),
@@ -145,14 +156,15 @@ function query(connection: Connection, sql: string, values: Value[] = []) {
     return "?";
   });
   const statement = connection.prepare(text);
-  if (!/^SELECT|RETURNING/.test(sql)) return { rows: [], count: Number(statement.run(...ordered).changes) };
+  if (!/^SELECT|^PRAGMA|RETURNING/.test(sql)) return { rows: [], count: Number(statement.run(...ordered).changes) };
+  statement.setReturnArrays?.(false);
   const rows = statement.all(...ordered);
   return { rows, count: rows.length };
 }
 
 /** Runs a statement that needs a lock of the file. SQLite's own waiting would block the event loop. */
 async function whenUnlocked(connection: Connection, sql: string, end: number, signal?: AbortSignal): Promise<void> {
-  const timeout = Number(connection.prepare("PRAGMA busy_timeout").all()[0]?.timeout ?? 0);
+  const timeout = Number(query(connection, "PRAGMA busy_timeout").rows[0]?.timeout ?? 0);
   for (;;) {
     try {
       return void connection.exec(`PRAGMA busy_timeout = 0; ${sql}`);
