@@ -140,6 +140,7 @@ def main() -> None:
         "create": create,
         "types": create["types"],
         "database": Sqlite(DATABASE.removeprefix("sqlite:")) if IS_SQLITE else DATABASE,
+        "share_transactions": "WORKER_NO_SHARING" not in os.environ,
         "before_replay": before_replay if DATABASE and "WORKER_NO_HOOK" not in os.environ else None,
         "batch": batch if batch > 1 else None,
         "concurrency": int(os.environ.get("WORKER_CONCURRENCY") or 1),

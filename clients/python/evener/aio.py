@@ -196,6 +196,7 @@ class AsyncClient(Reader[AsyncReading]):
         batch: int | None = None,
         sequencing: Sequencing | None = None,
         database: Database | None = None,
+        share_transactions: bool = False,
         transaction_per_event: bool = False,
         credits: int = 16,
         concurrency: int = 1,
@@ -211,7 +212,7 @@ class AsyncClient(Reader[AsyncReading]):
         """
         try:
             program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
-            program.shares_transactions &= not transaction_per_event
+            program.shares_transactions &= share_transactions and not transaction_per_event
             declaration = Declaration(self._blocking.admin, processor, create, program)
             working = Worker(
                 self._servers, declaration, program, Loop(), self._load, database, worker, credits, concurrency

@@ -221,6 +221,7 @@ class Client(Reader[Reading]):
         batch: int | None = None,
         sequencing: Sequencing | None = None,
         database: Database | None = None,
+        share_transactions: bool = False,
         transaction_per_event: bool = False,
         credits: int = 16,
         concurrency: int = 1,
@@ -239,8 +240,8 @@ class Client(Reader[Reading]):
         `Batch` of up to so many events instead of a `Delivery`. With `database`, both have a `transaction`, in which
         each event takes effect exactly once. A list of `Component`s may take the place of the handler.
 
-        Without `batch`, waiting events of a segment share a transaction, and a failure repeats the calls for the
-        others. `transaction_per_event` gives each event its own.
+        Without `batch`, each event has its own transaction. With `share_transactions`, waiting events of a segment
+        share one, and a failure repeats the calls for the others. The deprecated `transaction_per_event` overrides it.
 
         With `aggregate`, the handler is a process manager: it gets a `Process`, a delivery with the durable `state` of
         its sequence. It is not called in a replay, and excludes `batch` and `database`.
@@ -256,7 +257,7 @@ class Client(Reader[Reading]):
         its transaction. It sees the handler's exception, and cannot suppress it.
         """
         program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
-        program.shares_transactions &= not transaction_per_event
+        program.shares_transactions &= share_transactions and not transaction_per_event
         declaration = Declaration(self.admin, processor, create, program)
         working = Worker(
             self._servers, declaration, program, Threads(), self._load, database, worker, credits, concurrency, stop

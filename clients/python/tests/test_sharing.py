@@ -13,20 +13,21 @@ from evener import Event, Skip
 EVENTS = 12
 #: The second transaction has the positions 1 to 4, unless the first one was slow.
 ODD = 3
+SHARING = {"share_transactions": True}
 
 
-def project(database, client, handle, events=EVENTS, **options):
+def project(database, client, handle, events=EVENTS, options=SHARING):
     client.append([Event("t", subject=f"s{n}") for n in range(events)])
     with database.working(handle, **{"create": {"segments": 1, "retry": {"attempts": 1}}, **options}):
         client.caught_up("p")
 
 
 @drivers("psycopg", "psycopg-async", "asyncpg", "postgresql+asyncpg", "django")
-@pytest.mark.parametrize("is_alone", [False, True])
-def test_events_share_a_transaction_unless_that_is_turned_off(database, evener_client, is_alone):
-    project(database, evener_client, insert, transaction_per_event=is_alone)
+@pytest.mark.parametrize("options", [{}, SHARING, {**SHARING, "transaction_per_event": True}], ids=" ".join)
+def test_events_share_a_transaction_only_on_request(database, evener_client, options):
+    project(database, evener_client, insert, options=options)
     assert database.steps() == list(range(EVENTS))
-    assert (len(database.query("SELECT DISTINCT xmin::text FROM steps")) == EVENTS) == is_alone
+    assert (len(database.query("SELECT DISTINCT xmin::text FROM steps")) < EVENTS) == (options == SHARING)
 
 
 @drivers("psycopg", "psycopg-async", "asyncpg", "sqlite3", "aiosqlite")
@@ -85,7 +86,7 @@ def test_no_handler_is_called_after_a_cancellation(database, evener_client):
             epochs.append(delivery.epoch)
 
     evener_client.append([Event("t", subject="s") for _ in range(EVENTS)])
-    with database.working(handle, create=with_deadline("2s")):
+    with database.working(handle, create=with_deadline("2s"), **SHARING):
         until(lambda: len(database.steps()) >= EVENTS)
     assert (database.steps(), late) == (list(range(EVENTS)), [])
 

@@ -75,7 +75,7 @@ class Program:
         self.parts = {component.name: Part(component) for component in handler}
         if len(self.parts) < len(handler):
             raise ValueError("two components have the same name")
-        #: Whether waiting events share a transaction, if there is a database.
+        #: Whether waiting events may share a transaction, if there is a database.
         self.shares_transactions = any(part.batch is None for part in self.parts.values())
         self.has_managers = any(part.aggregate is not None for part in self.parts.values())
 
