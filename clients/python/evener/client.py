@@ -97,6 +97,7 @@ class Client(Reader[Reading]):
         context: str = "default",
         attempts: int = DECISION_ATTEMPTS_MAX,
         idempotency_key: str | UUID | None = None,
+        pure: bool = False,
     ) -> Appended:
         """Calls a function with the events of a stream, or those that match, and appends the events that it returns.
 
@@ -105,11 +106,14 @@ class Client(Reader[Reading]):
 
         The function may return `Timer`s among its events, or alone.
 
+        The function sees every append that was acknowledged before this call. `pure` declares that it has no side
+        effects, which saves a round in a cluster: its first call may get a stale state, and is then repeated.
+
         If a decision with the same `idempotency_key` is stored, its result is returned with `already_stored`, and the
         function is not called. A refusal or an empty decision stores nothing, so its repetition is decided again.
         """
         basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
-        decision = Decision(basis, attempts, idempotency_key)
+        decision = Decision(basis, attempts, idempotency_key, is_pure=pure)
         while True:
             try:
                 self._update(basis)

@@ -1,6 +1,7 @@
 """A decision: reading, deciding, and appending on the condition that no such event was added.
 
-The first read may be stale, because the append confirms it. Any other outcome is kept until a read has confirmed it.
+For a pure function, the first read may be stale, because the append confirms it. Any other outcome is kept until a read
+has confirmed it.
 
 An idempotency key is looked up after each read: if the read has the events of the first request, so does the lookup.
 """
@@ -8,9 +9,12 @@ An idempotency key is looked up after each read: if the read has the events of t
 from __future__ import annotations
 
 import random
+import traceback
+from asyncio import CancelledError
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from itertools import pairwise
 from typing import Any
 from uuid import UUID
 
@@ -40,11 +44,11 @@ Decided = calls.Changes | None
 class Decision:
     """The attempts at one decision."""
 
-    def __init__(self, basis: Basis, attempts: int, key: str | UUID | None = None):
+    def __init__(self, basis: Basis, attempts: int, key: str | UUID | None = None, *, is_pure: bool = False):
         self._basis, self._attempts, self._failures = basis, attempts, 0
         # A stale state could use up the only attempt.
-        basis.allows_stale = attempts > 1
-        self._outcome: calls.Call[calls.Appended] | Exception | None = None
+        basis.allows_stale = is_pure and attempts > 1
+        self._outcome: calls.Call[calls.Appended] | BaseException | None = None
         self._has_outcome = self._confirms = False
         #: With an idempotency key, the call that returns the result of the first request, if that is stored.
         self.lookup: calls.Call[calls.Appended | None] | None = None
@@ -62,12 +66,14 @@ class Decision:
 
     @contextmanager
     def attempt(self) -> Iterator[None]:
-        """Surrounds the call of the function and `decided`, and keeps their exception as the outcome."""
+        """Surrounds the call of the function and `decided`, and keeps an exception that needs confirmation."""
         self._new, self._has_outcome, self._confirms = NewIds(), True, False
         try:
             with self._new:
                 yield
-        except Exception as error:
+        except BaseException as error:
+            if self._basis.unconfirmed is None or _is_interruption(error):
+                raise
             self._outcome = error
 
     def decided(self, decided: Decided) -> None:
@@ -87,7 +93,7 @@ class Decision:
 
     def outcome(self) -> calls.Call[calls.Appended] | None:
         """Returns the append, if there is one, or raises the exception of the attempt."""
-        if isinstance(self._outcome, Exception):
+        if isinstance(self._outcome, BaseException):
             raise self._outcome
         return self._outcome
 
@@ -135,6 +141,18 @@ class Decision:
                 "decision would not see its events",
             )
         return calls.append([*events, *timers], None, None, {basis.stream: basis.revision}, None, basis.context)
+
+
+def _is_interruption(error: BaseException) -> bool:
+    """Returns whether an exception comes from outside of the function, so that a second call would lose it."""
+    if isinstance(error, (KeyboardInterrupt, CancelledError, GeneratorExit)):
+        return True
+    # A signal handler, which may call `sys.exit`, has the frame that it interrupts among its arguments.
+    for (caller, _), (frame, _) in pairwise(traceback.walk_tb(error.__traceback__)):
+        arguments = (it for value in frame.f_locals.values() for it in (value if type(value) is tuple else [value]))
+        if any(argument is caller for argument in arguments):
+            return True
+    return False
 
 
 def _in_stream(event: Event, stream: str) -> Event:

@@ -1,6 +1,8 @@
 """The calls of a load, and the confirmation of one that may be stale."""
 
 import asyncio
+import signal
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -107,7 +109,7 @@ def test_a_decision_follows_its_script(kind, node, title):
     node.script, end = SCRIPTS[title], "returns"
     options = {"aggregate": Saved if "snapshots" in title else Types, "attempts": 1 if "one attempt" in title else 3}
     try:
-        decide(kind, node.url, node.decide, stream="s", **options)
+        decide(kind, node.url, node.decide, stream="s", pure=True, **options)
     except EvenerError as error:
         end = f"throws {error.code}"
     except ValueError as error:
@@ -115,6 +117,51 @@ def test_a_decision_follows_its_script(kind, node, title):
     except TypeError:
         end = "throws TypeError"
     assert [*node.steps, end] == node.script
+
+
+def test_by_default_the_function_sees_only_a_confirmed_state(kind, node):
+    node.script = [
+        "ReadPage from=0 -> events=a marker=1",
+        "decide a -> event",
+        "Append revision=0 -> EV0201",
+        "ReadPage from=1 -> marker=1",
+        "decide a -> refusal",
+    ]
+    with pytest.raises(ValueError, match="refusal"):
+        decide(kind, node.url, node.decide, stream="s", aggregate=Types)
+    assert node.steps == node.script
+
+
+STALE = "ReadPage from=0 for_decision -> events=a marker=1 basis=B"
+
+
+@pytest.mark.parametrize("error", [SystemExit, type("Abort", (BaseException,), {})])
+def test_an_exit_of_a_pure_function_is_confirmed(kind, node, error):
+    def leave(state):
+        if state.seen == "a":
+            raise error
+
+    node.script = [STALE, "ReadPage from=1 basis=B -> events=b marker=2", STALE, "ReadPage from=1 basis=B -> marker=1"]
+    assert decide(kind, node.url, leave, stream="s", aggregate=Types, pure=True).next == 2
+    with pytest.raises(error):
+        decide(kind, node.url, leave, stream="s", aggregate=Types, pure=True)
+    assert node.steps == node.script
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, asyncio.CancelledError, SystemExit])
+def test_an_interruption_of_a_pure_function_is_raised_at_once(kind, node, error):
+    def interrupted(_):
+        if error is SystemExit:
+            signal.raise_signal(signal.SIGUSR1)
+        raise error
+
+    node.script, before = [STALE], signal.signal(signal.SIGUSR1, lambda *_: sys.exit(3))
+    try:
+        with pytest.raises(error):
+            decide(kind, node.url, interrupted, stream="s", pure=True)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    assert node.steps == node.script
 
 
 def test_an_upgraded_node_is_asked_for_pages_again(node, monkeypatch):
