@@ -36,6 +36,8 @@ POSTGRES = [name for name in DRIVERS if "sqlite" not in name]
 #: An ORM on each driver of PostgreSQL.
 POSTGRES_ORMS = ["postgresql+psycopg2", "postgresql+psycopg_async", "postgresql+asyncpg", "django"]
 ORMS = [*POSTGRES_ORMS, "sqlite+aiosqlite", "django-sqlite"]
+EVERY_DRIVER = [*DRIVERS, *orms.SQLALCHEMY, *orms.DJANGO]
+EVERY_POSTGRES = [name for name in EVERY_DRIVER if "sqlite" not in name]
 
 
 def drivers(*names):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from ..lease import Lease
@@ -12,9 +12,10 @@ from ..runtime import Runtime
 from ..v1 import evener_pb2 as pb
 from ..work import Cancelled, Retry, SetAside, Skip, Unavailable
 from . import tables
-from .driver import IDLE_TIMEOUT, Driver, HandlerCall
+from .driver import IDLE_TIMEOUT, Driver, HandlerCall, Session
 from .failures import LockConflict, OutcomeUnknown, conflict_in, state_of
 from .outage import UNAVAILABLE, outage_in
+from .queue import Queue
 from .transaction import Transaction
 
 log = logging.getLogger("evener")
@@ -36,6 +37,7 @@ class Checkpoints:
 
     def __init__(self, driver: Driver, runtime: Runtime):
         self._driver, self._runtime = driver, runtime
+        self._queue = Queue(driver, runtime)
         self._open: set[Transaction] = set()
         self._problem = ""
 
@@ -137,7 +139,7 @@ class Checkpoints:
             raise Unavailable(self._report(outage or error), after=None) from error
 
     async def _claim(self, processor: str, claim: Any, *, lacks_table: bool) -> Any:
-        transaction = await self._begin(self._driver.dialect.begin_claim, CLAIM_WAIT)
+        transaction = await self._begin(self._queue.for_claim, self._driver.dialect.begin_claim, CLAIM_WAIT)
         try:
             found = await tables.claim(transaction, processor, claim, lacks_table=lacks_table)
             await transaction.commit()
@@ -152,15 +154,15 @@ class Checkpoints:
         limit, pause = time.monotonic() + lease.patience(DATABASE_WAIT), PAUSE_MIN
         while True:
             try:
-                return await self._begin(statements, max(limit - time.monotonic(), PAUSE_MIN))
+                return await self._begin(self._queue.for_handler, statements, max(limit - time.monotonic(), PAUSE_MIN))
             except Exception as error:
                 if time.monotonic() + pause >= limit or lease.is_cancelled():
                     raise Unavailable(self._report(error), after=None) from error
             await self._runtime.sleep(pause)
             pause = min(2 * pause, PAUSE_MAX)
 
-    async def _begin(self, statements: str, timeout: float) -> Transaction:
-        transaction = Transaction(await self._driver.acquire(timeout), self._driver.dialect, self._runtime)
+    async def _begin(self, acquire: Callable[[float], Awaitable[Session]], statements: str, timeout: float) -> Transaction:
+        transaction = Transaction(await acquire(timeout), self._driver.dialect, self._runtime)
         self._open.add(transaction)
         try:
             await transaction.begin(statements, timeout)
