@@ -107,8 +107,10 @@ class Checkpoints:
 
     async def _save(self, transaction: Transaction, processor: str, save: Any, idle_ms: int) -> None:
         try:
-            await transaction.execute(transaction.dialect.begin_save.format(idle_ms=idle_ms))
+            changed_settings = await transaction.execute(transaction.dialect.begin_save.format(idle_ms=idle_ms))
             is_saved = await tables.save(transaction, processor, save)
+            if changed_settings > 0:
+                await transaction.execute(transaction.dialect.end_save)
         except ConnectionAbortedError as error:
             raise Unavailable(str(error), after=None) from error
         except Exception as error:

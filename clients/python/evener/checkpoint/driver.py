@@ -19,6 +19,16 @@ STATEMENT_TIMEOUT = 30.0
 IDLE_TIMEOUT = 10
 
 _IDLE = "'idle_in_transaction_session_timeout'"
+#: The settings on which the worker's statements depend. The first one resets the second.
+_SETTINGS = "session_authorization", "role", "search_path", "row_security", "statement_timeout", "lock_timeout"
+_EACH_SETTING = f"FROM unnest(ARRAY{list(_SETTINGS)}) AS name"
+_OWN, _HANDLERS = (f"current_setting('evener.{whose}_' || name, true)" for whose in ("own", "handlers"))
+_REMEMBER = f"SELECT set_config('evener.own_' || name, current_setting(name), true) {_EACH_SETTING}"
+#: This also undoes a plain `SET`, which would reach later claims, and the other clients of a pooler.
+_RESTORE = (
+    f"SELECT set_config('evener.handlers_' || name, current_setting(name), true), set_config(name, {_OWN}, false) "
+    f"{_EACH_SETTING} WHERE {_OWN} NOT IN ('', current_setting(name))"
+)
 #: A commit runs the query of such a cursor, and so fails.
 GUARD = "DECLARE evener_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit')"
 UNGUARD = "CLOSE evener_guard"
@@ -38,6 +48,8 @@ class Dialect:
     #: The statements before and after a handler, which may leave its transaction idle for `{idle_ms}`.
     begin: str
     begin_save: str
+    #: Gives deferred triggers the handler's settings back, if `begin_save` has returned any rows.
+    end_save: str
     #: The first statements of a claim.
     begin_claim: str
     for_update: str
@@ -47,9 +59,11 @@ class Dialect:
 
 #: The savepoint shows afterwards whether the transaction is still the same one.
 POSTGRES = Dialect(
-    begin=f"SELECT set_config({_IDLE}, '{{idle_ms}}ms', true) WHERE current_setting({_IDLE}) = '0'; SAVEPOINT evener",
+    begin=f"SELECT set_config({_IDLE}, '{{idle_ms}}ms', true) WHERE current_setting({_IDLE}) = '0'; {_REMEMBER}; "
+    "SAVEPOINT evener",
     begin_save=f"RELEASE SAVEPOINT evener; SELECT set_config({_IDLE}, '{IDLE_TIMEOUT}s', true) "
-    f"WHERE current_setting({_IDLE}) = '{{idle_ms}}ms'",
+    f"WHERE current_setting({_IDLE}) = '{{idle_ms}}ms'; {_RESTORE}",
+    end_save=f"SELECT set_config(name, {_HANDLERS}, true) {_EACH_SETTING} WHERE {_HANDLERS} <> ''",
     # Each statement sees what was committed before it. If a frozen worker holds a lock, other segments do not wait for
     # it, and the database soon ends the transaction: all claims of a processor need the same lock.
     begin_claim="SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s'; "
@@ -62,6 +76,7 @@ POSTGRES = Dialect(
 SQLITE = Dialect(
     begin="SAVEPOINT evener",
     begin_save="RELEASE SAVEPOINT evener",
+    end_save="",
     begin_claim="",
     for_update="",
     for_key_share="",
@@ -123,7 +138,7 @@ class Session(ABC):
 
     @abstractmethod
     async def execute(self, sql: str, *parameters: object) -> int:
-        """Runs a statement, and returns the number of rows that it has changed."""
+        """Runs statements, and returns the number of rows that the last one has changed or returned."""
 
     @abstractmethod
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:

@@ -17,6 +17,7 @@ from typing import Any
 
 from ..runtime import resolved
 from .driver import GUARD, UNGUARD, named
+from .psycopg import last_count
 
 #: Makes PostgreSQL 14 or later end a running statement once its connection is closed. A request to cancel it would need
 #: another connection, for which psycopg2 has no timeout.
@@ -83,7 +84,7 @@ class Psycopg(Native):
             sql = re.sub(r"\$(\d+)", r"%(\1)s", sql.replace("%", "%%"))
         cursor = self._cursor()
         await resolved(cursor.execute(sql, named(parameters) or None))
-        return await resolved(cursor.fetchall()) if has_rows else cursor.rowcount
+        return await resolved(cursor.fetchall()) if has_rows else self._count(cursor)
 
     def is_idle(self) -> bool:
         return not self.is_lost() and self._connection.info.transaction_status == _IDLE
@@ -98,6 +99,9 @@ class Psycopg(Native):
     async def give_back(self) -> None:
         self._socket.close()
 
+    def _count(self, cursor: Any) -> int:
+        return last_count(cursor)
+
     def _cursor(self) -> Any:
         psycopg = import_module("psycopg")
         is_async = isinstance(self._connection, psycopg.AsyncConnection)
@@ -107,6 +111,9 @@ class Psycopg(Native):
 
 class Psycopg2(Psycopg):
     """A connection of psycopg2."""
+
+    def _count(self, cursor: Any) -> int:
+        return int(cursor.rowcount)
 
     def _cursor(self) -> Any:
         return self._connection.cursor(cursor_factory=import_module("psycopg2.extensions").cursor)

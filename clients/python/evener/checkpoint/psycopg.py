@@ -54,6 +54,13 @@ class PsycopgDriver(Driver):
                 await resolved(self._idle.pop().close())
 
 
+def last_count(cursor: Any) -> int:
+    """Returns the number of rows of a cursor's last statement."""
+    while cursor.nextset():
+        pass
+    return int(cursor.rowcount)
+
+
 class _Session(Session):
     def __init__(self, driver: PsycopgDriver, connection: Any):
         self._driver, self.connection, psycopg = driver, connection, driver.psycopg
@@ -77,7 +84,7 @@ class _Session(Session):
             self.connection.prepare_threshold = None
 
     async def execute(self, sql: str, *parameters: object) -> int:
-        return int((await self._run(sql, parameters)).rowcount)
+        return last_count(await self._run(sql, parameters))
 
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:
         return list(await resolved((await self._run(sql, parameters)).fetchall()))
