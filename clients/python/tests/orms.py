@@ -60,13 +60,14 @@ async def engine(scheme, address, size, connect_args=None, **options):
 
 
 @asynccontextmanager
-async def django_connection(name, address, size):
+async def django_connection(name, address, size, **options):
     if "sqlite" in name:
         default = {"ENGINE": "django.db.backends.sqlite3", "NAME": address}
     else:
         given = psycopg.conninfo.conninfo_to_dict(address)
         pool = {"pool": {"min_size": size, "max_size": size}} if "pool" in name else {}
-        default = {"ENGINE": "django.db.backends.postgresql", "NAME": given.pop("dbname"), "OPTIONS": given | pool}
+        given |= pool | options
+        default = {"ENGINE": "django.db.backends.postgresql", "NAME": given.pop("dbname"), "OPTIONS": given}
     connections.settings.update(connections.configure_settings({"default": default}))
     try:
         # Each worker has a new thread, in which this is a connection with the new settings.

@@ -5,7 +5,8 @@ import asyncio
 import asyncpg
 import psycopg
 import pytest
-from databases import POSTGRES, drivers, pooler
+import sqlalchemy
+from databases import EVERY_POSTGRES, POSTGRES, drivers, pooler
 from support import TIMEOUT, causes, resolved
 
 from evener import AsyncClient, Event
@@ -53,6 +54,38 @@ def test_each_row_reaches_its_table_behind_a_pooler(database, evener_client):
         assert database.steps() == [n for n in range(120) if n % 3]
         assert database.query("SELECT position FROM others ORDER BY 1") == list(range(0, 120, 3))
         assert database.query("SELECT statement FROM pg_prepared_statements") == []
+
+
+@drivers(*(name for name in EVERY_POSTGRES if name not in POSTGRES))
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_each_row_of_an_orm_reaches_its_table_behind_a_pooler(database, evener_client, caplog, is_shared):
+    def write(session, table, position):
+        statement = sqlalchemy.text(f"INSERT INTO {table} VALUES (:position)")
+        session.execute(statement, [{"position": position}] * (1 + position % 2))
+        session.execute(sqlalchemy.text(f"SELECT * FROM {table} LIMIT 1").execution_options(stream_results=True)).all()
+
+    def handle(delivery):
+        transaction, position = delivery.transaction, delivery.event.position
+        table = "steps" if position % 3 else "others"
+        if "django" in database.driver:
+            with transaction.cursor() as cursor:
+                return cursor.executemany(f"INSERT INTO {table} VALUES (%s)", [[position]] * (1 + position % 2))
+        if hasattr(transaction, "run_sync"):
+            return transaction.run_sync(write, table, position)
+        return write(transaction, table, position)
+
+    database.query("CREATE TABLE others (position BIGINT)")
+    prepares = {"server_side_binding": True, "prepare_threshold": 0}
+    engine = prepares if "django" in database.driver else {"pool_pre_ping": True}
+    expected = [n for n in range(120) for _ in range(1 + n % 2)]
+    evener_client.append([Event("t", subject=f"s{n}") for n in range(120)])
+    with pooler(database.address) as database.address:
+        with database.working(handle, 4, engine, create=ONE_ATTEMPT, share_transactions=is_shared):
+            evener_client.caught_up("p")
+        assert causes(evener_client) == {}
+        assert database.steps() == [n for n in expected if n % 3]
+        assert database.query("SELECT position FROM others ORDER BY 1") == [n for n in expected if n % 3 == 0]
+    assert "prepared statement" not in caplog.text
 
 
 @drivers("psycopg-async-pool", "asyncpg")

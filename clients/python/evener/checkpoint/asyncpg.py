@@ -28,16 +28,10 @@ class AsyncpgDriver(Driver):
         if not hasattr(proxy, "_con") or not hasattr(asyncpg.Connection, "add_query_logger"):
             raise ImportError(f"asyncpg {asyncpg.__version__} is not supported; {_HINT}")
         self._pool = pool
-        #: Whether `_without_cache` has its effect. It overrides private methods, which any version may change.
-        self._can_bypass_cache = (
-            hasattr(asyncpg.Connection, "_get_unique_id")
-            and hasattr(asyncpg.Connection, "_get_statement")
-            and "use_cache" in inspect.signature(asyncpg.Connection._get_statement).parameters
-        )
 
     async def acquire(self, timeout: float) -> Session:
         try:
-            return _Session(self._pool, await self._pool.acquire(timeout=timeout), self._can_bypass_cache)
+            return _Session(self._pool, await self._pool.acquire(timeout=timeout))
         except asyncio.TimeoutError:
             raise TimeoutError(f"the pool had no connection within {timeout:.1f} s") from None
 
@@ -46,8 +40,7 @@ class AsyncpgDriver(Driver):
 
 
 class _Session(Session):
-    def __init__(self, pool: Any, connection: Any, can_bypass_cache: bool):
-        self._can_bypass_cache = can_bypass_cache
+    def __init__(self, pool: Any, connection: Any):
         # In a transaction of asyncpg, a handler's `transaction()` makes a savepoint.
         self._pool, self.connection, self._block = pool, connection, connection.transaction()
         # The pool's proxy refuses all calls once its connection is lost.
@@ -61,9 +54,7 @@ class _Session(Session):
         await self._block.start()
         await self.execute(statements)
         if await self.is_pooled(self._inner, self._inner.get_server_pid()):
-            if not self._can_bypass_cache:
-                raise RuntimeError(f"this version of asyncpg could mix up statements behind a pooler; {_HINT}")
-            self._inner.__class__ = _without_cache(self._class)
+            bypass_cache(self._inner)
 
     async def execute(self, sql: str, *parameters: object) -> int:
         count = (await self.connection.execute(sql, *parameters)).rpartition(" ")[2]
@@ -104,6 +95,21 @@ class _Session(Session):
         self.note(query.exception)
 
 
+def bypass_cache(connection: Any) -> None:
+    """Makes a connection safe behind a pooler. That overrides private methods, which any version may change."""
+    base = connection.__class__
+    if not (hasattr(base, "_get_unique_id") and hasattr(base, "_get_statement") and _has_cache_option(base)):
+        raise RuntimeError(f"this version of asyncpg could mix up statements behind a pooler; {_HINT}")
+    if not hasattr(base, "_is_without_cache"):
+        connection.__class__ = _without_cache(base)
+
+
+@cache
+def _has_cache_option(base: Any) -> bool:
+    methods = (vars(cls)["_get_statement"] for cls in base.__mro__ if "_get_statement" in vars(cls))
+    return any("use_cache" in inspect.signature(method).parameters for method in methods)
+
+
 @cache
 def _without_cache(base: Any) -> type:
     """Returns a class of connections whose statements depend on no earlier transaction, and have unique names.
@@ -118,4 +124,4 @@ def _without_cache(base: Any) -> type:
         return f"evener_{prefix}_{uuid4().hex}"
 
     members = {"__slots__": (), "_get_statement": get_statement, "_get_unique_id": get_unique_id}
-    return type(base.__name__, (base,), members)
+    return type(base.__name__, (base,), {**members, "_is_without_cache": True})

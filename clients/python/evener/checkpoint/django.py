@@ -63,7 +63,7 @@ class _Session(OrmSession):
 
     async def begin(self, statements: str) -> None:
         self._block.__enter__()
-        await self._native.begin(statements)
+        await self._begin_native(statements)
 
     async def call(self, call: HandlerCall) -> None:
         with self.connection.execute_wrapper(self._observe):

@@ -16,6 +16,7 @@ from importlib import import_module
 from typing import Any
 
 from ..runtime import resolved
+from .asyncpg import bypass_cache
 from .driver import GUARD, UNGUARD, named
 from .psycopg import last_count
 
@@ -34,7 +35,7 @@ class Native(ABC):
     """A connection that is borrowed for one transaction. The methods with a body are those for PostgreSQL."""
 
     def __init__(self, connection: Any):
-        self._connection = connection
+        self.connection = connection
 
     async def begin(self, statements: str) -> None:
         """Runs the first statements of the transaction that the ORM has begun."""
@@ -46,9 +47,17 @@ class Native(ABC):
         """Makes a commit fail, or allows it again."""
         await self.run(GUARD if is_on else UNGUARD)
 
+    def announced_pid(self) -> int | None:
+        """Returns the process id that its server has announced, if the driver may prepare statements under a name."""
+        return None
+
+    def stop_preparing(self) -> None:
+        """Makes it safe behind a pooler for good, because the ORM also pings it between transactions."""
+        return
+
     async def close(self) -> None:
         """Closes it. No handler may use it any longer."""
-        await resolved(self._connection.close())
+        await resolved(self.connection.close())
 
     async def give_back(self) -> None:
         """Undoes what borrowing it has changed."""
@@ -79,6 +88,13 @@ class Psycopg(Native):
         # The ORM may close the connection at any time, and its descriptor may then become that of another one.
         self._socket = socket.socket(fileno=os.dup(connection.fileno()))
 
+    def announced_pid(self) -> int | None:
+        prepares = getattr(self.connection, "prepare_threshold", None) is not None
+        return int(self.connection.info.backend_pid) if prepares else None
+
+    def stop_preparing(self) -> None:
+        self.connection.prepare_threshold = None
+
     async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
         if parameters:
             sql = re.sub(r"\$(\d+)", r"%(\1)s", sql.replace("%", "%%"))
@@ -87,10 +103,10 @@ class Psycopg(Native):
         return await resolved(cursor.fetchall()) if has_rows else self._count(cursor)
 
     def is_idle(self) -> bool:
-        return not self.is_lost() and self._connection.info.transaction_status == _IDLE
+        return not self.is_lost() and self.connection.info.transaction_status == _IDLE
 
     def is_lost(self) -> bool:
-        return bool(self._connection.closed)
+        return bool(self.connection.closed)
 
     async def sever(self) -> None:
         with suppress(OSError):
@@ -104,9 +120,9 @@ class Psycopg(Native):
 
     def _cursor(self) -> Any:
         psycopg = import_module("psycopg")
-        is_async = isinstance(self._connection, psycopg.AsyncConnection)
+        is_async = isinstance(self.connection, psycopg.AsyncConnection)
         kind = psycopg.AsyncClientCursor if is_async else psycopg.ClientCursor
-        return kind(self._connection, row_factory=psycopg.rows.tuple_row)
+        return kind(self.connection, row_factory=psycopg.rows.tuple_row)
 
 
 class Psycopg2(Psycopg):
@@ -116,29 +132,35 @@ class Psycopg2(Psycopg):
         return int(cursor.rowcount)
 
     def _cursor(self) -> Any:
-        return self._connection.cursor(cursor_factory=import_module("psycopg2.extensions").cursor)
+        return self.connection.cursor(cursor_factory=import_module("psycopg2.extensions").cursor)
 
 
 class Asyncpg(Native):
     """A connection of asyncpg."""
 
+    def announced_pid(self) -> int | None:
+        return int(self.connection.get_server_pid())
+
+    def stop_preparing(self) -> None:
+        bypass_cache(self.connection)
+
     async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
         if parameters or has_rows:
-            statement = await self._connection.prepare(sql, name="")
+            statement = await self.connection.prepare(sql, name="")
             rows, status = await statement.fetch(*parameters), statement.get_statusmsg()
         else:
-            rows, status = [], await self._connection.execute(sql)
+            rows, status = [], await self.connection.execute(sql)
         count = status.rpartition(" ")[2]
         return [tuple(row) for row in rows] if has_rows else int(count) if count.isdigit() else 0
 
     def is_idle(self) -> bool:
-        return not self.is_lost() and not self._connection.is_in_transaction()
+        return not self.is_lost() and not self.connection.is_in_transaction()
 
     def is_lost(self) -> bool:
-        return bool(self._connection.is_closed())
+        return bool(self.connection.is_closed())
 
     async def sever(self) -> None:
-        self._connection.terminate()
+        self.connection.terminate()
 
 
 class Sqlite3(Native):
@@ -148,7 +170,7 @@ class Sqlite3(Native):
 
     async def begin(self, statements: str) -> None:
         # In this mode of Python 3.12, `commit()` does nothing. aiosqlite does not show it.
-        if getattr(self._connection, "autocommit", None) is True:
+        if getattr(self.connection, "autocommit", None) is True:
             raise RuntimeError(AUTOCOMMIT)
         # The ORM's transaction, if it has sent one, would fail if another one writes between its reads and its writes.
         if not self.is_idle():
@@ -165,17 +187,17 @@ class Sqlite3(Native):
 
         self._is_guarded = is_on
         # Python 3.10 cannot remove an authorizer.
-        await resolved(self._connection.set_authorizer(authorize if is_on or sys.version_info < (3, 11) else None))
+        await resolved(self.connection.set_authorizer(authorize if is_on or sys.version_info < (3, 11) else None))
 
     async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
-        cursor = await resolved(self._connection.execute(sql, named(parameters)))
+        cursor = await resolved(self.connection.execute(sql, named(parameters)))
         cursor.row_factory = None
         result = await resolved(cursor.fetchall()) if has_rows else cursor.rowcount
         await resolved(cursor.close())
         return result
 
     def is_idle(self) -> bool:
-        return not self._connection.in_transaction
+        return not self.connection.in_transaction
 
     def is_lost(self) -> bool:
         return False

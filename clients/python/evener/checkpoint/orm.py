@@ -110,6 +110,14 @@ class OrmSession(Session):
                     await step()
         await self._dispose(is_reusable=self._is_released)
 
+    async def _begin_native(self, statements: str) -> bool:
+        """Runs the first statements, and returns whether a pooler has made it turn off prepared statements."""
+        await self._native.begin(statements)
+        pid = self._native.announced_pid()
+        if is_pooled := pid is not None and await self.is_pooled(self._native.connection, pid):
+            self._native.stop_preparing()
+        return is_pooled
+
     def _require_open(self, *, is_intact: bool = True) -> None:
         """Raises an error if the database, or else the ORM, says that the transaction cannot be committed."""
         if self._is_aborted or not is_intact or self._native.is_idle():

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from importlib import import_module
 from typing import Any
@@ -12,6 +13,7 @@ from ..runtime import Runtime, resolved
 from .driver import POSTGRES, SQLITE, HandlerCall, Session
 from .native import Asyncpg, Native, Psycopg, Psycopg2, Sqlite3
 from .orm import NO_CONNECTION, OrmDriver, OrmSession, connect_within, keep_open
+from .restoring import restoring
 
 _NATIVES: dict[str, Callable[[Any], Native]] = {
     "postgresql+psycopg": Psycopg,
@@ -66,7 +68,7 @@ class _Session(OrmSession):
     def __init__(self, driver: SqlAlchemyDriver, connection: Any):
         self._driver, self.connection = driver, connection
         self._blocking = getattr(connection, "sync_connection", connection)
-        self._pooled, self._may_commit = self._blocking.connection, False
+        self._pooled, self._may_commit, self._until_end = self._blocking.connection, False, ExitStack()
         super().__init__(driver, driver.native(self._pooled.driver_connection))
         _sessions[self._blocking], self._blocking.close = self, keep_open
 
@@ -75,8 +77,10 @@ class _Session(OrmSession):
         self._root = self._blocking.get_transaction() or await self._run(self._blocking.begin)
         if isinstance(self._native, Asyncpg):
             # SQLAlchemy sends BEGIN with its first statement. This one still allows another isolation level.
-            await self.connection.exec_driver_sql("SHOW transaction_isolation")
-        await self._native.begin(statements)
+            with _unprepared(self._pooled.dbapi_connection):
+                await self.connection.exec_driver_sql("SHOW transaction_isolation")
+        if await self._begin_native(statements) and isinstance(self._native, Asyncpg):
+            self._until_end.enter_context(_unprepared(self._pooled.dbapi_connection))
         self._driver.listen(self._blocking, "before_cursor_execute", self._check)
         self._driver.listen(self._blocking, "commit", self._check_commit)
 
@@ -107,6 +111,7 @@ class _Session(OrmSession):
 
     async def _dispose(self, *, is_reusable: bool) -> None:
         del _sessions[self._blocking], self._blocking.close
+        self._until_end.close()
         if not is_reusable:
             await resolved(self.connection.invalidate())
         await resolved(self.connection.close())
@@ -128,6 +133,17 @@ class _Session(OrmSession):
     def _check_bind(self, _session: object, _transaction: object, connection: object) -> None:
         if connection is not self._blocking:
             raise RuntimeError("the session has chosen a connection outside of its transaction; remove its `binds`")
+
+
+@contextmanager
+def _unprepared(adapter: Any) -> Iterator[None]:
+    """Makes SQLAlchemy's adapter for asyncpg, which has a cache of its own, use unnamed statements."""
+    replacements = {"_prepared_statement_cache": None, "_prepared_statement_name_func": str}
+    with restoring(adapter, *replacements):
+        for name, value in replacements.items():
+            if hasattr(adapter, name):
+                setattr(adapter, name, value)
+        yield
 
 
 def _observe(context: Any) -> None:
