@@ -1,13 +1,12 @@
-"""A typed event reads back equal, is refused before it is stored, or warns that a value is read as plain JSON."""
+"""A typed event reads back equal, is refused before it is stored, or warns that a value is read differently."""
 
-import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field, make_dataclass
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from random import Random
-from typing import Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
 from uuid import UUID, uuid4
 
 import pydantic
@@ -15,7 +14,6 @@ import pytest
 from typing_extensions import TypeAliasType
 
 from evener import Event, Process, Timer, aggregate, event_type
-from evener.values import to_json
 
 T = TypeVar("T")
 
@@ -108,7 +106,6 @@ def test_generated_events_read_back_equal_or_are_refused(evener_client, caplog):
         read = [event.data for event in evener_client.read(types=[cls])]
         if f"in the t{seed} event" in caplog.text:
             assert shapes.is_ambiguous and read != expected, f"seed {seed}"
-            assert json.loads(to_json(read)) == json.loads(to_json(expected)), f"seed {seed}"
         else:
             assert read == expected, f"seed {seed}"
             stored += len(expected)
@@ -219,19 +216,44 @@ def test_a_value_that_is_read_as_its_plain_json_is_stored_with_one_warning(evene
         assert "field `value" in warning and "which is stored, but read back as" in warning
 
 
-def test_a_loss_is_refused_with_the_name_of_its_field(evener_client):
-    secret = pydantic.create_model("Secret", word=(pydantic.SecretStr, ...))
-    lax = pydantic.create_model("Lax", flag=(bool | Size, ...))
+def model_of(hint, serializer=None):
+    hint = Annotated[hint, pydantic.PlainSerializer(serializer)] if serializer else hint
+    return pydantic.create_model("Model", value=(hint, ...))
+
+
+def test_a_value_that_is_read_differently_is_stored_with_one_warning(evener_client, caplog):
+    now, fixed = datetime(2020, 1, 2, 3, 4, 5, 678901), Fixed(1, "EUR")
+    for cls, value, expected in [
+        (model_of(datetime, lambda it: it.isoformat(timespec="milliseconds")), now, now.replace(microsecond=678000)),
+        (model_of(float, lambda it: round(it, 2)), 0.126, 0.13),
+        (model_of(str, lambda it: f"**{it[-2:]}"), "1234", "**34"),
+        (model_of(list[Fixed | Percent], lambda it: it[::-1]), [fixed, Percent(1)], [Percent(1), fixed]),
+        (model_of(list[Fixed | Percent], lambda it: it[1:]), [fixed, Percent(1)], [Percent(1)]),
+        (model_of(pydantic.SecretStr), "x", pydantic.SecretStr("*" * 10)),
+        (model_of(bool | Size), Size.SMALL, True),
+        (holder(UUID | str), str(UUID(int=1)), UUID(int=1)),
+        (holder(date | str), "2020-01-02", date(2020, 1, 2)),
+        (holder(Percent), {"amount": 1, "currency": "EUR"}, Percent(1)),
+        (holder(dict[str, int]), {1: 1, "1": 2}, {"1": 2}),
+        (holder(float), 2**70 + 1, 2.0**70),
+    ]:
+        cls = event_type(uuid4().hex)(cls)
+        caplog.clear()
+        evener_client.append([cls(value=value), cls(value=value)])
+        assert [event.data.value for event in evener_client.read(types=[cls])] == [expected] * 2
+        [warning] = caplog.messages
+        assert "field `value" in warning
+
+
+def test_what_is_unreadable_or_read_as_another_class_is_refused_with_its_field(evener_client):
+    masked = model_of(int, lambda _: "***")
     for hint, value in [
         (Percent, Points(1)),
-        (Percent, {"amount": 1, "currency": "EUR"}),
-        (Any, ({1: 1, "1": 2},)),
-        (float | str, 2**70 + 1),
-        (dict[str, int], {1: 1, "1": 2}),
-        (float, 2**70 + 1),
+        (list[Percent | Points], [Percent(1), Points(1)]),
+        (tuple[float, Percent], (2**70 + 1, Points(1))),
+        (Enum("Floor", {"SECOND": 2}) | Size, Size.LARGE),
         (str, None),
-        (secret, secret(word="x")),
-        (lax, lax(flag=Size.SMALL)),
+        (masked, masked(value=1)),
     ]:
         with pytest.raises(ValueError, match=r"would not be read back as a Holder: field `value"):
             read_back(evener_client, hint, value)
