@@ -7,7 +7,7 @@ import sys
 
 import pytest
 from support import TIMEOUT, Working, causes, until
-from test_signals import handling
+from test_signals import handling, has_stopped
 
 from evener import AsyncClient, Event
 
@@ -142,6 +142,34 @@ def test_one_signal_ends_the_program_after_its_handler(evener_node, evener_clien
         until(lambda: not is_listed(evener_client))
         assert (process.communicate("\n", TIMEOUT)[0], process.returncode) == ("ended\n", status)
     assert evener_client.caught_up("p", timeout=TIMEOUT)["set_aside"]["letters"] == 0
+
+
+@pytest.mark.parametrize("number", [INT, TERM])
+def test_a_program_may_clean_up_with_another_processor_after_a_signal(evener_node, evener_client, number):
+    main = """
+work()
+stop = threading.Event()
+Client(url).work("other", lambda _: (print("cleaned up"), stop.set()), stop=stop)
+"""
+    with handling("", evener_node, evener_client, main, PRELUDE) as process:
+        process.send_signal(number)
+        assert (process.communicate("\n", TIMEOUT)[0], process.returncode) == ("ended\ncleaned up\n", 0)
+
+
+def test_a_signal_handler_of_the_program_stays_if_work_blocks_an_event_loop(evener_node, evener_client):
+    main = "signal.signal(15, lambda *_: print('own', flush=True)); asyncio.run(blocking())"
+    with handling("", evener_node, evener_client, main, PRELUDE) as process:
+        for _ in range(2):
+            process.terminate()
+            assert process.stdout.readline() == "own\n"
+
+
+def test_a_slow_handler_in_a_daemon_thread_finishes_when_the_program_exits(evener_node, evener_client):
+    main = "signals.EXIT_WAIT = 0.1; signal.signal(15, lambda *_: sys.exit(3)); in_thread(work, daemon=True); idle()"
+    with handling("", evener_node, evener_client, main, PRELUDE) as process:
+        process.terminate()
+        assert not has_stopped(process, 2)
+        assert (process.communicate("\n", TIMEOUT)[0], process.returncode) == ("ended\n", 3)
 
 
 def test_a_thread_works_on_after_the_main_thread_has_returned(evener_node, evener_client):

@@ -168,6 +168,12 @@ class Handling:
         for task in tasks:
             task.lease.is_cancelled()
 
+    def is_busy(self) -> bool:
+        """Returns whether a node still waits for a task."""
+        with self._lock:
+            tasks = list(self._tasks)
+        return any(not task.lease.is_cancelled() for task in tasks)
+
     def _start(self, task: _Task, run: Callable[[], Awaitable[Delivery | None]]) -> None:
         with self._lock:
             earlier = [other for other in self._tasks if task.follows(other)]

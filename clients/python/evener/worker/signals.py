@@ -1,7 +1,7 @@
 """SIGTERM and SIGINT, which stop all workers of the process in order, and then still end the program.
 
 `work` returns after a signal, so that the program can clean up. A program that goes on instead gets the effect that the
-signal would have had: when it calls `work` again, or after `EXIT_WAIT`. SIGINT also waits for tasks that clean up.
+signal would have had: when it repeats its `work`, or after `EXIT_WAIT`. SIGINT also waits for tasks that clean up.
 """
 
 from __future__ import annotations
@@ -13,13 +13,15 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
 
 _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
+#: The packages whose signal handlers only tell an event loop.
+_LOOP_PACKAGES = ("asyncio", "uvloop", "uvicorn")
 #: How long a program may go on once a signal has ended its workers, and they once the program has ended, in seconds.
 EXIT_WAIT = 5.0
 #: For how many iterations an event loop is watched for progress before it is interrupted. When a task ends, the loop
@@ -30,15 +32,19 @@ _WATCHED_ITERATIONS = 16
 class Listener:
     """A worker's interest in signals. It is polled, because a signal handler must not take a lock."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_busy: Callable[[], bool]):
         self.thread = threading.current_thread()
+        #: Returns whether a handler runs within its deadline.
+        self.is_busy = is_busy
+        #: Whether it is a part of the program's cleanup after a signal.
+        self.is_cleanup = False
         self.is_in_main_thread = self.thread is threading.main_thread()
         #: Whether a signal has arrived, and whether the worker has kept a `KeyboardInterrupt` from the program.
         self.is_signalled = self.is_interrupted = False
 
     def should_stop(self) -> bool:
         """Returns whether a signal has arrived, or the program is ending."""
-        return self.is_signalled or _is_ending()
+        return self.is_signalled or _state.is_exiting or (_is_ending() and not self.is_cleanup)
 
 
 class _State:
@@ -48,6 +54,8 @@ class _State:
         self.handlers: dict[int, _Handler] = {}
         #: The threads whose latest `work` has returned after a `KeyboardInterrupt`.
         self.interrupted: WeakSet[threading.Thread] = WeakSet()
+        #: The processors whose blocking `work` a signal has ended, by thread.
+        self.stopped: WeakKeyDictionary[threading.Thread, set[str]] = WeakKeyDictionary()
         #: A signal that would have killed the process.
         self.fatal: int | None = None
         self.is_exiting = False
@@ -57,13 +65,16 @@ _state = _State()
 
 
 @contextmanager
-def listening(*, is_async: bool) -> Iterator[Listener]:
+def listening(processor: str = "", is_busy: Callable[[], bool] = bool, *, is_async: bool) -> Iterator[Listener]:
     """Handles the signals for which the program has no handler. Python allows that in the main thread only."""
-    listener, loop = Listener(), asyncio._get_running_loop()
-    if listener.thread in _state.interrupted:
+    listener, loop = Listener(is_busy), asyncio._get_running_loop()
+    stopped = _state.stopped.setdefault(listener.thread, set())
+    listener.is_cleanup = bool(stopped) and processor not in stopped and not is_async
+    if listener.thread in _state.interrupted and not listener.is_cleanup:
+        stopped.clear()
         _state.interrupted.remove(listener.thread)
         raise KeyboardInterrupt if listener.is_in_main_thread else SystemExit
-    if _is_ending():
+    if _is_ending() and not listener.is_cleanup:
         raise SystemExit
     _state.listeners.add(listener)
     try:
@@ -72,6 +83,8 @@ def listening(*, is_async: bool) -> Iterator[Listener]:
         yield listener
     finally:
         _state.listeners.discard(listener)
+        if (listener.is_signalled or listener.is_interrupted) and not is_async:
+            stopped.add(processor)
         # At a prompt, Ctrl-C ends only one command.
         if listener.is_interrupted and not hasattr(sys, "ps1"):
             _state.interrupted.add(listener.thread)
@@ -118,9 +131,14 @@ def _install(*, blocks_loop: bool) -> None:
         found = signal.getsignal(number)
         current = found.replaced if isinstance(found, _Handler) else found
         # The handlers of an event loop have no effect until the worker that blocks it has returned.
-        if number not in _state.handlers and (current in _DEFAULTS or (blocks_loop and callable(current))):
+        if number not in _state.handlers and (current in _DEFAULTS or (blocks_loop and _is_of_loop(current))):
             _state.handlers[number] = _Handler(current)
             signal.signal(number, _state.handlers[number])
+
+
+def _is_of_loop(handler: Any) -> bool:
+    function = getattr(handler, "func", handler)
+    return (getattr(function, "__module__", None) or "").partition(".")[0] in _LOOP_PACKAGES
 
 
 def _restore() -> None:
@@ -180,7 +198,9 @@ def _kill(number: int) -> None:
 def _stop_at_exit() -> None:
     """Lets the workers of daemon threads finish, which Python would abandon in the middle of their handlers."""
     _state.is_exiting, limit = True, time.monotonic() + EXIT_WAIT
-    while any(not it.is_in_main_thread for it in list(_state.listeners)) and time.monotonic() < limit:
+    while (left := [it for it in list(_state.listeners) if not it.is_in_main_thread]) and time.monotonic() < limit:
+        if any(listener.is_busy() for listener in left):
+            limit = time.monotonic() + EXIT_WAIT
         time.sleep(0.01)
 
 

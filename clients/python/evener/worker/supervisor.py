@@ -80,14 +80,14 @@ class Worker:
             heartbeats=True,
             cancels=True,
         )
-        self._runtime, self._stop = runtime, stop or threading.Event()
+        self._processor, self._runtime, self._stop = declaration.name, runtime, stop or threading.Event()
         self._checkpoints = None if database is None else Checkpoints(driver_of(database, runtime), runtime)
         self._handling = Handling(program, runtime, load, self._checkpoints, self._stop)
         self._connections = [Connection(server, servers, offer, declaration, self._handling) for server in servers.all]
 
     def run(self, running: Running) -> None:
         """Works, and blocks this thread meanwhile."""
-        with signals.listening(is_async=False) as listener:
+        with signals.listening(self._processor, self._handling.is_busy, is_async=False) as listener:
             ended = running.start(partial(self._supervise, listener), self._stop)
             try:
                 _wait(ended)
