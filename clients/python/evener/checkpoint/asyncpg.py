@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import cache
 from typing import Any
 from uuid import uuid4
+from weakref import WeakSet
 
-from .driver import POSTGRES, STATEMENT_TIMEOUT, Driver, Session, require
+from .driver import POSTGRES, STATEMENT_TIMEOUT, Driver, HandlerCall, Session, require
+from .restoring import restoring
 
 #: How long the server may take to cancel a statement, in seconds.
 ABORT_TIMEOUT = 1.0
 
 _HINT = "install a version from 0.29 to 0.32, or use psycopg"
+#: The connections whose codecs a handler has changed. asyncpg has no way to get the earlier ones back.
+spoiled: WeakSet[Any] = WeakSet()
 
 
 class AsyncpgDriver(Driver):
@@ -46,6 +51,13 @@ class _Session(Session):
         # The pool's proxy refuses all calls once its connection is lost.
         self._inner, self._class = connection._con, connection._con.__class__
         self._inner.add_query_logger(self._observe)
+
+    async def call(self, call: HandlerCall) -> None:
+        with restoring_asyncpg(self._inner):
+            await call(self.connection, None)
+
+    def is_spoiled(self) -> bool:
+        return self._inner in spoiled
 
     def is_lost(self) -> bool:
         return bool(self._inner.is_closed())
@@ -95,6 +107,18 @@ class _Session(Session):
         self.note(query.exception)
 
 
+@contextmanager
+def restoring_asyncpg(connection: Any) -> Iterator[None]:
+    """Restores the listeners of a connection. If its codecs have changed, its last statements ignore them."""
+    base = connection.__class__
+    connection.__class__ = _watching_codecs(base)
+    try:
+        with restoring(connection, "_log_listeners", "_query_loggers", "_termination_listeners"):
+            yield
+    finally:
+        connection.__class__ = _with_options(base, ignore_custom_codec=True) if connection in spoiled else base
+
+
 def bypass_cache(connection: Any) -> None:
     """Makes a connection safe behind a pooler. That overrides private methods, which any version may change."""
     base = connection.__class__
@@ -117,11 +141,32 @@ def _without_cache(base: Any) -> type:
     asyncpg has no public way to turn off the statement cache of a connection that exists.
     """
 
-    def get_statement(self: Any, *arguments: Any, **options: Any) -> Any:
-        return base._get_statement(self, *arguments, **{**options, "use_cache": False})
-
     def get_unique_id(_: Any, prefix: str) -> str:
         return f"evener_{prefix}_{uuid4().hex}"
 
-    members = {"__slots__": (), "_get_statement": get_statement, "_get_unique_id": get_unique_id}
-    return type(base.__name__, (base,), {**members, "_is_without_cache": True})
+    return _subclass(_with_options(base, use_cache=False), _get_unique_id=get_unique_id, _is_without_cache=True)
+
+
+@cache
+def _with_options(base: Any, **forced: bool) -> type:
+    def get_statement(self: Any, *arguments: Any, **options: Any) -> Any:
+        return base._get_statement(self, *arguments, **{**options, **forced})
+
+    return _subclass(base, _get_statement=get_statement)
+
+
+@cache
+def _watching_codecs(base: Any) -> type:
+    def watching(name: str) -> Any:
+        def method(self: Any, *arguments: Any, **options: Any) -> Any:
+            spoiled.add(self)
+            return getattr(base, name)(self, *arguments, **options)
+
+        return method
+
+    names = "set_type_codec", "reset_type_codec", "set_builtin_type_codec"
+    return _subclass(base, **{name: watching(name) for name in names})
+
+
+def _subclass(base: type, **members: object) -> type:
+    return type(base.__name__, (base,), {"__slots__": (), "__module__": base.__module__, **members})

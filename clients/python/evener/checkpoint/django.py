@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from importlib import import_module
 from typing import Any
 
@@ -12,8 +12,16 @@ from ..runtime import Runtime, Threads, resolved
 from .driver import POSTGRES, SQLITE, HandlerCall, Session
 from .native import Native, Psycopg, Psycopg2, Sqlite3
 from .orm import OrmDriver, OrmSession, connect_within, keep_open
+from .restoring import restoring
 
 log = logging.getLogger("evener")
+
+#: The attributes with which Django tracks a connection and its transaction, and the settings that all threads share.
+_TRACKED = (
+    *("connection", "settings_dict", "autocommit", "close_at", "closed_in_transaction", "errors_occurred"),
+    *("in_atomic_block", "atomic_blocks", "savepoint_ids", "savepoint_state", "commit_on_exit", "needs_rollback"),
+    *("rollback_exc", "run_on_commit", "health_check_done"),
+)
 
 
 class DjangoDriver(OrmDriver):
@@ -58,7 +66,8 @@ class _Session(OrmSession):
         super().__init__(driver, driver.native(connection.connection))
         self._driver, self.connection = driver, connection
         self._block = import_module("django.db.transaction").atomic(connection.alias)
-        self._committed: list[Any] = []
+        self._callbacks: list[Any] = []
+        self._is_committed = False
         driver.connections[connection.alias], connection.close = connection, keep_open
 
     async def begin(self, statements: str) -> None:
@@ -66,15 +75,16 @@ class _Session(OrmSession):
         await self._begin_native(statements)
 
     async def call(self, call: HandlerCall) -> None:
-        with self.connection.execute_wrapper(self._observe):
+        with self._restoring(), self.connection.execute_wrapper(self._observe):
             await call(self.connection, self._check)
         await self._check()
+        # Django would run the callbacks as a part of the commit, whose outcome their failure must not change.
+        self._callbacks += self.connection.run_on_commit
+        self.connection.run_on_commit = []
 
     async def commit(self) -> None:
-        # Django would run the callbacks as a part of the commit, whose outcome their failure must not change.
-        callbacks, self.connection.run_on_commit = self.connection.run_on_commit, []
         self._block.__exit__(None, None, None)
-        self._committed = callbacks
+        self._is_committed = True
 
     async def roll_back(self) -> None:
         self.connection.set_rollback(True)
@@ -85,9 +95,10 @@ class _Session(OrmSession):
     async def _dispose(self, *, is_reusable: bool) -> None:
         connection = self.connection
         del connection.close
-        for _, callback, *_ in self._committed:
+        for _, callback, *_ in self._callbacks if self._is_committed else ():
             try:
-                callback()
+                with self._restoring():
+                    callback()
             except Exception:
                 log.exception("a callback of `on_commit` failed; its event stays handled")
         del self._driver.connections[connection.alias]
@@ -99,6 +110,14 @@ class _Session(OrmSession):
         if not is_reusable:
             # After a failover, the others lead to the former primary too.
             await self._driver.close()
+
+    @contextmanager
+    def _restoring(self) -> Iterator[None]:
+        with restoring(self.connection, keep=_TRACKED), ExitStack() as native:
+            # A callback may have closed it.
+            if self.connection.connection is self._native.connection:
+                native.enter_context(self._native.restoring())
+            yield
 
     async def _check(self) -> None:
         is_outermost = self.connection.atomic_blocks == [self._block]

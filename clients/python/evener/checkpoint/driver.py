@@ -94,9 +94,17 @@ class Session(ABC):
     #: Whether commits are refused even if no other event shares the transaction.
     is_always_guarded = False
 
+    @abstractmethod
     async def call(self, call: HandlerCall) -> None:
-        """Calls one handler."""
-        await call(self.connection, None)
+        """Calls one handler, and undoes what it changes on the objects of the driver and the ORM."""
+
+    def is_spoiled(self) -> bool:
+        """Returns whether a handler has made a change that cannot be undone, so that the connection is replaced."""
+        return False
+
+    def may_share(self) -> bool:
+        """Returns whether the next handler would find the transaction free of the changes of earlier ones."""
+        return not self.is_spoiled()
 
     async def finish(self) -> None:
         """Cleans up in the transaction's own job, after its last handler. An `abort` may still be under way."""

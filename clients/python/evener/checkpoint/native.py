@@ -11,14 +11,16 @@ import re
 import socket
 import sys
 from abc import ABC, abstractmethod
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from importlib import import_module
 from typing import Any
 
 from ..runtime import resolved
-from .asyncpg import bypass_cache
+from .asyncpg import bypass_cache, restoring_asyncpg, spoiled
 from .driver import GUARD, UNGUARD, named
 from .psycopg import last_count
+from .restoring import restoring, restoring_psycopg
+from .sqlite import FACTORIES
 
 #: Makes PostgreSQL 14 or later end a running statement once its connection is closed. A request to cancel it would need
 #: another connection, for which psycopg2 has no timeout.
@@ -63,6 +65,14 @@ class Native(ABC):
         """Undoes what borrowing it has changed."""
         return
 
+    def is_spoiled(self) -> bool:
+        """Returns whether a handler has made a change that `restoring` cannot undo."""
+        return False
+
+    @abstractmethod
+    def restoring(self) -> AbstractContextManager[None]:
+        """Surrounds a handler, and undoes its changes to the connection."""
+
     @abstractmethod
     async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
         """Runs a statement, and returns its rows, or else how many it has changed."""
@@ -94,6 +104,9 @@ class Psycopg(Native):
 
     def stop_preparing(self) -> None:
         self.connection.prepare_threshold = None
+
+    def restoring(self) -> AbstractContextManager[None]:
+        return restoring_psycopg(self.connection)
 
     async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
         if parameters:
@@ -128,6 +141,9 @@ class Psycopg(Native):
 class Psycopg2(Psycopg):
     """A connection of psycopg2."""
 
+    def restoring(self) -> AbstractContextManager[None]:
+        return restoring(self.connection, "cursor_factory", "string_types", "binary_types")
+
     def _count(self, cursor: Any) -> int:
         return int(cursor.rowcount)
 
@@ -143,6 +159,12 @@ class Asyncpg(Native):
 
     def stop_preparing(self) -> None:
         bypass_cache(self.connection)
+
+    def is_spoiled(self) -> bool:
+        return self.connection in spoiled
+
+    def restoring(self) -> AbstractContextManager[None]:
+        return restoring_asyncpg(self.connection)
 
     async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
         if parameters or has_rows:
@@ -167,6 +189,9 @@ class Sqlite3(Native):
     """A connection of sqlite3 or aiosqlite."""
 
     _is_guarded = False
+
+    def restoring(self) -> AbstractContextManager[None]:
+        return restoring(self.connection, *FACTORIES)
 
     async def begin(self, statements: str) -> None:
         # In this mode of Python 3.12, `commit()` does nothing. aiosqlite does not show it.

@@ -59,6 +59,9 @@ class OrmSession(Session):
         self._is_released = self._is_aborted = self._is_severed = False
         self._occupancy = Occupancy() if driver.dialect is SQLITE else None
 
+    def is_spoiled(self) -> bool:
+        return self._native.is_spoiled()
+
     def is_lost(self) -> bool:
         return self._native.is_lost()
 

@@ -9,7 +9,8 @@ from contextlib import suppress
 from typing import Any
 
 from ..runtime import Runtime, resolved
-from .driver import POSTGRES, Driver, Session, require
+from .driver import POSTGRES, Driver, HandlerCall, Session, require
+from .restoring import restoring_psycopg
 
 #: How long each step of an abort may take, in seconds.
 ABORT_TIMEOUT = 1.0
@@ -73,6 +74,10 @@ class _Session(Session):
         self._prepare_threshold = connection.prepare_threshold
         # Each exchange with the server passes `wait`, and psycopg has no other way to observe errors.
         self._wait, connection.wait = connection.wait, self._observe_async if is_async else self._observe
+
+    async def call(self, call: HandlerCall) -> None:
+        with restoring_psycopg(self.connection):
+            await call(self.connection, None)
 
     def is_lost(self) -> bool:
         return bool(self.connection.broken)

@@ -24,7 +24,7 @@ def restoring(target: Any, *names: str, keep: Collection[str] = ()) -> Iterator[
         for name in own.keys() - known:
             own.pop(name, None)
         for name, value in values.items():
-            if getattr(target, name, None) is not value:
+            if not hasattr(target, name) or getattr(target, name) is not value:
                 setattr(target, name, value)
         for collection, items in copies:
             collection.clear()

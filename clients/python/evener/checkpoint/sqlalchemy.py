@@ -64,6 +64,8 @@ class SqlAlchemyDriver(OrmDriver):
 
 class _Session(OrmSession):
     _savepoint = "session.begin_nested()"
+    _has_other_info = False
+    _listeners: int | None = None
 
     def __init__(self, driver: SqlAlchemyDriver, connection: Any):
         self._driver, self.connection = driver, connection
@@ -85,16 +87,24 @@ class _Session(OrmSession):
         self._driver.listen(self._blocking, "commit", self._check_commit)
 
     async def call(self, call: HandlerCall) -> None:
-        # In this mode, the session's `commit()` only flushes.
-        session = self._driver.new_session(bind=self.connection, join_transaction_mode="rollback_only")
-        blocking = getattr(session, "sync_session", session)
-        close, blocking.close = blocking.close, keep_open
-        self._driver.listen(blocking, "after_begin", self._check_bind)
+        info = self._blocking.info
+        before = dict(info)
         try:
-            await call(session, partial(self._write, blocking.flush))
-            await self._write(blocking.commit)
+            with self._native.restoring(), restoring(self._blocking, "_execution_options", keep=("_has_events",)):
+                await self._call_with_session(call)
         finally:
-            await self._run(close)
+            for key in info.keys() - before.keys():
+                del info[key]
+            # An entry may describe the state of the server, so its earlier value could be wrong.
+            self._has_other_info |= any(info.get(key) is not value for key, value in before.items())
+
+    def is_spoiled(self) -> bool:
+        return self._has_other_info or super().is_spoiled()
+
+    def may_share(self) -> bool:
+        # The listeners end with the `Connection`, which serves one transaction.
+        listeners, self._listeners = self._listeners, self._count_listeners()
+        return listeners in (None, self._listeners) and super().may_share()
 
     async def commit(self) -> None:
         self._may_commit = True
@@ -116,12 +126,31 @@ class _Session(OrmSession):
             await resolved(self.connection.invalidate())
         await resolved(self.connection.close())
 
+    async def _call_with_session(self, call: HandlerCall) -> None:
+        # In this mode, the session's `commit()` only flushes.
+        session = self._driver.new_session(bind=self.connection, join_transaction_mode="rollback_only")
+        blocking = getattr(session, "sync_session", session)
+        close, blocking.close = blocking.close, keep_open
+        self._driver.listen(blocking, "after_begin", self._check_bind)
+        try:
+            await call(session, partial(self._write, blocking.flush))
+            await self._write(blocking.commit)
+            # The next session would join a savepoint that is left open.
+            while (nested := self._blocking.get_nested_transaction()) is not None:
+                await self._write(nested.commit)
+        finally:
+            await self._run(close)
+
     async def _run(self, step: Callable[[], Any]) -> Any:
         return await self.connection.run_sync(lambda _: step()) if self._driver.runtime.is_async else step()
 
     async def _write(self, step: Callable[[], None]) -> None:
         self._check()
         await self._run(step)
+
+    def _count_listeners(self) -> int:
+        dispatch = self._blocking.dispatch
+        return sum(len(getattr(dispatch, name)) for name in dispatch._event_names)
 
     def _check(self, *_: object) -> None:
         self._require_open(is_intact=self._root.is_active)

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from ..runtime import Runtime, resolved
-from .driver import SQLITE, Driver, Session, named, require
+from .driver import SQLITE, Driver, HandlerCall, Session, named, require
+from .restoring import restoring
 
 if TYPE_CHECKING:
     import sqlite3
@@ -21,6 +22,14 @@ BUSY_TIMEOUT_MS = 5000
 #: How long an abort waits for a handler to leave its connection, in seconds.
 LEAVE_WAIT = 1.0
 ENDS_TRANSACTION = "a handler must not end its transaction, as {} does; the worker commits it. Savepoints are allowed"
+FACTORIES = "row_factory", "text_factory"
+#: The methods of a connection whose effects cannot be undone.
+_LASTING = (
+    *("create_function", "create_aggregate", "create_window_function", "create_collation", "load_extension"),
+    *("set_authorizer", "set_progress_handler", "set_trace_callback", "setlimit", "setconfig"),
+)
+#: The attributes with which the worker controls a connection while a handler runs.
+_CONTROLS = "is_shared", "is_spoiled", "execute", "executemany", "cursor"
 
 
 @dataclass(frozen=True)
@@ -61,6 +70,8 @@ class SqliteDriver(Driver):
         self._path, self._factory = os.fspath(database.path), _connection_class(database.setup)
         self._module = require("aiosqlite") if runtime.is_async else __import__("sqlite3")
         self.runtime, self.turn = runtime, runtime.lock()
+        #: Whether the database would be lost with its connection.
+        self.is_temporary = self._path in ("", ":memory:")
         self.connection: Any = None
         #: The same connection without the wrapper of aiosqlite.
         self.inner: Any = None
@@ -92,6 +103,18 @@ class _Session(Session):
         self._driver, self.connection, self._limit = driver, driver.connection, limit
         self._inner, self._occupancy = driver.inner, Occupancy()
 
+    async def call(self, call: HandlerCall) -> None:
+        inner, level = self._inner, self._inner.isolation_level
+        with restoring(inner, *FACTORIES, "authorizer", keep=_CONTROLS), restoring(self.connection, keep=_CONTROLS):
+            try:
+                await call(self.connection, None)
+            finally:
+                # Setting it back would commit.
+                inner.is_spoiled |= inner.isolation_level != level
+
+    def is_spoiled(self) -> bool:
+        return bool(self._inner.is_spoiled) and not self._driver.is_temporary
+
     async def begin(self, statements: str) -> None:
         await self.execute(f"PRAGMA busy_timeout = {max(round((self._limit - time.monotonic()) * 1000), 1)}")
         # A transaction that reads first and writes later would fail if another one writes in between.
@@ -117,7 +140,7 @@ class _Session(Session):
     async def refuse_commits(self) -> None:
         self._inner.is_shared = True
         # This also expires the statements that were authorized before.
-        self._inner.set_authorizer(self._inner.authorizer)
+        self._inner.authorize()
 
     async def check_shared(self) -> None:
         if not self._inner.in_transaction:
@@ -174,8 +197,15 @@ def _connection_class(setup: Callable[[sqlite3.Connection], object] | None) -> t
 
         return method
 
+    def spoiling(change: Callable[..., Any]) -> Callable[..., Any]:
+        def method(self: Any, *arguments: object, **options: object) -> Any:
+            self.is_spoiled = self.is_set_up
+            return change(self, *arguments, **options)
+
+        return method
+
     class Connection(sqlite3.Connection):
-        is_set_up = is_shared = False
+        is_set_up = is_shared = is_spoiled = False
         #: The program's own authorizer.
         authorizer: Any = None
         commit = refusing("commit", "`commit()`")
@@ -191,6 +221,9 @@ def _connection_class(setup: Callable[[sqlite3.Connection], object] | None) -> t
 
         def set_authorizer(self, authorizer_callback: Any) -> None:
             self.authorizer = authorizer_callback
+            self.authorize()
+
+        def authorize(self) -> None:
             super().set_authorizer(self._authorize)
 
         def _authorize(self, action: int, *details: str | None) -> int:
@@ -198,4 +231,7 @@ def _connection_class(setup: Callable[[sqlite3.Connection], object] | None) -> t
                 return sqlite3.SQLITE_DENY
             return sqlite3.SQLITE_OK if self.authorizer is None else int(self.authorizer(action, *details))
 
+    for name in _LASTING:
+        if hasattr(Connection, name):
+            setattr(Connection, name, spoiling(getattr(Connection, name)))
     return Connection

@@ -53,6 +53,8 @@ class Transaction:
         for call in calls:
             if time.monotonic() > limit:
                 raise RuntimeError("a shared transaction has taken too long")
+            if is_shared and not self._session.may_share():
+                raise RuntimeError("a handler has changed its connection in a way that cannot be undone")
             await self._session.call(call)
             await self._run(self._session.check_shared)
         await self._run(self._session.allow_commits)
@@ -95,7 +97,8 @@ class Transaction:
         finally:
             try:
                 if self._give_up():
-                    await (self._session.release() if self._is_reusable else self._session.abort())
+                    is_reusable = self._is_reusable and not self._session.is_spoiled()
+                    await (self._session.release() if is_reusable else self._session.abort())
             finally:
                 await self._session.finish()
 
