@@ -57,8 +57,8 @@ def test_each_row_reaches_its_table_behind_a_pooler(database, evener_client):
 
 
 @drivers(*(name for name in EVERY_POSTGRES if name not in POSTGRES))
-@pytest.mark.parametrize("is_shared", [False, True])
-def test_each_row_of_an_orm_reaches_its_table_behind_a_pooler(database, evener_client, caplog, is_shared):
+@pytest.mark.parametrize("is_tuned", [False, True])
+def test_each_row_of_an_orm_reaches_its_table_behind_a_pooler(database, evener_client, caplog, is_tuned):
     def write(session, table, position):
         statement = sqlalchemy.text(f"INSERT INTO {table} VALUES (:position)")
         session.execute(statement, [{"position": position}] * (1 + position % 2))
@@ -75,12 +75,12 @@ def test_each_row_of_an_orm_reaches_its_table_behind_a_pooler(database, evener_c
         return write(transaction, table, position)
 
     database.query("CREATE TABLE others (position BIGINT)")
-    prepares = {"server_side_binding": True, "prepare_threshold": 0}
+    prepares = {"server_side_binding": True, "prepare_threshold": 1}
     engine = prepares if "django" in database.driver else {"pool_pre_ping": True}
     expected = [n for n in range(120) for _ in range(1 + n % 2)]
     evener_client.append([Event("t", subject=f"s{n}") for n in range(120)])
     with pooler(database.address) as database.address:
-        with database.working(handle, 4, engine, create=ONE_ATTEMPT, share_transactions=is_shared):
+        with database.working(handle, 4, engine if is_tuned else {}, create=ONE_ATTEMPT, share_transactions=is_tuned):
             evener_client.caught_up("p")
         assert causes(evener_client) == {}
         assert database.steps() == [n for n in expected if n % 3]
