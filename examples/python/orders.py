@@ -140,8 +140,9 @@ def work(client: Client, path: str) -> None:
     database = Sqlite(path, setup=lambda connection: connection.execute(TABLE))
     # The worker in the main thread receives the signals. With one `stop`, both end if either does.
     run = partial(client.work, types=ORDER_EVENTS, create={"segments": 4}, stop=threading.Event())
+    projection = partial(run, database=database, before_replay=clear, share_transactions=True)
     with ThreadPoolExecutor() as threads:
-        table = threads.submit(run, "order-table", project, database=database, before_replay=clear)
+        table = threads.submit(projection, "order-table", project)
         run("fulfilment", fulfil, aggregate=Fulfilment)
     table.result()
 
@@ -149,7 +150,7 @@ def work(client: Client, path: str) -> None:
 def decide(client: Client, orders: list[str], done: str, decision: Callable[..., tuple[Placed | Paid, Timer]]) -> None:
     for order in orders:
         try:
-            client.decide(partial(decision, order=order), aggregate=Order, stream=stream(order))
+            client.decide(partial(decision, order=order), aggregate=Order, stream=stream(order), pure=True)
             print(f"{order}: {done}")
         except Refused as why:
             print(f"{order}: refused, because {why}")

@@ -85,8 +85,9 @@ async def lifespan(_: FastAPI) -> AsyncIterator[dict[str, Any]]:
         await connection.run_sync(Base.metadata.create_all)
     async with AsyncClient() as client:
         work = partial(client.work, types=ORDER_EVENTS, create={"segments": 4}, wrap=logged)
+        projection = partial(work, database=engine, before_replay=clear, share_transactions=True)
         workers = [
-            asyncio.create_task(work("order-view", project, database=engine, before_replay=clear)),
+            asyncio.create_task(projection("order-view", project)),
             asyncio.create_task(work("fulfilment", fulfil, aggregate=Fulfilment)),
         ]
         await wait_for_processor(client, "order-view", workers[0])
@@ -125,7 +126,7 @@ async def change(request: Request, order: str, key: str | None, decision: Callab
     client: AsyncClient = request.state.client
     # With the method in the key, a payment is never taken for a repetition of the order.
     key = key and f"{request.method} {key}"
-    appended = await client.decide(decision, aggregate=Order, stream=stream(order), idempotency_key=key)
+    appended = await client.decide(decision, aggregate=Order, stream=stream(order), idempotency_key=key, pure=True)
     try:
         await client.handled("order-view", appended, timeout=VIEW_TIMEOUT)
     except EvenerError as error:

@@ -1,4 +1,4 @@
-"""Makes commands on Evener or PostgreSQL, and prints their rate: `decide.py URL STREAMS DATA SECONDS`."""
+"""Makes commands on Evener or PostgreSQL, and prints their rate: `decide.py URL STREAMS DATA SECONDS [pure]`."""
 
 import json
 import sys
@@ -12,6 +12,7 @@ import psycopg
 from evener import Client, Event
 
 URL, STREAMS, DATA, SECONDS = sys.argv[1], int(sys.argv[2]), json.loads(sys.argv[3]), float(sys.argv[4])
+IS_PURE = sys.argv[5:] == ["pure"]
 WARM_UP_COMMANDS = 100
 SELECT = "SELECT position, id, revision, data FROM streams WHERE stream = %s ORDER BY revision"
 INSERT = "INSERT INTO streams (stream, revision, data) VALUES (%s, %s, %s) ON CONFLICT DO NOTHING"
@@ -24,7 +25,11 @@ def decide(history: list[Any]) -> Any:
 
 def on_evener() -> Callable[[int], object]:
     client = Client(URL)
-    return lambda n: client.decide(lambda got: Event("paid", decide([it.data for it in got])), stream=f"account-{n}")
+
+    def pay(events: list[Event]) -> Event:
+        return Event("paid", decide([event.data for event in events]))
+
+    return lambda n: client.decide(pay, stream=f"account-{n}", pure=IS_PURE)
 
 
 def on_postgres() -> Callable[[int], object]:
