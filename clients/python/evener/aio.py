@@ -213,7 +213,7 @@ class AsyncClient(Reader[AsyncReading]):
         """
         try:
             program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
-            program.shares_transactions &= share_transactions and not transaction_per_event
+            program.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
             declaration = Declaration(self._blocking.admin, processor, create, program)
             working = Worker(
                 self._servers, declaration, program, Loop(), self._load, database, worker, credits, concurrency

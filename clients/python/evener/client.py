@@ -261,7 +261,7 @@ class Client(Reader[Reading]):
         its transaction. It sees the handler's exception, and cannot suppress it.
         """
         program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
-        program.shares_transactions &= share_transactions and not transaction_per_event
+        program.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
         declaration = Declaration(self.admin, processor, create, program)
         working = Worker(
             self._servers, declaration, program, Threads(), self._load, database, worker, credits, concurrency, stop

@@ -9,6 +9,7 @@ from databases import drivers, execute, insert
 from support import causes, until, with_deadline
 
 from evener import Event, Skip
+from evener.worker import handling
 
 EVENTS = 12
 #: The second transaction has the positions 1 to 4, unless the first one was slow.
@@ -28,6 +29,23 @@ def test_events_share_a_transaction_only_on_request(database, evener_client, opt
     project(database, evener_client, insert, options=options)
     assert database.steps() == list(range(EVENTS))
     assert (len(database.query("SELECT DISTINCT xmin::text FROM steps")) < EVENTS) == (options == SHARING)
+
+
+@drivers("psycopg")
+@pytest.mark.parametrize("options", [{}, SHARING, {"transaction_per_event": True}, {"batch": 2}], ids=" ".join)
+def test_a_slow_commit_is_reported_if_the_program_has_not_chosen(database, evener_client, monkeypatch, options):
+    answers, handled = [], handling._handled
+    monkeypatch.setattr(handling, "_handled", lambda *given: answers.append(answer := handled(*given)) or answer)
+    body = "BEGIN PERFORM pg_sleep(0.5); RETURN NULL; END"
+    database.query(f"CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ {body} $$")
+    deferred = "AFTER INSERT ON steps INITIALLY DEFERRED FOR EACH ROW"
+    database.query(f"CREATE CONSTRAINT TRIGGER slow {deferred} EXECUTE FUNCTION slow()")
+
+    async def handle(call):
+        await (asyncio.sleep(1) if answers else execute(call, "INSERT INTO steps VALUES (0)"))
+
+    project(database, evener_client, handle, events=2, options=options)
+    assert (answers[0].commit_bound, any(answer.commit_bound for answer in answers[1:])) == (not options, False)
 
 
 @drivers("psycopg", "psycopg-async", "asyncpg", "sqlite3", "aiosqlite")

@@ -48,8 +48,11 @@ class Checkpoints:
         lease: Lease,
         calls: Sequence[HandlerCall],
         is_shared: bool,
-    ) -> None:
-        """Calls handlers with a connection, and commits their writes together with the progress."""
+    ) -> bool:
+        """Calls handlers with a connection, and commits their writes together with the progress.
+
+        Returns whether saving and committing have taken longer than the handlers.
+        """
         # PostgreSQL shows an odd number in milliseconds, which tells this timeout from one that the program has set.
         idle_ms = round(max(IDLE_TIMEOUT, (lease.remaining() or 0) + 1) * 1000) | 1
         transaction = await self._begin_patiently(self._driver.dialect.begin.format(idle_ms=idle_ms), lease)
@@ -58,12 +61,14 @@ class Checkpoints:
             with lease.on_cancel(lambda: transaction.abort(f"cancelled: {lease.reason}")):
                 if lease.is_cancelled():
                     raise Unavailable(f"cancelled before the handler began: {lease.reason}", after=None)
+                begun = time.monotonic()
                 try:
                     await transaction.call(calls, is_shared=is_shared)
                 except Exception as error:
                     if not isinstance(error, (SetAside, Skip, Unavailable)) and not lease.is_cancelled():
                         await self._check_database(transaction, error)
                     raise
+                called = time.monotonic()
                 await self._save(transaction, processor, save, idle_ms)
             if lease.is_cancelled():
                 raise Cancelled(lease.reason)
@@ -75,6 +80,7 @@ class Checkpoints:
                 if (outage := outage_in(error)) is not None or transaction.is_lost():
                     raise OutcomeUnknown(f"{UNAVAILABLE}: {self._report(outage or error)}") from error
                 raise OutcomeUnknown(_describe(error)) from error
+            return time.monotonic() - called > called - begun
         finally:
             await self._end(transaction)
 
@@ -163,7 +169,9 @@ class Checkpoints:
             await self._runtime.sleep(pause)
             pause = min(2 * pause, PAUSE_MAX)
 
-    async def _begin(self, acquire: Callable[[float], Awaitable[Session]], statements: str, timeout: float) -> Transaction:
+    async def _begin(
+        self, acquire: Callable[[float], Awaitable[Session]], statements: str, timeout: float
+    ) -> Transaction:
         transaction = Transaction(await acquire(timeout), self._driver.dialect, self._runtime)
         self._open.add(transaction)
         try:

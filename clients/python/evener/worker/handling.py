@@ -83,6 +83,8 @@ class _Task:
     attempt: int = 0
     #: Whether it has several events that share a transaction. After a failure, the node sends each alone.
     is_shared: bool = False
+    #: Whether its commit has taken longer than its handler, which could share a transaction.
+    is_commit_bound: bool = False
     has_ended: bool = False
 
     def follows(self, other: _Task) -> bool:
@@ -187,6 +189,7 @@ class Handling:
             async with self._django.around_call():
                 delivery = await run()
             answer = _handled(task.stream, delivery)
+            answer.commit_bound = task.is_commit_bound
         # Even after `sys.exit` in a handler the node waits for an answer.
         except BaseException as error:
             is_shutdown = await self._is_shutdown(error)
@@ -256,7 +259,7 @@ class Handling:
         self, task: _Task, function: Callable[[Any], Any] | None, arguments: Sequence[Invocation], message: Any
     ) -> None:
         """Calls a function with each argument, in one transaction if the message has something to save."""
-        lease = task.lease
+        lease, processor = task.lease, task.stream.processor
 
         def report() -> None:
             log.warning("%s is cancelled: %s", task.name, lease.reason)
@@ -272,7 +275,7 @@ class Handling:
                 await flush()
 
         async def call(argument: Invocation, transaction: Any, flush: Flush | None) -> None:
-            vars(argument).update(_lease=lease, transaction=transaction, processor=task.stream.processor)
+            vars(argument).update(_lease=lease, transaction=transaction, processor=processor)
             if self._program.wrap is None or function is None or task.is_hook:
                 await handle(argument, flush)
             else:
@@ -282,7 +285,8 @@ class Handling:
 
         if self._checkpoints is not None and message.HasField("save"):
             calls = [partial(call, argument) for argument in arguments]
-            await self._checkpoints.transact(task.stream.processor, message.save, lease, calls, task.is_shared)
+            is_slow = await self._checkpoints.transact(processor, message.save, lease, calls, task.is_shared)
+            task.is_commit_bound = is_slow and self._program.could_share and isinstance(arguments[0], Delivery)
         else:
             for argument in arguments:
                 await call(argument, None, None)

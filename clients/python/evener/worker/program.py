@@ -75,9 +75,14 @@ class Program:
         self.parts = {component.name: Part(component) for component in handler}
         if len(self.parts) < len(handler):
             raise ValueError("two components have the same name")
-        #: Whether waiting events may share a transaction, if there is a database.
-        self.shares_transactions = any(part.batch is None for part in self.parts.values())
+        #: Whether waiting events share a transaction, if there is a database, and whether that is left open.
+        self.shares_transactions = self.could_share = False
         self.has_managers = any(part.aggregate is not None for part in self.parts.values())
+
+    def choose_transactions(self, *, shared: bool, per_event: bool) -> None:
+        """Applies the options `share_transactions` and `transaction_per_event`."""
+        may_share = not per_event and any(part.batch is None for part in self.parts.values())
+        self.shares_transactions, self.could_share = may_share and shared, may_share and not shared
 
     def part(self, name: str) -> Part:
         """Returns the handler of a component. A program without components handles the events of all."""

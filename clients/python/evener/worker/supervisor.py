@@ -65,6 +65,7 @@ class Worker:
         offer = pb.Offer(
             processor=declaration.name,
             types=declaration.types,
+            takes_other_types=not all(part.types for part in parts),
             credits=credits,
             concurrency=concurrency,
             checkpoint=database is not None,
