@@ -18,7 +18,7 @@ EVENTS = 8
 
 
 @pytest.fixture(params=[False, True], ids=["alone", "shared"])
-def check(request, database, evener_client):
+def check(request, database, evener_client, caplog):
     """Projects events whose handlers `look` at their transaction, and then `change` it. All must see the same."""
 
     def run(look, change, *, stays_shared=True):
@@ -34,7 +34,8 @@ def check(request, database, evener_client):
             evener_client.caught_up("p", timeout=20)
         assert (causes(evener_client), seen) == ({}, seen[:1] * len(seen))
         assert database.steps() == list(range(EVENTS))
-        assert len(seen) == EVENTS or not stays_shared
+        failures = [message for message in caplog.messages if "repeated alone" in message]
+        assert all("cannot be undone" in message and not stays_shared for message in failures), failures
 
     return run
 

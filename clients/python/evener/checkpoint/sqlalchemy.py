@@ -149,8 +149,8 @@ class _Session(OrmSession):
         await self._run(step)
 
     def _count_listeners(self) -> int:
-        dispatch = self._blocking.dispatch
-        return sum(len(getattr(dispatch, name)) for name in dispatch._event_names)
+        names = type(self._blocking).dispatch._event_names
+        return sum(len(getattr(self._blocking.dispatch, name)) for name in names)
 
     def _check(self, *_: object) -> None:
         self._require_open(is_intact=self._root.is_active)
