@@ -1,6 +1,7 @@
 """The Python worker of the conformance suite. Its argument is `sync` or `asyncio`, and variables configure it."""
 
 import asyncio
+import inspect
 import json
 import logging
 import os
@@ -144,6 +145,9 @@ def main() -> None:
         "batch": batch if batch > 1 else None,
         "concurrency": int(os.environ.get("WORKER_CONCURRENCY") or 1),
     }
+    # Benchmarks also run this program on earlier clients.
+    if "share_transactions" in inspect.signature(Client.work).parameters:
+        options["share_transactions"] = not os.environ.get("WORKER_NO_SHARING")
 
     async def work_async() -> None:
         async with AsyncClient() as client:

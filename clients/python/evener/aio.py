@@ -86,10 +86,11 @@ class AsyncClient(Reader[AsyncReading]):
         context: str = "default",
         attempts: int = DECISION_ATTEMPTS_MAX,
         idempotency_key: str | UUID | None = None,
+        pure: bool = False,
     ) -> Appended:
         """Reads, decides and appends, and repeats that after a conflict. See `Client.decide`."""
         basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
-        decision = Decision(basis, attempts, idempotency_key)
+        decision = Decision(basis, attempts, idempotency_key, is_pure=pure)
         while True:
             try:
                 await self._update(basis)
@@ -196,6 +197,7 @@ class AsyncClient(Reader[AsyncReading]):
         batch: int | None = None,
         sequencing: Sequencing | None = None,
         database: Database | None = None,
+        share_transactions: bool = False,
         transaction_per_event: bool = False,
         credits: int = 16,
         concurrency: int = 1,
@@ -211,7 +213,7 @@ class AsyncClient(Reader[AsyncReading]):
         """
         try:
             program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
-            program.shares_transactions &= not transaction_per_event
+            program.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
             declaration = Declaration(self._blocking.admin, processor, create, program)
             working = Worker(
                 self._servers, declaration, program, Loop(), self._load, database, worker, credits, concurrency

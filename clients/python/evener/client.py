@@ -97,6 +97,7 @@ class Client(Reader[Reading]):
         context: str = "default",
         attempts: int = DECISION_ATTEMPTS_MAX,
         idempotency_key: str | UUID | None = None,
+        pure: bool = False,
     ) -> Appended:
         """Calls a function with the events of a stream, or those that match, and appends the events that it returns.
 
@@ -105,11 +106,14 @@ class Client(Reader[Reading]):
 
         The function may return `Timer`s among its events, or alone.
 
+        The function sees every append that was acknowledged before this call. `pure` declares that it has no side
+        effects, which saves a round in a cluster: its first call may get a stale state, and is then repeated.
+
         If a decision with the same `idempotency_key` is stored, its result is returned with `already_stored`, and the
         function is not called. A refusal or an empty decision stores nothing, so its repetition is decided again.
         """
         basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
-        decision = Decision(basis, attempts, idempotency_key)
+        decision = Decision(basis, attempts, idempotency_key, is_pure=pure)
         while True:
             try:
                 self._update(basis)
@@ -221,6 +225,7 @@ class Client(Reader[Reading]):
         batch: int | None = None,
         sequencing: Sequencing | None = None,
         database: Database | None = None,
+        share_transactions: bool = False,
         transaction_per_event: bool = False,
         credits: int = 16,
         concurrency: int = 1,
@@ -239,8 +244,8 @@ class Client(Reader[Reading]):
         `Batch` of up to so many events instead of a `Delivery`. With `database`, both have a `transaction`, in which
         each event takes effect exactly once. A list of `Component`s may take the place of the handler.
 
-        Without `batch`, waiting events of a segment share a transaction, and a failure repeats the calls for the
-        others. `transaction_per_event` gives each event its own.
+        Without `batch`, each event has its own transaction. With `share_transactions`, waiting events of a segment
+        share one, and a failure repeats the calls for the others. The deprecated `transaction_per_event` overrides it.
 
         With `aggregate`, the handler is a process manager: it gets a `Process`, a delivery with the durable `state` of
         its sequence. It is not called in a replay, and excludes `batch` and `database`.
@@ -256,7 +261,7 @@ class Client(Reader[Reading]):
         its transaction. It sees the handler's exception, and cannot suppress it.
         """
         program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
-        program.shares_transactions &= not transaction_per_event
+        program.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
         declaration = Declaration(self.admin, processor, create, program)
         working = Worker(
             self._servers, declaration, program, Threads(), self._load, database, worker, credits, concurrency, stop

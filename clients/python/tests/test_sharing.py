@@ -9,24 +9,43 @@ from databases import drivers, execute, insert
 from support import causes, until, with_deadline
 
 from evener import Event, Skip
+from evener.worker import handling
 
 EVENTS = 12
 #: The second transaction has the positions 1 to 4, unless the first one was slow.
 ODD = 3
+SHARING = {"share_transactions": True}
 
 
-def project(database, client, handle, events=EVENTS, **options):
+def project(database, client, handle, events=EVENTS, options=SHARING):
     client.append([Event("t", subject=f"s{n}") for n in range(events)])
     with database.working(handle, **{"create": {"segments": 1, "retry": {"attempts": 1}}, **options}):
         client.caught_up("p")
 
 
 @drivers("psycopg", "psycopg-async", "asyncpg", "postgresql+asyncpg", "django")
-@pytest.mark.parametrize("is_alone", [False, True])
-def test_events_share_a_transaction_unless_that_is_turned_off(database, evener_client, is_alone):
-    project(database, evener_client, insert, transaction_per_event=is_alone)
+@pytest.mark.parametrize("options", [{}, SHARING, {**SHARING, "transaction_per_event": True}], ids=" ".join)
+def test_events_share_a_transaction_only_on_request(database, evener_client, options):
+    project(database, evener_client, insert, options=options)
     assert database.steps() == list(range(EVENTS))
-    assert (len(database.query("SELECT DISTINCT xmin::text FROM steps")) == EVENTS) == is_alone
+    assert (len(database.query("SELECT DISTINCT xmin::text FROM steps")) < EVENTS) == (options == SHARING)
+
+
+@drivers("psycopg")
+@pytest.mark.parametrize("options", [{}, SHARING, {"transaction_per_event": True}, {"batch": 2}], ids=" ".join)
+def test_a_slow_commit_is_reported_if_the_program_has_not_chosen(database, evener_client, monkeypatch, options):
+    answers, handled = [], handling._handled
+    monkeypatch.setattr(handling, "_handled", lambda *given: answers.append(answer := handled(*given)) or answer)
+    body = "BEGIN PERFORM pg_sleep(0.5); RETURN NULL; END"
+    database.query(f"CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ {body} $$")
+    deferred = "AFTER INSERT ON steps INITIALLY DEFERRED FOR EACH ROW"
+    database.query(f"CREATE CONSTRAINT TRIGGER slow {deferred} EXECUTE FUNCTION slow()")
+
+    async def handle(call):
+        await (asyncio.sleep(1) if answers else execute(call, "INSERT INTO steps VALUES (0)"))
+
+    project(database, evener_client, handle, events=2, options=options)
+    assert (answers[0].commit_bound, any(answer.commit_bound for answer in answers[1:])) == (not options, False)
 
 
 @drivers("psycopg", "psycopg-async", "asyncpg", "sqlite3", "aiosqlite")
@@ -85,7 +104,7 @@ def test_no_handler_is_called_after_a_cancellation(database, evener_client):
             epochs.append(delivery.epoch)
 
     evener_client.append([Event("t", subject="s") for _ in range(EVENTS)])
-    with database.working(handle, create=with_deadline("2s")):
+    with database.working(handle, create=with_deadline("2s"), **SHARING):
         until(lambda: len(database.steps()) >= EVENTS)
     assert (database.steps(), late) == (list(range(EVENTS)), [])
 

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import cache
 from typing import Any
 from uuid import uuid4
+from weakref import WeakSet
 
-from .driver import POSTGRES, STATEMENT_TIMEOUT, Driver, Session, require
+from .driver import POSTGRES, STATEMENT_TIMEOUT, Driver, HandlerCall, Session, require
+from .restoring import restoring
 
 #: How long the server may take to cancel a statement, in seconds.
 ABORT_TIMEOUT = 1.0
 
 _HINT = "install a version from 0.29 to 0.32, or use psycopg"
+#: The connections whose codecs a handler has changed. asyncpg has no way to get the earlier ones back.
+spoiled: WeakSet[Any] = WeakSet()
 
 
 class AsyncpgDriver(Driver):
@@ -28,16 +33,10 @@ class AsyncpgDriver(Driver):
         if not hasattr(proxy, "_con") or not hasattr(asyncpg.Connection, "add_query_logger"):
             raise ImportError(f"asyncpg {asyncpg.__version__} is not supported; {_HINT}")
         self._pool = pool
-        #: Whether `_without_cache` has its effect. It overrides private methods, which any version may change.
-        self._can_bypass_cache = (
-            hasattr(asyncpg.Connection, "_get_unique_id")
-            and hasattr(asyncpg.Connection, "_get_statement")
-            and "use_cache" in inspect.signature(asyncpg.Connection._get_statement).parameters
-        )
 
     async def acquire(self, timeout: float) -> Session:
         try:
-            return _Session(self._pool, await self._pool.acquire(timeout=timeout), self._can_bypass_cache)
+            return _Session(self._pool, await self._pool.acquire(timeout=timeout))
         except asyncio.TimeoutError:
             raise TimeoutError(f"the pool had no connection within {timeout:.1f} s") from None
 
@@ -46,13 +45,19 @@ class AsyncpgDriver(Driver):
 
 
 class _Session(Session):
-    def __init__(self, pool: Any, connection: Any, can_bypass_cache: bool):
-        self._can_bypass_cache = can_bypass_cache
+    def __init__(self, pool: Any, connection: Any):
         # In a transaction of asyncpg, a handler's `transaction()` makes a savepoint.
         self._pool, self.connection, self._block = pool, connection, connection.transaction()
         # The pool's proxy refuses all calls once its connection is lost.
         self._inner, self._class = connection._con, connection._con.__class__
         self._inner.add_query_logger(self._observe)
+
+    async def call(self, call: HandlerCall) -> None:
+        with restoring_asyncpg(self._inner):
+            await call(self.connection, None)
+
+    def is_spoiled(self) -> bool:
+        return self._inner in spoiled
 
     def is_lost(self) -> bool:
         return bool(self._inner.is_closed())
@@ -61,9 +66,7 @@ class _Session(Session):
         await self._block.start()
         await self.execute(statements)
         if await self.is_pooled(self._inner, self._inner.get_server_pid()):
-            if not self._can_bypass_cache:
-                raise RuntimeError(f"this version of asyncpg could mix up statements behind a pooler; {_HINT}")
-            self._inner.__class__ = _without_cache(self._class)
+            bypass_cache(self._inner)
 
     async def execute(self, sql: str, *parameters: object) -> int:
         count = (await self.connection.execute(sql, *parameters)).rpartition(" ")[2]
@@ -104,6 +107,33 @@ class _Session(Session):
         self.note(query.exception)
 
 
+@contextmanager
+def restoring_asyncpg(connection: Any) -> Iterator[None]:
+    """Restores the listeners of a connection. If its codecs have changed, its last statements ignore them."""
+    base = connection.__class__
+    connection.__class__ = _watching_codecs(base)
+    try:
+        with restoring(connection, "_log_listeners", "_query_loggers", "_termination_listeners"):
+            yield
+    finally:
+        connection.__class__ = _with_options(base, ignore_custom_codec=True) if connection in spoiled else base
+
+
+def bypass_cache(connection: Any) -> None:
+    """Makes a connection safe behind a pooler. That overrides private methods, which any version may change."""
+    base = connection.__class__
+    if not (hasattr(base, "_get_unique_id") and hasattr(base, "_get_statement") and _has_cache_option(base)):
+        raise RuntimeError(f"this version of asyncpg could mix up statements behind a pooler; {_HINT}")
+    if not hasattr(base, "_is_without_cache"):
+        connection.__class__ = _without_cache(base)
+
+
+@cache
+def _has_cache_option(base: Any) -> bool:
+    methods = (vars(cls)["_get_statement"] for cls in base.__mro__ if "_get_statement" in vars(cls))
+    return any("use_cache" in inspect.signature(method).parameters for method in methods)
+
+
 @cache
 def _without_cache(base: Any) -> type:
     """Returns a class of connections whose statements depend on no earlier transaction, and have unique names.
@@ -111,11 +141,32 @@ def _without_cache(base: Any) -> type:
     asyncpg has no public way to turn off the statement cache of a connection that exists.
     """
 
-    def get_statement(self: Any, *arguments: Any, **options: Any) -> Any:
-        return base._get_statement(self, *arguments, **{**options, "use_cache": False})
-
     def get_unique_id(_: Any, prefix: str) -> str:
         return f"evener_{prefix}_{uuid4().hex}"
 
-    members = {"__slots__": (), "_get_statement": get_statement, "_get_unique_id": get_unique_id}
-    return type(base.__name__, (base,), members)
+    return _subclass(_with_options(base, use_cache=False), _get_unique_id=get_unique_id, _is_without_cache=True)
+
+
+@cache
+def _with_options(base: Any, **forced: bool) -> type:
+    def get_statement(self: Any, *arguments: Any, **options: Any) -> Any:
+        return base._get_statement(self, *arguments, **{**options, **forced})
+
+    return _subclass(base, _get_statement=get_statement)
+
+
+@cache
+def _watching_codecs(base: Any) -> type:
+    def watching(name: str) -> Any:
+        def method(self: Any, *arguments: Any, **options: Any) -> Any:
+            spoiled.add(self)
+            return getattr(base, name)(self, *arguments, **options)
+
+        return method
+
+    names = "set_type_codec", "reset_type_codec", "set_builtin_type_codec"
+    return _subclass(base, **{name: watching(name) for name in names})
+
+
+def _subclass(base: type, **members: object) -> type:
+    return type(base.__name__, (base,), {"__slots__": (), "__module__": base.__module__, **members})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from ..lease import Lease
@@ -12,9 +12,10 @@ from ..runtime import Runtime
 from ..v1 import evener_pb2 as pb
 from ..work import Cancelled, Retry, SetAside, Skip, Unavailable
 from . import tables
-from .driver import IDLE_TIMEOUT, Driver, HandlerCall
+from .driver import IDLE_TIMEOUT, Driver, HandlerCall, Session
 from .failures import LockConflict, OutcomeUnknown, conflict_in, state_of
 from .outage import UNAVAILABLE, outage_in
+from .queue import Queue
 from .transaction import Transaction
 
 log = logging.getLogger("evener")
@@ -36,6 +37,7 @@ class Checkpoints:
 
     def __init__(self, driver: Driver, runtime: Runtime):
         self._driver, self._runtime = driver, runtime
+        self._queue = Queue(driver, runtime)
         self._open: set[Transaction] = set()
         self._problem = ""
 
@@ -46,8 +48,11 @@ class Checkpoints:
         lease: Lease,
         calls: Sequence[HandlerCall],
         is_shared: bool,
-    ) -> None:
-        """Calls handlers with a connection, and commits their writes together with the progress."""
+    ) -> bool:
+        """Calls handlers with a connection, and commits their writes together with the progress.
+
+        Returns whether saving and committing have taken longer than the handlers.
+        """
         # PostgreSQL shows an odd number in milliseconds, which tells this timeout from one that the program has set.
         idle_ms = round(max(IDLE_TIMEOUT, (lease.remaining() or 0) + 1) * 1000) | 1
         transaction = await self._begin_patiently(self._driver.dialect.begin.format(idle_ms=idle_ms), lease)
@@ -56,12 +61,14 @@ class Checkpoints:
             with lease.on_cancel(lambda: transaction.abort(f"cancelled: {lease.reason}")):
                 if lease.is_cancelled():
                     raise Unavailable(f"cancelled before the handler began: {lease.reason}", after=None)
+                begun = time.monotonic()
                 try:
                     await transaction.call(calls, is_shared=is_shared)
                 except Exception as error:
                     if not isinstance(error, (SetAside, Skip, Unavailable)) and not lease.is_cancelled():
                         await self._check_database(transaction, error)
                     raise
+                called = time.monotonic()
                 await self._save(transaction, processor, save, idle_ms)
             if lease.is_cancelled():
                 raise Cancelled(lease.reason)
@@ -73,6 +80,7 @@ class Checkpoints:
                 if (outage := outage_in(error)) is not None or transaction.is_lost():
                     raise OutcomeUnknown(f"{UNAVAILABLE}: {self._report(outage or error)}") from error
                 raise OutcomeUnknown(_describe(error)) from error
+            return time.monotonic() - called > called - begun
         finally:
             await self._end(transaction)
 
@@ -105,8 +113,10 @@ class Checkpoints:
 
     async def _save(self, transaction: Transaction, processor: str, save: Any, idle_ms: int) -> None:
         try:
-            await transaction.execute(transaction.dialect.begin_save.format(idle_ms=idle_ms))
+            changed_settings = await transaction.execute(transaction.dialect.begin_save.format(idle_ms=idle_ms))
             is_saved = await tables.save(transaction, processor, save)
+            if changed_settings > 0:
+                await transaction.execute(transaction.dialect.end_save)
         except ConnectionAbortedError as error:
             raise Unavailable(str(error), after=None) from error
         except Exception as error:
@@ -137,7 +147,7 @@ class Checkpoints:
             raise Unavailable(self._report(outage or error), after=None) from error
 
     async def _claim(self, processor: str, claim: Any, *, lacks_table: bool) -> Any:
-        transaction = await self._begin(self._driver.dialect.begin_claim, CLAIM_WAIT)
+        transaction = await self._begin(self._queue.for_claim, self._driver.dialect.begin_claim, CLAIM_WAIT)
         try:
             found = await tables.claim(transaction, processor, claim, lacks_table=lacks_table)
             await transaction.commit()
@@ -152,15 +162,17 @@ class Checkpoints:
         limit, pause = time.monotonic() + lease.patience(DATABASE_WAIT), PAUSE_MIN
         while True:
             try:
-                return await self._begin(statements, max(limit - time.monotonic(), PAUSE_MIN))
+                return await self._begin(self._queue.for_handler, statements, max(limit - time.monotonic(), PAUSE_MIN))
             except Exception as error:
                 if time.monotonic() + pause >= limit or lease.is_cancelled():
                     raise Unavailable(self._report(error), after=None) from error
             await self._runtime.sleep(pause)
             pause = min(2 * pause, PAUSE_MAX)
 
-    async def _begin(self, statements: str, timeout: float) -> Transaction:
-        transaction = Transaction(await self._driver.acquire(timeout), self._driver.dialect, self._runtime)
+    async def _begin(
+        self, acquire: Callable[[float], Awaitable[Session]], statements: str, timeout: float
+    ) -> Transaction:
+        transaction = Transaction(await acquire(timeout), self._driver.dialect, self._runtime)
         self._open.add(transaction)
         try:
             await transaction.begin(statements, timeout)

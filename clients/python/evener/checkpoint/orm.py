@@ -59,6 +59,9 @@ class OrmSession(Session):
         self._is_released = self._is_aborted = self._is_severed = False
         self._occupancy = Occupancy() if driver.dialect is SQLITE else None
 
+    def is_spoiled(self) -> bool:
+        return self._native.is_spoiled()
+
     def is_lost(self) -> bool:
         return self._native.is_lost()
 
@@ -109,6 +112,14 @@ class OrmSession(Session):
                 with suppress(Exception):
                     await step()
         await self._dispose(is_reusable=self._is_released)
+
+    async def _begin_native(self, statements: str) -> bool:
+        """Runs the first statements, and returns whether a pooler has made it turn off prepared statements."""
+        await self._native.begin(statements)
+        pid = self._native.announced_pid()
+        if is_pooled := pid is not None and await self.is_pooled(self._native.connection, pid):
+            self._native.stop_preparing()
+        return is_pooled
 
     def _require_open(self, *, is_intact: bool = True) -> None:
         """Raises an error if the database, or else the ORM, says that the transaction cannot be committed."""

@@ -9,7 +9,8 @@ from contextlib import suppress
 from typing import Any
 
 from ..runtime import Runtime, resolved
-from .driver import POSTGRES, Driver, Session, require
+from .driver import POSTGRES, Driver, HandlerCall, Session, require
+from .restoring import restoring_psycopg
 
 #: How long each step of an abort may take, in seconds.
 ABORT_TIMEOUT = 1.0
@@ -54,6 +55,13 @@ class PsycopgDriver(Driver):
                 await resolved(self._idle.pop().close())
 
 
+def last_count(cursor: Any) -> int:
+    """Returns the number of rows of a cursor's last statement."""
+    while cursor.nextset():
+        pass
+    return int(cursor.rowcount)
+
+
 class _Session(Session):
     def __init__(self, driver: PsycopgDriver, connection: Any):
         self._driver, self.connection, psycopg = driver, connection, driver.psycopg
@@ -67,6 +75,10 @@ class _Session(Session):
         # Each exchange with the server passes `wait`, and psycopg has no other way to observe errors.
         self._wait, connection.wait = connection.wait, self._observe_async if is_async else self._observe
 
+    async def call(self, call: HandlerCall) -> None:
+        with restoring_psycopg(self.connection):
+            await call(self.connection, None)
+
     def is_lost(self) -> bool:
         return bool(self.connection.broken)
 
@@ -77,7 +89,7 @@ class _Session(Session):
             self.connection.prepare_threshold = None
 
     async def execute(self, sql: str, *parameters: object) -> int:
-        return int((await self._run(sql, parameters)).rowcount)
+        return last_count(await self._run(sql, parameters))
 
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:
         return list(await resolved((await self._run(sql, parameters)).fetchall()))

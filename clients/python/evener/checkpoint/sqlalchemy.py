@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from importlib import import_module
 from typing import Any
@@ -12,6 +13,7 @@ from ..runtime import Runtime, resolved
 from .driver import POSTGRES, SQLITE, HandlerCall, Session
 from .native import Asyncpg, Native, Psycopg, Psycopg2, Sqlite3
 from .orm import NO_CONNECTION, OrmDriver, OrmSession, connect_within, keep_open
+from .restoring import restoring
 
 _NATIVES: dict[str, Callable[[Any], Native]] = {
     "postgresql+psycopg": Psycopg,
@@ -62,11 +64,13 @@ class SqlAlchemyDriver(OrmDriver):
 
 class _Session(OrmSession):
     _savepoint = "session.begin_nested()"
+    _has_other_info = False
+    _listeners: int | None = None
 
     def __init__(self, driver: SqlAlchemyDriver, connection: Any):
         self._driver, self.connection = driver, connection
         self._blocking = getattr(connection, "sync_connection", connection)
-        self._pooled, self._may_commit = self._blocking.connection, False
+        self._pooled, self._may_commit, self._until_end = self._blocking.connection, False, ExitStack()
         super().__init__(driver, driver.native(self._pooled.driver_connection))
         _sessions[self._blocking], self._blocking.close = self, keep_open
 
@@ -75,22 +79,32 @@ class _Session(OrmSession):
         self._root = self._blocking.get_transaction() or await self._run(self._blocking.begin)
         if isinstance(self._native, Asyncpg):
             # SQLAlchemy sends BEGIN with its first statement. This one still allows another isolation level.
-            await self.connection.exec_driver_sql("SHOW transaction_isolation")
-        await self._native.begin(statements)
+            with _unprepared(self._pooled.dbapi_connection):
+                await self.connection.exec_driver_sql("SHOW transaction_isolation")
+        if await self._begin_native(statements) and isinstance(self._native, Asyncpg):
+            self._until_end.enter_context(_unprepared(self._pooled.dbapi_connection))
         self._driver.listen(self._blocking, "before_cursor_execute", self._check)
         self._driver.listen(self._blocking, "commit", self._check_commit)
 
     async def call(self, call: HandlerCall) -> None:
-        # In this mode, the session's `commit()` only flushes.
-        session = self._driver.new_session(bind=self.connection, join_transaction_mode="rollback_only")
-        blocking = getattr(session, "sync_session", session)
-        close, blocking.close = blocking.close, keep_open
-        self._driver.listen(blocking, "after_begin", self._check_bind)
+        info = self._blocking.info
+        before = dict(info)
         try:
-            await call(session, partial(self._write, blocking.flush))
-            await self._write(blocking.commit)
+            with self._native.restoring(), restoring(self._blocking, "_execution_options", keep=("_has_events",)):
+                await self._call_with_session(call)
         finally:
-            await self._run(close)
+            for key in info.keys() - before.keys():
+                del info[key]
+            # An entry may describe the state of the server, so its earlier value could be wrong.
+            self._has_other_info |= any(info.get(key) is not value for key, value in before.items())
+
+    def is_spoiled(self) -> bool:
+        return self._has_other_info or super().is_spoiled()
+
+    def may_share(self) -> bool:
+        # The listeners end with the `Connection`, which serves one transaction.
+        listeners, self._listeners = self._listeners, self._count_listeners()
+        return listeners in (None, self._listeners) and super().may_share()
 
     async def commit(self) -> None:
         self._may_commit = True
@@ -107,9 +121,25 @@ class _Session(OrmSession):
 
     async def _dispose(self, *, is_reusable: bool) -> None:
         del _sessions[self._blocking], self._blocking.close
+        self._until_end.close()
         if not is_reusable:
             await resolved(self.connection.invalidate())
         await resolved(self.connection.close())
+
+    async def _call_with_session(self, call: HandlerCall) -> None:
+        # In this mode, the session's `commit()` only flushes.
+        session = self._driver.new_session(bind=self.connection, join_transaction_mode="rollback_only")
+        blocking = getattr(session, "sync_session", session)
+        close, blocking.close = blocking.close, keep_open
+        self._driver.listen(blocking, "after_begin", self._check_bind)
+        try:
+            await call(session, partial(self._write, blocking.flush))
+            await self._write(blocking.commit)
+            # The next session would join a savepoint that is left open.
+            while (nested := self._blocking.get_nested_transaction()) is not None:
+                await self._write(nested.commit)
+        finally:
+            await self._run(close)
 
     async def _run(self, step: Callable[[], Any]) -> Any:
         return await self.connection.run_sync(lambda _: step()) if self._driver.runtime.is_async else step()
@@ -117,6 +147,10 @@ class _Session(OrmSession):
     async def _write(self, step: Callable[[], None]) -> None:
         self._check()
         await self._run(step)
+
+    def _count_listeners(self) -> int:
+        names = type(self._blocking).dispatch._event_names
+        return sum(len(getattr(self._blocking.dispatch, name)) for name in names)
 
     def _check(self, *_: object) -> None:
         self._require_open(is_intact=self._root.is_active)
@@ -128,6 +162,17 @@ class _Session(OrmSession):
     def _check_bind(self, _session: object, _transaction: object, connection: object) -> None:
         if connection is not self._blocking:
             raise RuntimeError("the session has chosen a connection outside of its transaction; remove its `binds`")
+
+
+@contextmanager
+def _unprepared(adapter: Any) -> Iterator[None]:
+    """Makes SQLAlchemy's adapter for asyncpg, which has a cache of its own, use unnamed statements."""
+    replacements = {"_prepared_statement_cache": None, "_prepared_statement_name_func": str}
+    with restoring(adapter, *replacements):
+        for name, value in replacements.items():
+            if hasattr(adapter, name):
+                setattr(adapter, name, value)
+        yield
 
 
 def _observe(context: Any) -> None:
