@@ -305,7 +305,7 @@ async fn p5_the_progress_is_stored_whatever_settings_a_handler_changes() {
     sqlx::raw_sql(create).execute(&database.pool).await.unwrap();
     database.append(0..40, 0).await;
     let pool = PgPool::connect_lazy_with((*database.pool.connect_options()).clone());
-    let posting = Processor::new("posting").on(as_tenant).segments(4).retry(LONG, LONG, 1).with_state(pool);
+    let posting = Processor::new("posting").on(as_tenant).segments(4).retry(LEASE, LEASE, 1).with_state(pool);
     let running = database.store.run(posting).await.unwrap();
     caught_up(&running).await;
     let posted = sqlx::query_scalar::<_, i64>("SELECT key FROM posted ORDER BY key").fetch_all(&database.pool);
