@@ -1,5 +1,6 @@
 //! Renders the chart with the values in `chart/cases.yaml`, and checks its objects and their command lines.
 
+mod lookups;
 mod lost_volumes;
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path, process::Command};

@@ -68,15 +68,22 @@ resources: { requests: { storage: {{ .Values.storage }} } }
 {{- end -}}
 
 {{/*
-The number of pods that may hold the cluster: `replicas`, or more if a scale-down has left their volumes. If `replicas`
-is 0 or null, something else scales the pods, and the default counts.
+The number of pods that may hold the cluster: `replicas`, or more if a scale-down may have left their volumes. If
+`replicas` is 0 or null, something else scales the pods, and the default counts. An upgrade may lack the right to list
+claims, so it takes the most pods that the release has had: those of its StatefulSet, or `next` in their script.
 */}}
 {{- define "evener.members" -}}
 {{- $count := int .Values.replicas | default 3 -}}
-{{- $prefix := printf "data-%s-" .Release.Name -}}
-{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
-  {{- if regexMatch (printf "^%s[0-9]{1,3}$" (regexQuoteMeta $prefix)) .metadata.name -}}
-    {{- $count = trimPrefix $prefix .metadata.name | atoi | add1 | max $count -}}
+{{- if .Release.IsUpgrade -}}
+  {{- $running := (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name).spec | default dict -}}
+  {{- $earlier := toJson $running | regexFind "next=[0-9]+ pods=" | regexFind "[0-9]+" | atoi -}}
+  {{- $count = max $count (int $running.replicas) $earlier -}}
+{{- else if ne (toString .Values.bootstrap) "false" -}}
+  {{- $prefix := printf "data-%s-" .Release.Name -}}
+  {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+    {{- if regexMatch (printf "^%s[0-9]{1,3}$" (regexQuoteMeta $prefix)) .metadata.name -}}
+      {{- $count = trimPrefix $prefix .metadata.name | atoi | add1 | max $count -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- $count -}}
