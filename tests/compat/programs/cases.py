@@ -1,0 +1,280 @@
+"""The cases. Each runs a program under a backlog, a lagging follower or a signal, and returns what a user would see."""
+
+import json
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass
+from signal import SIGINT, SIGTERM
+
+from suite.processes import wait
+
+RELEASES = {"c54c571": "0.1.0", "5052b04": "0.2.0", "d405399": "0.3.0", "a479de98": "0.4.0"}
+LANGUAGES = ("python", "typescript")
+CASES = []
+
+
+@dataclass(frozen=True, eq=False)
+class Case:
+    run: Callable
+    #: The first version that has the program's API, or that version by language.
+    since: str | dict
+    #: What the outcome on the program's own release must contain.
+    shows: dict
+    #: The languages in which 0.4.0 gives a wrong outcome, so that there is nothing to compare with.
+    wrong_in_0_4: tuple = ()
+    #: Whether the old client also runs on the new node.
+    old_client: bool = False
+
+    def __str__(self):
+        return self.run.__name__
+
+    def variants(self, release):
+        """Returns the pairs of a language and a side that apply to a release."""
+        since = self.since if isinstance(self.since, dict) else dict.fromkeys(LANGUAGES, self.since)
+        version, versions = RELEASES[release], list(RELEASES.values())
+        languages = [it for it in since if versions.index(since[it]) <= versions.index(version)]
+        wrong = self.wrong_in_0_4 if version == "0.4.0" else ()
+        sides = ["new", "old_client"] if self.old_client else ["new"]
+        return [(language, side) for language in languages if language not in wrong for side in sides]
+
+    def is_sound(self, outcome):
+        return all(outcome[key] == value for key, value in self.shows.items())
+
+
+def case(since, shows, **options):
+    def register(run):
+        CASES.append(Case(run, since, shows, **options))
+        return run
+
+    return register
+
+
+# Projections under a backlog
+
+#: The events of one stream. Every tenth names a tenant.
+BACKLOG = [("s", {"n": n, "tenant": "acme" if n % 10 == 0 else None}) for n in range(1, 61)]
+SCHEMA = """
+    CREATE TABLE counter AS SELECT 0 AS n, timestamptz '-infinity' AS at;
+    CREATE TABLE entries (n int, tenant text DEFAULT coalesce(nullif(current_setting('app.tenant', true), ''), 'none'))
+"""
+COUNTER = "SELECT n FROM counter"
+TENANTS = "SELECT tenant, count(*) FROM entries GROUP BY 1 ORDER BY 1"
+COUNTED = {"status": 0, "table": [(60,)]}
+SEPARATED = {"status": 0, "table": [("acme", 6), ("none", 54)]}
+PER_EVENT = {"python": {"transaction_per_event": True}, "typescript": {"transactionPerEvent": True}}
+
+
+def project(it, query, name, *arguments):
+    it.start_node()
+    it.create_database(SCHEMA)
+    it.append("noted", BACKLOG)
+    program = it.start(name, *arguments)
+    return {"caught up": it.catches_up("p", program), **program.outcome(SIGTERM), "table": it.query(query)}
+
+
+@case("0.3.0", COUNTED, wrong_in_0_4=LANGUAGES, old_client=True)
+def pool_read(it):
+    return project(it, COUNTER, "projection", "pool-read", "{}")
+
+
+@case("0.3.0", SEPARATED, wrong_in_0_4=LANGUAGES)
+def set_local(it):
+    return project(it, TENANTS, "projection", "set-local", "{}")
+
+
+@case("0.3.0", COUNTED, wrong_in_0_4=LANGUAGES)
+def now(it):
+    return project(it, COUNTER, "projection", "now", "{}")
+
+
+@case("0.4.0", COUNTED, old_client=True)
+def pool_read_per_event(it):
+    return project(it, COUNTER, "projection", "pool-read", json.dumps(PER_EVENT[it.language]))
+
+
+@case("0.4.0", SEPARATED)
+def set_local_per_event(it):
+    return project(it, TENANTS, "projection", "set-local", json.dumps(PER_EVENT[it.language]))
+
+
+@case("0.4.0", COUNTED)
+def now_per_event(it):
+    return project(it, COUNTER, "projection", "now", json.dumps(PER_EVENT[it.language]))
+
+
+@case("0.4.0", SEPARATED, old_client=True)
+def wrapped_projection(it):
+    return project(it, TENANTS, "wrapped_projection")
+
+
+@case("0.3.0", {"status": 0, "alarms": [], "table": [(128, 128)]}, wrong_in_0_4=LANGUAGES, old_client=True)
+def slow_sqlite_verdict(it):
+    it.start_node()
+    it.append("noted", [(f"s-{n}", n) for n in range(128)])
+    alarms = set()
+    with closing(sqlite3.connect(it.folder / "slow.db", timeout=60)) as database:
+        database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE entries (n)")
+        program = it.start("slow_sqlite", it.folder / "slow.db")
+        it.wait_created("p", program)
+
+        def table():
+            return database.execute("SELECT count(*), count(DISTINCT n) FROM entries").fetchall()
+
+        def is_complete():
+            program.check()
+            # Until the first commit, the worker may still be connecting.
+            if table() != [(0, 0)]:
+                states = [segment["state"] for segment in it.cluster.get("/processors/p")["segments"]]
+                alarms.update({*states, it.cluster.get("/health")["verdict"]} & {"stalled", "critical"})
+            return table()[0][0] >= 128
+
+        wait("all events are projected", is_complete, table)
+        return {**program.outcome(SIGTERM), "alarms": sorted(alarms), "table": table()}
+
+
+# A lagging follower
+
+ORDERS = ["order-1", "order-2", "order-3"]
+
+
+def behind_a_follower(it, name, *arguments):
+    it.start_lagging_cluster()
+    outcome = it.start(name, *arguments).outcome()
+    return {**outcome, "events": [(event["subject"], event["type"]) for event in it.cluster.read("")]}
+
+
+PAID = {"status": 0, "events": [(order, kind) for order in ORDERS for kind in ("placed", "paid")]}
+
+
+@case("0.1.0", PAID)
+def read_and_append(it):
+    return behind_a_follower(it, "read_and_append", *ORDERS)
+
+
+@case("0.2.0", PAID, wrong_in_0_4=LANGUAGES, old_client=True)
+def decide_replies(it):
+    return behind_a_follower(it, "decide", "reply", *ORDERS)
+
+
+@case("0.2.0", PAID, wrong_in_0_4=LANGUAGES)
+def decide_exits(it):
+    return behind_a_follower(it, "decide", "exit", *ORDERS)
+
+
+@case("0.4.0", PAID, old_client=True)
+def decide_with_keys_and_upcasters(it):
+    return behind_a_follower(it, "idempotent_decide", *ORDERS)
+
+
+# Events and their delivery
+
+
+@case("0.3.0", {"status": 0}, wrong_in_0_4=LANGUAGES)
+def typed_events(it):
+    it.start_node()
+    outcome = it.start("typed_events").outcome()
+    return {**outcome, "events": [(event["type"], event["data"]) for event in it.cluster.read("")]}
+
+
+@case("0.3.0", {"status": 0, "output": ["placed", "paid"]}, wrong_in_0_4=LANGUAGES, old_client=True)
+def added_type(it):
+    it.start_node()
+    it.append("placed", [("order-1", 1)])
+    program = it.start("catch_all")
+    assert it.catches_up("p", program)
+    it.cluster.run("processor", "edit", "p", "--type", "placed", "--type", "paid")
+    it.append("paid", [("order-1", 2)])
+    return {"caught up": it.catches_up("p", program), **program.outcome(SIGTERM)}
+
+
+def manage(it, name):
+    it.start_node()
+    it.append("placed", [("order-1", 1)])
+    program, events = it.start(name), None
+    # Each round handles what the previous one has emitted.
+    while events != (events := [(event["subject"], event["type"]) for event in it.cluster.read("")]):
+        assert it.catches_up("p", program)
+    return {**program.outcome(SIGTERM), "events": events, "shipped": events.count(("order-1", "shipped"))}
+
+
+@case("0.3.0", {"status": 0, "shipped": 1}, wrong_in_0_4=LANGUAGES, old_client=True)
+def manager_without_types(it):
+    return manage(it, "manager")
+
+
+@case("0.4.0", {"status": 0, "shipped": 1}, old_client=True)
+def manager_that_ends(it):
+    return manage(it, "ending_manager")
+
+
+# Signals
+
+#: Before 0.3.0, the Python client does not handle SIGTERM.
+HANDLES_SIGTERM = {"python": "0.3.0", "typescript": "0.1.0"}
+README_ADDRESSES = '"127.0.0.1:4750", "127.0.0.1:4760", "127.0.0.1:4770"'
+
+
+def run_first_readme_program(it, signal):
+    it.start_node()
+    text, processor = it.readme_block(README_ADDRESSES), f"{it.language}-totals"
+    kind = "credited" if "credited" in text else "deposited"
+    it.append(kind, [(f"account-{n % 6}", {"cents": n}) for n in range(60)])
+    if "create" not in text:
+        it.cluster.run("processor", "create", processor, "--remote", "--type", kind)
+    program = it.start_text(text.replace(README_ADDRESSES, json.dumps(it.cluster.urls)))
+
+    def totals():
+        # The Python program logs them.
+        return sorted(line for line in program.output() + program.log().splitlines() if line.startswith("account-"))
+
+    wait("the program has handled all events", lambda: program.check() or len(totals()) >= 62, totals)
+    return {"status": program.outcome(signal)["status"], "output": totals()}
+
+
+@case("0.1.0", {"status": 0})
+def readme_worker_at_sigint(it):
+    return run_first_readme_program(it, SIGINT)
+
+
+@case(HANDLES_SIGTERM, {"status": 0})
+def readme_worker_at_sigterm(it):
+    return run_first_readme_program(it, SIGTERM)
+
+
+@case("0.3.0", {"status": 0, "table": [(60, 1770)]}, wrong_in_0_4=("typescript",))
+def readme_projection_at_sigterm(it):
+    it.start_node()
+    if it.language == "python":
+        table, kind = "credits", "credited.v1"
+        definition = it.readme_block('@event_type("credited.v1"').split("client.append")[0]
+        work = it.readme_block("def project(batch)").replace("postgres://shop@localhost/shop", "postgres://")
+        text = f"from evener import Client\nclient = Client()\n{definition}{work}"
+    else:
+        table, kind = "deposits", "deposited"
+        work = it.readme_block("INSERT INTO deposits")
+        text = f'import {{ Client }} from "evener";\nconst client = new Client();\n{work}client.close();\n'
+    it.create_database("CREATE TABLE credits (account int, cents int); CREATE TABLE deposits (position int, cents int)")
+    it.append(kind, [(f"account-{n % 6}", {"account": n % 6, "cents": n}) for n in range(60)])
+    program = it.start_text(text)
+    assert it.catches_up(table, program)
+    return {**program.outcome(SIGTERM), "table": it.query(f"SELECT count(*), sum(cents) FROM {table}")}
+
+
+def terminate_in_a_handler(it, name):
+    it.start_node()
+    it.append("placed", [("order-1", 1)])
+    it.cluster.run("processor", "create", "p", "--remote", "--segments", 1)
+    program = it.start(name)
+    program.wait_for("begun")
+    return program.outcome(SIGTERM)
+
+
+@case(HANDLES_SIGTERM, {"status": 0, "output": ["begun", "handled", "stopped", "sent"]}, wrong_in_0_4=("typescript",))
+def pending_work_at_sigterm(it):
+    return terminate_in_a_handler(it, "pending_work")
+
+
+@case("0.4.0", {"output": ["begun", "handled"]})
+def work_in_a_loop_at_sigterm(it):
+    return terminate_in_a_handler(it, "work_in_a_loop")

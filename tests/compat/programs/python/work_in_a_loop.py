@@ -1,0 +1,16 @@
+"""From 0.4.0: a program that only a signal ends."""
+
+import time
+
+from evener import Client
+
+
+def handle(_):
+    print("begun")
+    time.sleep(1)
+    print("handled")
+
+
+client = Client()
+while True:
+    client.work("p", handle)
