@@ -25,6 +25,8 @@ class Case:
     wrong_in_0_4: tuple = ()
     #: Whether the old client also runs on the new node.
     old_client: bool = False
+    #: How often the old client may run to give the outcome in `shows`. The new client always runs once.
+    tries: int = 1
 
     def __str__(self):
         return self.run.__name__
@@ -108,29 +110,35 @@ def wrapped_projection(it):
     return project(it, TENANTS, "wrapped_projection")
 
 
-@case("0.3.0", {"status": 0, "alarms": [], "table": [(128, 128)]}, wrong_in_0_4=LANGUAGES, old_client=True)
+HEALTHY = {"status": 0, "alarms": [], "table": [(192, 192)]}
+
+
+# On a busy machine, the Python client of 0.3.0 sometimes passes over a handler that waits for the connection.
+@case("0.3.0", HEALTHY, wrong_in_0_4=("python",), old_client=True, tries=3)
 def slow_sqlite_verdict(it):
     it.start_node()
-    it.append("noted", [(f"s-{n}", n) for n in range(128)])
-    alarms = set()
-    with closing(sqlite3.connect(it.folder / "slow.db", timeout=60)) as database:
-        database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE entries (n)")
-        program = it.start("slow_sqlite", it.folder / "slow.db")
-        it.wait_created("p", program)
+    database = it.enter_context(closing(sqlite3.connect(it.folder / "slow.db", timeout=60)))
+    database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE entries (n)")
+    streams, alarms = [f"s-{n}" for n in range(192)], set()
+    # In 0.3.0, a segment's first event stalls if its claim queues behind slow handlers.
+    it.append("opened", [(stream, 0) for stream in streams[:128]])
+    program = it.start("slow_sqlite", it.folder / "slow.db")
+    assert it.catches_up("p", program)
+    it.append("noted", [(stream, n) for n, stream in enumerate(streams)])
 
-        def table():
-            return database.execute("SELECT count(*), count(DISTINCT n) FROM entries").fetchall()
+    def table():
+        return database.execute("SELECT count(*), count(DISTINCT n) FROM entries").fetchall()
 
-        def is_complete():
-            program.check()
-            # Until the first commit, the worker may still be connecting.
-            if table() != [(0, 0)]:
-                states = [segment["state"] for segment in it.cluster.get("/processors/p")["segments"]]
-                alarms.update({*states, it.cluster.get("/health")["verdict"]} & {"stalled", "critical"})
-            return table()[0][0] >= 128
+    def is_complete():
+        program.check()
+        segments, verdict = it.cluster.get("/processors/p")["segments"], it.cluster.get("/health")["verdict"]
+        alarms.update({verdict, *(segment["state"] for segment in segments)} & {"stalled", "critical"})
+        # A check that queues behind the handlers shows here every time, but only sometimes causes a stall.
+        alarms.update(reason for segment in segments if "cannot be used" in (reason := segment.get("reason") or ""))
+        return table()[0][0] >= len(streams)
 
-        wait("all events are projected", is_complete, table)
-        return {**program.outcome(SIGTERM), "alarms": sorted(alarms), "table": table()}
+    wait("all events are projected", is_complete, table)
+    return {**program.outcome(SIGTERM), "alarms": sorted(alarms), "table": table()}
 
 
 # A lagging follower

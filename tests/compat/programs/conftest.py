@@ -1,5 +1,6 @@
 """The options of the suite, and the threads that run its cases. A run mostly waits, and has its own nodes."""
 
+import itertools
 import shutil
 import signal
 import tempfile
@@ -54,14 +55,22 @@ def postgres():
 def outcomes(request, postgres):
     """Queues the runs of all selected tests, and returns the future of each, by case, language and side."""
     options, top = request.config.option, Path(tempfile.mkdtemp(prefix="evener-compat-"))
+    numbers = itertools.count()
     builds = {
         "own": Build(options.old_evener, options.old_clients),
         "new": Build(options.new_evener, options.new_clients),
         "old_client": Build(options.new_evener, options.old_clients),
     }
 
-    def run(number, case, language, side):
-        folder = top / f"{number}-{language}-{side}"
+    def run(case, language, side):
+        for _ in range(1 if side == "new" else case.tries):
+            outcome, folder = run_once(case, language, side)
+            if case.is_sound(outcome):
+                break
+        return outcome, folder
+
+    def run_once(case, language, side):
+        folder = top / f"{next(numbers)}-{language}-{side}"
         folder.mkdir()
         with Deployment(builds[side], language, folder, options, postgres) as deployment:
             try:
@@ -73,7 +82,7 @@ def outcomes(request, postgres):
     selected = [item.callspec.params for item in request.session.items if "outcomes" in item.fixturenames]
     runs = dict.fromkeys((it["case"], it["language"], side) for it in selected for side in ("own", it["side"]))
     threads = ThreadPoolExecutor(options.jobs)
-    yield {key: threads.submit(run, number, *key) for number, key in enumerate(runs)}
+    yield {key: threads.submit(run, *key) for key in runs}
     processes.interrupted.set()
     threads.shutdown(cancel_futures=True)
     if not request.session.testsfailed:

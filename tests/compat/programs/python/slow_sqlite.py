@@ -7,8 +7,9 @@ from evener import Client, Sqlite
 
 
 def insert(batch):
-    batch.transaction.executemany("INSERT INTO entries VALUES (?)", [(event.data,) for event in batch.events])
-    time.sleep(0.42)
+    if rows := [(event.data,) for event in batch.events if event.type == "noted"]:
+        batch.transaction.executemany("INSERT INTO entries VALUES (?)", rows)
+        time.sleep(0.42)
 
 
 with Client() as client:
