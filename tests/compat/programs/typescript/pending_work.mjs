@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client } from "evener";
 
-const client = new Client();
+const client = new Client(process.env.EVENER_SERVER);
 await client.work("p", async () => {
   console.log("begun");
   await sleep(1000);
