@@ -131,6 +131,8 @@ pub struct Evidence {
     last_loss: Option<Moment>,
     /// When a call last missed its deadline. Its event may block a program, and so make the other calls late too.
     last_late: Option<Moment>,
+    /// When each dead event was first retried.
+    revived: BTreeMap<Position, Moment>,
     /// When an endpoint first refused each event.
     refused: BTreeMap<Position, Moment>,
 }
@@ -194,7 +196,7 @@ impl Evidence {
                 successes: self.successes,
                 failures: 0,
                 has_failed_elsewhere: false,
-                is_dead: false,
+                dead: None,
                 was_revived: false,
                 is_skipped: false,
             };
@@ -283,7 +285,8 @@ impl Evidence {
         // The attempt before the last one, too: otherwise it could end the last attempt at another event.
         let is_late = attempt > 1 && attempt.saturating_add(1) >= attempts;
         if self.lost.contains_key(&position) {
-            return is_late || attempt >= OWN_ATTEMPTS;
+            // A first attempt after a loss is that of a dead event which is retried.
+            return is_late || attempt == 1 || attempt >= OWN_ATTEMPTS;
         }
         is_late && self.last_loss.max(self.last_late).is_some_and(|lost| now.since(lost) < LOSS_REMEMBERED)
     }
@@ -341,16 +344,21 @@ impl Evidence {
         }
         let was_said = self.doubt.is_some() && (succeeds_elsewhere || self.succeeds_elsewhere.is_some());
         self.succeeds_elsewhere = was_said.then_some(succeeds_elsewhere);
-        let doubted: Vec<PlaceId> = self.places.keys().copied().filter(|id| self.doubts(*id)).collect();
-        let places = self.places.iter_mut().filter(|(id, _)| doubted.contains(id));
-        let dead = places.flat_map(|(_, place)| place.streak.values_mut()).filter(|it| it.is_dead && !it.was_revived);
-        dead.filter_map(|entry| entry.event.sequence.clone()).collect()
+        let doubted = self.places.iter().filter(|(id, _)| self.doubts(**id));
+        let entries = doubted.flat_map(|(_, place)| place.streak.values().map(move |entry| (place, entry)));
+        entries
+            .filter(|(place, it)| self.revives(now, place, it))
+            .filter_map(|(_, it)| it.event.sequence.clone())
+            .collect()
     }
 
-    /// Records that a sequence from [`review`](Self::review) is retried. That happens once in a streak.
-    pub fn revived(&mut self, sequence: &SequenceKey) {
-        let entries = self.places.values_mut().filter_map(|place| place.streak.get_mut(&sequence.hash()));
-        entries.for_each(|entry| entry.was_revived = true);
+    /// Records that a sequence from [`review`](Self::review) is retried. That happens once in a streak, and once in all
+    /// for an event that was lost.
+    pub fn revived(&mut self, now: Moment, sequence: &SequenceKey) {
+        for entry in self.places.values_mut().filter_map(|place| place.streak.get_mut(&sequence.hash())) {
+            entry.was_revived = true;
+            remember(&mut self.revived, entry.event.position, now);
+        }
     }
 
     /// Returns what the other nodes have to know.
@@ -463,6 +471,18 @@ impl Evidence {
         }
         self.doubt = (self.failing() >= FAILURES_MIN).then(|| self.doubt.unwrap_or((now, self.successes)));
         self.has_doubted |= self.doubt.is_some();
+    }
+
+    /// Returns whether an event of a doubted streak is dead, and is to be retried. One that was lost may have caused the
+    /// streak by ending its program, so the failures must have outlasted it.
+    fn revives(&self, now: Moment, place: &Place, entry: &Entry) -> bool {
+        let (Some(dead), position) = (entry.dead.filter(|_| !entry.was_revived), entry.event.position) else {
+            return false;
+        };
+        let is_outlasted = place.ejection.is_some()
+            || self.last_loss.is_some_and(|lost| lost > dead.after(ANNOUNCE_AFTER))
+            || self.sees_outage(now) == Some(true);
+        !self.lost.contains_key(&position) || (is_outlasted && !self.revived.contains_key(&position))
     }
 
     /// Returns whether a failure at a place says nothing about its event.

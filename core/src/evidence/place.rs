@@ -33,7 +33,8 @@ pub(super) struct Entry {
     /// How often it has failed here; at least [`OWN_ATTEMPTS`](super::OWN_ATTEMPTS) if the handler could not be called.
     pub failures: u32,
     pub has_failed_elsewhere: bool,
-    pub is_dead: bool,
+    /// Since when its sequence is known to be dead.
+    pub dead: Option<Moment>,
     pub was_revived: bool,
     /// Whether `on_error: skip` has skipped it.
     pub is_skipped: bool,
@@ -42,7 +43,7 @@ pub(super) struct Entry {
 impl Entry {
     /// Returns whether its event gets further attempts.
     pub(super) const fn is_open(&self) -> bool {
-        !self.is_dead && !self.is_skipped
+        self.dead.is_none() && !self.is_skipped
     }
 }
 
@@ -76,11 +77,11 @@ impl Place {
     pub(super) fn compare(&mut self, now: Moment, state: &State, processor: &Processor, me: NodeId) {
         let acquitted = &mut self.acquitted;
         self.streak.retain(|hash, entry| {
-            entry.is_dead = false;
+            let dead = entry.dead.take();
             match state.fate(processor, &entry.event) {
                 Fate::SetAside(_, aside) if aside.first().position == entry.event.position => {
                     entry.has_failed_elsewhere |= aside.attempts.iter().any(|attempt| attempt.node != me);
-                    entry.is_dead = aside.waits_for == WaitsFor::Operator;
+                    entry.dead = (aside.waits_for == WaitsFor::Operator).then(|| dead.unwrap_or(now));
                 }
                 Fate::Stalled(_) => {
                     // A claim moves in the entry that records the failure, and its former owner is barred.

@@ -165,7 +165,10 @@ fn a_lost_event_is_blamed_only_if_it_ran_alone() {
     assert_eq!(alone(&calls, 0, 5), []);
     let call = Attempted { is_lost: true, ..calls.call() };
     assert_eq!(calls.fail_in(&call, 0, 1), Doubted);
-    assert_eq!([alone(&calls, 0, 3), alone(&calls, 0, 6), alone(&calls, 1, 6)], [&[2, 3][..], &[3, 4, 5, 6], &[5, 6]]);
+    assert_eq!(
+        [alone(&calls, 0, 3), alone(&calls, 0, 6), alone(&calls, 1, 6)],
+        [&[1, 2, 3][..], &[1, 3, 4, 5, 6], &[5, 6]]
+    );
     assert_eq!(calls.fail_in(&Attempted { is_alone: true, ..call }, 0, 3), Retry);
 }
 

@@ -318,8 +318,19 @@ fn the_failures_of_all_nodes_add_up_to_an_outage_which_revives_the_dead_once() {
     assert_eq!(owner.wait(Duration::ZERO), []);
     [2, 3].into_iter().for_each(|node| announce(&mut owner.log, node, Trouble { failing: 2, ..Trouble::default() }));
     assert_eq!(owner.wait(Duration::ZERO), [key("s0")]);
-    owner.evidence.revived(&key("s0"));
+    owner.evidence.revived(owner.now, &key("s0"));
     assert_eq!((owner.wait(Duration::ZERO), owner.fail(1, 1)), (vec![], Verdict::Doubted));
+}
+
+#[test]
+fn p6_an_event_that_ends_its_program_is_not_revived_for_the_events_that_it_takes_along() {
+    let mut owner = Owner { is_lost: true, ..Owner::new() };
+    (0..6).for_each(|nth| _ = owner.fail(nth, 1));
+    let last = failed(&owner.log, "s0", 0, 2, true);
+    send(&mut owner.log, 1, vec![last], vec![]);
+    assert_eq!([owner.wait(Duration::ZERO), owner.wait(Duration::from_secs(5))], [[], []]);
+    owner.fail(6, 1);
+    assert_eq!(owner.wait(Duration::ZERO), [key("s0")], "the program ends without it too");
 }
 
 #[test]

@@ -81,7 +81,7 @@ pub(super) fn plan(services: &Arc<NodeServices>, id: ProcessorId, next: &Next<'_
     });
     let Some((precaution, events, on_error, attempts)) = looked else { return usual(Admission::default()) };
     let (position, attempt) = next.first;
-    if let Some(attempts) = attempts.filter(|_| attempt > 1)
+    if let Some(attempts) = attempts.filter(|_| attempt > 1 || next.is_try)
         && services.evidence(id).lock().runs_alone(services.now(), position, attempt, attempts)
     {
         let turn = take_turn(services.turn(id), services.clone());

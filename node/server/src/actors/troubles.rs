@@ -118,7 +118,7 @@ async fn revive(services: &NodeServices, id: ProcessorId, processor: String, seq
         change: Change::Letters(processor, selection, LetterChange::Retry),
     };
     if services.propose(Command::Operate(operate)).await.is_ok() {
-        services.evidence(id).lock().revived(&sequence);
+        services.evidence(id).lock().revived(services.now(), &sequence);
     }
 }
 

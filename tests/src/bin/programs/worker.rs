@@ -203,7 +203,10 @@ macro_rules! projection {
                 Ok(())
             }
 
-            let mut processor = Processor::new(processor).share_transactions();
+            let mut processor = Processor::new(processor);
+            if env::var_os("WORKER_NO_SHARING").is_none() {
+                processor = processor.share_transactions();
+            }
             if env::var_os("WORKER_NO_HOOK").is_none() {
                 processor = processor.before_replay(clear);
             }
