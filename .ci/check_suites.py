@@ -24,6 +24,7 @@ RUNNERS = {
     "deploy/release": "deploy/release/check",
     "examples/python": "tests/tests/accept/orders.rs",
     "tests/compat": "tests/compat/run",
+    "tests/compat/programs": "tests/compat/programs/run",
     "tests/failures": "tests/tests/accept/failures.rs",
     "tests/figures": "tests/figures/run",
     "tests/soak": "tests/soak/run",

@@ -94,7 +94,7 @@ pub enum Echo {
 }
 
 impl Echo {
-    /// Returns whether a reaction to it would repeat without end, as that of a handler which records every event.
+    /// Returns whether a reaction to it may repeat without end, as that of a handler which records every event.
     #[must_use]
     pub fn loops(&self, reaction: &[Event], stream: &str) -> bool {
         let mut records = reaction.iter().filter(|it| it.stream.as_deref() == Some(stream) && it.kind != END_TYPE);

@@ -19,6 +19,8 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from .fair_lock import FairLock
+
 log = logging.getLogger("evener")
 
 T = TypeVar("T")
@@ -108,7 +110,7 @@ class Threads(Runtime):
         time.sleep(seconds)
 
     def lock(self) -> Any:
-        return threading.Lock()
+        return FairLock()
 
     async def acquire(self, lock: Any, timeout: float) -> bool:
         return bool(lock.acquire(timeout=timeout))

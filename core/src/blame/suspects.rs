@@ -76,7 +76,8 @@ pub struct Crash {
 /// Returns whether these crashes of one node, without a success between them, are too many and have no event in common.
 #[must_use]
 pub fn is_crashing_place(crashes: &[Vec<Call>]) -> bool {
-    let shares = |a: &Call, b: &Call| a.part.overlaps(b.part) && a.first <= b.last && b.first <= a.last;
+    // Ranges with a common position have one that is the first of one of them.
+    let shares = |a: &Call, b: &Call| a.part.overlaps(b.part) && (b.first..=b.last).contains(&a.first);
     let is_common = |call| crashes.iter().all(|calls| calls.iter().any(|other| shares(call, other)));
     crashes.len() >= super::EXITS_MIN as usize && !crashes.iter().flatten().any(is_common)
 }

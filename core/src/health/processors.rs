@@ -161,9 +161,10 @@ impl ProcessorFacts {
                 if self.is_commit_bound && !self.is_throttled && segment.lag >= COMMITS_LAG =>
             {
                 (
-                    "commits in the handler's database, one for each event. If the handler neither relies on the end of \
-                 its transaction nor reads its rows through another connection, let waiting events share one: set \
-                 share_transactions (shareTransactions in TypeScript) in the program",
+                    "commits in the handler's database, one for each event. Let waiting events share a transaction: \
+                     set share_transactions (shareTransactions in TypeScript) in the program. That is safe unless the \
+                     handler relies on the end of its transaction, reads its rows through another connection, or has \
+                     effects outside the database",
                     run("wait caught-up", ""),
                 )
             }

@@ -266,6 +266,9 @@ async fn why_suggests_shared_transactions_only_if_commits_cause_the_lag() {
         tokio::time::sleep(Duration::from_millis(60)).await;
     }
     async fn fast(_: Credited, _: Checkpoint<Sqlite>) {}
+    async fn lag(_: Credited) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
     let processor = || Processor::new("accounts").segments(1);
     let all = [
         (processor().on(fast), true),
@@ -280,8 +283,10 @@ async fn why_suggests_shared_transactions_only_if_commits_cause_the_lag() {
             true
         });
         drop(connection);
-        let (node, mut texts) =
-            (start(processor.with_state(pool), if is_suggested { 3_000 } else { 150 }).await, vec![]);
+        let other = Processor::new("other").on(lag).segments(1);
+        let node = Node::ephemeral().processor(processor.with_state(pool)).processor(other).start().await.unwrap();
+        let (count, mut texts) = (if is_suggested { 3_000 } else { 150 }, vec![]);
+        node.append("a", (0..count).map(|account| Credited { account, cents: 5 })).await.unwrap();
         let mut explain = crate::api::Explain::default();
         explain.name = "accounts".into();
         while let [it] = &node.get(explain.clone()).await.unwrap()[..]
@@ -292,6 +297,9 @@ async fn why_suggests_shared_transactions_only_if_commits_cause_the_lag() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         assert_eq!(texts.last().unwrap().contains("share_transactions"), is_suggested, "{texts:?}");
+        explain.name = "other".into();
+        let other = node.get(explain).await.unwrap();
+        assert!(other.iter().all(|it| !it.waits_for.contains("share_transactions")), "{other:?}");
     });
     futures::future::join_all(explained).await;
 }

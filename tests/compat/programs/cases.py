@@ -23,8 +23,8 @@ class Case:
     shows: dict
     #: The languages in which 0.4.0 gives a wrong outcome, so that there is nothing to compare with.
     wrong_in_0_4: tuple = ()
-    #: Whether the old client also runs on the new node.
-    old_client: bool = False
+    #: The languages whose old client also runs on the new node.
+    old_client: tuple = ()
     #: How often the old client may run to give the outcome in `shows`. The new client always runs once.
     tries: int = 1
 
@@ -37,8 +37,8 @@ class Case:
         version, versions = RELEASES[release], list(RELEASES.values())
         languages = [it for it in since if versions.index(since[it]) <= versions.index(version)]
         wrong = self.wrong_in_0_4 if version == "0.4.0" else ()
-        sides = ["new", "old_client"] if self.old_client else ["new"]
-        return [(language, side) for language in languages if language not in wrong for side in sides]
+        pairs = [(language, "new") for language in languages] + [(it, "old_client") for it in self.old_client]
+        return [(language, side) for language, side in pairs if language in languages and language not in wrong]
 
     def is_sound(self, outcome):
         return all(outcome[key] == value for key, value in self.shows.items())
@@ -75,7 +75,7 @@ def project(it, query, name, *arguments):
     return {"caught up": it.catches_up("p", program), **program.outcome(SIGTERM), "table": it.query(query)}
 
 
-@case("0.3.0", COUNTED, wrong_in_0_4=LANGUAGES, old_client=True)
+@case("0.3.0", COUNTED, wrong_in_0_4=LANGUAGES, old_client=LANGUAGES)
 def pool_read(it):
     return project(it, COUNTER, "projection", "pool-read", "{}")
 
@@ -90,7 +90,7 @@ def now(it):
     return project(it, COUNTER, "projection", "now", "{}")
 
 
-@case("0.4.0", COUNTED, old_client=True)
+@case("0.4.0", COUNTED, old_client=LANGUAGES)
 def pool_read_per_event(it):
     return project(it, COUNTER, "projection", "pool-read", json.dumps(PER_EVENT[it.language]))
 
@@ -105,7 +105,7 @@ def now_per_event(it):
     return project(it, COUNTER, "projection", "now", json.dumps(PER_EVENT[it.language]))
 
 
-@case("0.4.0", SEPARATED, old_client=True)
+@case("0.4.0", SEPARATED, old_client=LANGUAGES)
 def wrapped_projection(it):
     return project(it, TENANTS, "wrapped_projection")
 
@@ -114,7 +114,7 @@ HEALTHY = {"status": 0, "alarms": [], "table": [(192, 192)]}
 
 
 # On a busy machine, the Python client of 0.3.0 sometimes passes over a handler that waits for the connection.
-@case("0.3.0", HEALTHY, wrong_in_0_4=("python",), old_client=True, tries=3)
+@case("0.3.0", HEALTHY, wrong_in_0_4=("python",), old_client=LANGUAGES, tries=3)
 def slow_sqlite_verdict(it):
     it.start_node()
     database = it.enter_context(closing(sqlite3.connect(it.folder / "slow.db", timeout=60)))
@@ -160,7 +160,7 @@ def read_and_append(it):
     return behind_a_follower(it, "read_and_append", *ORDERS)
 
 
-@case("0.2.0", PAID, wrong_in_0_4=LANGUAGES, old_client=True)
+@case("0.2.0", PAID, wrong_in_0_4=LANGUAGES, old_client=LANGUAGES)
 def decide_replies(it):
     return behind_a_follower(it, "decide", "reply", *ORDERS)
 
@@ -170,7 +170,7 @@ def decide_exits(it):
     return behind_a_follower(it, "decide", "exit", *ORDERS)
 
 
-@case("0.4.0", PAID, old_client=True)
+@case("0.4.0", PAID, old_client=LANGUAGES)
 def decide_with_keys_and_upcasters(it):
     return behind_a_follower(it, "idempotent_decide", *ORDERS)
 
@@ -185,7 +185,8 @@ def typed_events(it):
     return {**outcome, "events": [(event["type"], event["data"]) for event in it.cluster.read("")]}
 
 
-@case("0.3.0", {"status": 0, "output": ["placed", "paid"]}, wrong_in_0_4=LANGUAGES, old_client=True)
+# The old Python client does not say whether its handler would ignore the type, so its worker waits.
+@case("0.3.0", {"status": 0, "output": ["placed", "paid"]}, wrong_in_0_4=LANGUAGES, old_client=("typescript",))
 def added_type(it):
     it.start_node()
     it.append("placed", [("order-1", 1)])
@@ -206,12 +207,12 @@ def manage(it, name):
     return {**program.outcome(SIGTERM), "events": events, "shipped": events.count(("order-1", "shipped"))}
 
 
-@case("0.3.0", {"status": 0, "shipped": 1}, wrong_in_0_4=LANGUAGES, old_client=True)
+@case("0.3.0", {"status": 0, "shipped": 1}, wrong_in_0_4=LANGUAGES, old_client=LANGUAGES)
 def manager_without_types(it):
     return manage(it, "manager")
 
 
-@case("0.4.0", {"status": 0, "shipped": 1}, old_client=True)
+@case("0.4.0", {"status": 0, "shipped": 1}, old_client=LANGUAGES)
 def manager_that_ends(it):
     return manage(it, "ending_manager")
 

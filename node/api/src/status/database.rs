@@ -26,6 +26,8 @@ pub struct SharedDatabase {
     contention: Mutex<Contention>,
     /// Whether its commits take longer than its handlers.
     pub commit_bound: Mutex<CommitBound>,
+    /// When a handler's transaction was last committed.
+    pub committed: Mutex<Option<Instant>>,
     pub(crate) suspects: Mutex<Suspects>,
     /// The number of requests for a check, and the segment whose worker is to be asked.
     pub requests: watch::Sender<(u64, Option<SegmentId>)>,
@@ -85,9 +87,9 @@ impl Checked {
 
 impl Default for SharedDatabase {
     fn default() -> Self {
-        let (receipts, contention, commit_bound, suspects, requests) = Default::default();
+        let (receipts, contention, commit_bound, committed, suspects, requests) = Default::default();
         let checked = watch::Sender::new(Checked::without_database(0));
-        Self { receipts, contention, commit_bound, suspects, requests, checked, created: Instant::now() }
+        Self { receipts, contention, commit_bound, committed, suspects, requests, checked, created: Instant::now() }
     }
 }
 

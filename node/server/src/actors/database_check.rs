@@ -122,6 +122,9 @@ impl Checks {
                 wait = (2 * begun.elapsed()).clamp(CHECK_WAIT.0, CHECK_WAIT.1);
                 let (found, problems) = result.unwrap_or_else(|_| self.inspection.failed("it does not answer".into()));
                 let has_failed = matches!(found, Found::Unconfirmed(_));
+                // Earlier clients let a check queue behind their handlers, although the database works.
+                let is_busy = has_failed && self.database.committed.lock().is_some_and(|at| at > begun);
+                let found = if is_busy { Found::pending() } else { found };
                 if !has_failed {
                     costs.pop_front();
                     costs.push_back(begun.elapsed());

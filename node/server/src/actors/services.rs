@@ -68,8 +68,8 @@ pub struct NodeServices {
     pub(super) notes: Arc<Notes>,
     /// Set once the log knows the notes of the previous process. No handler is called before.
     pub(super) is_crash_known: watch::Sender<bool>,
-    /// Whether it has logged that a process manager's reactions to its own records are discarded.
-    pub(super) has_warned_of_loop: std::sync::atomic::AtomicBool,
+    /// The process managers of which it has logged that reactions to their own records are discarded.
+    pub(super) looping: Mutex<std::collections::BTreeSet<ProcessorId>>,
 }
 
 impl NodeServices {
@@ -101,7 +101,7 @@ impl NodeServices {
             concluded: Arc::default(),
             notes: Arc::default(),
             is_crash_known: watch::Sender::new(false),
-            has_warned_of_loop: false.into(),
+            looping: Mutex::default(),
         }
     }
 
@@ -131,6 +131,7 @@ impl NodeServices {
     pub(super) fn retain_evidence(&self, exists: impl Fn(&ProcessorId) -> bool) {
         self.evidence.lock().retain(|id, _| exists(id));
         self.turns.lock().retain(|id, _| exists(id));
+        self.looping.lock().retain(&exists);
     }
 
     /// Sets the interval between reports of routine progress.

@@ -128,7 +128,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
         retrying: (retried().count() as u64, retried().map(|aside| aside.letters.len() as u64).sum()),
         retrying_time: retried().map(failing).max().unwrap_or_default(),
         segments: shown.segments.iter().map(segment).collect(),
-        is_commit_bound: reported.blockers.values().any(|blocker| *blocker == Blocker::Commits),
+        is_commit_bound: shown.segments.iter().any(|it| reported.blockers.get(&it.epoch) == Some(&Blocker::Commits)),
         is_throttled: known.rate.is_some(),
         has_hung_worker: state.sessions.values().any(|session| !session.announced(known.id).overdue.is_empty()),
         dead,

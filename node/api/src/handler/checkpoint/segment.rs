@@ -197,6 +197,7 @@ impl SegmentCheckpoint {
                 self.add_receipts(&events);
                 let is_commit_bound = self.is_commit_bound();
                 self.database.commit_bound.lock().add(is_commit_bound);
+                *self.database.committed.lock() = Some(Instant::now());
                 Verdict::Handled
             }
             Err(Failure::Conflict(why)) => {

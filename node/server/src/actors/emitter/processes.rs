@@ -1,9 +1,6 @@
 //! Applies the [rules of processes](evener_core::process) before and after each call of a process manager.
 
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::OwnStream;
 use evener_cluster::SearchPhase;
@@ -79,12 +76,12 @@ impl HandlingNode {
         };
         if own.echo.get().is_some_and(|echo| echo.loops(&events, &own.name)) {
             drop(self.timers.take(position));
-            if !self.services.has_warned_of_loop.swap(true, Relaxed) {
+            if self.services.looping.lock().insert(self.processor_id) {
                 crate::log::warn!(
                     processor = %self.processor,
                     position = position.0,
-                    "a process manager records in reaction to its own records, which would never end; such reactions \
-                     are discarded. Name the types that it handles"
+                    "a process manager reacts to one of its records with another of that type, which may never end; all \
+                     that such a call emits is discarded. Name the types that the manager handles"
                 );
             }
             return Ok(Verdict::Handled);
