@@ -3,7 +3,7 @@
 from uuid import uuid4
 
 import pytest
-from databases import EVERY_POSTGRES, drivers, execute, pooler
+from databases import EVERY_POSTGRES, drivers, execute, insert, pooler
 from support import ONE_ATTEMPT, causes, until
 
 from evener import Event
@@ -60,3 +60,41 @@ def test_the_settings_of_a_handler_apply_to_its_deferred_triggers_and_not_to_the
     with database.working(handle, create=ONE_ATTEMPT):
         until(lambda: database.steps() or causes(evener_client))
     assert (causes(evener_client), database.steps()) == ({}, [0])
+
+
+@drivers(*(name for name in EVERY_POSTGRES if name not in ("psycopg", "psycopg-async", "asyncpg", "django")))
+def test_a_plain_set_lasts_for_handlers_and_not_for_claims(database, tenant, evener_client):
+    handled = []
+
+    async def handle(delivery):
+        if not handled:
+            await execute(delivery, f"SET search_path = {tenant}")
+            await execute(delivery, f"SET ROLE {tenant}")
+        handled.append(delivery.event.position)
+        await execute(delivery, f"INSERT INTO steps SELECT {handled[-1]} WHERE current_user = '{tenant}'")
+
+    def epoch():
+        return database.query("SELECT max(epoch) FROM evener_checkpoints")
+
+    evener_client.append([Event("t", subject="s") for _ in range(EVENTS)])
+    with database.working(handle, create=ONE_ATTEMPT):
+        evener_client.caught_up("p", timeout=20)
+        before = epoch()
+        evener_client.admin.processor_reset("p", to="beginning")
+        until(lambda: epoch() > before and len(handled) == 2 * EVENTS)
+        evener_client.caught_up("p", timeout=20)
+    assert (causes(evener_client), database.steps()) == ({}, [])
+    assert database.query(f"SELECT position FROM {tenant}.steps ORDER BY 1") == sorted(2 * [*range(EVENTS)])
+    assert database.query(f"SELECT to_regclass('{tenant}.evener_checkpoints')") == [None]
+
+
+@drivers("psycopg-pool")
+def test_a_setting_that_a_handler_has_committed_does_not_stay_in_the_pool(database, tenant, evener_client):
+    async def handle(delivery):
+        is_first = delivery.event.position == 0
+        await (execute(delivery, f"SET search_path = {tenant}; COMMIT") if is_first else insert(delivery))
+
+    evener_client.append([Event("t", subject="first"), Event("t", subject="second")])
+    with database.working(handle, create=ONE_ATTEMPT):
+        until(lambda: database.steps() or database.query(f"SELECT position FROM {tenant}.steps"))
+    assert database.steps() == [1]

@@ -51,6 +51,7 @@ class _Session(Session):
         # The pool's proxy refuses all calls once its connection is lost.
         self._inner, self._class = connection._con, connection._con.__class__
         self._inner.add_query_logger(self._observe)
+        self.native = self._inner
 
     async def call(self, call: HandlerCall) -> None:
         with restoring_asyncpg(self._inner):

@@ -11,7 +11,7 @@ from ..lease import Lease
 from ..runtime import Runtime
 from ..v1 import evener_pb2 as pb
 from ..work import Cancelled, Retry, SetAside, Skip, Unavailable
-from . import tables
+from . import settings, tables
 from .driver import IDLE_TIMEOUT, Driver, HandlerCall, Session
 from .failures import LockConflict, OutcomeUnknown, conflict_in, state_of
 from .outage import UNAVAILABLE, outage_in
@@ -113,14 +113,17 @@ class Checkpoints:
 
     async def _save(self, transaction: Transaction, processor: str, save: Any, idle_ms: int) -> None:
         try:
-            changed_settings = await transaction.execute(transaction.dialect.begin_save.format(idle_ms=idle_ms))
+            begin_save = transaction.dialect.begin_save.format(idle_ms=idle_ms)
+            changed_settings = await transaction.execute(settings.recall(transaction) + begin_save)
             is_saved = await tables.save(transaction, processor, save)
             if changed_settings > 0:
-                await transaction.execute(transaction.dialect.end_save)
+                await settings.give_back(transaction)
         except ConnectionAbortedError as error:
             raise Unavailable(str(error), after=None) from error
         except Exception as error:
             if state_of(error) in NO_SAVEPOINT or str(error).startswith("no such savepoint"):
+                # It may have committed its settings too.
+                transaction.is_stale |= state_of(error) in NO_SAVEPOINT
                 # Each retry could commit the writes once more.
                 why = "the handler has ended its transaction, so its writes may be committed without the progress"
                 log.error("%s; its sequence is set aside", why)
@@ -149,6 +152,7 @@ class Checkpoints:
     async def _claim(self, processor: str, claim: Any, *, lacks_table: bool) -> Any:
         transaction = await self._begin(self._queue.for_claim, self._driver.dialect.begin_claim, CLAIM_WAIT)
         try:
+            await settings.restore_for_claim(transaction)
             found = await tables.claim(transaction, processor, claim, lacks_table=lacks_table)
             await transaction.commit()
             return found

@@ -21,13 +21,13 @@ IDLE_TIMEOUT = 10
 _IDLE = "'idle_in_transaction_session_timeout'"
 #: The settings on which the worker's statements depend. The first one resets the second.
 _SETTINGS = "session_authorization", "role", "search_path", "row_security", "statement_timeout", "lock_timeout"
-_EACH_SETTING = f"FROM unnest(ARRAY{list(_SETTINGS)}) AS name"
-_OWN, _HANDLERS = (f"current_setting('evener.{whose}_' || name, true)" for whose in ("own", "handlers"))
-_REMEMBER = f"SELECT set_config('evener.own_' || name, current_setting(name), true) {_EACH_SETTING}"
-#: This also undoes a plain `SET`, which would reach later claims, and the other clients of a pooler.
+EACH_SETTING = f"FROM unnest(ARRAY{list(_SETTINGS)}) AS name"
+#: The worker's value, and the handler's after `=` if that differs.
+OWN_SETTING, HANDLERS_SETTING = (f"current_setting('evener.{whose}_' || name, true)" for whose in ("own", "handlers"))
+_REMEMBER = f"SELECT set_config('evener.own_' || name, current_setting(name), true) {EACH_SETTING}"
 _RESTORE = (
-    f"SELECT set_config('evener.handlers_' || name, current_setting(name), true), set_config(name, {_OWN}, false) "
-    f"{_EACH_SETTING} WHERE {_OWN} NOT IN ('', current_setting(name))"
+    "SELECT set_config('evener.handlers_' || name, '=' || current_setting(name), true), "
+    f"set_config(name, {OWN_SETTING}, true) {EACH_SETTING} WHERE {OWN_SETTING} NOT IN ('', current_setting(name))"
 )
 #: A commit runs the query of such a cursor, and so fails.
 GUARD = "DECLARE evener_guard CURSOR WITH HOLD FOR SELECT current_setting('a handler must not commit')"
@@ -47,9 +47,8 @@ class Dialect:
 
     #: The statements before and after a handler, which may leave its transaction idle for `{idle_ms}`.
     begin: str
+    #: It returns a row for each of the `settings` that it restores.
     begin_save: str
-    #: Gives deferred triggers the handler's settings back, if `begin_save` has returned any rows.
-    end_save: str
     #: The first statements of a claim.
     begin_claim: str
     for_update: str
@@ -63,7 +62,6 @@ POSTGRES = Dialect(
     "SAVEPOINT evener",
     begin_save=f"RELEASE SAVEPOINT evener; SELECT set_config({_IDLE}, '{IDLE_TIMEOUT}s', true) "
     f"WHERE current_setting({_IDLE}) = '{{idle_ms}}ms'; {_RESTORE}",
-    end_save=f"SELECT set_config(name, {_HANDLERS}, true) {_EACH_SETTING} WHERE {_HANDLERS} <> ''",
     # Each statement sees what was committed before it. If a frozen worker holds a lock, other segments do not wait for
     # it, and the database soon ends the transaction: all claims of a processor need the same lock.
     begin_claim="SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s'; "
@@ -76,7 +74,6 @@ POSTGRES = Dialect(
 SQLITE = Dialect(
     begin="SAVEPOINT evener",
     begin_save="RELEASE SAVEPOINT evener",
-    end_save="",
     begin_claim="",
     for_update="",
     for_key_share="",
@@ -89,6 +86,8 @@ class Session(ABC):
 
     #: What the handler gets.
     connection: Any
+    #: The driver's connection to PostgreSQL, without the wrapper of a pool or an ORM.
+    native: Any = None
     #: The latest error of a statement on PostgreSQL, or an outage of SQLite, even if the handler has caught it.
     error: BaseException | None = None
     #: Whether commits are refused even if no other event shares the transaction.

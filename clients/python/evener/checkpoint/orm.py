@@ -57,6 +57,7 @@ class OrmSession(Session):
     def __init__(self, driver: OrmDriver, native: Native):
         self._native, self._end_turn, self._lock = native, driver.end_turn, driver.runtime.lock()
         self._is_released = self._is_aborted = self._is_severed = False
+        self.native = None if driver.dialect is SQLITE else native.connection
         self._occupancy = Occupancy() if driver.dialect is SQLITE else None
 
     def is_spoiled(self) -> bool:

@@ -65,7 +65,7 @@ def last_count(cursor: Any) -> int:
 class _Session(Session):
     def __init__(self, driver: PsycopgDriver, connection: Any):
         self._driver, self.connection, psycopg = driver, connection, driver.psycopg
-        is_async = driver.runtime.is_async
+        self.native, is_async = connection, driver.runtime.is_async
         # In a block of psycopg, `commit()` and `rollback()` are refused, and `transaction()` makes a savepoint.
         self._block = (psycopg.AsyncTransaction if is_async else psycopg.Transaction)(connection)
         self._enter = self._block.__aenter__ if is_async else self._block.__enter__

@@ -22,7 +22,7 @@ class Transaction:
     """A session whose own statements have a deadline. Those of handlers have none."""
 
     def __init__(self, session: Session, dialect: Dialect, runtime: Runtime):
-        self.dialect = dialect
+        self.dialect, self.native = dialect, session.native
         self._session, self._runtime = session, runtime
         self._lock, self._is_held = threading.Lock(), True
         self._deadline: float | None = None
