@@ -1,4 +1,4 @@
-"""What a handler changes on its connection reaches no later call, in the same transaction or in another one."""
+"""What a handler changes on its connection reaches no later call with sharing, and lasts without it."""
 
 import psycopg
 import psycopg2.extensions
@@ -17,8 +17,8 @@ from evener import Event
 EVENTS = 8
 
 
-@pytest.fixture(params=[False, True], ids=["alone", "shared"])
-def check(request, database, evener_client, caplog):
+@pytest.fixture
+def check(database, evener_client, caplog):
     """Projects events whose handlers `look` at their transaction, and then `change` it. All must see the same."""
 
     def run(look, change, *, stays_shared=True):
@@ -30,7 +30,7 @@ def check(request, database, evener_client, caplog):
             await resolved(change(delivery.transaction))
 
         evener_client.append([Event("t", subject="s") for _ in range(EVENTS)])
-        with database.working(handle, create=ONE_ATTEMPT, share_transactions=request.param):
+        with database.working(handle, create=ONE_ATTEMPT, share_transactions=True):
             evener_client.caught_up("p", timeout=20)
         assert (causes(evener_client), seen) == ({}, seen[:1] * len(seen))
         assert database.steps() == list(range(EVENTS))
@@ -163,3 +163,68 @@ def test_wrappers_callbacks_and_attributes_of_django(check):
 
     check(look, sync_to_async(change))
     assert len(committed) == EVENTS
+
+
+@pytest.fixture
+def project(database, evener_client):
+    """Projects events without sharing, on one connection."""
+
+    def run(handle):
+        evener_client.append([Event("t", subject="s") for _ in range(EVENTS)])
+        with database.working(handle, create=ONE_ATTEMPT):
+            evener_client.caught_up("p", timeout=20)
+        assert (causes(evener_client), database.steps()) == ({}, list(range(EVENTS)))
+
+    return run
+
+
+@drivers("psycopg-pool", "psycopg-async-pool", "asyncpg", "sqlite3", "aiosqlite", *SQLALCHEMY, "django-pool")
+def test_without_sharing_a_handler_may_configure_its_connection_once(project):
+    seen = []
+
+    async def configure(native):
+        match type(native).__module__.partition(".")[0]:
+            case "psycopg":
+                native.adapters.register_loader("int8", TextLoader)
+            case "psycopg2":
+                psycopg2.extensions.register_type(psycopg2.extensions.new_type((20,), "TEXT", lambda it, _: it), native)
+            case "asyncpg":
+                await native.set_type_codec("int8", schema="pg_catalog", encoder=str, decoder=str)
+            case _:
+                native.text_factory = bytes
+                await resolved(native.create_function("lower", 1, str.upper))
+
+    async def look(native):
+        if hasattr(native, "fetchval"):
+            return await native.fetchval("SELECT 1::int8")
+        cursor = await resolved(native.cursor())
+        if hasattr(cursor, "row_factory"):
+            cursor.row_factory = psycopg.rows.tuple_row if isinstance(native, psycopg.BaseConnection) else None
+        await resolved(cursor.execute("SELECT 1::int8" if hasattr(native, "info") else "SELECT lower('a')"))
+        return (await resolved(cursor.fetchall()))[0][0]
+
+    async def handle(delivery):
+        await insert(delivery)
+        given = delivery.transaction
+        native = await given.run_sync(native_of) if hasattr(given, "run_sync") else native_of(given)
+        if not seen:
+            await configure(native)
+        seen.append(await look(native))
+
+    project(handle)
+    assert seen in (["1"] * EVENTS, [b"A"] * EVENTS)
+
+
+@drivers("postgresql+psycopg", "sqlite+aiosqlite")
+def test_without_sharing_the_info_of_sqlalchemy_describes_its_connection(project):
+    def prepare(session):
+        connection = session.connection()
+        if not connection.info.setdefault("uses", 0):
+            connection.exec_driver_sql("CREATE TEMP TABLE staging (n INTEGER)")
+        connection.info["uses"] += 1
+
+    async def handle(delivery):
+        await resolved(in_session(prepare)(delivery.transaction))
+        await insert(delivery)
+
+    project(handle)

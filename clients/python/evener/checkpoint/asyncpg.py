@@ -54,7 +54,7 @@ class _Session(Session):
         self.native = self._inner
 
     async def call(self, call: HandlerCall) -> None:
-        with restoring_asyncpg(self._inner):
+        with self.isolated(restoring_asyncpg(self._inner)):
             await call(self.connection, None)
 
     def is_spoiled(self) -> bool:
@@ -70,11 +70,13 @@ class _Session(Session):
             bypass_cache(self._inner)
 
     async def execute(self, sql: str, *parameters: object) -> int:
-        count = (await self.connection.execute(sql, *parameters)).rpartition(" ")[2]
+        with without_codecs(self._inner):
+            count = (await self.connection.execute(sql, *parameters)).rpartition(" ")[2]
         return int(count) if count.isdigit() else 0
 
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:
-        return [tuple(row) for row in await self.connection.fetch(sql, *parameters)]
+        with without_codecs(self._inner):
+            return [tuple(row) for row in await self.connection.fetch(sql, *parameters)]
 
     async def check_shared(self) -> None:
         # asyncpg does not show that a transaction has failed, and calls `_observe` in the next turn of the loop.
@@ -110,14 +112,25 @@ class _Session(Session):
 
 @contextmanager
 def restoring_asyncpg(connection: Any) -> Iterator[None]:
-    """Restores the listeners of a connection. If its codecs have changed, its last statements ignore them."""
+    """Restores the listeners of a connection, and notes whether its codecs change."""
     base = connection.__class__
     connection.__class__ = _watching_codecs(base)
     try:
         with restoring(connection, "_log_listeners", "_query_loggers", "_termination_listeners"):
             yield
     finally:
-        connection.__class__ = _with_options(base, ignore_custom_codec=True) if connection in spoiled else base
+        connection.__class__ = base
+
+
+@contextmanager
+def without_codecs(connection: Any) -> Iterator[None]:
+    """Makes statements ignore the program's codecs."""
+    base = connection.__class__
+    connection.__class__ = _with_options(base, ignore_custom_codec=True)
+    try:
+        yield
+    finally:
+        connection.__class__ = base
 
 
 def bypass_cache(connection: Any) -> None:

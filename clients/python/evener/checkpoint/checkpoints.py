@@ -35,8 +35,8 @@ NO_TABLE, NO_SAVEPOINT = "42P01", ("25P01", "3B001")
 class Checkpoints:
     """The database of a worker."""
 
-    def __init__(self, driver: Driver, runtime: Runtime):
-        self._driver, self._runtime = driver, runtime
+    def __init__(self, driver: Driver, runtime: Runtime, *, isolates_calls: bool):
+        self._driver, self._runtime, self._isolates_calls = driver, runtime, isolates_calls
         self._queue = Queue(driver, runtime)
         self._open: set[Transaction] = set()
         self._problem = ""
@@ -176,7 +176,9 @@ class Checkpoints:
     async def _begin(
         self, acquire: Callable[[float], Awaitable[Session]], statements: str, timeout: float
     ) -> Transaction:
-        transaction = Transaction(await acquire(timeout), self._driver.dialect, self._runtime)
+        session = await acquire(timeout)
+        session.isolates_calls = self._isolates_calls
+        transaction = Transaction(session, self._driver.dialect, self._runtime)
         self._open.add(transaction)
         try:
             await transaction.begin(statements, timeout)

@@ -75,7 +75,7 @@ class _Session(OrmSession):
         await self._begin_native(statements)
 
     async def call(self, call: HandlerCall) -> None:
-        with self._restoring(), self.connection.execute_wrapper(self._observe):
+        with self.isolated(self._restoring()), self.connection.execute_wrapper(self._observe):
             await call(self.connection, self._check)
         await self._check()
         # Django would run the callbacks as a part of the commit, whose outcome their failure must not change.
@@ -97,7 +97,7 @@ class _Session(OrmSession):
         del connection.close
         for _, callback, *_ in self._callbacks if self._is_committed else ():
             try:
-                with self._restoring():
+                with self.isolated(self._restoring()):
                     callback()
             except Exception:
                 log.exception("a callback of `on_commit` failed; its event stays handled")

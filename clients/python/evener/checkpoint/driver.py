@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from importlib import import_module
 from typing import Any
@@ -92,10 +93,16 @@ class Session(ABC):
     error: BaseException | None = None
     #: Whether commits are refused even if no other event shares the transaction.
     is_always_guarded = False
+    #: Whether the program has asked for shared transactions. Others may rely on what they leave on a connection.
+    isolates_calls = False
 
     @abstractmethod
     async def call(self, call: HandlerCall) -> None:
-        """Calls one handler, and undoes what it changes on the objects of the driver and the ORM."""
+        """Calls one handler. With `isolates_calls`, undoes what it changes on the objects of the driver and the ORM."""
+
+    def isolated(self, restoring: AbstractContextManager[None]) -> AbstractContextManager[None]:
+        """Returns this context if calls are isolated, and otherwise one that does nothing."""
+        return restoring if self.isolates_calls else nullcontext()
 
     def is_spoiled(self) -> bool:
         """Returns whether a handler has made a change that cannot be undone, so that the connection is replaced."""

@@ -11,15 +11,15 @@ import re
 import socket
 import sys
 from abc import ABC, abstractmethod
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from importlib import import_module
 from typing import Any
 
 from ..runtime import resolved
-from .asyncpg import bypass_cache, restoring_asyncpg, spoiled
+from .asyncpg import bypass_cache, restoring_asyncpg, spoiled, without_codecs
 from .driver import GUARD, UNGUARD, named
 from .psycopg import last_count
-from .restoring import restoring, restoring_psycopg
+from .restoring import reading_text, restoring, restoring_psycopg, with_default_adapters
 from .sqlite import FACTORIES
 
 #: Makes PostgreSQL 14 or later end a running statement once its connection is closed. A request to cancel it would need
@@ -135,7 +135,7 @@ class Psycopg(Native):
         psycopg = import_module("psycopg")
         is_async = isinstance(self.connection, psycopg.AsyncConnection)
         kind = psycopg.AsyncClientCursor if is_async else psycopg.ClientCursor
-        return kind(self.connection, row_factory=psycopg.rows.tuple_row)
+        return with_default_adapters(kind(self.connection, row_factory=psycopg.rows.tuple_row))
 
 
 class Psycopg2(Psycopg):
@@ -148,7 +148,12 @@ class Psycopg2(Psycopg):
         return int(cursor.rowcount)
 
     def _cursor(self) -> Any:
-        return self.connection.cursor(cursor_factory=import_module("psycopg2.extensions").cursor)
+        extensions = import_module("psycopg2.extensions")
+        cursor = self.connection.cursor(cursor_factory=extensions.cursor)
+        # Those of a cursor override those of its connection.
+        for kind in (extensions.BOOLEAN, extensions.LONGINTEGER, extensions.UNICODE):
+            extensions.register_type(kind, cursor)
+        return cursor
 
 
 class Asyncpg(Native):
@@ -168,7 +173,8 @@ class Asyncpg(Native):
 
     async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
         if parameters or has_rows:
-            statement = await self.connection.prepare(sql, name="")
+            with without_codecs(self.connection):
+                statement = await self.connection.prepare(sql, name="")
             rows, status = await statement.fetch(*parameters), statement.get_statusmsg()
         else:
             rows, status = [], await self.connection.execute(sql)
@@ -215,9 +221,10 @@ class Sqlite3(Native):
         await resolved(self.connection.set_authorizer(authorize if is_on or sys.version_info < (3, 11) else None))
 
     async def run(self, sql: str, *parameters: object, has_rows: bool = False) -> Any:
-        cursor = await resolved(self.connection.execute(sql, named(parameters)))
-        cursor.row_factory = None
-        result = await resolved(cursor.fetchall()) if has_rows else cursor.rowcount
+        with reading_text(self.connection) if has_rows else nullcontext():
+            cursor = await resolved(self.connection.execute(sql, named(parameters)))
+            cursor.row_factory = None
+            result = await resolved(cursor.fetchall()) if has_rows else cursor.rowcount
         await resolved(cursor.close())
         return result
 

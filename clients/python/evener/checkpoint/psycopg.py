@@ -10,7 +10,7 @@ from typing import Any
 
 from ..runtime import Runtime, resolved
 from .driver import POSTGRES, Driver, HandlerCall, Session, require
-from .restoring import restoring_psycopg
+from .restoring import restoring_psycopg, with_default_adapters
 
 #: How long each step of an abort may take, in seconds.
 ABORT_TIMEOUT = 1.0
@@ -76,7 +76,7 @@ class _Session(Session):
         self._wait, connection.wait = connection.wait, self._observe_async if is_async else self._observe
 
     async def call(self, call: HandlerCall) -> None:
-        with restoring_psycopg(self.connection):
+        with self.isolated(restoring_psycopg(self.connection)):
             await call(self.connection, None)
 
     def is_lost(self) -> bool:
@@ -145,6 +145,7 @@ class _Session(Session):
     async def _run(self, sql: str, parameters: tuple[object, ...]) -> Any:
         # The program may have chosen other factories of cursors and rows.
         cursor = self._cursor_class(self.connection, row_factory=self._driver.psycopg.rows.tuple_row)
+        cursor = with_default_adapters(cursor)
         return await resolved(cursor.execute(sql, parameters) if parameters else cursor.execute(sql, prepare=False))
 
     async def _end(self, kind: type | None, error: BaseException | None) -> None:

@@ -1,9 +1,10 @@
-"""Undoing what a handler changes on the objects of a driver or an ORM, which later calls and the worker use too."""
+"""Undoing what a handler changes on the objects of a driver or an ORM, and keeping it from the worker's statements."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
+from importlib import import_module
 from typing import Any
 
 
@@ -39,3 +40,19 @@ def restoring_psycopg(connection: Any) -> Iterator[None]:
         # The copy shares the tables of the original until one of them changes.
         connection._adapters = type(adapters)(adapters)
         yield
+
+
+def with_default_adapters(cursor: Any) -> Any:
+    """Returns a new cursor of psycopg 3, which then ignores the adapters of its connection."""
+    cursor._adapters = import_module("psycopg").adapters
+    return cursor
+
+
+@contextmanager
+def reading_text(connection: Any) -> Iterator[None]:
+    """Makes a connection of sqlite3 or aiosqlite return text as `str`."""
+    factory, connection.text_factory = connection.text_factory, str
+    try:
+        yield
+    finally:
+        connection.text_factory = factory

@@ -87,6 +87,8 @@ class _Session(OrmSession):
         self._driver.listen(self._blocking, "commit", self._check_commit)
 
     async def call(self, call: HandlerCall) -> None:
+        if not self.isolates_calls:
+            return await self._call_with_session(call)
         info = self._blocking.info
         before = dict(info)
         try:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..runtime import Runtime, resolved
 from .driver import SQLITE, Driver, HandlerCall, Session, named, require
-from .restoring import restoring
+from .restoring import reading_text, restoring
 
 if TYPE_CHECKING:
     import sqlite3
@@ -104,6 +104,8 @@ class _Session(Session):
         self._inner, self._occupancy = driver.inner, Occupancy()
 
     async def call(self, call: HandlerCall) -> None:
+        if not self.isolates_calls:
+            return await call(self.connection, None)
         inner, level = self._inner, self._inner.isolation_level
         with restoring(inner, *FACTORIES, "authorizer", keep=_CONTROLS), restoring(self.connection, keep=_CONTROLS):
             try:
@@ -113,7 +115,7 @@ class _Session(Session):
                 inner.is_spoiled |= inner.isolation_level != level
 
     def is_spoiled(self) -> bool:
-        return bool(self._inner.is_spoiled) and not self._driver.is_temporary
+        return self.isolates_calls and bool(self._inner.is_spoiled) and not self._driver.is_temporary
 
     async def begin(self, statements: str) -> None:
         await self.execute(f"PRAGMA busy_timeout = {max(round((self._limit - time.monotonic()) * 1000), 1)}")
@@ -132,10 +134,11 @@ class _Session(Session):
         return count
 
     async def fetch(self, sql: str, *parameters: object) -> list[Any]:
-        cursor = await resolved(self.connection.execute(sql, named(parameters)))
-        # The program may have chosen another one.
-        cursor.row_factory = None
-        return list(await resolved(cursor.fetchall()))
+        # The program may have chosen other factories.
+        with reading_text(self._inner):
+            cursor = await resolved(self.connection.execute(sql, named(parameters)))
+            cursor.row_factory = None
+            return list(await resolved(cursor.fetchall()))
 
     async def refuse_commits(self) -> None:
         self._inner.is_shared = True

@@ -82,7 +82,10 @@ class Worker:
             cancels=True,
         )
         self._processor, self._runtime, self._stop = declaration.name, runtime, stop or threading.Event()
-        self._checkpoints = None if database is None else Checkpoints(driver_of(database, runtime), runtime)
+        self._checkpoints = None
+        if database is not None:
+            driver = driver_of(database, runtime)
+            self._checkpoints = Checkpoints(driver, runtime, isolates_calls=program.shares_transactions)
         self._handling = Handling(program, runtime, load, self._checkpoints, self._stop)
         self._connections = [Connection(server, servers, offer, declaration, self._handling) for server in servers.all]
 
