@@ -9,6 +9,7 @@ import { caughtUp, deadLetter, sharedNode, test, work } from "./support.mjs";
 
 const { client } = await sharedNode();
 const ALL = [...Array(6).keys()];
+const RESET = "RESET SESSION AUTHORIZATION; RESET ROLE; RESET search_path";
 const append = (type) => client.append(ALL.map((data) => ({ type, subject: `s${data}`, data })));
 const insert = ({ run }, { transaction, event }) => run(transaction, `INSERT INTO seen VALUES (${event.data})`);
 const settings = async ({ database }) => {
@@ -28,13 +29,30 @@ for (const scope of ["LOCAL", "SESSION"]) {
       const db = await postgres({ max: 1 });
       const before = await settings(db);
       await project(context, db, async (delivery) => {
+        if (scope === "SESSION") await db.run(delivery.transaction, RESET);
         await insert(db, delivery);
         await db.run(delivery.transaction, `SET ${scope} ${setting}`);
       });
-      assert.deepEqual(await settings(db), before);
+      (scope === "LOCAL" ? assert.deepEqual : assert.notDeepEqual)(await settings(db), before);
     });
   }
 }
+
+test("a plain SET lasts for later handlers, and not for claims", async ({ t, name }) => {
+  const [db, tenant] = [await postgres({ max: 1 }), await postgres()];
+  let calls = 0;
+  const handler = async (delivery) => {
+    if (calls++ === 0) await db.run(delivery.transaction, `SET search_path = ${tenant.schema}, ${db.schema}`);
+    await insert(db, delivery);
+  };
+  await append(name);
+  work(t, client, name, handler, { database: db.database, create: { segments: 1 } });
+  await caughtUp(client, name);
+  await client.admin.processorReset(name, { to: "beginning" });
+  await caughtUp(client, name);
+  assert.deepEqual([await seen(db), await seen(tenant)], [[], [...ALL, ...ALL].sort()]);
+  assert.deepEqual(await tenant.query("SELECT to_regclass('evener_checkpoints') AS found"), [{ found: null }]);
+});
 
 test("a handler's statement timeout does not limit the saving of the progress", async (context) => {
   const db = await postgres();

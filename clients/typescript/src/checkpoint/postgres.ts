@@ -38,6 +38,8 @@ interface Pool extends EventEmitter {
 interface Connection extends EventEmitter {
   /** Emits the messages of the server. `pg-native` lacks it. */
   connection?: EventEmitter;
+  /** The process id that the server has announced. A pooler invents one. */
+  processID?: number;
   query(...args: unknown[]): Promise<Rows | Rows[]>;
   getTypeParser(type: number, format?: string): unknown;
   release(destroy?: boolean): void;
@@ -86,6 +88,7 @@ export class Postgres implements Driver {
     const transaction = new PostgresTransaction(connection, resume);
     return transaction.open(async () => {
       await within(transaction.begin(BEGIN_CLAIM), wait);
+      await transaction.useOwnSettings();
       await transaction.query(LOCK_CLAIMS, [processor]);
       await ensureTables(transaction);
     });
@@ -123,6 +126,9 @@ export class Postgres implements Driver {
     });
   }
 }
+
+/** The settings of a connection from before a handler first changed one. A plain `SET` lasts for later handlers. */
+const ownSettings = new WeakMap<Connection, Row>();
 
 class PostgresTransaction implements Transaction {
   abortedBy?: unknown;
@@ -177,14 +183,24 @@ class PostgresTransaction implements Transaction {
     }
   }
 
-  /** Restores the settings for the session, because a pool or a pooler would pass a handler's `SET` on to others. */
+  /** Undoes, for this transaction, the settings that earlier handlers have left on the connection. */
+  async useOwnSettings(): Promise<void> {
+    const own = differences(this.initial, ownSettings.get(this.connection) ?? this.initial);
+    if (own.length > 0) await this.query(...setting(own, "transaction"));
+  }
+
+  /** Restores the worker's settings: behind a pooler for the session, because a `SET` would reach other clients. */
   async takeBack(): Promise<void> {
     const { rows } = await this.query(`RELEASE ${SAVEPOINT}; ${READ_SETTINGS}`).catch((error) => {
       this.isStale ||= NO_SAVEPOINT.includes(error.code);
       throw error;
     });
-    this.changed = differences(this.initial, rows[0]!);
-    if (this.changed.length > 0) await this.query(...setting(differences(rows[0]!, this.initial), "session"));
+    const own = ownSettings.get(this.connection) ?? this.initial;
+    this.changed = differences(own, rows[0]!);
+    if (this.changed.length === 0) return;
+    const isDirect = Number(this.initial.pid) === this.connection.processID;
+    if (isDirect) ownSettings.set(this.connection, own);
+    await this.query(...setting(differences(rows[0]!, own), isDirect ? "transaction" : "session"));
   }
 
   async query(text: string, values?: Value[]) {

@@ -6,7 +6,7 @@ import type { Row } from "./database.js";
 const NAMES = ["session_authorization", "role", "search_path", "statement_timeout"];
 
 const columns = [...NAMES, "transaction_read_only"].map((name) => `pg_catalog.current_setting('${name}') AS ${name}`);
-export const READ_SETTINGS = `SELECT ${columns.join()}`;
+export const READ_SETTINGS = `SELECT ${columns.join()}, pg_catalog.pg_backend_pid() AS pid`;
 
 /** Returns the names and the values that lead from one result of `READ_SETTINGS` to another. */
 export function differences(from: Row, to: Row): [string, string][] {
