@@ -55,7 +55,8 @@ const LOST_STREAK_TIME: Duration = Duration::from_secs(60);
 /// The failures of an event at one worker, after which it goes to another one; and the attempt from which a lost event
 /// runs alone.
 const OWN_ATTEMPTS: u32 = 3;
-/// For how long after a lost program or a late call every last attempt runs alone. The event may have been lost on another node.
+/// For how long after a lost program or a late call every last attempt runs alone. Its event may have been on another
+/// node then.
 const LOSS_REMEMBERED: Duration = Duration::from_secs(600);
 /// The attempts after which an endpoint's "not found" is the event's fault even without evidence.
 const NOT_FOUND_ATTEMPTS_MAX: u32 = 10;
@@ -473,8 +474,8 @@ impl Evidence {
         self.has_doubted |= self.doubt.is_some();
     }
 
-    /// Returns whether an event of a doubted streak is dead, and is to be retried. One that was lost may have caused the
-    /// streak by ending its program, so the failures must have outlasted it.
+    /// Returns whether an event of a doubted streak is dead, and is to be retried. One that was lost may have caused
+    /// the streak by ending its program, so the failures must have outlasted it.
     fn revives(&self, now: Moment, place: &Place, entry: &Entry) -> bool {
         let (Some(dead), position) = (entry.dead.filter(|_| !entry.was_revived), entry.event.position) else {
             return false;

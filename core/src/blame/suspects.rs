@@ -9,8 +9,8 @@
 //! 5. An event that was in flight at [`CRASHES_MAX`] crashes, one of them in a deciding call, is not passed to a
 //!    handler again.
 //!
-//! The first crash has no note, and with three nodes one more can happen while a crashed node is still down. So an event
-//! causes at most `CRASHES_MAX + 2` crashes there.
+//! The first crash has no note, and with three nodes one more can happen while a crashed node is still down. So an
+//! event causes at most `CRASHES_MAX + 2` crashes there.
 //!
 //! A node also notes all its calls during a deciding one, and until its first success: see [`is_crashing_place`].
 

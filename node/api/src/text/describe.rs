@@ -7,6 +7,7 @@ use evener_core::{
     blame::HUNG_AFTER,
     command::RefusalReason,
     coordinator::Halt,
+    id::Position,
     limits::{EventPart, InvalidLimits, LimitExceeded, LimitName, Measured},
     reason::{Existing, Invalid, LimitReached, NotFound},
     sequence::{Component, SequencedBy, Sequencing},
@@ -288,6 +289,17 @@ fn limit_reached(reached: &LimitReached) -> String {
     format!("{}: {what}", limit.name())
 }
 
+/// Describes what blocks a segment instead of the event that is to be skipped.
+fn other_blocker(position: Position, waits_with: Option<Position>) -> String {
+    match waits_with {
+        Some(at) => format!("the event at position {at}, not by the one at position {position}"),
+        None => format!(
+            "no event; the one at position {position} can be skipped once it stalls the segment, or its call has hung \
+             for {HUNG_AFTER:?}"
+        ),
+    }
+}
+
 fn invalid(wrong: &Invalid) -> String {
     match wrong {
         Invalid::NotBootstrapped => "the cluster is not initialized yet".into(),
@@ -313,14 +325,9 @@ fn invalid(wrong: &Invalid) -> String {
                 "node {node} is down, is leaving, is drained, or cannot run {processor}; see `evener cluster status`"
             )
         }
-        Invalid::WaitsWithOther { processor, segment, position, waits_with: None } => format!(
-            "the segment {processor}/{segment} is blocked by no event; the one at position {position} can be skipped \
-             once it stalls the segment, or its call has hung for {HUNG_AFTER:?}"
-        ),
-        Invalid::WaitsWithOther { processor, segment, position, waits_with: Some(at) } => format!(
-            "the segment {processor}/{segment} is blocked by the event at position {at}, not by the one at position \
-             {position}"
-        ),
+        Invalid::WaitsWithOther { processor, segment, position, waits_with } => {
+            format!("the segment {processor}/{segment} is blocked by {}", other_blocker(*position, *waits_with))
+        }
         Invalid::NotFirst { processor, segment, position } => {
             format!("{processor}/{segment} still has unfinished events before position {position}")
         }

@@ -301,7 +301,8 @@ impl OfSegment {
         };
         let hint = format!(
             "`evener processor show {name}` shows what each segment waits for. Skip a set-aside event with \
-             `evener dead-letter skip`, and one whose call has hung for 30 s with its --position, as `evener doctor` shows"
+             `evener dead-letter skip`, and one whose call has hung for 30 s with the --position that \
+             `evener doctor` shows"
         );
         Err(ApiError::new(&codes::INVALID_CHANGE, format!("the segment {name}/{} {state}", self.segment)).hint(hint))
     }

@@ -80,8 +80,8 @@ impl HandlingNode {
                 crate::log::warn!(
                     processor = %self.processor,
                     position = position.0,
-                    "a process manager reacts to one of its records with another of that type, which may never end; all \
-                     that such a call emits is discarded. Name the types that the manager handles"
+                    "a process manager reacts to one of its records with another of that type, which may never end; \
+                     all that such a call emits is discarded. Name the types that the manager handles"
                 );
             }
             return Ok(Verdict::Handled);
