@@ -132,7 +132,8 @@ class Bench(ExitStack):
 
     def commands(self, program: Path, nodes: int, streams: int, clients: int) -> float:
         flags = f"--nodes {nodes} --streams {streams} --clients {clients} --for {int(self.seconds * 1000)}ms"
-        return float(evener_bench(f"commands {flags}", "--program", program)[0]["commands_per_s"])
+        figure = "pure_per_s" if nodes > 1 else "commands_per_s"
+        return float(evener_bench(f"commands {flags}", "--program", program)[0][figure])
 
     def node(self, *more_flags: str) -> str:
         """Starts a cluster of one node, and returns its URL."""

@@ -38,11 +38,13 @@ async fn follower() -> (TestCluster, String, Node) {
 #[tokio::test]
 async fn a_pure_decision_that_appends_needs_no_confirmation_and_no_search() {
     let (cluster, name, node) = follower().await;
-    // The load of the second stream has several pages.
-    for stream in ["short"].into_iter().chain(["long"; 5]) {
+    // The load of the last stream has several pages.
+    for stream in ["short", "confirmed"].into_iter().chain(["long"; 5]) {
         node.append(stream, vec![Counted {}; if stream == "long" { 1_000 } else { 20 }]).await.unwrap();
     }
-    assert_eq!(node.load::<Count>("short").await.unwrap().0, 20);
+    for stream in ["short", "confirmed"] {
+        assert_eq!(node.load::<Count>(stream).await.unwrap().0, 20);
+    }
     let counters = async || {
         let text = cluster.get(&name, "/metrics").await;
         ["read_confirmations", "cache_hits", "cache_misses"].map(|name| {
@@ -51,15 +53,15 @@ async fn a_pure_decision_that_appends_needs_no_confirmation_and_no_search() {
         })
     };
     // The node's own tasks ask the quorum now and then, and so does a load if the node lags.
-    for (context, decided, confirmations) in [
-        (node.context("default"), Ok(vec![Counted {}]), 100..125),
-        (node.pure(), Ok(vec![Counted {}]), 0..25),
-        (node.pure(), Ok(vec![]), 100..125),
-        (node.pure(), Err("no".into()), 100..125),
+    for (context, stream, decided, confirmations) in [
+        (node.context("default"), "confirmed", Ok(vec![Counted {}]), 100..125),
+        (node.pure(), "short", Ok(vec![Counted {}]), 0..25),
+        (node.pure(), "short", Ok(vec![]), 100..125),
+        (node.pure(), "short", Err("no".into()), 100..125),
     ] {
         let before = counters().await;
         for _ in 0..100 {
-            assert_eq!(context.decide("short", |_: &Count| Decided::clone(&decided)).await.is_ok(), decided.is_ok());
+            assert_eq!(context.decide(stream, |_: &Count| Decided::clone(&decided)).await.is_ok(), decided.is_ok());
         }
         let [confirmed, hits, misses] = counters().await;
         assert!(confirmations.contains(&(confirmed - before[0])), "{confirmed} after {before:?}");
