@@ -120,7 +120,8 @@ pub struct Evidence {
     failing_elsewhere: BTreeMap<PlaceId, bool>,
     /// Since when events are in doubt, and the successes before.
     doubt: Option<(Moment, u64)>,
-    has_doubted: bool,
+    /// Whether another node has ever said that its calls succeed.
+    was_refuted: bool,
     /// Whether another node has successes; `None` if none has said so during the present doubt.
     succeeds_elsewhere: Option<bool>,
     /// The events of streaks that were ended by calls which began before theirs, with when theirs began.
@@ -186,7 +187,7 @@ impl Evidence {
         // After a restart, retries are all that a node knows of an outage.
         let is_new = failed.attempt == 1
             || unrefuted.is_some()
-            || (self.successes == 0 && !self.has_doubted && !failed.is_borrowed);
+            || (self.successes == 0 && !self.was_refuted && !failed.is_borrowed);
         let is_known = place.streak.get(&hash).is_some_and(|entry| entry.event.position == position);
         if is_new && !is_known && !has_failed_elsewhere && place.streak.len() < STREAK_MAX {
             let (component, sequence) = (failed.sequence.component, Some(failed.sequence.clone()));
@@ -343,6 +344,7 @@ impl Evidence {
         if succeeds_elsewhere && self.succeeds_elsewhere.is_none() && self.has_doubted_without_success(now) {
             self.recovered = now.after(RECOVERY_TIME);
         }
+        self.was_refuted |= succeeds_elsewhere;
         let was_said = self.doubt.is_some() && (succeeds_elsewhere || self.succeeds_elsewhere.is_some());
         self.succeeds_elsewhere = was_said.then_some(succeeds_elsewhere);
         let doubted = self.places.iter().filter(|(id, _)| self.doubts(**id));
@@ -471,7 +473,6 @@ impl Evidence {
             self.recovered = now.after(RECOVERY_TIME);
         }
         self.doubt = (self.failing() >= FAILURES_MIN).then(|| self.doubt.unwrap_or((now, self.successes)));
-        self.has_doubted |= self.doubt.is_some();
     }
 
     /// Returns whether an event of a doubted streak is dead, and is to be retried. One that was lost may have caused

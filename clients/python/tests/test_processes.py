@@ -134,12 +134,12 @@ def test_a_manager_does_not_get_a_timer_that_it_has_superseded(evener_node, even
     assert seen == ["set", "change"]
 
 
-def test_a_manager_without_types_does_not_get_its_records(evener_node, evener_client, kind):
+def test_a_manager_without_types_gets_its_records_but_does_not_record_them_again(evener_node, evener_client, kind):
     step(evener_client, 1, 2)
     with managing(kind, evener_node, counter := Counter(), types=()):
         until(lambda: evener_client.head() >= 4)
         settle(evener_client)
-    assert counter.states == [0, 1]
+    assert (sorted(counter.states), evener_client.head()) == ([0, 0, 0, 1], 4)
 
 
 def test_a_process_ends_with_its_timers_and_starts_afresh(evener_node, evener_client, kind):

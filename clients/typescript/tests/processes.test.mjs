@@ -115,13 +115,13 @@ for (const [how, change] of [["cancelled", Timer.cancel("k")], ["replaced", Time
   });
 }
 
-test("a manager without types does not get its records", async ({ t }) => {
+test("a manager without types gets its records, but does not record them again", async ({ t }) => {
   const { client } = await ownNode(t);
   await step(client, 1, 2);
   const { states } = counting(t, client, { create: { types: undefined } });
   await until(async () => (await client.head()) >= 4);
   await settle(client);
-  assert.deepEqual(states, [0, 1]);
+  assert.deepEqual([states.sort(), await client.head()], [[0, 0, 0, 1], 4]);
 });
 
 test("a process ends with its timers, and starts afresh", async ({ t }) => {

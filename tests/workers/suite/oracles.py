@@ -89,6 +89,9 @@ def repeats(calls, faults, failing, has_checkpoint, shares=False):
     pairs = [pair for group in _grouped(by_epoch, lambda call: call.position) for pair in pairwise(group)]
     # A missed deadline ends the claim of a segment, and with it the other calls under that claim.
     lost_claims = {(call.segment, call.epoch) for call in calls if _may_be_overdue(call, call.ended_us)}
+    # So does a worker that is killed during a call, while another worker may have a retry under that claim.
+    killed = {fault.target for fault in faults if fault.kind == "kill"}
+    lost_claims |= {(call.segment, call.epoch) for call in calls if call.ended is None and call.worker in killed}
     slow = [it for it, again in pairs if _is_repeat(again, it) and again.began_us - it.began_us > SHARED_CALLS_US_MAX]
     rolled_back = [call for first in slow if shares for call in _sharing(first, calls)]
     unexplained, used_resets = [], set()

@@ -334,6 +334,19 @@ fn p6_an_event_that_ends_its_program_is_not_revived_for_the_events_that_it_takes
 }
 
 #[test]
+fn p6_a_restarted_node_counts_its_retries_although_former_sessions_had_an_outage() {
+    let mut owner = Owner { evidence: Evidence::default(), ..Owner::new() };
+    for failing in [5, 0] {
+        announce(&mut owner.log, 2, Trouble { failing, ..Trouble::default() });
+        owner.wait(Duration::ZERO);
+    }
+    let (call, sequence) = (owner.call(), key("s0"));
+    let retry = Failed { sequence, position: Position(0), attempt: 9, is_letter: true, is_borrowed: false };
+    owner.evidence.failed(owner.now, &call, &retry, false);
+    assert!(!owner.evidence.is_clear());
+}
+
+#[test]
 fn turns_go_to_the_nodes_in_order_and_end_with_their_sessions() {
     let mut log = set_up(OnError::SetAside, 0);
     let turns = |log: &Log| log.state.troubles[&log.processor().id].turns.clone();
