@@ -17,6 +17,7 @@
 //! suspect was in flight, so an event that was lost before runs alone when its attempts are about to end.
 
 mod place;
+mod restart;
 #[cfg(test)]
 mod tests;
 mod weigh;
@@ -191,18 +192,8 @@ impl Evidence {
         let is_known = place.streak.get(&hash).is_some_and(|entry| entry.event.position == position);
         if is_new && !is_known && !has_failed_elsewhere && place.streak.len() < STREAK_MAX {
             let (component, sequence) = (failed.sequence.component, Some(failed.sequence.clone()));
-            let entry = Entry {
-                event: Routed { position, component, sequence, is_selected: true },
-                since: now,
-                began: unrefuted.unwrap_or(call.began),
-                successes: self.successes,
-                failures: 0,
-                has_failed_elsewhere: false,
-                dead: None,
-                was_revived: false,
-                is_skipped: false,
-            };
-            place.streak.insert(hash, entry);
+            let event = Routed { position, component, sequence, is_selected: true };
+            place.streak.insert(hash, Entry::new(event, now, unrefuted.unwrap_or(call.began), self.successes));
         }
         let mut is_own = failed.attempt == 1;
         if let Some(entry) = place.streak.get_mut(&hash) {
@@ -347,6 +338,7 @@ impl Evidence {
         self.was_refuted |= succeeds_elsewhere;
         let was_said = self.doubt.is_some() && (succeeds_elsewhere || self.succeeds_elsewhere.is_some());
         self.succeeds_elsewhere = was_said.then_some(succeeds_elsewhere);
+        self.adopt_dead(now, state, processor, me);
         let doubted = self.places.iter().filter(|(id, _)| self.doubts(**id));
         let entries = doubted.flat_map(|(_, place)| place.streak.values().map(move |entry| (place, entry)));
         entries

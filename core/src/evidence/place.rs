@@ -41,6 +41,11 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    pub(super) const fn new(event: Routed, since: Moment, began: Moment, successes: u64) -> Self {
+        let (has_failed_elsewhere, was_revived, is_skipped) = (false, false, false);
+        Self { event, since, began, successes, failures: 0, has_failed_elsewhere, dead: None, was_revived, is_skipped }
+    }
+
     /// Returns whether its event gets further attempts.
     pub(super) const fn is_open(&self) -> bool {
         self.dead.is_none() && !self.is_skipped

@@ -347,6 +347,20 @@ fn p6_a_restarted_node_counts_its_retries_although_former_sessions_had_an_outage
 }
 
 #[test]
+fn p6_a_restarted_node_revives_the_sequences_that_have_just_died_in_an_outage() {
+    let mut owner = Owner::new();
+    owner.fail(0, 1);
+    let last = failed(&owner.log, "s0", 0, owner.log.processor().definition.backoff.attempts, true);
+    send(&mut owner.log, 1, vec![last], vec![]);
+    owner.evidence = Evidence::default();
+    assert_eq!(owner.wait(Duration::ZERO), []);
+    announce(&mut owner.log, 2, Trouble { failing: 5, ..Trouble::default() });
+    assert_eq!(owner.wait(Duration::ZERO), [key("s0")]);
+    owner.evidence.revived(owner.now, &key("s0"));
+    assert_eq!(owner.wait(Duration::ZERO), []);
+}
+
+#[test]
 fn turns_go_to_the_nodes_in_order_and_end_with_their_sessions() {
     let mut log = set_up(OnError::SetAside, 0);
     let turns = |log: &Log| log.state.troubles[&log.processor().id].turns.clone();
