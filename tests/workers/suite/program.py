@@ -1,5 +1,6 @@
 """A process of the worker program under test."""
 
+import os
 import signal
 import subprocess
 
@@ -36,6 +37,9 @@ class Worker:
 
     def freeze(self):
         self._process.send_signal(signal.SIGSTOP)
+        # On a busy machine, its threads may run for some more milliseconds.
+        if self._process.returncode is None:
+            os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def thaw(self):
         self._process.send_signal(signal.SIGCONT)
