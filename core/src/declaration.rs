@@ -121,6 +121,13 @@ impl Declared {
         self.types.iter().find(|(_, instances)| instances.contains(&instance)).map(|(types, _)| types)
     }
 
+    /// Returns whether a type needs a handler.
+    #[must_use]
+    #[deprecated = "use `named_by`"]
+    pub fn needs(&self, criteria: &Criteria, kind: &str) -> bool {
+        self.named_by(criteria, kind).is_some()
+    }
+
     /// Returns who has named a type, so that it needs a handler. A processor that selects every type needs handlers
     /// only for those that some worker has declared.
     #[must_use]
@@ -134,6 +141,7 @@ impl Declared {
 
 /// Who has named a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum NamedBy {
     /// Only the processor's definition.
     Processor,

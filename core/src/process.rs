@@ -86,6 +86,7 @@ pub fn derives_from(stream: &str, prefix: &str) -> bool {
 
 /// An event that follows from a manager's own records, and whose type its processor does not name.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Echo {
     /// One of those records, with its type.
     Own(String),

@@ -36,6 +36,13 @@ impl State {
         self.deadlines.get(&processor).map(|ms| Duration::from_millis(u64::from(*ms)))
     }
 
+    /// Returns whether a processor's events of this type need a worker with a handler.
+    #[must_use]
+    #[deprecated = "use `type_named_by`"]
+    pub fn needs_handler(&self, id: ProcessorId, kind: &str) -> bool {
+        self.type_named_by(id, kind).is_some()
+    }
+
     /// Returns who has named a type of a processor's events, so that they need a worker with a handler.
     #[must_use]
     pub fn type_named_by(&self, id: ProcessorId, kind: &str) -> Option<NamedBy> {
