@@ -55,6 +55,9 @@ BENCH = {
     ),
     "conditions": Section(tables.conditions, benches(condition="condition --events {1000000|5000} --for {2s|100ms}")),
     "reads": Section(tables.reads, benches(read="read --events {1000000|5000}")),
+    "decisions": Section(
+        tables.decisions, benches(commands="commands --nodes 3 --for {2s|100ms --streams 100}"), runs=3
+    ),
     "everyday": Section(
         tables.everyday, {"plain": STEADY, "delayed": f"EVENER_CLUSTER__COMMIT_DELAY=3ms {STEADY}"}, runs=3
     ),

@@ -169,11 +169,20 @@ def scaling(results: Results) -> str:
 
 
 def workers(results: Results) -> str:
+    modes = ("single", "shared", "batches")
     rows = (
-        [it["worker"], median(it["single"]), spread(it["single"]), median(it["batches"]), spread(it["batches"])]
+        [it["worker"], *(cell for mode in modes for cell in (median(it[mode]), spread(it[mode])))]
         for it in results["rates"]
     )
-    return table("Worker | Events/s, without batches | Range | Events/s, batches of 256 | Range", rows)
+    return table("Worker | Events/s by default | Range | Shared transactions | Range | Batches of 256 | Range", rows)
+
+
+def decisions(results: Results) -> str:
+    rows = (
+        [it["clients"], it["commands_per_s"], it["pure_per_s"], it["pure_per_s"] / it["commands_per_s"]]
+        for it in results["commands"]
+    )
+    return table("Clients | Commands/s by default | With `pure` | Ratio", rows)
 
 
 def waits(results: Results) -> str:

@@ -48,7 +48,7 @@ GROWTH = {
     "peak_memory_mb": 300,
 }
 TIMERS = "pending set_per_s memory_mb restart_s burst_per_s batched_per_s"
-RATES = [{"worker": "Python", "single": [1, 2, 3], "batches": [4, 5, 6]}]
+RATES = [{"worker": "Python", "single": [1, 2, 3], "shared": [2, 3, 4], "batches": [4, 5, 6]}]
 LINES = [
     line("64 writers (events/s)", "fsync on 3 of 3 nodes", 10),
     line("64 writers (events/s)", "3 of 3 nodes, no fsync", 40),
@@ -71,6 +71,7 @@ OUTPUTS: dict[str, list[Any]] = {
     "appends": [appends(0, 9), appends(3, 66_349), appends(3, 33_000)],
     "conditions": [{"rows": [sample("appends_per_s other_p50_us other_p99_us", conditions="whole-log")]}],
     "reads": [[sample("events_per_s", reader="in process, packed")]],
+    "decisions": [[sample("clients commands_per_s pure_per_s")]],
     "everyday": [STEADY, STEADY],
     "stalls": [STEADY | {"stalls": sample("seconds slowest_event_ms slowest_sync_ms")}],
     "loads": [[SHAPE | {"work": "appends beside 400 tails"}], [SHAPE | {"work": "320 scans in flight"}]],

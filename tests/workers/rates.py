@@ -17,8 +17,12 @@ from suite.program import Worker
 from suite.projection import Postgres
 from suite.scenario import step
 
-#: The value of WORKER_BATCH in each mode.
-MODES = {"single": None, "batches": 256}
+#: The worker's variables in each mode.
+MODES = {
+    "single": {"WORKER_BATCH": None, "WORKER_NO_SHARING": "1"},
+    "shared": {"WORKER_BATCH": None, "WORKER_NO_SHARING": None},
+    "batches": {"WORKER_BATCH": 256, "WORKER_NO_SHARING": None},
+}
 KEY_COUNT = 1000
 APPEND_EVENTS = 2000
 
@@ -72,7 +76,7 @@ def append_backlog(cluster, count):
     return events
 
 
-def measure(options, cluster, folder, events, command, batch):
+def measure(options, cluster, folder, events, command, mode):
     """Returns the events per second of one worker with a new processor and a new database."""
     name = f"rate-{time.monotonic_ns()}"
     with ExitStack() as cleanup:
@@ -81,7 +85,7 @@ def measure(options, cluster, folder, events, command, batch):
         cluster.change("/processors", name=name, remote=True, types=["step"], segments=options.segments)
         cluster.change(f"/processors/{name}/pause")
         variables = {"EVENER_SERVER": cluster.urls, "WORKER_PROCESSOR": name, "WORKER_CREATE": json.dumps({})}
-        variables |= {"WORKER_DATABASE": projection.url, "WORKER_BATCH": batch, "WORKER_HANG": None}
+        variables |= {"WORKER_DATABASE": projection.url, "WORKER_HANG": None, **mode}
         worker = Worker(command, folder, name, variables)
         cleanup.callback(worker.kill)
 
@@ -92,7 +96,7 @@ def measure(options, cluster, folder, events, command, batch):
 
         wait("the worker is connected to all nodes", is_connected)
         cluster.change(f"/processors/{name}/resume")
-        rate = sample(projection, len(events), options.seconds, options.segments * (batch or 16) * 2)
+        rate = sample(projection, len(events), options.seconds, options.segments * (mode["WORKER_BATCH"] or 16) * 2)
         worker.stop()
         cluster.change(f"/processors/{name}/pause")
         check_prefixes(events, projection.rows())
