@@ -103,6 +103,19 @@ impl Echo {
     }
 }
 
+/// What becomes of an [`Echo`]. Each worker keeps the rule of the release that its client belongs to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum EchoRule {
+    /// No handler gets it, as in 0.4.0.
+    Withheld,
+    /// It is delivered, and a reaction that [loops](Echo::loops) is discarded.
+    #[default]
+    Guarded,
+    /// It is delivered like any other event, as in 0.3.0.
+    Unguarded,
+}
+
 /// Returns whether a record has one of the extensions of this module.
 #[must_use]
 pub fn is_marked(record: &Event, extension: &str) -> bool {

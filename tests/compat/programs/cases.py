@@ -27,6 +27,8 @@ class Case:
     old_client: tuple = ()
     #: How often the old client may run to give the outcome in `shows`. The new client always runs once.
     tries: int = 1
+    #: Whether the new client runs it. If two releases have opposite rules, only each one's client can keep its result.
+    has_new_client: bool = True
 
     def __str__(self):
         return self.run.__name__
@@ -37,7 +39,8 @@ class Case:
         version, versions = RELEASES[release], list(RELEASES.values())
         languages = [it for it in since if versions.index(since[it]) <= versions.index(version)]
         wrong = self.wrong_in_0_4 if version == "0.4.0" else ()
-        pairs = [(language, "new") for language in languages] + [(it, "old_client") for it in self.old_client]
+        pairs = [(language, "new") for language in languages if self.has_new_client]
+        pairs += [(it, "old_client") for it in self.old_client]
         return [(language, side) for language, side in pairs if language in languages and language not in wrong]
 
     def is_sound(self, outcome):
@@ -203,6 +206,7 @@ def manage(it, name):
     program, events = it.start(name), None
     # Each round handles what the previous one has emitted.
     while events != (events := [(event["subject"], event["type"]) for event in it.cluster.read("")]):
+        assert len(events) < 20, "the process manager reacts to its own records without end"
         assert it.catches_up("p", program)
     return {**program.outcome(SIGTERM), "events": events, "shipped": events.count(("order-1", "shipped"))}
 
@@ -210,6 +214,16 @@ def manage(it, name):
 @case("0.3.0", {"status": 0, "shipped": 1}, wrong_in_0_4=LANGUAGES, old_client=LANGUAGES)
 def manager_without_types(it):
     return manage(it, "manager")
+
+
+@case("0.3.0", {"status": 0, "shipped": 1}, wrong_in_0_4=LANGUAGES, old_client=LANGUAGES, has_new_client=False)
+def manager_that_counts_down(it):
+    return manage(it, "countdown_manager")
+
+
+@case("0.4.0", {"status": 0, "shipped": 1}, old_client=LANGUAGES, has_new_client=False)
+def manager_that_never_sees_its_records(it):
+    return manage(it, "recording_manager")
 
 
 @case("0.4.0", {"status": 0, "shipped": 1}, old_client=LANGUAGES)

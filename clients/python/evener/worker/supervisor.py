@@ -73,6 +73,7 @@ class Worker:
             hooks=program.has_hooks,
             own_streams=program.has_managers,
             own_ranges=program.has_managers,
+            own_records=program.has_managers,
             batches={part.name: part.batch for part in parts if part.batch is not None},
             functions={part.name: part.function_name for part in parts if part.function is not None},
             worker=name or os.environ.get("EVENER_WORKER") or f"{socket.gethostname()}:{os.getpid()}",

@@ -56,7 +56,7 @@ export class Program {
     const mayShare = Boolean(options.shareTransactions) && !options.transactionPerEvent;
     const sharesTransactions = checkpoint && mayShare && batches.length < this.handlers.size;
     const takesOtherTypes = !(options.onlyDeclaredTypes ?? codec.knowsTypes);
-    const modes = { ownStreams, ownRanges: ownStreams, sharesTransactions, takesOtherTypes };
+    const modes = { ownStreams, ownRanges: ownStreams, ownRecords: ownStreams, sharesTransactions, takesOtherTypes };
     this.abilities = { hooks, checkpoint, functions, ...modes, batches: Object.fromEntries(batches) };
   }
 

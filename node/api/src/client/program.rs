@@ -105,6 +105,7 @@ impl Work {
             declaration: self.identity.declaration(),
             own_streams: self.runner.has_own_streams(),
             own_ranges: true,
+            own_records: true,
             shares_transactions: self.runner.shares_transactions(),
             types: self.identity.types.clone(),
             takes_other_types: false,

@@ -29,7 +29,9 @@ use std::{
 };
 
 use evener_api::internal::{CREDITS_MAX, SequenceGuard, Tables, Timing, missed};
-use evener_core::{id::SegmentId, processor::CONCURRENCY_MAX, replay::ReplayPhase, responsiveness::Standing};
+use evener_core::{
+    id::SegmentId, process::EchoRule, processor::CONCURRENCY_MAX, replay::ReplayPhase, responsiveness::Standing,
+};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
@@ -373,6 +375,10 @@ impl Runner for RemoteRunner {
 
     fn has_manager(&self) -> Option<bool> {
         self.remote.pool.programs.borrow().iter().map(|it| it.abilities.has_own_streams(&self.component)).max()
+    }
+
+    fn echo_rule(&self) -> EchoRule {
+        self.remote.pool.programs.borrow().iter().filter_map(|it| it.abilities.echo_rule()).min().unwrap_or_default()
     }
 
     fn shares_transactions(&self) -> bool {

@@ -9,7 +9,7 @@ use evener_core::{
     erasure::StorageChange,
     event::Event,
     id::Position,
-    process::{self, END_TYPE, Echo, Origin},
+    process::{self, END_TYPE, Echo, EchoRule, Origin},
     state::State,
     version::{AddedPhase, split},
 };
@@ -40,6 +40,9 @@ impl HandlingNode {
             if event.kind == END_TYPE {
                 return Err(Verdict::Handled);
             } else if let Some(echo) = self.services.look(|state, _| self.echo(state, event)) {
+                if self.runner.echo_rule() == EchoRule::Withheld {
+                    return Err(Verdict::Handled);
+                }
                 own.echo.set(echo).expect("a delivery is prepared once");
             }
         }
@@ -74,7 +77,8 @@ impl HandlingNode {
             (Some(as_of), Verdict::Emitted { events }) if self.has_manager() => (*as_of, events),
             (_, verdict) => return Ok(verdict),
         };
-        if own.echo.get().is_some_and(|echo| echo.loops(&events, &own.name)) {
+        let loops = own.echo.get().is_some_and(|echo| echo.loops(&events, &own.name));
+        if loops && self.runner.echo_rule() != EchoRule::Unguarded {
             drop(self.timers.take(position));
             if self.services.looping.lock().insert(self.processor_id) {
                 crate::log::warn!(

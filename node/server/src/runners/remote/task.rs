@@ -8,6 +8,7 @@ use evener_core::{
     coordinator::Hook,
     declaration::{NamedBy, Types},
     id::SegmentId,
+    process::EchoRule,
     segment::Segment,
 };
 
@@ -56,6 +57,8 @@ pub(crate) struct Abilities {
     pub own_streams: bool,
     /// Its process managers read only the part of a stream that a delivery names.
     pub own_ranges: bool,
+    /// Its process managers get their own records.
+    pub own_records: bool,
     /// It repeats a failing event itself, and reports only successes.
     pub hides_failures: bool,
     /// The types that it handles; none if it handles all.
@@ -93,6 +96,15 @@ impl Abilities {
         self.own_streams && !self.batches.contains_key(component)
     }
 
+    /// Returns the rule that its process managers expect, if it has any.
+    pub(super) fn echo_rule(&self) -> Option<EchoRule> {
+        self.own_streams.then_some(match (self.own_ranges, self.own_records) {
+            (false, _) => EchoRule::Unguarded,
+            (true, false) => EchoRule::Withheld,
+            (true, true) => EchoRule::Guarded,
+        })
+    }
+
     /// Keeps a process manager that reads whole streams from getting a wrong state.
     pub(super) fn adapt(&self, tasks: &mut [Task]) -> Result<(), &'static str> {
         for task in tasks.iter_mut().take_while(|_| self.own_streams && !self.own_ranges) {
@@ -117,6 +129,12 @@ impl Abilities {
                 if self.has_own_streams(component) && delivery.emitted.own_stream.is_none() =>
             {
                 Err("connected programs differ in whether they have a process manager")
+            }
+            Task::Handle(delivery, ..)
+                if self.echo_rule() == Some(EchoRule::Withheld)
+                    && delivery.emitted.own_stream.as_ref().is_some_and(|own| own.echo.get().is_some()) =>
+            {
+                Err("connected programs differ in whether their process manager gets its own records")
             }
             Task::Batch { component, .. } if self.shares(component) => Ok(()),
             Task::Batch { following, component, .. } if following.len() >= self.batch_events_max(component) => {

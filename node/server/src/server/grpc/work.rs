@@ -145,6 +145,7 @@ async fn connect(
         cancels,
         own_streams: offer.own_streams,
         own_ranges: offer.own_ranges,
+        own_records: offer.own_records,
         shares_transactions: checkpoint && offer.shares_transactions,
         hides_failures: false,
         types,

@@ -873,6 +873,9 @@ pub struct Offer {
     /// selects, unless another program has declared them.
     #[prost(bool, tag = "19")]
     pub takes_other_types: bool,
+    /// With `own_ranges`: its process managers also get their own records if the processor does not name their types.
+    #[prost(bool, tag = "20")]
+    pub own_records: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
