@@ -128,6 +128,10 @@ def test_a_fence_needs_a_new_epoch(history, steps, positions):
         ("+w0@1 -w0@1 reset:1 +w0@2r", "without a reason"),
         ("+w0@1 -w0@1 reset:0 +w0@2r -w0@2r +w0@3r", "without a reason"),
         ("+w0@1 -w0@1 +w1@1 kill:w wait +v0@2", "committed"),
+        ("+w1@1a -w1@1 +w1@2a", None),
+        ("+w1@1a -w1@1 +w2@1 -w2@1 +w2@2", None),
+        ("+w1@1a -w1@1 +w1@1a", "without a reason"),
+        ("+w1@1a -w1@1 +w2@1 -w2@1 +w1@2a", "committed"),
     ],
 )
 def test_repeats(history, steps, expected):

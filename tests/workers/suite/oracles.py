@@ -104,6 +104,7 @@ def repeats(calls, faults, failing, has_checkpoint, shares=False):
         is_planned |= _is_repeat(again, first) and first in rolled_back
         apart = [call for call in of_key[first.key] if not (shares and _may_share(call, first))]
         is_interrupted = is_planned or any(_interrupts(fault, first, again, apart) for fault in faults)
+        is_interrupted |= has_checkpoint and _may_be_fenced_loan(first, again, of_key[first.key])
         resets = {(fault.began, first.position) for fault in faults if _replays(fault, first, again)} - used_resets
         is_overdue = _may_be_overdue(first, again.began_us) or _arrived_overdue(first, again)
         # A shared transaction that arrives overdue uses no attempt.
@@ -122,6 +123,16 @@ def repeats(calls, faults, failing, has_checkpoint, shares=False):
     for first, again in unexplained:
         if again.epoch == first.epoch or (first.segment, first.epoch) not in lost_claims:
             yield f"{again} repeats {first} without a reason"
+
+
+def _may_be_fenced_loan(first, again, of_key):
+    """Returns whether another node may have been retrying a sequence when its segment moved.
+
+    A move does not wait for that node. The new owner's claim rolls its transaction back, which uses no attempt.
+    """
+    earlier = (call for call in of_key if call.epoch == first.epoch and call.began <= first.began)
+    is_retried = any((call.attempt or 1) > 1 for call in earlier)
+    return is_retried and again.epoch > first.epoch and again.attempt == first.attempt
 
 
 def _may_be_overdue(call, at_us):
