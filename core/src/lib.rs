@@ -54,6 +54,7 @@ pub mod causation;
 pub mod declaration;
 pub mod host;
 pub mod member;
+pub mod past;
 pub mod process;
 pub mod processor;
 pub mod removal;

@@ -5,15 +5,16 @@
 //! recorded, so the state as of any event can be found again, also in a copy.
 
 use alloc::{format, string::String, vec::Vec};
-use core::time::Duration;
+use core::{fmt, time::Duration};
 
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
+    causation,
     command::Output,
     event::Event,
-    id::Position,
+    id::{ContextId, LogIndex, Position},
     timer::{Setter, TimerChange, record},
 };
 
@@ -26,9 +27,36 @@ pub const START_EXTENSION: &str = "processstart";
 /// The extension of a record that follows records for later events. All others are in the order of their causes.
 pub const LATE_EXTENSION: &str = "processlate";
 
+/// The extension, with the value `false`, of an event that a manager has emitted to a stream below its own name, but not
+/// to that of its process. Earlier releases did not mark records, so the exception has the mark.
+pub const RECORD_EXTENSION: &str = "processrecord";
+
 /// The record of a change is stored before the change takes effect, by much less than this. An older record cannot
 /// have superseded a timer that has fired: it is from an attempt that failed.
 pub const CHANGE_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The context of a cause, in the ids of its effects. Ids are unique only within a context, so an id names it if the
+/// processor reads several, or if an earlier context had its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scope {
+    /// The context that stores the cause.
+    pub context: ContextId,
+    /// The entry that has deleted the last earlier context of its name, or 0.
+    pub since: LogIndex,
+}
+
+impl Scope {
+    fn parse(text: &str) -> Option<Self> {
+        let (context, since) = text.strip_prefix('c')?.split_once('.')?;
+        Some(Self { context: ContextId(context.parse().ok()?), since: LogIndex(since.parse().ok()?) })
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "c{}.{}", self.context.0, self.since.0)
+    }
+}
 
 /// What the id of an emitted event says about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,29 +67,52 @@ pub struct Origin<'e> {
     pub component: &'e str,
     /// The id of the handled event.
     pub cause: Uuid,
-    /// The position of that event, if it is one of a merged context.
+    /// The context of that event, if the id needs it.
+    pub scope: Option<Scope>,
+    /// The position of that event in a merged context, which ids had in place of a scope below feature level 22.
     pub position: Option<Position>,
+    /// Its number among the events, or among the timers, of the handler's call.
+    pub number: &'e str,
     /// The id with which it was set, if it is the event of a timer.
     pub timer: Option<&'e str>,
 }
 
 impl<'e> Origin<'e> {
-    /// Returns the origin of an event; `None` if no handler has emitted it.
+    /// Returns the origin that an event's id claims. A user's id may have the same form.
     #[must_use]
     pub fn of(event: &'e Event) -> Option<Self> {
         let given = event.given_id.as_deref()?;
-        let [processor, component, cause, position, number] = crate::causation::id_parts(given)?;
-        let position = if position.is_empty() { None } else { Some(Position(position.parse().ok()?)) };
+        let [processor, component, cause, place, number] = causation::id_parts(given)?;
+        let scope = Scope::parse(place);
+        let position = if place.is_empty() || scope.is_some() { None } else { Some(Position(place.parse().ok()?)) };
         let occurrence = number.find('@').map_or(0, |at| number.len() - at);
         let timer = number.starts_with("timer-").then(|| &given[..given.len() - occurrence]);
-        Some(Self { processor, component, cause: cause.parse().ok()?, position, timer })
+        let number = &number[..number.len() - occurrence];
+        Some(Self { processor, component, cause: cause.parse().ok()?, scope, position, number, timer })
     }
 
-    /// Returns the origin of an event that a processor has emitted to a stream below its own name.
+    /// Returns the origin of an event that a process manager has recorded.
     #[must_use]
     pub fn of_record(event: &'e Event) -> Option<Self> {
-        let manager = manager_of(event.stream.as_deref()?)?;
+        let manager = manager_of(event.stream.as_deref()?).filter(|_| !is_marked(event, RECORD_EXTENSION))?;
         Self::of(event).filter(|origin| origin.processor == manager && origin.timer.is_none())
+    }
+
+    /// Returns whether both come from one handler.
+    #[must_use]
+    pub fn has_handler_of(&self, other: &Origin<'_>) -> bool {
+        (self.processor, self.component) == (other.processor, other.component)
+    }
+}
+
+/// Marks the events of a manager's call that could be taken for records. `own` is the stream of its process.
+pub fn mark_others(events: &mut [Event], manager: &str, own: Option<&str>) {
+    for event in events.iter_mut().filter(|it| it.stream.as_deref().and_then(manager_of) == Some(manager)) {
+        event.extensions.retain(|(name, _)| name != RECORD_EXTENSION);
+        if event.stream.as_deref() != own {
+            let at = event.extensions.partition_point(|(name, _)| name.as_str() < RECORD_EXTENSION);
+            event.extensions.insert(at, (RECORD_EXTENSION.into(), "false".into()));
+        }
     }
 }
 
@@ -153,8 +204,6 @@ pub struct AsOf {
     pub is_repeated: bool,
     /// Whether it is handled after later events.
     pub is_late: bool,
-    /// The position that this event had then, if it is one of a merged context. A copy of that has another order.
-    pub handled_at: Option<Position>,
     /// Whether an earlier process has ended in its stream, and nothing was recorded since.
     pub is_restart: bool,
 }
@@ -180,7 +229,7 @@ impl AsOf {
                 timers.extend(pending.into_iter().map(|key| TimerChange::new(key, None)));
             }
             None => {
-                let (process, cause) = (hash(stream), self.handled_at.unwrap_or(cause));
+                let process = hash(stream);
                 timers.iter_mut().zip(0..).for_each(|(it, number)| it.setter = Some(Setter { process, cause, number }));
             }
         }

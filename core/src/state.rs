@@ -29,6 +29,7 @@ use crate::{
     limits::Limits,
     member::Member,
     merge::{self, Source},
+    past::Past,
     processor::{Handler, Processor},
     reason::{Existing, Invalid, NotFound},
     removal::Removal,
@@ -62,6 +63,7 @@ mod loans;
 mod membership;
 mod operate;
 mod operation;
+mod past;
 mod permits;
 mod programs;
 mod reset;
@@ -161,6 +163,8 @@ pub struct State {
     pub instances: BTreeMap<NodeId, BTreeMap<ProcessorId, Vec<u32>>>,
     /// What is known about the failures of each processor.
     pub troubles: BTreeMap<ProcessorId, Troubles>,
+    /// What the processors of each name have passed before their resets, edits and deletions.
+    pub past: BTreeMap<String, Past>,
 }
 
 /// An event store of its own.

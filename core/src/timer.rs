@@ -112,12 +112,39 @@ impl Due {
     pub fn at(&self, now: Timestamp) -> Timestamp {
         let due = match self {
             Self::At(time) => *time,
-            Self::After(wait) | Self::Recurring(Recurrence::Every(wait), None) => now.after(*wait),
+            Self::After(wait) | Self::Recurring(Recurrence::Every(wait) | Recurrence::Kept(wait), None) => {
+                now.after(*wait)
+            }
             // The log's time may be ahead.
             Self::AfterEvent(wait, recorded) => now.min(*recorded).after(*wait),
             Self::Recurring(_, start) => start.as_ref().map_or(now, |start| start.at(now)),
         };
         due.min(DUE_MAX)
+    }
+
+    /// Returns whether its occurrences may be those of a pending timer. Any other one counts from when it is set.
+    #[must_use]
+    pub fn has_schedule(&self) -> bool {
+        match self {
+            Self::Recurring(Recurrence::Kept(_), _) | Self::Recurring(Recurrence::Cron { .. }, None) => true,
+            Self::Recurring(_, start) => matches!(start.as_deref(), Some(Self::At(_))),
+            _ => false,
+        }
+    }
+
+    /// Returns whether a timer with the same recurrence, which is due at `pending`, is on this schedule already. `next`
+    /// is the first occurrence that a new timer would have after now: only a wrong clock puts a timer beyond that.
+    #[must_use]
+    pub fn continues(&self, pending: Timestamp, next: Timestamp) -> bool {
+        let Self::Recurring(recurrence, start) = self else { return false };
+        let is_in_step = match (recurrence, start.as_deref()) {
+            (Recurrence::Cron { .. }, Some(Self::At(start))) => pending >= *start,
+            (Recurrence::Every(interval) | Recurrence::Kept(interval), Some(Self::At(start))) => {
+                pending.0.checked_sub(start.0).is_some_and(|ms| ms.is_multiple_of(Timestamp(0).after(*interval).0))
+            }
+            _ => true,
+        };
+        self.has_schedule() && is_in_step && pending <= next
     }
 }
 

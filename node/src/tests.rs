@@ -11,12 +11,14 @@ mod emit_tests;
 #[cfg(feature = "sqlite")]
 mod failover_tests;
 mod handler_tests;
+mod identity_tests;
 mod lag_tests;
 mod lifetime_tests;
 #[cfg(feature = "sqlite")]
 mod long_sequence_tests;
 mod operating_tests;
 mod process_tests;
+mod redelivery_tests;
 mod replay_tests;
 mod request_tests;
 mod running_node_tests;

@@ -62,6 +62,7 @@ pub mod stand_in;
 pub mod timer;
 
 pub mod base;
+pub mod effects;
 pub mod eraser;
 pub mod events;
 pub mod history;

@@ -5,7 +5,7 @@ pub mod live;
 use std::io;
 
 use evener_core::{
-    append::History,
+    causation,
     criteria::{Criteria, Criterion},
     event::Event,
     id::{ContextId, Position},
@@ -16,16 +16,13 @@ use uuid::Uuid;
 
 use crate::{
     EventReader, Stored,
+    effects::{Cause, Feed},
     events::{Query, ReadError},
-    history::HistorySearch,
     index::EventLocation,
 };
 
 /// The records after an event that are examined before the last one of the stream.
 const NEAR_RECORDS: usize = 2;
-
-/// The latest records among which an event of a merged context is looked for, unless they were copied.
-const MOVED_RECORDS_MAX: usize = 128;
 
 /// The latest changes of timers that are examined for an event that is handled again.
 const LATER_CHANGES_MAX: usize = 1_024;
@@ -44,12 +41,27 @@ pub struct ProcessStream<'p> {
 /// An event on its way to a process.
 #[derive(Clone, Copy)]
 pub struct Input<'i> {
-    /// The context that the processor reads.
-    pub context: ContextId,
+    /// Where the processor reads.
+    pub feed: &'i Feed,
     /// The event.
     pub stored: &'i Stored,
-    /// What stands for it in the ids of emitted events.
-    pub id: Uuid,
+    /// Its identity.
+    pub cause: Cause,
+    /// Whether a promotion delivers it out of order. It then gets the present state.
+    pub is_added: bool,
+    /// Whether a processor of this name has passed it in this log.
+    pub was_passed: bool,
+}
+
+/// What a delivery finds in the stream of its process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Found {
+    /// The state as of its event.
+    State(AsOf),
+    /// The event was handled before, and must not be handled again.
+    Handled,
+    /// The same, and it has ended its process, with the event at this position.
+    End(Position),
 }
 
 impl<'p> ProcessStream<'p> {
@@ -68,19 +80,25 @@ impl<'p> ProcessStream<'p> {
         self.events.locate(&self.since(end.map_or(Position(0), |end| end.position.next())))
     }
 
-    /// Returns the state as of an event, or the present one; `None` if the event was handled before, and the process
-    /// has ended since.
-    pub fn as_of(self, input: Option<Input<'_>>) -> Result<Option<AsOf>, ReadError> {
-        let merged = input.filter(|input| input.context != self.context);
-        let (own, handled_at) = merged.map_or(Ok(None), |input| self.record_by_id(input))?.unzip();
-        let later = match own {
-            Some(own) => Some((own, true)),
-            None => input.map_or(Ok(None), |input| self.first_not_before(input))?,
+    /// Looks for the event's own records first. Only without any does the order of the other records count.
+    pub fn find(self, input: Input<'_>) -> Result<Found, ReadError> {
+        let own = self.records_for(input)?;
+        if let Some(end) = own.iter().find(|it| process::ends(&it.event, self.name)) {
+            return Ok(Found::End(end.position));
+        }
+        let later = match own.first() {
+            Some(_) if input.is_added => return Ok(Found::Handled),
+            Some(own) => Some((own.position, true)),
+            None if input.is_added => None,
+            None => self.first_not_before(input)?,
         };
         let (to, is_repeated) = (later.map(|(to, _)| to), later.is_some_and(|(_, is_own)| is_own));
         let (head, end) = (self.events.head(self.context), self.last_end(None)?);
-        if end.zip(to).is_some_and(|(end, to)| end.position >= to) {
-            return Ok(None);
+        let comes_again = !input.is_added && !is_repeated && (input.was_passed || to.is_some());
+        if let Some(end) = end
+            && (to.is_some_and(|to| end.position >= to) || (comes_again && self.is_ended_by_hand(input, end)?))
+        {
+            return Ok(Found::Handled);
         }
         let has_gap = end.is_some() || self.events.first(self.context) > Position(0);
         let first = if has_gap { self.first_after(end)?.map(|first| first.position) } else { None };
@@ -92,37 +110,39 @@ impl<'p> ProcessStream<'p> {
             (None, Some(first)) if self.events.get(self.context, first)?.is_some_and(is_start) => first,
             (None, _) => Position(0),
         };
-        let is_late = input.is_none() || to.is_some();
-        Ok(Some(AsOf { from, to, is_repeated, is_late, handled_at, is_restart: end.is_some() && first.is_none() }))
+        let (is_late, is_restart) = (input.is_added || to.is_some(), end.is_some() && first.is_none());
+        Ok(Found::State(AsOf { from, to, is_repeated, is_late, is_restart }))
     }
 
-    /// Returns the first record for an event of a merged context, and the position at which that was handled.
-    fn record_by_id(self, input: Input<'_>) -> Result<Option<(Position, Position)>, ReadError> {
-        let (mut is_copied, mut found) = (false, None);
-        for (nth, record) in self.events.walk(Query { backwards: true, ..self.since(Position(0)) }).enumerate() {
-            let record = record?;
-            let Some(Origin { cause, position: Some(at), .. }) = Origin::of_record(&record.event) else { continue };
-            let has_moved = || self.events.get(input.context, at).map(|it| it.is_none_or(|it| it.event.id != cause));
-            // Two sources may use one id.
-            if cause == input.id && (at == input.stored.position || has_moved()?) {
-                found = Some((record.position, at));
-            } else if found.is_some() || (nth >= MOVED_RECORDS_MAX && !is_copied && !has_moved()?) {
-                break;
-            }
-            is_copied = nth >= MOVED_RECORDS_MAX;
+    /// Returns the records for an event, except in the index files of version 0.3.0.
+    fn records_for(self, input: Input<'_>) -> Result<Vec<Stored>, ReadError> {
+        // A copy may store one context before another.
+        let from = if input.feed.context == self.context { input.stored.position.next() } else { Position(0) };
+        if self.events.locate(&Query { backwards: true, ..self.since(from) })?.is_none() {
+            return Ok(Vec::new());
         }
-        Ok(found)
+        let mut records = input.feed.effects(self.events, input.cause)?;
+        records.retain(|it| it.event.stream.as_deref() == Some(self.name) && Origin::of_record(&it.event).is_some());
+        Ok(records)
+    }
+
+    /// Returns whether an end follows an event in the log, and no handler has recorded that end.
+    fn is_ended_by_hand(self, input: Input<'_>, end: EventLocation) -> Result<bool, ReadError> {
+        let is_record =
+            self.events.get(self.context, end.position)?.is_some_and(|it| Origin::of_record(&it.event).is_some());
+        let place = self.events.position_in(input.feed.context, self.context, end.position)?;
+        Ok(!is_record && place > Some(input.stored.position))
     }
 
     /// Returns the position of the first record for an event or a later one, and whether it is for that event.
     fn first_not_before(self, input: Input<'_>) -> Result<Option<(Position, bool)>, ReadError> {
         let position = input.stored.position;
         // Positions of different contexts cannot be compared.
-        let later = self.since(if input.context == self.context { position.next() } else { Position(0) });
-        let cause = |record: &Stored| self.cause(input, Origin::of_record(&record.event));
+        let later = self.since(if input.feed.context == self.context { position.next() } else { Position(0) });
+        let cause = |record: &Stored| self.cause(input, Origin::of_record(&record.event), Some(record.position));
         let is_unordered = |it: &Event| Origin::of_record(it).is_none() || process::is_marked(it, LATE_EXTENSION);
         let is_ordered = |it: &Result<Stored, _>| !it.as_ref().is_ok_and(|it| is_unordered(&it.event));
-        let near = if input.context == self.context { NEAR_RECORDS } else { 0 };
+        let near = if input.feed.context == self.context { NEAR_RECORDS } else { 0 };
         let mut records = self.events.walk(later);
         for nth in 0.. {
             // Behind a backlog, there may be many, and all are for earlier events.
@@ -141,20 +161,17 @@ impl<'p> ProcessStream<'p> {
     }
 
     /// Returns the position of the event for which another was emitted, if this log has it.
-    fn cause(self, input: Input<'_>, origin: Option<Origin<'_>>) -> Result<Option<Position>, ReadError> {
+    fn cause(
+        self,
+        input: Input<'_>,
+        origin: Option<Origin<'_>>,
+        stored: Option<Position>,
+    ) -> Result<Option<Position>, ReadError> {
         match origin {
             None => Ok(None),
             // An earlier one only has to sort before the input, so it is not worth a read.
             Some(Origin { position: Some(position), .. }) if position < input.stored.position => Ok(Some(position)),
-            Some(Origin { cause, position: Some(position), .. }) => {
-                Ok(self.events.get(input.context, position)?.filter(|it| it.event.id == cause).map(|_| position))
-            }
-            Some(_) if input.context != self.context => Ok(None),
-            Some(Origin { cause, .. }) if cause == input.id => Ok(Some(input.stored.position)),
-            Some(Origin { cause, .. }) => {
-                let history = HistorySearch::of(self.context, self.events, usize::MAX);
-                history.checked(history.event_id(self.context, cause).map(|(position, _)| position))
-            }
+            Some(origin) => input.feed.cause_of(self.events, origin, stored),
         }
     }
 
@@ -171,16 +188,15 @@ impl<'p> ProcessStream<'p> {
         let (of_timer, of_process) = (self.changes(record::event_tag(timer)), self.changes(self.tag()));
         let latest = |criteria| self.events.walk(Query { criteria, backwards: true, ..Query::all(ContextId::TIMERS) });
         // A copy of the log has no record of the timers of ended processes.
-        let timer: Option<Event> = latest(&of_timer).next().transpose()?.map(|it| it.event);
+        let (set_at, timer) = latest(&of_timer).next().transpose()?.map(|it| (it.position, it.event)).unzip();
         if timer.as_ref().is_some_and(|timer| !timer.tags.contains(&self.tag())) {
             return Ok(false);
         }
-        if let Some(end) = self.last_end(None)?
-            && let Some(end) = self.events.get(self.context, end.position)?
-            && let Some(ended) = self.cause(input, Origin::of_record(&end.event))?
-        {
-            let set = timer.as_ref().map(record::cause);
-            if set.map_or_else(|| self.cause(input, Origin::of(&input.stored.event)), Ok)? <= Some(ended) {
+        if let Some(end) = self.last_end(None)? {
+            if set_at.is_some() && set_at < Some(self.events.position_at(ContextId::TIMERS, end.index)?) {
+                return Ok(true);
+            }
+            if self.has_ended_after(input, timer.as_ref(), end)? {
                 return Ok(true);
             }
         }
@@ -197,6 +213,20 @@ impl<'p> ProcessStream<'p> {
         Ok(false)
     }
 
+    /// Returns whether an end was recorded for the event that has set a timer, or for a later one.
+    fn has_ended_after(self, input: Input<'_>, timer: Option<&Event>, end: EventLocation) -> Result<bool, ReadError> {
+        let Some(end) = self.events.get(self.context, end.position)? else { return Ok(false) };
+        let Some(ended) = self.cause(input, Origin::of_record(&end.event), Some(end.position))? else {
+            return Ok(false);
+        };
+        let (event, origin) = (&input.stored.event, Origin::of(&input.stored.event));
+        let set = timer.map_or_else(|| self.cause(input, origin, None), |timer| Ok(record::cause(timer)))?;
+        // Its cause has expired, unless a user's id only looks like that of a timer.
+        let is_timer =
+            || timer.is_some() || origin.is_some_and(|it| causation::has_source_of(&event.source, it.processor));
+        Ok(set.map_or_else(is_timer, |set| set <= ended))
+    }
+
     /// Returns the keys of the timers that the process has changed for events after a position.
     pub fn changed_after(self, cause: Position) -> Result<Vec<String>, ReadError> {
         let criteria = &self.changes(self.tag());
@@ -205,10 +235,26 @@ impl<'p> ProcessStream<'p> {
         changes.take(LATER_CHANGES_MAX).filter_map(|change| change.map(key).transpose()).collect()
     }
 
+    /// Returns the keys of the pending timers that an end would have cancelled if it had been recorded in this log, for
+    /// the event at `cause`.
+    pub fn outliving(self, schedule: &Schedule, end: Position, cause: Position) -> Result<Vec<String>, ReadError> {
+        let Some(ended) = self.events.location(self.context, end)? else { return Ok(Vec::new()) };
+        let mut keys = Vec::new();
+        for key in self.set_after(self.last_end(Some(end))?, schedule)? {
+            let Some(timer) = schedule.get(&key) else { continue };
+            let set = self.events.get(ContextId::TIMERS, timer.record)?.and_then(|it| record::cause(&it.event));
+            keys.extend(set.map_or(timer.entry < ended.index, |set| set <= cause).then_some(key));
+        }
+        Ok(keys)
+    }
+
     /// Returns the keys of the timers that the process has set, among those of a schedule that the index has reached.
     pub fn pending(self, schedule: &Schedule) -> Result<Vec<String>, ReadError> {
-        let from =
-            self.last_end(None)?.map_or(Ok(Position(0)), |it| self.events.position_at(ContextId::TIMERS, it.index))?;
+        self.set_after(self.last_end(None)?, schedule)
+    }
+
+    fn set_after(self, end: Option<EventLocation>, schedule: &Schedule) -> Result<Vec<String>, ReadError> {
+        let from = end.map_or(Ok(Position(0)), |it| self.events.position_at(ContextId::TIMERS, it.index))?;
         // The records of version 0.3.0 name no process, but its stream is the usual key.
         let mut keys = Vec::from_iter(schedule.get(self.name).map(|_| self.name.to_owned()));
         let criteria = &self.changes(self.tag());

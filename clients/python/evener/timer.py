@@ -39,6 +39,8 @@ class Timer:
     #: The interval or the cron expression of a recurring timer.
     recurrence: timedelta | str | None = None
     time_zone: str | None = None
+    #: Whether a pending timer with the same interval keeps its due time.
+    keep_schedule: bool = False
 
     def __post_init__(self) -> None:
         if not isinstance(self.key, str):
@@ -96,16 +98,18 @@ class Timer:
         event: AnyEvent,
         *,
         start: datetime | float | timedelta | None = None,
+        keep_schedule: bool = False,
         unless: Criteria | None = None,
         marker: int | None = None,
         expect: Revisions | None = None,
     ) -> Timer:
         """Returns a timer that fires every so many seconds, until it is cancelled or replaced, or a condition fails.
 
-        `start` is the time or the delay of the first occurrence: by default one interval.
+        `start` is the time or the delay of the first occurrence: by default one interval. With `keep_schedule`, a
+        pending timer with the same interval keeps its due time, so a program can set the timer at every start.
         """
-        recurrence = _duration("interval", interval)
-        return Timer(key, _start(start), event, unless=unless, marker=marker, expect=expect, recurrence=recurrence)
+        timer = Timer(key, _start(start), event, unless=unless, marker=marker, expect=expect)
+        return replace(timer, recurrence=_duration("interval", interval), keep_schedule=keep_schedule)
 
     @staticmethod
     def cron(

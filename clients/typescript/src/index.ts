@@ -22,7 +22,7 @@ export type { EndingManager, LiveProcess, Manager, Process } from "./manager.js"
 export type { CallOptions } from "./options.js";
 export type { Options } from "./read-options.js";
 export { Reading, type Snapshot } from "./reading.js";
-export { type CronOptions, type RecurringOptions, Timer } from "./timer.js";
+export { type CronOptions, type IntervalOptions, type RecurringOptions, Timer } from "./timer.js";
 export type { EventType, NewOf, StoredOf, StubOf, UpcasterOf } from "./typed.js";
 export { type Upcaster, UpcastError } from "./upcast.js";
 export type { Attempt, BatchHandler, Delivery, EmittingHandler, EventHandler, Handler, Handlers } from "./work.js";

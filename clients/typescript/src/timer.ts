@@ -19,7 +19,8 @@ export interface Timer<New = NewEvent> {
   /** A timer has one of these three. A cancellation has only its key. */
   readonly due?: Due;
   readonly afterEventMs?: number;
-  readonly recurring?: ({ everyMs: number } | { cron: string; timeZone?: string }) & Partial<Due>;
+  readonly recurring?: ({ everyMs: number; keepSchedule?: boolean } | { cron: string; timeZone?: string }) &
+    Partial<Due>;
   readonly event?: New;
   /** Checked when the timer is due. If one fails, the timer ends without its event. */
   readonly conditions?: AppendConditions;
@@ -31,6 +32,11 @@ type Due = { inMs: number } | { atMs: number };
 export interface RecurringOptions extends AppendConditions {
   /** A time, or a delay in milliseconds: with `every`, of the first occurrence; with `cron`, none is earlier. */
   start?: Date | string | number;
+}
+
+export interface IntervalOptions extends RecurringOptions {
+  /** Keeps the due time of a pending timer with the same interval, so a program can set the timer at every start. */
+  keepSchedule?: boolean;
 }
 
 export interface CronOptions extends RecurringOptions {
@@ -63,10 +69,11 @@ export const Timer = {
   },
 
   /** Returns a timer that fires at an interval until it is cancelled or replaced; by default first after one. */
-  every<New extends Literal>(key: string, intervalMs: number, event: New, options: RecurringOptions = {}): Timer<New> {
-    refuseUnknown("an option of Timer.every", options, ["start", ...CONDITION_OPTIONS]);
-    const { start, ...conditions } = options;
-    const recurring = { everyMs: durationMs(key, "interval", intervalMs), ...startOf(key, start) };
+  every<New extends Literal>(key: string, intervalMs: number, event: New, options: IntervalOptions = {}): Timer<New> {
+    refuseUnknown("an option of Timer.every", options, ["start", "keepSchedule", ...CONDITION_OPTIONS]);
+    const { start, keepSchedule, ...conditions } = options;
+    const everyMs = durationMs(key, "interval", intervalMs);
+    const recurring = { everyMs, ...(keepSchedule && { keepSchedule }), ...startOf(key, start) };
     return set(key, { recurring }, event, conditions);
   },
 

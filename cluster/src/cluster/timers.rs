@@ -1,5 +1,6 @@
 //! Setting and cancelling timers, in the steps that [`evener_core::timer`] describes.
 
+mod again;
 mod clock;
 pub(crate) mod records;
 pub(crate) mod recurrence;
@@ -73,7 +74,7 @@ impl Cluster {
         {
             return Err(Refusal::Conflict { condition, position: it.marker, kind: DROPPED_TYPE.into() }.into());
         }
-        let mut is_repeated = false;
+        let (changes, mut is_repeated) = (&*self.on_schedule(request.context, changes, deadline).await?, false);
         loop {
             let attempt = match request.events.is_empty() {
                 true => self.change_alone(request, changes, deadline).await,

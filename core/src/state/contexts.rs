@@ -50,6 +50,12 @@ impl State {
         deletion.filter(|_| is_own()).map_or(Position(0), |(_, start)| *start)
     }
 
+    /// Returns the entry that has deleted the last earlier context of this name.
+    #[must_use]
+    pub fn deleted_at(&self, context: ContextId) -> Option<LogIndex> {
+        self.safeguards.orders.deletions.get(&context).map(|(entry, _)| *entry)
+    }
+
     /// Returns the tokens that name a context.
     pub fn tokens_of(&self, id: ContextId) -> impl Iterator<Item = (&Sha256, &AccessToken)> {
         let names_it = move |token: &AccessToken| token.grant.contexts.iter().any(|name| context::named(name) == id);
@@ -203,6 +209,7 @@ impl State {
         }
         self.timers.contexts.remove(&id);
         self.processes.remove(&id);
+        self.past.retain(|_, past| past.context != id);
         self.storage.retention.remove(&id);
         self.safeguards.retention.held.remove(&id);
         self.safeguards.compaction.contexts.remove(&id);

@@ -45,6 +45,7 @@ impl State {
         if let Some((id, criteria)) = before
             && self.processors[&id].definition.criteria != criteria
         {
+            self.remember_criteria(id, criteria);
             self.on_criteria_changed(id);
         }
         let known = Operation {
@@ -272,6 +273,7 @@ impl State {
         if self.promotions.contains_key(&id) {
             self.cancel_promotions(index, base);
         }
+        self.remember_deleted(index, id, base);
         self.names.remove(&name);
         self.processors.remove(&id);
         self.resets.remove(&id);

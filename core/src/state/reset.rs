@@ -54,6 +54,7 @@ impl State {
     /// events that are to be handled again.
     pub(super) fn finish_resets(&mut self, index: LogIndex, mut processor: Processor) {
         let id = processor.id;
+        self.remember_passed(index, id);
         self.interrupt_added(&processor);
         if let (Some(expected), Some(before)) = (self.databases.get_mut(&id), self.processors.get(&id)) {
             expected.reset(before, &processor);

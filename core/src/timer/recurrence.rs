@@ -17,6 +17,8 @@ pub const CRON_BYTES_MAX: usize = 256;
 pub enum Recurrence {
     /// At this interval.
     Every(Duration),
+    /// At this interval, which does not begin anew when the timer is set again. It is stored as [`Every`](Self::Every).
+    Kept(Duration),
     /// Whenever the local time matches an expression.
     Cron {
         /// Five fields, from the minute to the day of the week.
@@ -33,11 +35,20 @@ impl Recurrence {
         Self::Cron { expression, zone: if zone.is_empty() { "UTC".into() } else { zone } }
     }
 
+    /// Returns it with `keep_schedule`, which changes nothing for a cron expression.
+    #[must_use]
+    pub fn keeping_schedule(self, keeps: bool) -> Self {
+        match self {
+            Self::Every(interval) if keeps => Self::Kept(interval),
+            other => other,
+        }
+    }
+
     /// Returns its interval in milliseconds, its expression and its zone, as far as it has them.
     #[must_use]
     pub fn into_parts(self) -> (Option<u64>, Option<String>, Option<String>) {
         match self {
-            Self::Every(interval) => (Some(Timestamp(0).after(interval).0), None, None),
+            Self::Every(interval) | Self::Kept(interval) => (Some(Timestamp(0).after(interval).0), None, None),
             Self::Cron { expression, zone } => (None, Some(expression), Some(zone)),
         }
     }

@@ -9,7 +9,12 @@ use std::{
 };
 
 use evener_cluster::sim_wire::{Settings, SimClock, SimNet};
-use evener_core::time::Timestamp;
+use evener_core::{
+    command::{Change, Command, Operate, WorkerChange},
+    context,
+    processor::Definition,
+    time::Timestamp,
+};
 use evener_store::disk::{DiskImage, MemoryDisk};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -24,10 +29,10 @@ use crate::{
     testing::Scenario,
 };
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Event, Serialize, Deserialize)]
-enum Input {
+pub(super) enum Input {
     #[event(name = "step")]
     Step,
     #[event(name = "snooze")]
@@ -42,12 +47,12 @@ enum Input {
 
 #[derive(Debug, PartialEq, Event, Serialize, Deserialize)]
 #[event(name = "counted")]
-struct Counted {
-    before: u32,
+pub(super) struct Counted {
+    pub(super) before: u32,
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Count(u32);
+pub(super) struct Count(pub(super) u32);
 
 impl Aggregate for Count {
     type Event = Counted;
@@ -58,7 +63,7 @@ impl Aggregate for Count {
     }
 }
 
-async fn manage(input: Input, meta: Meta, mut count: Process<Count>, emit: Emit) -> Result {
+pub(super) async fn manage(input: Input, meta: Meta, mut count: Process<Count>, emit: Emit) -> Result {
     let stream = meta.stream().unwrap();
     match input {
         Input::Step | Input::Wake => count.record(Counted { before: count.0 }),
@@ -72,7 +77,7 @@ async fn manage(input: Input, meta: Meta, mut count: Process<Count>, emit: Emit)
 }
 
 /// Returns an ephemeral node whose wall clock follows the paused time too.
-fn builder() -> NodeBuilder {
+pub(super) fn builder() -> NodeBuilder {
     let runtime = tokio::runtime::Handle::current();
     let disk = MemoryDisk::with(DiskImage::default(), Arc::new(move |job| drop(runtime.spawn(async move { job() }))));
     let transport = Arc::new(SimNet::new(Settings::seeded(1)).host("127.0.0.1"));
@@ -80,16 +85,16 @@ fn builder() -> NodeBuilder {
     Node::ephemeral().with_environment(Environment { disk: Arc::new(disk), transport, clock, seed: 1 })
 }
 
-async fn start() -> Node {
+pub(super) async fn start() -> Node {
     builder().processor(Processor::new("p").on(manage)).start().await.unwrap()
 }
 
-async fn send(node: &Node, stream: &str, inputs: impl Into<Vec<Input>>) {
+pub(super) async fn send(node: &Node, stream: &str, inputs: impl Into<Vec<Input>>) {
     node.append(stream, inputs.into()).await.unwrap();
     node.caught_up("p").await.unwrap();
 }
 
-async fn seen(node: &Node, sequence: &str) -> Vec<u32> {
+pub(super) async fn seen(node: &Node, sequence: &str) -> Vec<u32> {
     let read = node.read(Criteria::types(["counted"])).stream(format!("p/{sequence}")).erased(Erased::Skip);
     read.await
         .unwrap()
@@ -99,11 +104,21 @@ async fn seen(node: &Node, sequence: &str) -> Vec<u32> {
         .collect()
 }
 
-async fn pending(node: &Node) -> Vec<String> {
+pub(super) async fn pending(node: &Node) -> Vec<String> {
     node.get(ListTimers::default()).await.unwrap().timers.into_iter().map(|timer| timer.key).collect()
 }
 
-async fn retain(node: &Node, drop_stubs: bool) {
+/// Creates an embedded processor again, as its program does when it starts.
+pub(super) async fn create(node: &Node, definition: Definition, emit_to: Option<&str>) {
+    let (operation, processor) = (uuid::Uuid::new_v4(), definition.name.clone());
+    let change = Change::Create(definition.into());
+    let target = emit_to.map(|name| WorkerChange::EmitTo { operation, processor, context: context::of(name) });
+    let create = Command::Operate(Operate { operation, principal: None, reason: None, change });
+    let commands = Vec::from_iter([create].into_iter().chain(target.map(Command::Workers)));
+    node.running().unwrap().cluster.propose_all(&commands).await.unwrap();
+}
+
+pub(super) async fn retain(node: &Node, drop_stubs: bool) {
     let mut retain = Retain::new("default", Some(5 * SECOND));
     retain.drop_stubs = drop_stubs;
     node.get(retain).await.unwrap();

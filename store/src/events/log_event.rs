@@ -94,6 +94,11 @@ impl LogEvent {
         Self { entry: Some((context, entry)), ..self }
     }
 
+    /// Returns the context that stores it, if it was read in a block.
+    pub(super) fn source_context(&self) -> Option<ContextId> {
+        self.entry.map(|(context, _)| context)
+    }
+
     /// Returns whether it is the stub of an erased event.
     #[must_use]
     pub fn is_erased(&self) -> bool {

@@ -133,7 +133,7 @@ impl MemoryContext {
                     postings.push(names.posting(NameKind::Stream, stream, at));
                 }
                 event.tags().for_each(|tag| postings.push(names.posting(NameKind::Tag, tag, at)));
-                postings.extend(causation::key(event).map(|cause| names.posting(NameKind::Cause, cause, at)));
+                postings.extend(causation::keys(event).map(|cause| names.posting(NameKind::Cause, cause, at)));
                 if postings.len() >= looked_up + NAMES_AT_ONCE {
                     names.look_up(&mut postings[looked_up..]);
                     looked_up = postings.len();

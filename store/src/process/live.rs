@@ -3,8 +3,10 @@
 use std::{collections::BTreeSet, ops::Range};
 
 use evener_core::{
+    causation,
     criteria::Criteria,
     erasure::live::{Found, LiveProcesses, Searched},
+    event::Event,
     id::{ContextId, LogIndex, Position},
     process::{END_TYPE, Origin},
 };
@@ -29,15 +31,14 @@ pub fn search(
     let (head, mut streams, all) = (events.head(context), BTreeSet::new(), Query::all(context));
     let from = events.position_at(context, expiring.start)?.max(live.searched.records);
     let to = events.position_at(context, expiring.end)?.max(from);
-    let is_record =
-        |it: &Stored| Origin::of_record(&it.event).is_some_and(|it| live.managers.contains_key(it.processor));
+    let is_record = |it: &Stored| is_record(events, context, live, &it.event);
     let records = collect(events, Query { from, ..all }, to, is_record, &mut streams)?;
     let entries = match records < to {
         true => events.index.location(context, records)?.map_or(expiring.start, |next| next.index),
         false => expiring.end,
     };
 
-    let is_spared = |it: &Stored| it.event.stream.as_deref().is_some_and(|it| live.spared.contains_key(&it.into()));
+    let is_spared = |it: &Stored| Ok(it.event.stream.as_deref().is_some_and(|it| live.spared.contains_key(&it.into())));
     let from = if live.spared.is_empty() { head } else { live.searched.ends };
     let ends =
         collect(events, Query { from, criteria: &Criteria::types([END_TYPE]), ..all }, head, is_spared, &mut streams)?;
@@ -55,12 +56,24 @@ pub fn search(
     Ok((found, (records, ends) == (to, head)))
 }
 
+/// Returns whether a manager has recorded an event. A stub has lost the mark of an event that is no record, and has no
+/// state to spare. In doubt, an id in the form of a record's counts as one.
+fn is_record(events: &EventReader, context: ContextId, live: &LiveProcesses, event: &Event) -> Result<bool, ReadError> {
+    let origin = Origin::of_record(event).filter(|it| live.managers.contains_key(it.processor) && !event.is_erased());
+    let Some(origin) = origin else { return Ok(false) };
+    Ok(causation::has_source_of(&event.source, origin.processor)
+        || causation::extension(event, causation::CAUSATION).is_some()
+        || origin.position.is_some()
+        || events.first(context) > Position(0)
+        || events.position_of(origin.scope.map_or(context, |scope| scope.context), origin.cause)?.is_some())
+}
+
 /// Adds the streams of the wanted events before a position, and returns the position at which the step ends.
 fn collect(
     events: &EventReader,
     query: Query<'_>,
     to: Position,
-    is_wanted: impl Fn(&Stored) -> bool,
+    is_wanted: impl Fn(&Stored) -> Result<bool, ReadError>,
     streams: &mut BTreeSet<String>,
 ) -> Result<Position, ReadError> {
     let streams_max = streams.len() + STEP_STREAMS_MAX;
@@ -69,7 +82,7 @@ fn collect(
         if streams.len() == streams_max || nth == STEP_EVENTS_MAX {
             return Ok(stored.position);
         }
-        if is_wanted(&stored) {
+        if is_wanted(&stored)? {
             streams.extend(stored.event.stream);
         }
     }

@@ -3,7 +3,9 @@
 use evener_core::{
     blame::{Call, Crash, Hung, Trouble, Troubles},
     command::{Announcement, Change, Command, Operate, Outcome, RefusalReason, WorkerChange},
-    id::{Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    criteria::Criteria,
+    id::{ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    past::{Former, Past, Reached},
     reason::Invalid,
     segment::Segment,
     state::{ChangeKind, Goal, Operation, State, Subject},
@@ -54,6 +56,9 @@ pub(crate) fn add_to(state: &mut State) {
     let troubles =
         Troubles { nodes: [(NodeId(1), trouble())].into(), turns: vec![NodeId(1)], suspects, loans_from: Epoch(7) };
     state.troubles.insert(ProcessorId(3), troubles);
+    let reached = Reached { fingerprint: 5, next: [(Segment { id: 1, mask: 3 }, Position(6))].into_iter().collect() };
+    let former = vec![Former { criteria: Criteria::types(["t"]), until: reached.clone() }];
+    state.past.insert("p".into(), Past { context: ContextId(2), passed: Some((reached, LogIndex(8))), former });
     state.drained.insert(NodeId(2));
     state.instances.insert(NodeId(1), [(ProcessorId(3), vec![0, 5, 600])].into());
     let refused = RefusalReason::Invalid(Invalid::LastNode { member: "m".into(), processor: "p".into() });

@@ -61,7 +61,7 @@ fn instant(time: Timestamp) -> Option<jiff::Timestamp> {
 /// What is wrong with its recurrence.
 pub fn first_due(due: &Due, now: Timestamp) -> Result<Timestamp, String> {
     match due {
-        Due::Recurring(Recurrence::Every(interval), _) if *interval < INTERVAL_MIN => {
+        Due::Recurring(Recurrence::Every(interval) | Recurrence::Kept(interval), _) if *interval < INTERVAL_MIN => {
             Err(format!("the interval is shorter than {INTERVAL_MIN:?} (timer_interval_min)"))
         }
         Due::Recurring(Recurrence::Cron { expression, zone }, _) => Calendar::new(expression, zone)?
@@ -69,6 +69,13 @@ pub fn first_due(due: &Due, now: Timestamp) -> Result<Timestamp, String> {
             .ok_or_else(|| format!("the cron expression {expression:?} matches no future date")),
         _ => Ok(due.at(now)),
     }
+}
+
+/// Returns the latest time at which a timer with this recurrence and start can next be due.
+pub(crate) fn latest_due(due: &Due, now: Timestamp) -> Option<Timestamp> {
+    let Due::Recurring(recurrence, _) = due else { return None };
+    let from_now = first_due(&Due::Recurring(recurrence.clone(), None), Timestamp(now.0 + 1)).ok()?;
+    Some(first_due(due, now).ok()?.max(from_now))
 }
 
 /// Turns the event of a timer that is due into its latest occurrence, and returns the time of the next one, if any.
@@ -79,7 +86,7 @@ pub(crate) fn occur(
     now: Timestamp,
 ) -> Result<Option<Timestamp>, String> {
     let (latest, next) = match recurrence {
-        Recurrence::Every(interval) => {
+        Recurrence::Every(interval) | Recurrence::Kept(interval) => {
             let latest = Timestamp(now.0 - (now.0 - due.0) % Timestamp(0).after(*interval).0);
             (latest, Some(latest.after(*interval)))
         }

@@ -189,3 +189,15 @@ fn a_processor_from_before_the_upgrade_is_presumed_to_have_processes_until_its_p
         assert_eq!((seen(&log), log.state.manager_news(log.processor(), false)), ((has_manager, has_manager), None));
     }
 }
+
+#[test]
+fn p10_only_the_latest_deleted_processors_are_remembered() {
+    let mut log = Log::with_timer();
+    log.state.level = FeatureLevel::BLAME;
+    for nth in 0..=crate::past::DELETED_PROCESSORS_MAX {
+        let name = alloc::format!("p{nth}");
+        log.change(Change::Create(Definition { name: name.clone(), ..definition(OnError::SetAside) }.into()));
+        assert_eq!(log.change(Change::Delete(name)), Outcome::Changed(1));
+    }
+    assert!(log.state.past.len() == crate::past::DELETED_PROCESSORS_MAX && !log.state.past.contains_key("p0"));
+}

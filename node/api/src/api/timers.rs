@@ -50,6 +50,8 @@ impl TimedAppend {
         } else if append.request.is_nil() {
             append.request = Uuid::new_v4();
         }
+        // A request with events is identified by those, so a caller may use its own id again.
+        let request = if append.events.is_empty() { append.request } else { cloudevent::request_id(&append.events) };
         for (nth, TimerChange { key, set, .. }) in timers.iter_mut().enumerate() {
             check_key(key).map_err(|why| invalid(format!("timer {nth}: {why}")).hint("choose another key"))?;
             let Some(timer) = set else { continue };
@@ -64,7 +66,7 @@ impl TimedAppend {
                     (event.id, event.given_id) = (Uuid::nil(), None);
                     identify(event, || key.clone());
                 }
-                Due::At(_) | Due::After(_) => identify(event, || format!("{}/{nth}", append.request)),
+                Due::At(_) | Due::After(_) => identify(event, || format!("{request}/{nth}")),
             }
             let wrong = |error| ApiError::new(&codes::BAD_EVENT, format!("the event of timer {key:?}: {error}"));
             check_event(event).map_err(wrong)?;

@@ -87,6 +87,16 @@ impl Timer {
         })
     }
 
+    /// Keeps the due time of a pending timer with the same key and interval, so that a program can set it at every start.
+    /// Otherwise the interval begins anew. A handler cannot use this.
+    pub fn keep_schedule(self) -> Self {
+        self.with(|timer| {
+            if let Due::Recurring(recurrence, _) = &mut timer.due {
+                *recurrence = recurrence.clone().keeping_schedule(true);
+            }
+        })
+    }
+
     /// Does what [`after`](Self::after) does, for an event with attributes of its own. Its id and source may be empty.
     pub fn raw_after(key: impl Into<String>, wait: Duration, event: RawEvent) -> Self {
         Self::new(key.into(), Due::After(wait), Ok(event))

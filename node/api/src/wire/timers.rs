@@ -66,6 +66,9 @@ pub struct TimerBody {
     /// It recurs at this interval, in milliseconds. `in_ms` or `at` may set the first occurrence.
     #[serde(skip_serializing_if = "Option::is_none")]
     every_ms: Option<u64>,
+    /// With `every_ms`: a pending timer with the same interval keeps its due time. Not in the answer of a handler.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_schedule: Option<bool>,
     /// It recurs by this expression of five fields, but not before any `in_ms` or `at`.
     #[serde(skip_serializing_if = "Option::is_none")]
     cron: Option<String>,
@@ -87,8 +90,10 @@ pub struct TimerBody {
 impl TimerBody {
     /// Returns the change, or what is wrong with it.
     pub fn into_change(self) -> Result<TimerChange, String> {
-        let Self { key, cancel, in_ms, at, after_event_ms, every_ms, cron, time_zone, event, conditions, expect } =
-            self;
+        let Self {
+            key, cancel, in_ms, at, after_event_ms, every_ms, cron, time_zone, event, conditions, expect, ..
+        } = self;
+        let keeps = self.keep_schedule.unwrap_or_default();
         let wrong = |why: &dyn std::fmt::Display| format!("timer {key:?}: {why}");
         let start = match (in_ms, at) {
             (None, None) => None,
@@ -102,8 +107,11 @@ impl TimerBody {
             _ => return Err(wrong(&"it recurs either by `every_ms`, or by `cron` with an optional `time_zone`")),
         };
         let due = match (after_event_ms, recurrence, start) {
+            (_, None, _) if keeps => return Err(wrong(&"`keep_schedule` needs `every_ms`")),
             (None, None, due) => due,
-            (None, Some(recurrence), start) => Some(Due::Recurring(recurrence, start.map(Box::new))),
+            (None, Some(recurrence), start) => {
+                Some(Due::Recurring(recurrence.keeping_schedule(keeps), start.map(Box::new)))
+            }
             (Some(ms), None, None) => Some(Due::AfterEvent(Duration::from_millis(ms), Timestamp(0))),
             _ => return Err(wrong(&"`after_event_ms` allows no other time")),
         };
@@ -138,7 +146,8 @@ impl TimerBody {
             Due::AfterEvent(wait, _) => Self { after_event_ms: ms(wait), ..Self::default() },
             Due::Recurring(recurrence, start) => {
                 let (every_ms, cron, time_zone) = recurrence.clone().into_parts();
-                Self { every_ms, cron, time_zone, ..start.as_deref().map(Self::due).unwrap_or_default() }
+                let keep_schedule = matches!(recurrence, Recurrence::Kept(_)).then_some(true);
+                Self { every_ms, keep_schedule, cron, time_zone, ..start.as_deref().map(Self::due).unwrap_or_default() }
             }
         }
     }

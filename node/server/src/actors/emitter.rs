@@ -5,6 +5,8 @@ mod causes;
 mod own_streams;
 mod positional_id;
 mod processes;
+mod redelivery;
+mod scope;
 mod timers;
 
 use std::{sync::Arc, time::Duration};
@@ -12,6 +14,7 @@ use std::{sync::Arc, time::Duration};
 use evener_api::internal::{Emitted, Host, LetterHost, NextLetter, OwnStream, OwnStreams, TimerSink, fault_of};
 use evener_core::{
     append::{self, History, Request},
+    causation::PROCESSOR_SOURCE,
     command::{Output, Right},
     event::Event,
     id::{ContextId, FeatureLevel, Position, ProcessorId, SessionId},
@@ -28,6 +31,7 @@ use evener_store::{
 use parking_lot::Mutex;
 
 pub(crate) use self::causes::shown_id;
+pub(super) use self::redelivery::sift;
 pub use self::{causes::add_cause, positional_id::PositionalId};
 use super::NodeServices;
 use crate::{
@@ -171,7 +175,7 @@ impl HandlingNode {
     /// Moves the events of a verdict into `emitted`, and returns the verdict on the handled event. Events that the log
     /// would refuse are a failure of the handler.
     fn emit(&self, event: &LogEvent, replaying: bool, verdict: Verdict, emitted: &mut Emitted) -> Verdict {
-        let Verdict::Emitted { events } = verdict else { return verdict };
+        let Verdict::Emitted { mut events } = verdict else { return verdict };
         let mut timers = self.timers.take(event.position);
         if replaying {
             // They would revive timers that have fired or were cancelled since.
@@ -196,6 +200,7 @@ impl HandlingNode {
         }
         let Self { processor, version, component, .. } = self;
         let cause = Cause { processor, version: *version, component, context: self.context, event };
+        self.mark_other_streams(&mut events, event);
         let events = match prepare(events, &cause, &limits) {
             Ok(events) => events,
             Err(cause) => return Verdict::retry(cause),
@@ -203,7 +208,11 @@ impl HandlingNode {
         if let Err(cause) = self.prepare_timers(&mut timers, &events, &cause, &limits) {
             return Verdict::retry(cause);
         }
-        match self.unrecognized(events, event.position, level).map(|events| within(events, &limits)) {
+        let events = self.unrecognized(events, event.position, level);
+        match events
+            .and_then(|events| self.scoped(events, &mut timers, event, level))
+            .map(|events| within(events, &limits))
+        {
             Ok(Ok(events)) => {
                 let mut output = Output { events, timers };
                 add_cause(&mut output, &event.event, &limits, 0);
@@ -225,7 +234,7 @@ impl HandlingNode {
     ) -> Result<Vec<Event>, ReadError> {
         let (reader, context) = (self.services.cluster().events(), self.context);
         if self.is_merged() {
-            // Its sources may use one id for different events, which only their positions tell apart.
+            // Its sources may use one id for different events, which older members tell apart by their positions.
             events.iter_mut().for_each(|event| PositionalId::of(event, context, cause).assign(event));
             return Ok(events);
         }
@@ -288,7 +297,7 @@ pub(crate) fn identify(event: &mut Event, cause: &Cause<'_>, number: impl std::f
     let Cause { processor, version, component, context, event: handled } = *cause;
     let processor = split(processor).0;
     if event.source.is_empty() {
-        event.source = format!("/evener/processors/{processor}");
+        event.source = format!("{PROCESSOR_SOURCE}{processor}");
     }
     let component = if component.is_empty() { "0" } else { component };
     let given = format!("{processor}/{version}/{component}/{}/{number}", cause_id(context, &handled.event));

@@ -183,6 +183,9 @@ async fn emit(
     emissions: Vec<Emission>,
 ) -> SendResult {
     let (node, mut segments, mut emits) = (services.me(), Vec::new(), Vec::new());
+    let Ok(emissions) = super::emitter::sift(services, processor, emissions).await else {
+        return Err(SendError::Unknown);
+    };
     for Emission { handled, output } in emissions {
         segments.push(handled.segment());
         let append = Append { events: output.events, ..Append::default() };

@@ -98,11 +98,16 @@ pub(super) async fn route(
         works.retain(|work| segments.find(work.hash).is_some());
     }
     let added = services.look(|state, _| {
-        let (added, passed) = state.replayed_added(state.defined(&definition.name)?)?;
-        passed.0.values().any(|passed| from < *passed).then(|| (added.clone(), passed.clone()))
+        let processor = state.defined(&definition.name)?;
+        let (added, passed) = state.replayed_added(processor)?;
+        let is_running = passed.0.values().any(|passed| from < *passed);
+        is_running.then(|| (added.clone(), passed.clone(), state.formerly_selected(processor)))
     });
-    if let Some((added, passed)) = added {
-        works.retain(|it| it.position >= passed.of(it.hash) || added.contains(it.hash, it.position, &it.event.event));
+    if let Some((added, passed, former)) = added {
+        works.retain(|Work { hash, position, event, .. }| {
+            let is_former = || former.iter().any(|it| it.contains(*hash, *position, &event.event));
+            *position >= passed.of(*hash) || (added.contains(*hash, *position, &event.event) && !is_former())
+        });
     }
     Ok(works)
 }

@@ -29,6 +29,7 @@ mod handled;
 mod handling;
 mod health;
 mod idempotency;
+mod imported;
 mod invitations;
 pub(crate) mod lag;
 mod last_backup;

@@ -61,7 +61,16 @@ impl Answer<TimedAppend> for Engine {
                 stored => stored,
             }
         };
-        self.answer_append(begun, &append, answer.await).map(Into::into)
+        let appended = self.answer_append(begun, &append, answer.await)?;
+        let not_set = self.cluster().timer_not_set(append.context, appended, &timers).await;
+        if let Some(key) = not_set.map_err(|error| self.api_error(error))? {
+            let why =
+                format!("the events are already stored at position {}, without the timer {key:?}", appended.first);
+            return Err(
+                ApiError::new(&codes::PARTLY_STORED, why).hint("set the timer alone, or give the events new ids")
+            );
+        }
+        Ok(appended.into())
     }
 }
 
@@ -169,6 +178,9 @@ impl Engine {
     async fn pause_timers(&self, is_paused: bool, dry_run: bool) -> Result<TimerSummary, ApiError> {
         self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
         self.check_has_timers().await?;
+        if !is_paused {
+            self.await_imported().await?;
+        }
         if !dry_run {
             self.cluster().pause_timers(is_paused).await.map_err(|error| self.api_error(error))?;
         }

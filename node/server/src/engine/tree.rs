@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use evener_api::internal::{Answer, timers::context_of};
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
-    causation::{self, CORRELATION},
+    causation::{self, CAUSATION, CORRELATION},
     id::{ContextId, Position},
-    process::Origin,
     version::Role,
 };
 use evener_store::{EventReader, Stored, events::ReadError};
@@ -93,7 +92,13 @@ impl Search<'_> {
                     continue;
                 }
                 Some(_) => format!("only the last {TREE_CAUSES_MAX} causes are shown (tree_causes_max)"),
-                None => format!("no event with the id {key} was found"),
+                None if self.emitter(context, &stored.event)?.is_some() => {
+                    format!("no event with the id {key} was found")
+                }
+                None => match causation::extension(&stored.event, CAUSATION) {
+                    Some(id) => format!("no event with the id {id} was found"),
+                    None => break,
+                },
             });
             break;
         }
@@ -131,7 +136,7 @@ impl Search<'_> {
             correlation_id: causation::extension(event, CORRELATION).map(text_of),
             depth: depth as u32,
             selected,
-            emitted_by: Origin::of(event).map(|origin| origin.processor.to_owned()),
+            emitted_by: self.emitter(context, event)?,
             timer,
             handling,
             timers,

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, ops::Range, time::Duration};
 use super::{
     run::Outcome,
     script::PERIOD,
-    shop::{Fact, STOCKTAKING, tab_of},
+    shop::{Bill, FORGIVEN, Fact, STOCKTAKING, tab_of},
 };
 
 /// Times that are this close count as equal.
@@ -55,6 +55,19 @@ const STATED: &[Stated] = &[
             | Difference::Moved { fact: Fact::Closed(bill), from: at, .. } => {
                 let copy = reports.copy_without(&tab_of(&bill.customer), *at);
                 copy.is_some_and(|it| it.has_retention && bill.at + PERIOD <= it.at.as_secs())
+            }
+            _ => false,
+        },
+    },
+    Stated {
+        page: "reference/process-managers.md",
+        statement: "Cancellations by clients are not copied.",
+        covers: |difference, reports| match difference {
+            Difference::Extra(Fact::FalseAlarm(customer) | Fact::Closed(Bill { customer, .. }), _) => {
+                customer == FORGIVEN && reports.moves.iter().any(|it| !it.is_restored)
+            }
+            Difference::Extra(Fact::Pending(key), _) => {
+                *key == tab_of(FORGIVEN) && reports.moves.iter().any(|it| !it.is_restored)
             }
             _ => false,
         },

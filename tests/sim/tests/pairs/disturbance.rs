@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
 use evener::{
-    ContextId, Criteria, Erased, Position, Promotion, RawEvent, ResetAt, ResetOptions, ResetRequest,
+    ContextId, Criteria, Erased, Position, Processor, Promotion, RawEvent, ResetAt, ResetOptions, ResetRequest,
     engine::{ConfirmExpiry, Erase, OperationState, PauseTimers, Read, ResumeTimers, Retain},
     internal::backup::on_disks,
     stores::{self, EventStore},
@@ -14,16 +14,18 @@ use evener_core::{
     id::{ClusterId, Incarnation},
 };
 use evener_store::disk::{DiskImage, MemoryDisk};
-use futures::future::try_join_all;
+use futures::future::{try_join, try_join_all};
 use tokio::time::sleep;
 
 use super::{
     Fallible,
     differences::Move,
-    run::{Run, contexts, managers},
+    office::{PUBLIC, PUBLISHER, TENANTS},
+    run::{OBSERVED, Run, contexts, processors},
     script::PERIOD,
-    shop::{Action, MANAGER, tab_of},
+    shop::{Action, MANAGER, tab_of, till_of},
     site::{CHUNK_BYTES, Site},
+    steps::Step,
 };
 
 /// The customer whose streams are erased.
@@ -72,7 +74,7 @@ impl Disturbance {
 }
 
 /// A step of a disturbance.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     Pause,
     Resume,
@@ -86,11 +88,19 @@ pub(super) enum Operation {
     Deploy,
     Promote,
     Split,
+    /// One that only histories have.
+    Other(Step),
 }
 
 impl Operation {
-    pub(super) const fn disturbance(self) -> Disturbance {
-        match self {
+    /// Returns whether handlers may get events again as new.
+    pub(super) const fn redelivers(self) -> bool {
+        matches!(self, Self::Restore | Self::Copy | Self::ResetAsNew | Self::Other(Step::Recreate))
+    }
+
+    pub(super) const fn disturbance(self) -> Option<Disturbance> {
+        Some(match self {
+            Self::Other(_) => return None,
             Self::Pause | Self::Resume => Disturbance::Lag,
             Self::AdmitGuest | Self::EraseGuest => Disturbance::Erasure,
             Self::BackUp | Self::Restore => Disturbance::Restore,
@@ -98,7 +108,7 @@ impl Operation {
             Self::Replay | Self::ResetAsNew => Disturbance::Reset,
             Self::Deploy | Self::Promote => Disturbance::Promotion,
             Self::Split => Disturbance::Split,
-        }
+        })
     }
 }
 
@@ -164,7 +174,7 @@ impl Run<'_> {
             Operation::Resume => self.resume().await?,
             Operation::AdmitGuest => {
                 let visit = Action::Visit { customer: GUEST.into(), term: Some(3_600) };
-                visit.perform(&self.site.node, self.door(), 0).await?;
+                visit.perform(&self.site.node, self.door(), 0, false).await?;
             }
             Operation::EraseGuest => self.erase_guest().await?,
             Operation::BackUp => {
@@ -183,13 +193,14 @@ impl Run<'_> {
             Operation::Deploy => self.deploy().await?,
             Operation::Promote => self.promote().await?,
             Operation::Split => self.split().await?,
+            Operation::Other(step) => self.step(step).await?,
         }
-        self.effective.insert(operation.disturbance());
+        self.effective.extend(operation.disturbance());
         Ok(())
     }
 
     /// Pauses or resumes the active version. A next version keeps running, so that it can be promoted.
-    async fn set_paused(&self, is_paused: bool) -> Fallible {
+    pub(super) async fn set_paused(&self, is_paused: bool) -> Fallible {
         let manager = self.site.node.processor(MANAGER);
         if is_paused {
             manager.pause().await?
@@ -216,7 +227,7 @@ impl Run<'_> {
     }
 
     async fn erase_guest(&self) -> Fallible {
-        let own = [GUEST.into(), tab_of(GUEST), format!("till-{GUEST}")].map(|stream| ("default", stream));
+        let own = [GUEST.into(), tab_of(GUEST), till_of(GUEST)].map(|stream| ("default", stream));
         let streams = BTreeSet::from_iter(own.into_iter().chain([(self.door(), GUEST.into())]));
         let erase = |(context, stream)| self.site.node.get(Erase::stream(stream).in_context(context).because("asked"));
         let erasures = try_join_all(streams.into_iter().map(erase)).await?;
@@ -238,8 +249,8 @@ impl Run<'_> {
         self.hold().await?;
         self.observe().await?;
         let (left_out, is_restored) = (self.pending().await?, restored.is_some());
-        let (bucket, managers) =
-            (self.has(Disturbance::Archive).then(Arc::default), managers(self.case, &self.versions));
+        self.replaced.retain(|_| is_restored);
+        let (bucket, managers) = (self.has(Disturbance::Archive).then(Arc::default), self.deployed());
         let new = Site::start(restored.unwrap_or_default(), bucket, managers, &self.clock, self.rng.number()).await?;
         let old = mem::replace(&mut self.site, new).node;
         if !is_restored {
@@ -247,12 +258,14 @@ impl Run<'_> {
             self.configure().await?;
         }
         let (node, kept, mut copied) = (&self.site.node, self.pending().await?, 0);
-        for context in contexts(self.case).iter().map(|name| context::of(name)) {
+        for context in contexts(self.case).iter().chain(&[PUBLIC]).map(|name| context::of(name)) {
             let from: Position = node.head(context).await?;
             copied += stores::copy(&old, Read { context, from, ..Read::default() }, node).await?.new;
         }
         old.kill().await;
-        self.observed = node.head(ContextId::DEFAULT).await?;
+        for (observed, name) in self.observed.iter_mut().zip(OBSERVED) {
+            *observed = node.head(context::of(name)).await?;
+        }
         let left_out =
             left_out.into_iter().filter(|it| !kept.iter().any(|kept| (&kept.key, &kept.due) == (&it.key, &it.due)));
         let left_out = left_out.map(|timer| timer.key).collect();
@@ -265,19 +278,25 @@ impl Run<'_> {
         ensure(copied > 0, "no event was copied")
     }
 
-    /// Pauses the timers and all versions of the manager.
+    /// Returns the exact names of the running versions of a processor.
+    fn running(&self, name: &'static str) -> impl Iterator<Item = String> {
+        self.versions.iter().map(move |version| format!("{name}@{version}"))
+    }
+
+    /// Pauses the timers, and all versions of the manager and the publisher.
     async fn hold(&self) -> Fallible {
         self.site.node.get(PauseTimers::default()).await?;
-        for version in &self.versions {
-            self.site.node.processor(format!("{MANAGER}@{version}")).pause().await?;
+        for name in self.running(MANAGER).chain(self.running(PUBLISHER)) {
+            self.site.node.processor(name).pause().await?;
         }
         sleep(DRAIN_TIME).await;
         Ok(())
     }
 
     async fn release(&self) -> Fallible {
-        for version in self.versions.iter().filter(|_| self.paused_since.is_none()) {
-            self.site.node.processor(format!("{MANAGER}@{version}")).resume().await?;
+        let managers = self.running(MANAGER).filter(|_| self.paused_since.is_none());
+        for name in managers.chain(self.running(PUBLISHER)).chain([TENANTS.into()]) {
+            self.site.node.processor(name).resume().await?;
         }
         self.site.node.get(ResumeTimers::default()).await?;
         Ok(())
@@ -287,28 +306,49 @@ impl Run<'_> {
         let manager = self.site.node.processor(MANAGER);
         // The pause keeps the tokens where the reset has put them.
         self.set_paused(true).await?;
-        let reset = manager.reset_with(ResetRequest::to(ResetAt::Beginning), options).await?;
+        let reset = manager.reset_with(ResetRequest::to(ResetAt::Beginning), options.clone()).await?;
         let first = self.site.node.running().unwrap().cluster.events().first(ContextId::DEFAULT);
         let is_back = manager.status().await?.segments.iter().all(|segment| segment.token <= first.0);
         ensure(reset.state == OperationState::Done && is_back, "the manager is not at the beginning")?;
-        self.set_paused(self.paused_since.is_some()).await
+        self.set_paused(self.paused_since.is_some()).await?;
+        self.site.node.processor(PUBLISHER).reset_with(ResetRequest::to(ResetAt::Beginning), options).await?;
+        Ok(())
+    }
+
+    fn deployed(&self) -> Vec<Processor> {
+        processors(self.case, self.versions.iter().chain(&self.replaced))
+    }
+
+    /// Restarts the node, which creates the processors and contexts that it lacks.
+    pub(super) async fn restart(&mut self) -> Fallible {
+        self.site.node.clone().stop().await;
+        let (image, bucket) = (self.site.disk.image(), self.site.bucket.clone());
+        self.site = Site::start(image, bucket, self.deployed(), &self.clock, self.rng.number()).await?;
+        Ok(())
     }
 
     async fn deploy(&mut self) -> Fallible {
-        self.versions = vec![1, 2];
-        self.site.node.clone().stop().await;
-        let (image, bucket) = (self.site.disk.image(), self.site.bucket.clone());
-        self.site =
-            Site::start(image, bucket, managers(self.case, &self.versions), &self.clock, self.rng.number()).await?;
-        Ok(())
+        self.latest_version += 1;
+        self.versions.push(self.latest_version);
+        self.restart().await
     }
 
     async fn promote(&mut self) -> Fallible {
         self.report_lag().await?;
-        let manager = self.site.node.processor(MANAGER);
-        manager.promote(Promotion::default()).await?;
-        self.versions = vec![2];
-        ensure(manager.status().await?.version == 2, "version 2 is not active")?;
+        self.switch_to(self.latest_version).await
+    }
+
+    /// Makes a version of the manager and the publisher the active one.
+    pub(super) async fn switch_to(&mut self, version: u32) -> Fallible {
+        let [manager, publisher] = [MANAGER, PUBLISHER].map(|name| self.site.node.processor(name));
+        let promotion = Promotion::of(version);
+        try_join(manager.promote(promotion), publisher.promote_and_handle_added(promotion)).await?;
+        self.replaced.retain(|replaced| *replaced != version);
+        self.replaced.push(mem::replace(&mut self.versions, vec![version])[0]);
+        for processor in [&manager, &publisher] {
+            ensure(processor.status().await?.version == version, "the version is not active")?;
+        }
+        publisher.resume().await?;
         self.set_paused(self.paused_since.is_some()).await
     }
 
@@ -320,6 +360,6 @@ impl Run<'_> {
     }
 }
 
-fn ensure(holds: bool, otherwise: &str) -> Fallible {
+pub(super) fn ensure(holds: bool, otherwise: &str) -> Fallible {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }

@@ -1,50 +1,83 @@
 //! A differential test: one application has the same business results when it runs undisturbed, with each of eleven
-//! disturbances, and with each pair of them. [`differences`] lists the exceptions that the manual states.
+//! disturbances, with each pair of them, and in drawn histories. [`differences`] lists the exceptions that the manual states.
 
+mod office;
 mod script;
 mod shop;
 
 mod disturbance;
+mod history;
 mod run;
 mod site;
+mod steps;
 
 mod differences;
 mod leftovers;
 
 use std::{env, ops::RangeInclusive};
 
-use disturbance::Disturbance;
+use disturbance::{Disturbance, Operation};
+use history::History;
+use run::Outcome;
 use script::Script;
 
 type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 #[test]
 fn no_pair_of_features_changes_a_result_silently() {
-    if let Ok(filter) = env::var("EVENER_LOG") {
-        tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().without_time().init();
-    }
     let mut failed = Vec::new();
-    for seed in seeds() {
+    for seed in seeds("1") {
         let script = Script::new(seed);
-        let undisturbed = run::run(&script, &[]);
-        let results = Vec::from_iter(undisturbed.results.iter().map(|(fact, times)| (fact, times.len())));
-        assert_eq!(undisturbed.problems, [""; 0], "undisturbed, seed {seed}");
-        assert_eq!(results, Vec::from_iter(script.expected.iter().map(|fact| (fact, 1))), "undisturbed, seed {seed}");
+        let undisturbed = undisturbed(&script);
         for case in cases() {
-            let disturbed = run::run(&script, &case);
-            let problems = [differences::unexplained(&undisturbed, &disturbed), disturbed.problems].concat();
-            if !problems.is_empty() {
-                let name = name(&case);
-                println!("{name}, seed {seed}: {:?}\n  {}", script.operations_of(&case), problems.join("\n  "));
-                failed.push(format!("EVENER_SEEDS={seed} EVENER_PAIR={name} cargo test-more --test sim pairs::"));
+            if !agrees(&script, &undisturbed, &case, &script.operations_of(&case)) {
+                failed.push(format!(
+                    "EVENER_SEEDS={seed} EVENER_PAIR={} cargo test-more --test sim no_pair",
+                    name(&case)
+                ));
             }
         }
     }
     assert!(failed.is_empty(), "{} runs failed; repeat them with:\n{}", failed.len(), failed.join("\n"));
 }
 
-fn seeds() -> RangeInclusive<u64> {
-    let text = env::var("EVENER_SEEDS").unwrap_or_else(|_| "1".into());
+#[test]
+fn no_history_of_operations_changes_a_result_silently() {
+    let mut failed = Vec::new();
+    for seed in seeds("1-30") {
+        let script = Script::new(seed);
+        let History { case, operations } = History::new(&script);
+        if !agrees(&script, &undisturbed(&script), &case, &operations) {
+            failed.push(format!("EVENER_SEEDS={seed} cargo test-more --test sim no_history"));
+        }
+    }
+    assert!(failed.is_empty(), "{} runs failed; repeat them with:\n{}", failed.len(), failed.join("\n"));
+}
+
+/// Returns the outcome without a disturbance, which must be the one that the script expects.
+fn undisturbed(script: &Script) -> Outcome {
+    if let Ok(filter) = env::var("EVENER_LOG") {
+        drop(tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().without_time().try_init());
+    }
+    let (outcome, seed) = (run::run(script, &[], &[]), script.seed);
+    let results = Vec::from_iter(outcome.results.iter().map(|(fact, times)| (fact, times.len())));
+    assert_eq!(outcome.problems, [""; 0], "undisturbed, seed {seed}");
+    assert_eq!(results, Vec::from_iter(script.expected.iter().map(|fact| (fact, 1))), "undisturbed, seed {seed}");
+    outcome
+}
+
+/// Returns whether a disturbed run has the same results, and otherwise prints how it differs.
+fn agrees(script: &Script, undisturbed: &Outcome, case: &[Disturbance], operations: &[(u64, Operation)]) -> bool {
+    let disturbed = run::run(script, case, operations);
+    let problems = [differences::unexplained(undisturbed, &disturbed), disturbed.problems].concat();
+    if !problems.is_empty() {
+        println!("{}, seed {}: {operations:?}\n  {}", name(case), script.seed, problems.join("\n  "));
+    }
+    problems.is_empty()
+}
+
+fn seeds(default: &str) -> RangeInclusive<u64> {
+    let text = env::var("EVENER_SEEDS").unwrap_or_else(|_| default.into());
     let (first, last) = text.split_once('-').unwrap_or((&text, &text));
     let seeds = first.parse().ok().zip(last.parse().ok()).map(|(first, last)| first..=last);
     seeds.filter(|seeds| !seeds.is_empty()).expect("EVENER_SEEDS is a number, or a range such as 1-20")

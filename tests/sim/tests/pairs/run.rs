@@ -23,10 +23,11 @@ use tokio::{
 use super::{
     Fallible,
     differences::Reports,
-    disturbance::{Disturbance, GUEST},
+    disturbance::{Disturbance, GUEST, Operation},
     leftovers,
+    office::{self, PUBLIC},
     script::{END, Script},
-    shop::{self, Fact, MANAGER},
+    shop::{self, Bill, Fact, MANAGER},
     site::Site,
 };
 
@@ -34,6 +35,9 @@ use super::{
 const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// How late a client may act without racing with a timer.
 const LATENESS_MAX: Duration = Duration::from_millis(300);
+
+/// The contexts that have results.
+pub(super) const OBSERVED: [&str; 2] = ["default", PUBLIC];
 
 #[derive(Default)]
 pub(super) struct Outcome {
@@ -50,23 +54,29 @@ pub(super) struct Run<'a> {
     pub(super) clock: SimClock,
     pub(super) rng: SimRng,
     pub(super) started: Instant,
-    /// The deployed versions of the manager.
+    pub(super) operations: &'a [(u64, Operation)],
+    /// The running versions of the manager and the publisher, the active one first.
     pub(super) versions: Vec<u32>,
+    /// Their replaced versions, which are still deployed.
+    pub(super) replaced: Vec<u32>,
+    pub(super) latest_version: u32,
     pub(super) paused_since: Option<Duration>,
     pub(super) backup: Option<JoinHandle<DiskImage>>,
-    /// The results before this position are in the outcome.
-    pub(super) observed: Position,
+    /// The results before these positions of [`OBSERVED`] are in the outcome.
+    pub(super) observed: [Position; 2],
     /// The disturbances that were seen to take effect.
     pub(super) effective: BTreeSet<Disturbance>,
     pub(super) outcome: Outcome,
 }
 
 /// Runs a script in its own runtime. A panic in any task fails the run.
-pub(super) fn run(script: &Script, case: &[Disturbance]) -> Outcome {
+pub(super) fn run(script: &Script, case: &[Disturbance], operations: &[(u64, Operation)]) -> Outcome {
+    office::BOOKED.take();
+    office::IS_BROKEN.set(false);
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true).unhandled_panic(UnhandledPanic::ShutdownRuntime);
     let runtime = builder.rng_seed(RngSeed::from_bytes(&script.seed.to_le_bytes())).build().unwrap();
-    let running = Box::pin(async { Run::start(script, case).await?.finish().await });
+    let running = Box::pin(async { Run::start(script, case, operations).await?.finish().await });
     let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(async { timeout(RUN_TIMEOUT, running).await? })));
     let ended = ended.unwrap_or_else(|_| Err("a task panicked".into()));
     ended.unwrap_or_else(|error| Outcome { problems: vec![error.to_string()], ..Outcome::default() })
@@ -77,15 +87,16 @@ pub(super) fn contexts(case: &[Disturbance]) -> &'static [&'static str] {
     if case.contains(&Disturbance::Merged) { &["default", "door"] } else { &["default"] }
 }
 
-pub(super) fn managers(case: &[Disturbance], versions: &[u32]) -> Vec<Processor> {
-    versions.iter().map(|version| shop::manager(*version).contexts(contexts(case).iter().copied())).collect()
+pub(super) fn processors<'v>(case: &[Disturbance], versions: impl IntoIterator<Item = &'v u32>) -> Vec<Processor> {
+    let all = versions.into_iter().flat_map(|version| [shop::manager(*version), office::publisher(*version)]);
+    all.map(|it| it.contexts(contexts(case).iter().copied())).chain([office::tenants()]).collect()
 }
 
 impl<'a> Run<'a> {
-    async fn start(script: &'a Script, case: &'a [Disturbance]) -> Fallible<Self> {
+    async fn start(script: &'a Script, case: &'a [Disturbance], operations: &'a [(u64, Operation)]) -> Fallible<Self> {
         let (clock, started, mut rng) = (SimClock::new(EPOCH), Instant::now(), SimRng::new(script.seed));
         let (bucket, versions) = (case.contains(&Disturbance::Archive).then(Arc::default), vec![1]);
-        let site = Site::start(DiskImage::default(), bucket, managers(case, &versions), &clock, rng.number()).await?;
+        let site = Site::start(DiskImage::default(), bucket, processors(case, &versions), &clock, rng.number()).await?;
         let (paused_since, backup, observed, effective, outcome) = Default::default();
         Ok(Self {
             script,
@@ -94,7 +105,10 @@ impl<'a> Run<'a> {
             clock,
             rng,
             started,
+            operations,
             versions,
+            replaced: Vec::new(),
+            latest_version: 1,
             paused_since,
             backup,
             observed,
@@ -114,6 +128,10 @@ impl<'a> Run<'a> {
         for letter in self.site.node.dead_letters(MANAGER).list().await? {
             self.outcome.problems.push(format!("{} is set aside: {}", letter.sequence, letter.cause));
         }
+        let again = office::BOOKED.take()[1].len();
+        if again > 0 && !self.operations.iter().any(|(_, operation)| operation.redelivers()) {
+            self.outcome.problems.push(format!("{again} events were booked twice"));
+        }
         let idle = self.case.iter().filter(|disturbance| !self.effective.contains(disturbance));
         self.outcome.problems.extend(idle.map(|disturbance| format!("{disturbance:?} took no effect")));
         let leftovers = leftovers::check(&self).await;
@@ -126,7 +144,7 @@ impl<'a> Run<'a> {
         let now = Duration::from_secs(second);
         sleep_until(self.started + now).await;
         for (_, action) in self.script.actions.iter().filter(|(at, _)| *at == second) {
-            let performed = action.perform(&self.site.node, self.door(), second).await;
+            let performed = action.perform(&self.site.node, self.door(), second, self.paused_since.is_none()).await;
             if let Some(refusal) = performed.map_err(|error| format!("{action:?}: {error}"))? {
                 self.note(refusal, now);
             }
@@ -134,7 +152,7 @@ impl<'a> Run<'a> {
         if self.started.elapsed() > now + LATENESS_MAX {
             return Err(format!("the clients had to wait until {:?}", self.started.elapsed()).into());
         }
-        for (_, operation) in self.script.operations_of(self.case).into_iter().filter(|(at, _)| *at == second) {
+        for (_, operation) in self.operations.iter().copied().filter(|(at, _)| *at == second) {
             self.operate(operation).await.map_err(|error| format!("{operation:?}: {error}"))?;
         }
         self.observe().await?;
@@ -143,18 +161,21 @@ impl<'a> Run<'a> {
 
     /// Collects the new results, before they expire.
     pub(super) async fn observe(&mut self) -> Fallible {
-        let page = self.site.node.read(Criteria::ANY).from(self.observed).erased(Erased::Skip).await?;
-        self.observed = page.next;
-        for stored in &page.events {
-            if let Some(fact) = Fact::of(stored) {
-                self.note(fact, stored.recorded.since(EPOCH));
+        for (nth, context) in OBSERVED.into_iter().enumerate() {
+            let read = self.site.node.context(context).read(Criteria::ANY);
+            let page = read.from(self.observed[nth]).erased(Erased::Skip).await?;
+            self.observed[nth] = page.next;
+            for stored in &page.events {
+                if let Some(fact) = Fact::of(stored) {
+                    self.note(fact, stored.recorded.since(EPOCH));
+                }
             }
         }
         Ok(())
     }
 
     fn note(&mut self, fact: Fact, time: Duration) {
-        if !matches!(&fact, Fact::Served(bill) if bill.customer == GUEST) {
+        if !matches!(&fact, Fact::Served(Bill { customer, .. }) | Fact::Published(customer, _) if customer == GUEST) {
             self.outcome.results.entry(fact).or_default().push(time);
         }
     }

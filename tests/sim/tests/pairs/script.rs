@@ -6,7 +6,7 @@ use evener_sim::sim_rng::SimRng;
 
 use super::{
     disturbance::{Disturbance, Operation},
-    shop::{Action, Bill, Fact, Guard, STOCKTAKING_INTERVAL},
+    shop::{Action, Bill, FORGIVEN, Fact, Guard, PAYER, STOCKTAKING_INTERVAL, WAITER},
 };
 
 /// The retention period, in seconds as all times here.
@@ -16,7 +16,7 @@ pub(super) const END: u64 = 58;
 /// A term in which events expire and lose their stubs.
 const LONG: u64 = 3 * PERIOD;
 /// No long-lived process starts earlier, because it keeps the stubs of all later events.
-const LONG_LIVED_FROM: u64 = 8;
+pub(super) const LONG_LIVED_FROM: u64 = 8;
 
 pub(super) struct Script {
     pub(super) seed: u64,
@@ -26,7 +26,7 @@ pub(super) struct Script {
     operations: Vec<(u64, Operation)>,
     /// From the backup to the restore. Only events survive from this time, so clients change no timers in it, and
     /// operators nothing that the restore would undo.
-    imported: RangeInclusive<u64>,
+    pub(super) imported: RangeInclusive<u64>,
 }
 
 impl Script {
@@ -48,7 +48,11 @@ impl Script {
     }
 
     pub(super) fn operations_of(&self, case: &[Disturbance]) -> Vec<(u64, Operation)> {
-        self.operations.iter().filter(|(_, operation)| case.contains(&operation.disturbance())).copied().collect()
+        self.operations
+            .iter()
+            .filter(|(_, operation)| operation.disturbance().is_some_and(|it| case.contains(&it)))
+            .copied()
+            .collect()
     }
 
     /// Draws a time so that neither it nor the time `then` seconds later is imported.
@@ -104,7 +108,11 @@ impl Script {
                 "open" => (Some((at + 1, extend(3_600))), vec![Fact::Pending(order())]),
                 _ => (Some((at + 4, pay)), vec![Fact::Expired(order()), Fact::Refused(order())]),
             };
-            self.actions.push((at, Action::Place { order: order(), guard, term }));
+            // The request is repeated with its idempotency key.
+            let repeated = Some(at + 3).filter(|_| guard == Guard::Tag);
+            self.actions
+                .extend([at].into_iter().chain(repeated).map(|at| (at, Action::Place { order: order(), guard, term })));
+            self.expected.insert(Fact::Placed(order()));
             self.actions.extend(next);
             self.expected.extend(facts);
         }
@@ -115,13 +123,18 @@ impl Script {
         // An ended process and a live one share a stream.
         self.add_customer("regular", &[(1, Some(1)), (from, Some(3)), (from + 2, None), (END - 2, None)], None);
         self.add_customer("sleeper", &[from, from + 1, from + 2].map(|at| (at, Some(LONG))), None);
-        self.add_customer("frequent", &Vec::from_iter((from..40).step_by(3).map(|at| (at, Some(4)))), None);
+        self.add_customer(WAITER, &Vec::from_iter((from..40).step_by(3).map(|at| (at, Some(4)))), None);
         // Their timers fire before a lagging manager replaces, cancels or ends them.
         self.add_customer("replacer", &[(lag - 1, Some(4)), (lag + 2, Some(2 * PERIOD))], None);
         self.add_customer("canceller", &[(lag - 1, Some(4)), (lag + 2, None)], Some(40));
         self.add_customer("leaver", &[(lag - 1, Some(4))], Some(lag + 2));
         // Its timer is in the backup, and the event of that timer is imported.
         self.add_customer("returner", &[(backup - 1, Some(2)), (backup + 3, Some(5))], None);
+        // Its timer is in the backup, and its end is imported.
+        self.add_customer(PAYER, &[(backup - 1, Some(LONG))], Some(backup + 2));
+        self.add_customer(FORGIVEN, &[(from, Some(LONG + 12))], None);
+        self.actions.push((from + 1, Action::Forgive { customer: FORGIVEN.into() }));
+        self.expected.retain(|fact| !matches!(fact, Fact::Closed(bill) if bill.customer == FORGIVEN));
         // If these visits met the state that follows them, each would count as the third.
         self.add_customer("twice", &[backup + 1, backup + 2].map(|at| (at, Some(2 * PERIOD))), None);
         for nth in 0..3 {
@@ -140,7 +153,7 @@ impl Script {
             visits += 1;
             let bill = Bill { customer: name.into(), at, visits };
             self.actions.push((at, Action::Visit { customer: name.into(), term }));
-            self.expected.insert(Fact::Served(bill.clone()));
+            self.expected.extend([Fact::Served(bill.clone()), Fact::Published(name.into(), at)]);
             self.expected.extend((visits == 3).then(|| Fact::Rewarded(bill.clone())));
             let closes = match all.get(nth + 1) {
                 Some((next, _)) => term.is_some_and(|term| *next > at + term),

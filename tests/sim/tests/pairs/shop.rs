@@ -4,19 +4,30 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use evener::{
-    Aggregate, Criteria, Criterion, DecisionError, Emit, Event, Node, Position, Process, Processor, Result, Revision,
-    Snapshots, Timed, Timer, event::Stored, stores::EventStore,
+    Aggregate, Criteria, Criterion, DecisionError, Emit, Erased, Event, Node, Position, Process, Processor, RawEvent,
+    Result, Revision, Snapshots, Timed, Timer, cloudevent, event::Stored, handler::encode, stores::EventStore,
 };
 use evener_core::id::ContextId;
 use evener_sim::machine::EPOCH;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-use super::{Fallible, leftovers::canary};
+use super::{
+    Fallible,
+    leftovers::canary,
+    office::{Published, TROUBLEMAKER, trouble},
+};
 
 pub(super) const MANAGER: &str = "tabs";
 /// The key of the recurring timer, and its interval.
 pub(super) const STOCKTAKING: &str = "stocktaking";
 pub(super) const STOCKTAKING_INTERVAL: u64 = 5;
+
+/// The customer who waits for the result of each visit.
+pub(super) const WAITER: &str = "frequent";
+/// The customer who leaves just after a backup, and the one whose timer a client cancels.
+pub(super) const PAYER: &str = "payer";
+pub(super) const FORGIVEN: &str = "forgiven";
 
 /// What a client does.
 #[derive(Clone, Debug)]
@@ -49,6 +60,10 @@ pub(super) enum Action {
     Leave {
         customer: String,
     },
+    /// Cancels the timer of a customer's process, with an append.
+    Forgive {
+        customer: String,
+    },
     StartStocktaking,
     StopStocktaking,
 }
@@ -66,6 +81,7 @@ pub(super) enum Guard {
 /// A business result.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fact {
+    Placed(String),
     Paid(String),
     Refused(String),
     Expired(String),
@@ -73,6 +89,10 @@ pub(super) enum Fact {
     /// The third visit on a tab.
     Rewarded(Bill),
     Closed(Bill),
+    /// The timer of a customer's process has fired, although it had ended. No script expects that.
+    FalseAlarm(String),
+    /// A visit is known in the public context, with its customer and time.
+    Published(String, u64),
     /// An occurrence of the recurring timer, with its scheduled time.
     Stocktaking(u64),
     /// The key of a timer that is pending at the end.
@@ -88,14 +108,15 @@ pub(super) struct Bill {
 }
 
 impl Action {
-    /// Performs the action, and returns the refusal of a decision. Customers' events go to the context `door`.
-    pub(super) async fn perform(&self, node: &Node, door: &str, at: u64) -> Fallible<Option<Fact>> {
+    /// Performs the action, and returns the refusal of a decision. Customers' events go to the context `door`. With
+    /// `waits`, a customer waits until the manager has handled their visit.
+    pub(super) async fn perform(&self, node: &Node, door: &str, at: u64, waits: bool) -> Fallible<Option<Fact>> {
         let note = canary(&format!("action-{at}"));
         match self {
             Self::Place { order, guard, term } => {
                 let timer = expiry(node, order, *guard, *term).await?;
                 let place = |_: &Order| Timed::new([OrderEvent::Placed { note: note.clone() }]).timer(timer.clone());
-                node.decide(order, place).await?
+                node.idempotent(format!("place-{order}")).decide(order, place).await?
             }
             Self::Extend { order, guard, term } => node.timer(expiry(node, order, *guard, *term).await?).await?,
             Self::Pay { order, guard } => {
@@ -110,7 +131,24 @@ impl Action {
                 timers.into_iter().fold(node.append(order, events), evener::node::Append::timer).await?
             }
             Self::Visit { customer, term } => {
-                node.context(door).append(customer, [Door::Visited { at, term: *term, note }]).await?
+                let event = encode(&Door::Visited { at, term: *term, note }, Uuid::nil(), "/door", Some(customer))?;
+                // The id has the form of that of a timer which the manager has set.
+                let cause = Uuid::new_v5(&Uuid::nil(), format!("{customer}-{at}").as_bytes());
+                let given_id = Some(format!("{MANAGER}/1/0/{cause}/timer-0"));
+                let id = cloudevent::derived_id(&event.source, given_id.as_deref().unwrap());
+                let appended = node.context(door).append_raw([RawEvent { id, given_id, ..event }]).await?;
+                if waits && customer == WAITER {
+                    node.context(door).handled(MANAGER, appended).await?;
+                    let served = node.read(Criteria::types(["served"])).stream(till_of(customer)).erased(Erased::Skip);
+                    let last = served.await?.events.last().and_then(Fact::of);
+                    if !matches!(&last, Some(Fact::Served(bill)) if bill.at == at) {
+                        return Err(format!("the visit is handled, but the last result is {last:?}").into());
+                    }
+                }
+                appended
+            }
+            Self::Forgive { customer } => {
+                node.append("pardons", [Till::Receipt { note }]).timer(Timer::cancel(tab_of(customer))).await?
             }
             Self::Leave { customer } => node.context(door).append(customer, [Door::Left { note }]).await?,
             Self::StartStocktaking => {
@@ -135,6 +173,12 @@ impl Fact {
             Bill::deserialize(&data["bill"]).unwrap()
         };
         match event.kind.as_str() {
+            "placed" => event.stream.clone().map(Self::Placed),
+            "stayed-away" => event.stream.clone().filter(|it| [PAYER, FORGIVEN].contains(&&**it)).map(Self::FalseAlarm),
+            "published" => {
+                let Published { customer, at } = serde_json::from_slice(&event.data).unwrap();
+                Some(Self::Published(customer, at))
+            }
             "paid" => event.stream.clone().map(Self::Paid),
             "expired" => event.stream.clone().map(Self::Expired),
             "served" => Some(Self::Served(bill())),
@@ -161,7 +205,7 @@ struct Stocktaking {
 }
 
 #[derive(Event, Serialize, Deserialize)]
-enum OrderEvent {
+pub(super) enum OrderEvent {
     #[event(name = "placed")]
     Placed { note: String },
     #[event(name = "paid", tags(order))]
@@ -203,7 +247,7 @@ fn payment(order: &str, guard: Guard) -> Timed<OrderEvent> {
 }
 
 #[derive(Event, Serialize, Deserialize)]
-enum Door {
+pub(super) enum Door {
     /// Without a term, the tab stays open.
     #[event(name = "visited")]
     Visited { at: u64, term: Option<u64>, note: String },
@@ -266,9 +310,17 @@ pub(super) fn tab_of(customer: &str) -> String {
     format!("{MANAGER}/{customer}")
 }
 
+/// Returns the business stream of a customer, whose name looks like that of a process.
+pub(super) fn till_of(customer: &str) -> String {
+    format!("{MANAGER}/till-{customer}")
+}
+
 async fn keep_tab(event: Door, meta: evener::Meta, mut tab: Process<Tab>, emit: Emit) -> Result {
     let customer = meta.stream().unwrap();
-    let (till, note) = (format!("till-{customer}"), |what: &str| canary(&format!("{what}-{customer}")));
+    if customer == TROUBLEMAKER {
+        return trouble();
+    }
+    let (till, note) = (till_of(customer), |what: &str| canary(&format!("{what}-{customer}")));
     let bill = |tab: &Tab| Bill { customer: customer.into(), at: tab.at, visits: tab.visits };
     let close = |tab: &Tab| emit.append(&till, [Till::Closed { bill: bill(tab), note: note("closed") }]);
     let Door::Visited { at, term, .. } = event else {

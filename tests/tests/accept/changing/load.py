@@ -10,12 +10,14 @@ from contextlib import suppress
 from functools import partial
 from types import ModuleType
 
-from evener import Client, Event
+from evener import Client, Event, Timer
 
 TIMEOUT = 60
 PAUSE = 0.03
 #: The most orders between two waits. Otherwise a slow machine would get ever longer replays.
 UNAWAITED_ORDERS_MAX = 50
+#: After how many seconds an order on account is paid, and would expire. Only a condition keeps it from expiring.
+PAID_AFTER, TERM = 5, 9
 
 
 class Load:
@@ -23,6 +25,7 @@ class Load:
         self.client, self.returns = client, False
         self.releases: dict[str, ModuleType] = {}
         self._orders, self._orders_max, self._random = 0, 0, random.Random(1)
+        self._unpaid: list[tuple[float, str]] = []
         self._lock, self._stop = threading.Lock(), threading.Event()
         self._running = ThreadPoolExecutor().submit(self._run)
 
@@ -55,6 +58,27 @@ class Load:
                 if self._orders < self._orders_max:
                     self._order(str(self._orders), expires=self._orders % 4 == 0)
                     self._orders += 1
+                    if self._orders % 4 == 0:
+                        self._order_on_account(f"account{self._orders}")
+                while self._unpaid and self._unpaid[0][0] < time.monotonic():
+                    self._settle(self._unpaid.pop(0)[1])
+
+    def _order_on_account(self, order: str) -> None:
+        release = self._random.choice(list(self.releases.values()))
+        stream, paid = release.stream(order), {"types": [release.Paid], "tags": [f"order={order}"]}
+        expiry = Timer.after(stream, TERM, Event.of(release.Expired(order), subject=stream), unless=paid)
+        self.client.append([Event.of(release.Placed(order, "lamp"), subject=stream), expiry])
+        self._unpaid.append((time.monotonic() + PAID_AFTER, order))
+
+    def _settle(self, order: str) -> None:
+        """Pays through the newest release, and leaves the timer."""
+        release = list(self.releases.values())[-1]
+
+        def pay(state):
+            return Event.of(state.pay(order)[0], tags=[f"order={order}"])
+
+        with suppress(release.Refused):
+            self.client.decide(pay, aggregate=release.Order, stream=release.stream(order))
 
     def _order(self, order: str, expires: bool) -> None:
         releases = self._random.sample(list(self.releases.values()), len(self.releases))

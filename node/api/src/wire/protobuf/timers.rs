@@ -59,7 +59,8 @@ pub fn change(message: evener::TimerChange) -> Result<TimerChange, String> {
     Ok(TimerChange::new(key, Some(NewTimer { due, event, conditions, expect })))
 }
 
-fn recurring(evener::Recurrence { rule, time_zone, start }: evener::Recurrence) -> Result<Due, &'static str> {
+fn recurring(message: evener::Recurrence) -> Result<Due, &'static str> {
+    let evener::Recurrence { rule, time_zone, start, keep_schedule } = message;
     let recurrence = match rule {
         Some(Rule::EveryMs(ms)) if time_zone.is_empty() => Recurrence::Every(Duration::from_millis(ms)),
         Some(Rule::Cron(expression)) => Recurrence::cron(expression, time_zone),
@@ -69,7 +70,7 @@ fn recurring(evener::Recurrence { rule, time_zone, start }: evener::Recurrence) 
         Start::InMs(ms) => Due::After(Duration::from_millis(ms)),
         Start::AtMs(ms) => Due::At(Timestamp(ms)),
     });
-    Ok(Due::Recurring(recurrence, start.map(Box::new)))
+    Ok(Due::Recurring(recurrence.keeping_schedule(keep_schedule), start.map(Box::new)))
 }
 
 /// Returns the message of a change that a handler has made. The node assigns the id of its event.
@@ -82,13 +83,14 @@ pub(crate) fn emitted(TimerChange { key, set, .. }: TimerChange) -> evener::Time
         Due::At(time) => TheirDue::AtMs(time.0),
         Due::AfterEvent(wait, _) => TheirDue::AfterEventMs(Timestamp(0).after(wait).0),
         Due::Recurring(recurrence, start) => {
+            let keep_schedule = matches!(recurrence, Recurrence::Kept(_));
             let (every_ms, cron, zone) = recurrence.into_parts();
             let start = start.map(|start| match *start {
                 Due::At(time) => Start::AtMs(time.0),
                 delay => Start::InMs(delay.at(Timestamp(0)).0),
             });
             let rule = every_ms.map(Rule::EveryMs).or(cron.map(Rule::Cron));
-            TheirDue::Recurring(evener::Recurrence { rule, time_zone: zone.unwrap_or_default(), start })
+            TheirDue::Recurring(evener::Recurrence { rule, time_zone: zone.unwrap_or_default(), start, keep_schedule })
         }
     };
     let conditions = conditions.into_iter().map(|it| {

@@ -10,17 +10,21 @@ use evener_core::{
     event::Event,
     id::Position,
     process::{self, END_TYPE, Echo, EchoRule, Origin},
+    segment::Segment,
     state::State,
+    timer::Seen,
     version::{AddedPhase, split},
 };
 use evener_store::{
+    effects::{Cause, Feed},
     events::ReadError,
-    process::{Input, ProcessStream},
+    process::{Found, Input, ProcessStream},
 };
 
 use super::{HandlingNode, cause_id};
 use crate::{
     cloudevent,
+    event::LogEvent,
     handler::{Delivery, Verdict},
     model::emit_to::MANAGER_EMITS_ELSEWHERE,
 };
@@ -51,19 +55,58 @@ impl HandlingNode {
         let timer =
             Origin::of(&stored.event).filter(|it| (it.processor, it.component) == handler).and_then(|it| it.timer);
         let timer = timer.map(|given| cloudevent::derived_id(&stored.event.source, given));
-        let is_added = self.services.look(|state, _| self.is_added(state, delivery));
+        let (part, position) = (Segment::of_hash(delivery.guard.sequence()), stored.position);
+        let (feed, is_added, was_passed) = self.services.look(|state, _| {
+            let was_passed = !delivery.is_set_aside && state.passed_before(self.processor_id, part, position).is_some();
+            (Feed::of(state, self.processor_id, context), self.is_added(state, delivery), was_passed)
+        });
         let found = self.search(&own, move |stream| {
-            let input = Input { context, stored: &stored, id: cause_id(context, &stored.event) };
+            let source = stream.events.source_of(context, &stored)?;
+            let cause = Cause { source, position, id: cause_id(context, &stored.event) };
+            let input = Input { feed: &feed, stored: &stored, cause, is_added, was_passed };
             let is_superseded = timer.map_or(Ok(false), |timer| stream.has_superseded(input, timer))?;
-            Ok((is_superseded, stream.as_of((!is_added).then_some(input))?))
+            Ok((is_superseded, stream.find(input)?))
         });
         match found.await? {
-            // Process managers are not called in a replay, but the processor's other handlers are.
-            (_, None) => delivery.replaying = true,
-            (true, Some(as_of)) if !as_of.is_repeated => return Err(Verdict::Handled),
-            (_, Some(as_of)) => own.as_of.set(as_of).expect("a delivery is prepared once"),
+            (true, Found::State(as_of)) if !as_of.is_repeated => return Err(Verdict::Handled),
+            (_, Found::State(as_of)) => own.as_of.set(as_of).expect("a delivery is prepared once"),
+            (_, handled) => {
+                if let (Found::End(end), false) = (handled, was_passed) {
+                    self.end_timers(&own, end, position).await?;
+                }
+                // Process managers are not called in a replay, but the processor's other handlers are.
+                delivery.replaying = true;
+            }
         }
         Ok(())
+    }
+
+    /// Ends the timers of a process whose end was imported. A restored backup may have them.
+    async fn end_timers(&self, own: &OwnStream, end: Position, cause: Position) -> Result<(), Verdict> {
+        let context = self.emits_to();
+        let (schedule, as_of) = self.services.look(|state, last| (state.timers.contexts.get(&context).cloned(), last));
+        let Some(schedule) = schedule.filter(|it| it.count() > 0) else { return Ok(()) };
+        let timers = self.search(own, move |stream| {
+            let seen = |key: String| Some(Seen { record: schedule.get(&key)?.record, key, as_of });
+            Ok(Vec::from_iter(stream.outliving(&schedule, end, cause)?.into_iter().filter_map(seen)))
+        });
+        let ended = self.services.cluster().end_timers(context, timers.await?).await;
+        ended.map_err(|error| {
+            Verdict::unable(format!("failed to cancel the timers of the process {}: {error}", own.name))
+        })
+    }
+
+    /// Marks the events of a call that go to streams below the name of a manager, but are not its records.
+    pub(super) fn mark_other_streams(&self, events: &mut [Event], cause: &LogEvent) {
+        let name = split(&self.processor).0;
+        let is_known =
+            |state: &State, _| state.processors.get(&self.processor_id).is_some_and(|it| state.is_manager(it));
+        if events.iter().any(|it| it.stream.as_deref().and_then(process::manager_of) == Some(name))
+            && self.services.look(is_known)
+        {
+            let own = self.own_streams.as_ref().map(|all| all.of(cause));
+            process::mark_others(events, name, own.as_ref().map(|own| own.name.as_str()));
+        }
     }
 
     /// Adds to a verdict what follows from it for the process. Fails with another verdict.
@@ -102,8 +145,7 @@ impl HandlingNode {
         as_of.complete(&mut output, &own.name, position, pending);
         // A timer that a later event has cancelled could fire before that event is handled again.
         if as_of.to.is_some() && !ends && !output.timers.is_empty() {
-            let cause = as_of.handled_at.unwrap_or(position);
-            let overtaken = self.search(&own, move |stream| stream.changed_after(cause)).await?;
+            let overtaken = self.search(&own, move |stream| stream.changed_after(position)).await?;
             output.timers.retain(|change| !overtaken.contains(&change.key));
         }
         Ok(if output == Output::default() { Verdict::Handled } else { self.timers.verdict(position, output) })

@@ -6,7 +6,7 @@ use evener_core::{
     event::Event,
     id::{ContextId, Position},
     limits::Limits,
-    timer::{self, Due, TimerChange},
+    timer::{self, Due, Recurrence, TimerChange},
 };
 
 use super::{Cause, HandlingNode, identify};
@@ -35,6 +35,9 @@ impl HandlingNode {
             let wrong = |why: &str| format!("the timer {key:?} of the handler is invalid: {why}");
             check_key(key).map_err(wrong)?;
             let Some(timer) = set else { continue };
+            if matches!(timer.due, Due::Recurring(Recurrence::Kept(_), _)) {
+                return Err(wrong("only a client can keep the schedule of a timer; set it outside the handler"));
+            }
             let (position, nth) = setter.map_or((cause.event.position, nth), |it| (it.cause, it.number));
             // The sources of a merged context may use one id for different events.
             let position = if is_merged { format!("{position}/") } else { String::new() };

@@ -6,11 +6,12 @@ use evener_cluster::SearchPhase;
 use evener_core::{
     criteria::Criteria,
     id::{ContextId, Position, ProcessorId},
+    past::Former,
     processor::DefinitionEdit,
     state::State,
 };
 use evener_store::{
-    EventReader,
+    EventReader, Stored,
     events::{Query, ReadError},
 };
 
@@ -40,8 +41,8 @@ pub(super) async fn by_edit(engine: &Engine, name: &str, edit: &DefinitionEdit) 
         Some((it.definition.clone(), Position(0)..head, it.low()?..head))
     });
     let Some(((known, passed, waiting), new)) = known.zip(edit.criteria.as_ref()) else { return Vec::new() };
-    let added = count(engine, known.context, (new, &known.criteria), passed, READ_EVENTS_MAX).await;
-    let removed = count(engine, known.context, (&known.criteria, new), waiting, READ_EVENTS_MAX).await;
+    let added = count(engine, known.context, (new, &known.criteria, Vec::new()), passed, READ_EVENTS_MAX).await;
+    let removed = count(engine, known.context, (&known.criteria, new, Vec::new()), waiting, READ_EVENTS_MAX).await;
     let added = added.map(|it| {
         format!(
             "the log already has {}; only a reset or a new version delivers those that it has passed",
@@ -56,13 +57,18 @@ pub(super) async fn by_edit(engine: &Engine, name: &str, edit: &DefinitionEdit) 
 
 /// Counts the events that a version adds and that no version has handled as new, reading about so many.
 pub(super) async fn of_version(engine: &Engine, id: ProcessorId, read_max: usize) -> Option<Count> {
-    let of = |state: &State, _| Some((state.unhandled_added(id)?, state.processors.get(&id)?.definition.clone()));
-    let (added, own) = engine.cluster().with_state(of)?;
+    let (added, own, former) = engine.cluster().with_state(|state: &State, _| {
+        let processor = state.processors.get(&id)?;
+        Some((state.unhandled_added(id)?, processor.definition.clone(), state.formerly_selected(processor)))
+    })?;
     let head = engine.cluster().with_state(|state, _| {
         state.processors.get(&id).filter(|it| !it.role.is_in_place()).map(|_| state.head(own.context))
     });
     let Range { start, end } = added.range();
-    count(engine, own.context, (&own.criteria, &added.others), start..head.unwrap_or(end), read_max).await
+    // If one former version has selected all added types, the search need not begin before its end.
+    let covers = |it: &&Former| beyond(&own.criteria, &added.others.joined(&it.criteria)).is_none();
+    let start = former.iter().filter(covers).map(low).fold(start, Position::max);
+    count(engine, own.context, (&own.criteria, &added.others, former), start..head.unwrap_or(end), read_max).await
 }
 
 /// Returns the exact names of the promoted versions whose added events wait for an operator.
@@ -78,11 +84,16 @@ pub(in crate::engine) async fn undecided(engine: &Engine) -> Vec<String> {
     names
 }
 
-/// Counts the events that match the first criteria and not the second. Returns `None` if there are none.
+fn low(former: &Former) -> Position {
+    former.until.next.0.values().min().copied().unwrap_or_default()
+}
+
+/// Counts the events that match the first criteria, but neither the second nor former ones. Returns `None` if there are
+/// none.
 async fn count(
     engine: &Engine,
     context: ContextId,
-    (wanted, others): (&Criteria, &Criteria),
+    (wanted, others, former): (&Criteria, &Criteria, Vec<Former>),
     Range { start: mut from, end }: Range<Position>,
     read_max: usize,
 ) -> Option<Count> {
@@ -94,7 +105,9 @@ async fn count(
                 Query { context, from, to: Some(end), limit: PAGE_EVENTS, criteria, stream: None, backwards: false };
             let page = events.read(&query)?;
             (from, read) = (page.next, read + PAGE_EVENTS);
-            let events = page.events.into_iter().map(|stored| stored.event);
+            let is_former =
+                |it: &Stored| former.iter().any(|f| it.position < low(f) && f.criteria.matches_event(&it.event));
+            let events = page.events.into_iter().filter(|it| !is_former(it)).map(|stored| stored.event);
             for event in events.filter(|event| !event.is_erased() && !others.matches_event(event)) {
                 *by_type.entry(event.kind).or_default() += 1;
             }

@@ -66,7 +66,7 @@ impl Search<'_> {
 
     pub(super) fn cause(&self, context: ContextId, stored: &Stored) -> Result<Option<Place>, ReadError> {
         if let Some(handled) = self.handled_event(context, &stored.event)? {
-            return Ok(Some(handled));
+            return Ok((!self.precedes_context((context, stored.position), handled.0)?).then_some(handled));
         }
         let Some(id) = causation::extension(&stored.event, CAUSATION) else { return Ok(None) };
         let near = Query { to: Some(stored.position), stream: stored.event.stream.as_deref(), ..Query::all(context) };
@@ -77,11 +77,28 @@ impl Search<'_> {
     /// Returns the event for which a handler has emitted one to a context.
     fn handled_event(&self, context: ContextId, event: &Event) -> Result<Option<Place>, ReadError> {
         let Some(origin) = Origin::of(event) else { return Ok(None) };
+        if let Some(scope) = origin.scope {
+            return self.find(scope.context, origin.cause, None);
+        }
         let read = self.cluster.with_state(|state, _| {
             let mut versions = state.all_versions(origin.processor);
             versions.find(|it| state.emits_to(it.id) == context).map(|it| it.definition.context)
         });
         self.find(read.unwrap_or(context), origin.cause, origin.position)
+    }
+
+    /// Returns whether an event was stored before a context of this name was deleted, whose ids may be in use again.
+    pub(super) fn precedes_context(&self, (own, position): Place, context: ContextId) -> Result<bool, ReadError> {
+        let deleted = self.cluster.state().deleted_at(context);
+        Ok(position < deleted.map_or(Ok(Position(0)), |entry| self.events.position_at(own, entry))?)
+    }
+
+    /// Returns the processor that has emitted an event. A user's id may have the same form, but names no stored cause.
+    pub(super) fn emitter(&self, context: ContextId, event: &Event) -> Result<Option<String>, ReadError> {
+        let Some(origin) = Origin::of(event) else { return Ok(None) };
+        let is_emitted =
+            causation::has_source_of(&event.source, origin.processor) || self.handled_event(context, event)?.is_some();
+        Ok(is_emitted.then(|| origin.processor.to_owned()))
     }
 
     /// Returns whether an event that the index lists under a key of `cause` is its effect. Contexts may share ids.
@@ -102,6 +119,7 @@ impl Search<'_> {
         for (target, position) in listed.into_iter().filter(|(target, at)| *target != context || *at > stored.position)
         {
             if effects.len() < max
+                && !self.precedes_context((target, position), context)?
                 && let Some(effect) = self.events.get(target, position)?
                 && self.follows(target, &effect.event, (context, stored.position))?
             {

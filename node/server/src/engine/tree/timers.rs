@@ -42,6 +42,9 @@ impl Search<'_> {
         let mut timers = Vec::<(Uuid, TreeTimer)>::new();
         for position in records.into_iter().take(room) {
             let Some(stored) = self.events.get(ContextId::TIMERS, position)? else { continue };
+            if self.precedes_context((ContextId::TIMERS, position), context)? {
+                continue;
+            }
             let (owner, id) = (record::owner(ContextId::TIMERS, &stored.event), record::event_id(&stored.event));
             let Some((owner, id)) = owner.zip(id) else { continue };
             let event = from_record(owner, &stored.event)?.and_then(|mut timer| timer.append.events.pop());

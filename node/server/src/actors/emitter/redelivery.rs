@@ -1,0 +1,99 @@
+//! Removes from the output of handlers what this log has seen already, although no stored id shows that.
+
+use evener_cluster::{Error, SearchPhase};
+use evener_core::{
+    command::{Emission, Handled, Output},
+    event::Event,
+    id::{LogIndex, Position, ProcessorId},
+    process::Origin,
+    segment::Segment,
+    state::State,
+    timer::Pending,
+    version::split,
+};
+use evener_store::{
+    EventReader,
+    effects::{Cause, Feed},
+    events::ReadError,
+};
+
+use crate::actors::NodeServices;
+
+/// What the state knows about an event that comes again, and whose handler changes timers.
+struct Repeated {
+    /// It was handled before this entry.
+    before: LogIndex,
+    /// The pending timer for each change.
+    pending: Vec<Option<Pending>>,
+}
+
+/// Returns the emissions of a processor as they are proposed. This node has applied its claims, and therefore all that
+/// former owners have emitted.
+pub(in crate::actors) async fn sift(
+    services: &NodeServices,
+    processor: ProcessorId,
+    mut emissions: Vec<Emission>,
+) -> Result<Vec<Emission>, Error> {
+    let known = services.look(|state, last| {
+        let definition = &state.processors.get(&processor)?.definition;
+        let feed = Feed::of(state, processor, definition.context);
+        let repeated = Vec::from_iter(emissions.iter().map(|it| repeated(state, processor, &feed, it)));
+        let is_needed = feed.context != feed.target || repeated.iter().any(Option::is_some);
+        is_needed.then(|| (feed, repeated, split(&definition.name).0.to_owned(), last))
+    });
+    let Some((feed, repeated, name, last)) = known else { return Ok(emissions) };
+    // The index follows the state. If the node stops instead, the search fails.
+    drop(services.applied().wait_for(|applied| applied.index >= last).await);
+    let search = move |events: &EventReader| -> Result<_, ReadError> {
+        for (Emission { handled, output }, repeated) in emissions.iter_mut().zip(repeated) {
+            let position = position_of(handled);
+            if let Some(Repeated { before, pending }) = repeated {
+                for (change, pending) in std::mem::take(&mut output.timers).into_iter().zip(pending) {
+                    let is_outdated = feed.is_outdated(events, &change, pending, (&name, position, before))?;
+                    output.timers.extend((!is_outdated).then_some(change));
+                }
+            }
+            if feed.context != feed.target {
+                remove_renamed(events, &feed, position, output)?;
+            }
+        }
+        Ok(emissions)
+    };
+    Ok(services.cluster().search(SearchPhase::Continue, search).await??)
+}
+
+fn repeated(state: &State, processor: ProcessorId, feed: &Feed, emission: &Emission) -> Option<Repeated> {
+    let (Emission { handled, output }, segments) = (emission, &state.processors.get(&processor)?.segments);
+    let part = match handled {
+        _ if output.timers.is_empty() => return None,
+        Handled::InOrder { segment, .. } => segments.get(segment)?.segment,
+        Handled::Letter { sequence, .. } => Segment::of_hash(sequence.hash()),
+    };
+    let before = state.passed_before(processor, part, position_of(handled))?;
+    Some(Repeated { before, pending: output.timers.iter().map(|it| state.timers.get(feed.target, &it.key)).collect() })
+}
+
+const fn position_of(handled: &Handled) -> Position {
+    let (Handled::InOrder { position, .. } | Handled::Letter { position, .. }) = handled;
+    *position
+}
+
+/// Removes the events that are stored under another form of their id. A timer that has fired in that way still replaces
+/// the previous one of its key.
+fn remove_renamed(events: &EventReader, feed: &Feed, position: Position, output: &mut Output) -> Result<(), ReadError> {
+    let of_timers = output.timers.iter().flat_map(|change| &change.set).map(|timer| &timer.event);
+    let Some(Origin { cause: id, scope, .. }) = output.events.iter().chain(of_timers).find_map(Origin::of) else {
+        return Ok(());
+    };
+    let effects = feed.effects(events, Cause { source: scope.map_or(feed.context, |it| it.context), position, id })?;
+    let is_stored = |event: &Event| {
+        let mut stored =
+            effects.iter().filter(|it| it.event.source == event.source).filter_map(|it| Origin::of(&it.event));
+        Origin::of(event).is_some_and(|own| stored.any(|it| it.has_handler_of(&own) && it.number == own.number))
+    };
+    output.events.retain(|event| !is_stored(event));
+    for change in output.timers.iter_mut().filter(|change| change.recurrence().is_none()) {
+        change.set.take_if(|timer| is_stored(&timer.event));
+    }
+    Ok(())
+}

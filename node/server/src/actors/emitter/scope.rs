@@ -1,0 +1,49 @@
+//! Adds the [`Scope`] of a cause to the ids of its effects.
+
+use evener_core::{
+    event::Event,
+    id::FeatureLevel,
+    process::{Origin, Scope},
+    timer::TimerChange,
+};
+use evener_store::events::ReadError;
+
+use super::HandlingNode;
+use crate::{cloudevent, event::LogEvent};
+
+impl HandlingNode {
+    /// Returns the events of a call with their final ids, and gives its timers theirs.
+    pub(super) fn scoped(
+        &self,
+        mut events: Vec<Event>,
+        timers: &mut [TimerChange],
+        cause: &LogEvent,
+        level: FeatureLevel,
+    ) -> Result<Vec<Event>, ReadError> {
+        let (reader, target) = (self.services.cluster().events(), self.emits_to());
+        if level < FeatureLevel::BLAME || target == self.context {
+            return Ok(events);
+        }
+        let context = reader.source_of(self.context, cause)?;
+        let deleted = self.services.look(|state, _| state.deleted_at(context));
+        let (scope, is_first) = (Scope { context, since: deleted.unwrap_or_default() }, deleted.is_none());
+        if is_first && context == self.context {
+            return Ok(events);
+        }
+        let of_timers = timers.iter_mut().flat_map(|change| &mut change.set).map(|timer| &mut timer.event);
+        for event in events.iter_mut().chain(of_timers) {
+            // The index files of version 0.3.0 find an effect only by its id.
+            if !is_first || reader.position_of(target, event.id)?.is_none() {
+                add(scope, event);
+            }
+        }
+        Ok(events)
+    }
+}
+
+fn add(scope: Scope, event: &mut Event) {
+    let Origin { cause, number, .. } = Origin::of(event).expect("an emitted event has an id in this form");
+    let handler = Vec::from_iter(event.given_id.iter().flat_map(|given| given.split('/').take(3))).join("/");
+    let given = format!("{handler}/{cause}/{scope}/{number}");
+    (event.id, event.given_id) = (cloudevent::derived_id(&event.source, &given), Some(given));
+}

@@ -1,0 +1,172 @@
+//! Finds what handlers have emitted for an event, and the event for which something was emitted. Both follow from ids
+//! and from the order of this log, so they hold in a copy and after an import, where positions differ.
+
+use std::cmp::Ordering;
+
+use evener_core::{
+    append::Request,
+    criteria::{Criteria, Criterion},
+    event::Event,
+    id::{ContextId, LogIndex, Position, ProcessorId},
+    process::Origin,
+    state::State,
+    timer::{Due, NewTimer, Pending, TimerChange, record},
+};
+use uuid::Uuid;
+
+use crate::{
+    EventReader, Stored,
+    events::{Query, ReadError},
+    timer::{StoredTimer, from_record},
+};
+
+/// More effects of one event are not looked at.
+const EFFECTS_MAX: usize = 65_536;
+
+/// A delay counts from a moment before its record is stored.
+const DUE_TOLERANCE_MS: u64 = 1_000;
+
+/// Where a processor reads and emits.
+#[derive(Clone, Debug)]
+pub struct Feed {
+    /// The context that it reads, which may be a merged one.
+    pub context: ContextId,
+    /// The context to which it emits.
+    pub target: ContextId,
+    /// Each other source whose name a deleted context had, with the entry of that deletion.
+    deletions: Vec<(ContextId, LogIndex)>,
+}
+
+/// An event of a [`Feed`].
+#[derive(Clone, Copy, Debug)]
+pub struct Cause {
+    /// The context that stores it.
+    pub source: ContextId,
+    /// Its position in the context that the processor reads.
+    pub position: Position,
+    /// What stands for it in the ids of emitted events.
+    pub id: Uuid,
+}
+
+impl Feed {
+    /// Returns that of a processor which reads this context.
+    #[must_use]
+    pub fn of(state: &State, processor: ProcessorId, context: ContextId) -> Self {
+        let target = state.emits_to(processor);
+        let others = state.sources_of(context).filter(|source| *source != target);
+        Self { context, target, deletions: others.filter_map(|it| Some((it, state.deleted_at(it)?))).collect() }
+    }
+
+    /// Returns the first position of the target at which an event of this source can have an effect. Earlier effects are
+    /// those of a deleted context, whose events may have had the same ids.
+    fn effects_from(&self, events: &EventReader, source: ContextId) -> Result<Position, ReadError> {
+        let deletion = self.deletions.iter().find(|(context, _)| *context == source);
+        Ok(deletion.map_or(Ok(Position(0)), |(_, entry)| events.position_at(self.target, *entry))?)
+    }
+
+    /// Returns the events that any handler has emitted for a cause, in their order.
+    pub fn effects(&self, events: &EventReader, cause: Cause) -> Result<Vec<Stored>, ReadError> {
+        let (from, mut effects) = (self.effects_from(events, cause.source)?, Vec::new());
+        let listed = events.effects(self.target, &cause.id.to_string(), EFFECTS_MAX)?;
+        for position in listed.into_iter().filter(|position| *position >= from) {
+            let Some(effect) = events.get(self.target, position)? else { continue };
+            let is_effect = match Origin::of(&effect.event).filter(|it| it.cause == cause.id) {
+                Some(Origin { scope: Some(scope), .. }) => scope.context == cause.source,
+                // Unless another source's event with this id is there, a copy has moved the cause.
+                Some(Origin { position: Some(at), .. }) if at != cause.position => {
+                    events.get(self.context, at)?.is_none_or(|other| other.event.id != cause.id)
+                }
+                origin => origin.is_some(),
+            };
+            effects.extend(is_effect.then_some(effect));
+        }
+        Ok(effects)
+    }
+
+    /// Returns the position of the event for which another was emitted, if this log has it. `stored` is the position
+    /// of the emitted one in the target, if it has one.
+    pub fn cause_of(
+        &self,
+        events: &EventReader,
+        origin: Origin<'_>,
+        stored: Option<Position>,
+    ) -> Result<Option<Position>, ReadError> {
+        if let Some(at) = origin.position {
+            return Ok(events.get(self.context, at)?.filter(|it| it.event.id == origin.cause).map(|_| at));
+        }
+        let source = origin.scope.map_or(self.context, |scope| scope.context);
+        if events.index.is_merged(source) || stored.is_some() && stored < Some(self.effects_from(events, source)?) {
+            return Ok(None);
+        }
+        let Some(cause) = events.position_of(source, origin.cause)? else { return Ok(None) };
+        Ok(events.position_in(self.context, source, cause)?)
+    }
+
+    /// Returns whether a change of a timer, for an event that a processor had passed before an entry, must be left out.
+    /// `pending` is the timer of its key.
+    pub fn is_outdated(
+        &self,
+        events: &EventReader,
+        change: &TimerChange,
+        pending: Option<Pending>,
+        (processor, position, before): (&str, Position, LogIndex),
+    ) -> Result<bool, ReadError> {
+        let record = pending.map_or(Ok(None), |timer| events.get(ContextId::TIMERS, timer.record))?;
+        let stored = record.as_ref().map_or(Ok(None), |record| from_record(self.target, &record.event))?;
+        let (Some(pending), Some(record), Some(stored)) = (pending, record, stored) else {
+            return self.was_set(events, change, before);
+        };
+        let origin = stored.append.events.first().and_then(Origin::of).filter(|it| it.processor == processor);
+        let is_later = match origin {
+            // Its own timers are set late if it lags, so their causes decide.
+            Some(origin) => match self.cause_of(events, origin, None)?.cmp(&Some(position)) {
+                // A corrected handler may replace it. Otherwise nothing may revive it if it ends just now.
+                Ordering::Equal => return Ok(change.set.iter().any(|new| is_same(new, &stored, pending, &record))),
+                order => order == Ordering::Greater,
+            },
+            None => events.location(self.context, position)?.is_some_and(|it| it.index < pending.entry),
+        };
+        Ok(is_later || self.was_set(events, change, before)?)
+    }
+
+    /// Returns whether a handler's timer has a record before an entry.
+    fn was_set(&self, events: &EventReader, change: &TimerChange, before: LogIndex) -> Result<bool, ReadError> {
+        let Some((timer, origin)) = change.set.as_ref().and_then(|it| Some((it, Origin::of(&it.event)?))) else {
+            return Ok(false);
+        };
+        let to = events.position_at(ContextId::TIMERS, before)?;
+        // An erased record has lost its cause, but that of a process keeps the tag.
+        let criteria = &Criteria(vec![Criterion { types: Vec::new(), tags: vec![record::event_tag(timer.event.id)] }]);
+        let tagged = events.locate(&Query { criteria, ..Query::all(ContextId::TIMERS) })?.map(|it| it.position);
+        let listed = events.effects(ContextId::TIMERS, &origin.cause.to_string(), EFFECTS_MAX)?;
+        for position in listed.into_iter().chain(tagged).filter(|position| *position < to) {
+            let Some(Stored { event: record, .. }) = events.get(ContextId::TIMERS, position)? else { continue };
+            if record.source != change.key || record::owner(ContextId::TIMERS, &record) != Some(self.target) {
+                continue;
+            }
+            // An earlier release has given it another id.
+            let earlier = from_record(self.target, &record)?.and_then(|mut it| it.append.events.pop());
+            let earlier =
+                earlier.as_ref().and_then(Origin::of).filter(|it| it.scope.is_none() && it.has_handler_of(&origin));
+            if record::event_id(&record) == Some(timer.event.id) || earlier.is_some_and(|it| it.number == origin.number)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Returns whether a timer is the one that is pending. A delay is compared with the time of the record.
+fn is_same(new: &NewTimer, stored: &StoredTimer, pending: Pending, record: &Stored) -> bool {
+    let is_due_then = match &new.due {
+        Due::Recurring(recurrence, _) => stored.recurrence.as_ref() == Some(recurrence),
+        once => once.at(record.recorded).0.abs_diff(pending.due.0) <= DUE_TOLERANCE_MS,
+    };
+    let Request { events, conditions, expect, .. } = &stored.append;
+    let Event { kind, stream, tags, data, .. } = &new.event;
+    is_due_then
+        && events.iter().all(|it| (&it.kind, &it.stream, &it.tags, &it.data) == (kind, stream, tags, data))
+        && conditions.iter().map(|it| &it.criteria).eq(new.conditions.iter().map(|it| &it.criteria))
+        && *expect == new.expect
+}

@@ -1,0 +1,165 @@
+//! The operations that only histories have. Each fails unless it takes effect.
+
+use std::time::Duration;
+
+use evener::{
+    Criteria, RawEvent, cloudevent,
+    engine::{Erase, OperationState, PauseTimers, ResumeTimers},
+    node,
+};
+use evener_core::{
+    event::DataKind,
+    id::{ComponentId, SegmentId},
+    letter::{LetterEdit, Payload, SequenceKey},
+    processor::DefinitionEdit,
+};
+use tokio::time::sleep;
+
+use super::{
+    Fallible,
+    disturbance::ensure,
+    office::{IS_BROKEN, PUBLIC, PUBLISHER, TENANT, TENANTS, TROUBLEMAKER},
+    run::Run,
+    shop::{Action, MANAGER},
+};
+
+/// The time in which a processor handles an event and reports that.
+const MOMENT: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Restart,
+    /// Pauses the manager and the timers for a moment.
+    Blink,
+    /// Promotes the version that was last replaced.
+    RollBack,
+    DeleteReplaced,
+    /// Deletes the manager and the publisher, whose program creates them again.
+    Recreate,
+    Edit,
+    Throttle,
+    Scale,
+    Merge,
+    /// Pins a segment in both ways, and unpins it.
+    Pin,
+    Release,
+    /// Sets an event aside, and ends that in one way.
+    Letter(Remedy),
+    /// Deletes a context and its processor, and creates both again. The new tenant's ids are those of the old one.
+    ReplaceTenant,
+    /// Creates, merges and deletes contexts that have no events.
+    SpareContexts,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Remedy {
+    Retry,
+    Edit,
+    Skip,
+    Drop,
+}
+
+impl Run<'_> {
+    pub(super) async fn step(&mut self, step: Step) -> Fallible {
+        let (node, first) = (self.site.node.clone(), SegmentId(0));
+        let manager = node.processor(MANAGER);
+        let operation = match step {
+            Step::Restart => return self.restart().await,
+            Step::Blink => {
+                node.get(PauseTimers::default()).await?;
+                manager.pause().await?;
+                sleep(MOMENT).await;
+                node.get(ResumeTimers::default()).await?;
+                manager.resume().await?
+            }
+            Step::RollBack => {
+                let Some(version) = self.replaced.last().copied() else { return Ok(()) };
+                return self.switch_to(version).await;
+            }
+            Step::DeleteReplaced => return self.delete_replaced().await,
+            Step::Recreate => {
+                self.delete_replaced().await?;
+                manager.delete().await?;
+                node.processor(PUBLISHER).delete().await?;
+                return self.restart().await;
+            }
+            Step::Edit => manager.edit(DefinitionEdit { attempts: Some(7), ..DefinitionEdit::default() }).await?,
+            Step::Throttle => manager.throttle(Some(1_000)).await?,
+            Step::Scale => manager.scale(Some(2), Some(4)).await?,
+            Step::Merge => {
+                manager.split(None).await?;
+                manager.merge(None).await?
+            }
+            Step::Pin => {
+                manager.move_segment(first, "shop".into()).await?;
+                manager.claim(first, None).await?;
+                manager.unpin(first).await?
+            }
+            Step::Release => manager.release(first).await?,
+            Step::Letter(remedy) => return self.remedy(remedy).await,
+            Step::ReplaceTenant => return self.replace_tenant().await,
+            Step::SpareContexts => {
+                node.context("spare").create().await?;
+                node.context("spares").merge(["spare"]).await?;
+                node.context("spares").delete().await?;
+                node.context("spare").delete().await?
+            }
+        };
+        ensure(operation.state == OperationState::Done, &format!("{operation:?}"))
+    }
+
+    async fn delete_replaced(&mut self) -> Fallible {
+        for version in std::mem::take(&mut self.replaced) {
+            for name in [MANAGER, PUBLISHER] {
+                self.site.node.processor(format!("{name}@{version}")).delete().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn remedy(&self, remedy: Remedy) -> Fallible {
+        let letters = self.site.node.dead_letters(MANAGER);
+        IS_BROKEN.set(true);
+        let visit = Action::Visit { customer: TROUBLEMAKER.into(), term: None };
+        visit.perform(&self.site.node, self.door(), self.started.elapsed().as_secs(), false).await?;
+        sleep(MOMENT).await;
+        ensure(!letters.list().await?.is_empty(), "no event is set aside")?;
+        IS_BROKEN.set(false);
+        let selection = node::sequence(TROUBLEMAKER);
+        match remedy {
+            Remedy::Retry => letters.retry(selection).await?,
+            Remedy::Skip => letters.skip(selection).await?,
+            Remedy::Drop => letters.drop(selection).await?,
+            Remedy::Edit => {
+                let sequence = SequenceKey { component: ComponentId(0), name: TROUBLEMAKER.into() };
+                let payload = Some(Payload { kind: DataKind::Json, data: br#"{"at":0,"note":""}"#.to_vec() });
+                letters.edit(LetterEdit { sequence, position: None, payload }).await?
+            }
+        };
+        sleep(MOMENT).await;
+        ensure(letters.list().await?.is_empty(), "the event is still set aside")
+    }
+
+    async fn replace_tenant(&mut self) -> Fallible {
+        let announced = self.announce().await?;
+        self.site.node.processor(TENANTS).delete().await?;
+        self.site.node.get(Erase::delete_context(TENANT).because("left")).await?;
+        self.restart().await?;
+        ensure(self.announce().await? == announced + 1, "the new tenant's event has no effect")
+    }
+
+    /// Appends the first event of the tenant unless it is stored, and returns how many were announced in all.
+    async fn announce(&self) -> Fallible<usize> {
+        let (node, id) = (&self.site.node, cloudevent::derived_id("/tenant", "1"));
+        let event = RawEvent {
+            id,
+            given_id: Some("1".into()),
+            kind: "t".into(),
+            source: "/tenant".into(),
+            ..RawEvent::default()
+        };
+        node.context(TENANT).append_raw([event]).await?;
+        sleep(MOMENT).await;
+        Ok(node.context(PUBLIC).read(Criteria::ANY).stream(TENANT).await?.events.len())
+    }
+}
