@@ -1,6 +1,8 @@
 //! Importing files as people have them: the same events as from a clean file, or a message that names the cause.
 
+mod copy_text;
 mod dry_run;
+mod order;
 mod repeated;
 mod times;
 mod values;

@@ -3,6 +3,7 @@
 
 mod axon;
 mod conflicts;
+mod copy_text;
 mod dry_run;
 mod entry;
 mod foreign;
@@ -10,11 +11,14 @@ mod foreign;
 pub mod fuzz;
 mod input;
 mod json;
+mod lines;
 mod mapping;
+mod order;
 mod reader;
 mod record;
 mod row;
 mod stores;
+mod stream_ends;
 mod table;
 mod values;
 mod wait_reporter;
@@ -28,7 +32,7 @@ use std::{
 };
 
 use evener_core::{
-    append::{Appended, Request},
+    append::{Appended, Expect, Expected, Request},
     context,
     event::Event,
     id::{ContextId, Position},
@@ -42,6 +46,7 @@ use entry::Entry;
 use mapping::Options;
 use reader::{Item, Reader};
 use record::Problem;
+use stream_ends::{Objection, StreamEnds};
 use wait_reporter::WaitReporter;
 
 use super::{
@@ -144,6 +149,8 @@ impl Args {
         let client = self.server.client_with(RETRY_TIME)?;
         let retry_time = self.server.timeout.unwrap_or(RETRY_TIME);
         let mut import = Import {
+            stream_ends: (!self.options.allow_reorder).then(|| StreamEnds::new(client.clone(), context)),
+            has_doubted: false,
             client,
             wait_reporter: WaitReporter { bar: bar.clone(), quiet: self.quiet, retry_time },
             read: 0,
@@ -265,12 +272,22 @@ struct Import {
     batch: usize,
     /// The names of the extension attributes that were seen.
     extensions: BTreeSet<String>,
+    /// `None` if the order is not compared with stored events.
+    stream_ends: Option<StreamEnds>,
+    /// Whether a doubt about that order was reported.
+    has_doubted: bool,
 }
 
 impl Import {
     async fn run(&mut self, mut reader: Reader) -> Result<(), ApiError> {
         self.show();
-        while let Some(block) = reader.next().await {
+        while let Some(mut block) = reader.next().await {
+            if self.dry_run.is_none() {
+                block = match reader.check_ahead(block).await {
+                    Ok(block) => block,
+                    Err(problem) => return self.fail(problem).await,
+                };
+            }
             for item in block.items {
                 match item {
                     Item::Event(entry) => self.take(*entry).await?,
@@ -381,7 +398,13 @@ impl Import {
             if batch.is_empty() {
                 continue;
             }
-            let Err(error) = self.append(&batch).await else { continue };
+            let ascending = self.stream_ends.as_ref().map_or(batch.len(), |ends| ends.ascending(&batch));
+            batches.push_front(batch.split_off(ascending));
+            let objection = self.check_order(&batch).await.map_err(|error| self.at_line(error, batch[0].line))?;
+            let Err(error) = self.append(&batch, objection.as_ref()).await else { continue };
+            if let Some(Objection::Late { error: late, .. }) = objection.filter(|_| error.is(&codes::REVISION)) {
+                return Err(late);
+            }
             let resolved = conflicts::resolve(&self.client, self.context, &mut batch, error).await;
             match resolved {
                 Ok(LeftOut { already, erased }) => {
@@ -390,21 +413,45 @@ impl Import {
                     batches.push_front(batch);
                 }
                 Err(error) if batch.len() == 1 || error.may_repeat() => return Err(self.at_line(error, batch[0].line)),
-                Err(_) => batches = batch.into_iter().map(|entry| vec![entry]).collect(),
+                Err(_) => batch.into_iter().rev().for_each(|entry| batches.push_front(vec![entry])),
             }
         }
         Ok(())
     }
 
-    async fn append(&mut self, batch: &[Entry]) -> Result<(), ApiError> {
+    /// Compares a batch with the stored events of its streams.
+    async fn check_order(&mut self, batch: &[Entry]) -> Result<Option<Objection>, ApiError> {
+        let Some(ends) = &mut self.stream_ends else { return Ok(None) };
+        match self.wait_reporter.watch(&self.client, ends.check(batch, &self.name)).await {
+            Err(error) if error.is(&codes::FORBIDDEN) => {
+                self.stream_ends = None;
+                self.warn(&format!("{}: {UNCHECKED_ORDER}", self.name));
+                Ok(None)
+            }
+            objection => objection,
+        }
+    }
+
+    async fn append(&mut self, batch: &[Entry], objection: Option<&Objection>) -> Result<(), ApiError> {
+        // This expectation fails, but the log evaluates it only if all events are new. Stored ones are not late.
+        let expect = match objection {
+            Some(Objection::Late { stream, .. }) => vec![Expect { stream: stream.clone(), at: Expected::NoStream }],
+            _ => Vec::new(),
+        };
         let events: Vec<Event> = batch.iter().map(|entry| entry.event.clone()).collect();
         let request = cloudevent::request_id(&events);
-        let request = Request { context: self.context, request, events, ..Request::default() };
+        let request = Request { context: self.context, request, expect, events, ..Request::default() };
         let asked = Asked::Append(request);
         let Reply::Appended(appended) = self.wait_reporter.watch(&self.client, self.client.ask(&asked)).await? else {
             unreachable!("an append is answered with its position");
         };
         self.count(&appended, batch.len());
+        let Some(ends) = self.stream_ends.as_mut().filter(|ends| ends.is_new(appended.first)) else { return Ok(()) };
+        ends.appended(batch);
+        if let Some(Objection::Doubt { line, text }) = objection.filter(|_| !self.has_doubted) {
+            self.has_doubted = true;
+            self.warn(&format!("{}: line {line} {text} (later lines like it are not reported)", self.name));
+        }
         Ok(())
     }
 
@@ -428,6 +475,9 @@ impl Import {
         error.doing(format!("failed to store line {number} of {}", self.name))
     }
 }
+
+const UNCHECKED_ORDER: &str = "its events are appended even if their streams have later ones, because the token \
+    lacks the role read; grant that role, or add --allow-reorder";
 
 /// The warning about an id for which [`is_positional`] holds.
 const POSITIONAL_ID: &str = "version 0.1.0 emitted this event, and its id contains the position of its cause; if this \

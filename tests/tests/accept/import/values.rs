@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{EVENER, check, on_file, refused, utf16};
 
 /// Returns the warnings of a dry run that succeeds.
-fn warnings(content: impl AsRef<[u8]>, options: &str) -> String {
+pub(super) fn warnings(content: impl AsRef<[u8]>, options: &str) -> String {
     let options = format!("import --dry-run --quiet --source /s {options}");
     let output = on_file(Command::new(EVENER).args(options.split_whitespace()), content.as_ref());
     assert!(output.status.success(), "{output:?}");

@@ -88,6 +88,12 @@ async fn compare(
         return Ok(left_out);
     }
     let position = conflict.position.unwrap_or_default();
+    if batch.iter().all(|entry| entry.is_unescaped) {
+        return Err(error.hint(format!(
+            "compare the line with `evener read --from {position} --limit 1` in this context; if an earlier import \
+             has stored its escapes as text, import into a new context, or add --escapes none to continue that way"
+        )));
+    }
     Err(error.hint(format!(
         "compare the line with `evener read --from {position} --limit 1` in this context; if it is the same event, \
          keep its id, or it would be stored twice: remove the line, or import into a new context; only a different \

@@ -163,7 +163,7 @@ mod tests {
         let mut dry_run = DryRun::new(1);
         let mut accepts = |line: u64, id: &str| {
             let json = format!(r#"{{"id":"{id}","source":"/s","type":"t","data":{line}}}"#);
-            dry_run.check(&Entry::of_object(line, evener::cloudevent::from_json(&json).unwrap())).is_ok()
+            dry_run.check(&Entry::of_object(line, evener::cloudevent::from_json(&json).unwrap(), None)).is_ok()
         };
         assert_eq!([accepts(1, "a"), accepts(2, "b"), accepts(3, "b"), accepts(4, "a")], [true, true, true, false]);
         assert_eq!(dry_run.notes(), ["from line 2 on, ids were compared only with the first 1"]);

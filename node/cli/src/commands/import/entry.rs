@@ -7,7 +7,11 @@ use evener_core::event::{DataKind, Event, EventContent};
 use jiff::Timestamp;
 use uuid::Uuid;
 
-use super::record::{Record, items, quoted};
+use super::{
+    order::Origin,
+    record::{Record, items, quoted},
+    row::plain,
+};
 use evener::{cloudevent::DATA_DEPTH_MAX, trace};
 
 /// An event of a file.
@@ -18,11 +22,14 @@ pub(super) struct Entry {
     pub is_row: bool,
     /// The data of the row's plain form, which version 0.2.0 stored, if that differs.
     pub plain_data: Option<Vec<u8>>,
+    /// Whether it is from a row with escapes, which version 0.4.0 stored as they are.
+    pub is_unescaped: bool,
+    pub origin: Option<Origin>,
 }
 
 impl Entry {
-    pub(super) const fn of_object(line: u64, event: Event) -> Self {
-        Self { line, event, is_row: false, plain_data: None }
+    pub(super) const fn of_object(line: u64, event: Event, origin: Option<Origin>) -> Self {
+        Self { line, event, is_row: false, plain_data: None, is_unescaped: false, origin }
     }
 }
 
@@ -81,11 +88,6 @@ fn canonical(json: &str, is_row: bool, depth: usize) -> String {
         _ => None,
     };
     text.unwrap_or_else(|| json.to_owned())
-}
-
-/// Returns a cell as the plain form of its row has it.
-fn plain(cell: &str) -> String {
-    cell.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n").trim().to_owned()
 }
 
 /// Returns a JSON number as its significant digits and an exponent. A float would make different numbers equal.

@@ -20,13 +20,15 @@ pub fn decoders() -> Vec<Decoder> {
 }
 
 fn import(bytes: &[u8]) {
-    read_all(bytes, &OPTIONS, &|_| true).expect("a problem with the file is an item");
+    read_all(bytes, false, &OPTIONS, &|_| true).expect("a problem with the file is an item");
 }
 
 fn samples() -> Vec<Vec<u8>> {
     let table = "Report\n\ntype;subject;time;cents;tags\r\nt;\"a;b\";2025-03-01 09:30;1,25;k=v\n";
     let texts = [
         table,
+        "type\tcents\tdata\nt\t\\N\t{\"a\":\"\\\\\"\"}\nt\t1\t\"a\\tb\n\\.\n",
+        r#"{"id":"1","source":"/s","type":"t","position":1,"recorded":"2025-03-02T00:00:00.000Z"}"#,
         "{\"specversion\":\"1.0\",\"id\":\"1\",\"source\":\"/s\",\"type\":\"t\"}\n{\"next\":1,\"marker\":1}\n",
         r#"[{"type":"t","time":1740873600,"tags":{"k":"v"},"data":{"a":["\u00eb"]},"User ID":7}]"#,
         r#"{"events":[{"type":"t","cents":100}]}"#,

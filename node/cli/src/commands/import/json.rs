@@ -18,6 +18,8 @@ pub(super) struct Values {
     /// The line on which the open array begins.
     array: Option<u64>,
     is_sse: bool,
+    /// The `id` of the latest server-sent event, if it is a number.
+    pub sse_id: Option<u64>,
 }
 
 impl Values {
@@ -29,7 +31,7 @@ impl Values {
         }
         while !input.available().is_empty() && input.available()[0] > 127 && skip_space(input)? {}
         let first = input.find(|byte| !byte.is_ascii_whitespace())?.map(|offset| input.available()[offset]);
-        Ok((is_sse || matches!(first, None | Some(b'{' | b'['))).then_some(Self { array: None, is_sse }))
+        Ok((is_sse || matches!(first, None | Some(b'{' | b'['))).then_some(Self { array: None, is_sse, sse_id: None }))
     }
 
     /// Returns the next value with the number of its first line. One that is on a single line stays as it is.
@@ -45,11 +47,24 @@ impl Values {
                 (b'{', _) => return value(input).map(Some),
                 (b'[', None) => self.array = Some(input.line),
                 (b']', Some(_)) => self.array = None,
-                _ if input.skip(BOM)? || skip_space(input)? || (self.is_sse && skip_sse(input)?) => continue,
+                _ if input.skip(BOM)? || skip_space(input)? || (self.is_sse && self.skip_sse(input)?) => continue,
                 _ => return value(input).map(Some),
             }
             input.consume(1);
         }
+    }
+
+    /// Skips what surrounds the data of a server-sent event, and returns whether there was any.
+    fn skip_sse(&mut self, input: &mut Input<'_>) -> Result<bool, Problem> {
+        for field in SSE_FIELDS {
+            if input.starts_with(field.as_bytes())? {
+                if let Some(id) = input.next_line()?.as_ref().and_then(|line| line.text.strip_prefix("id:")) {
+                    self.sse_id = id.trim().parse().ok();
+                }
+                return Ok(true);
+            }
+        }
+        input.skip(SSE_DATA.as_bytes())
     }
 }
 
@@ -63,16 +78,6 @@ fn skip_space(input: &mut Input<'_>) -> Result<bool, Problem> {
         input.consume(length);
     }
     Ok(is_space)
-}
-
-/// Skips what surrounds the data of a server-sent event, and returns whether there was any.
-fn skip_sse(input: &mut Input<'_>) -> Result<bool, Problem> {
-    for field in SSE_FIELDS {
-        if input.starts_with(field.as_bytes())? {
-            return input.next_line().map(|_| true);
-        }
-    }
-    input.skip(SSE_DATA.as_bytes())
 }
 
 fn value(input: &mut Input<'_>) -> Result<(u64, String), Problem> {

@@ -6,6 +6,7 @@ use evener_core::event::{DataKind, Event};
 use uuid::Uuid;
 
 use super::{
+    copy_text::Escapes,
     entry::Entry,
     record::{Problem, Record, compact, is_json, quoted, requoted, unquoted},
     row::Row,
@@ -46,6 +47,12 @@ pub(super) struct Options {
     /// Number of the line with the header of a table [default: detected]
     #[arg(long, value_name = "LINE", value_parser = number_from_1::<u64>)]
     pub header: Option<u64>,
+    /// Backslash escapes in a table: those of PostgreSQL's COPY in its text format, or none [default: detected]
+    #[arg(long, value_name = "KIND")]
+    pub escapes: Option<Escapes>,
+    /// Append events in the order of the file, even after later events of their store
+    #[arg(long)]
+    pub allow_reorder: bool,
 }
 
 impl Options {
@@ -189,11 +196,16 @@ impl<'a> Mapping<'a> {
     }
 
     /// Converts a row.
-    pub(super) fn of_row(&mut self, Row { line, plain, exact, warning }: Row) -> Result<Entry, Problem> {
+    pub(super) fn of_row(&mut self, Row { line, plain, exact, warning, as_csv }: Row) -> Result<Entry, Problem> {
         self.warnings.extend(warning);
         self.warn_of_repeated(&plain);
         let exact_data = exact.and_then(|exact| self.exact_data(exact, &plain));
-        let (event, missing) = self.row_attributes(plain)?;
+        let (mut event, missing) = self.row_attributes(plain)?;
+        let is_unescaped = as_csv.is_some();
+        if let Some(id) = as_csv.filter(|_| !event.has("id")).and_then(|row| self.derive_id(row)) {
+            self.last_id = id;
+            event.set("id", Some(quoted(id.to_string())));
+        }
         let exact_data = exact_data.filter(|data| event.get("data") != Some(data.as_str()));
         // A line that is no event, such as a total, gets a better hint from `finish`.
         let checked = self.check_missing(&event, missing);
@@ -201,7 +213,15 @@ impl<'a> Mapping<'a> {
         checked?;
         let exact_data = exact_data.filter(|_| event.data_kind == DataKind::Json);
         let plain_data = exact_data.map(|data| std::mem::replace(&mut event.data, compact(&data).into_bytes()));
-        Ok(Entry { line, event, is_row: true, plain_data })
+        Ok(Entry { line, event, is_row: true, plain_data, is_unescaped, origin: None })
+    }
+
+    /// Returns the id that would be derived for a row, if it is an event.
+    fn derive_id(&mut self, row: Record) -> Option<Uuid> {
+        let before = self.last_id;
+        let event = self.row_attributes(row).and_then(|(event, _)| self.finish(event, None));
+        let id = std::mem::replace(&mut self.last_id, before);
+        (event.is_ok() && id != before).then_some(id)
     }
 
     /// Returns the attributes of a row. Its data may be a JSON object or array within a cell.

@@ -3,18 +3,22 @@
 
 use std::{
     cell::RefCell,
-    collections::{BTreeSet, HashMap},
+    collections::BTreeSet,
     fs::File,
-    io::{self, ErrorKind, Read},
+    io::{self, ErrorKind, Read, Seek},
+    os::unix::fs::FileExt,
+    time::Duration,
 };
 
-use tokio::sync::mpsc;
+use evener_core::event::Event;
+use tokio::{sync::mpsc, time::timeout};
 
 use super::{
     entry::Entry,
     input::{BOM, Input},
     json::Values,
     mapping::{Mapping, Options},
+    order::{Exported, Order, Origin, Place, Sequence},
     record::{Problem, Record, items},
     stores,
     table::Table,
@@ -25,17 +29,21 @@ use crate::commands::output::some;
 const AHEAD_MAX: usize = 2;
 /// A block ends once its events take this much memory.
 const BLOCK_BYTES_MAX: usize = 1 << 20;
-/// The most streams of another store whose order is checked at a time.
-const STREAMS_MAX: usize = 10_000;
+/// How long the events of a pipe wait after a gap in their numbers, and the most memory that they take meanwhile.
+const HOLD_TIME: Duration = Duration::from_secs(3);
+const HOLD_BYTES_MAX: usize = 64 << 20;
 
 /// The warning about a replacement character in UTF-16.
 const REPLACED: &str = "has invalid UTF-16 or a replacement character, which is stored as U+FFFD";
+const PARTIAL: &str = "exceeds the streams and gaps that are remembered, so the order is checked only in part";
 
 /// The events of a file or a pipe, in order.
 pub(super) struct Reader {
     blocks: mpsc::Receiver<Block>,
     /// Whether the input may pause. A file ends instead.
     is_pipe: bool,
+    /// What is needed to read a file a second time.
+    second_pass: Option<(FileAt, Options)>,
 }
 
 /// What was read without waiting.
@@ -45,6 +53,10 @@ pub(super) struct Block {
     /// The bytes of the file so far.
     pub read: u64,
     bytes: usize,
+    /// Whether an event skips numbers of its store, so that earlier events may follow it.
+    has_gap: bool,
+    /// Whether the last item is the end at such an earlier event.
+    is_misordered: bool,
 }
 
 pub(super) enum Item {
@@ -57,11 +69,12 @@ pub(super) enum Item {
 
 impl Reader {
     pub(super) fn start(file: File, is_pipe: bool, options: Options) -> io::Result<Self> {
-        let (sender, blocks) = mpsc::channel(AHEAD_MAX);
-        let run = move || read_all(file, &options, &|block| sender.blocking_send(block).is_ok());
-        // Never joined: it may block on input until the process exits.
-        std::thread::Builder::new().name("import-input".into()).spawn(run)?;
-        Ok(Self { blocks, is_pipe })
+        let mut second_pass = None;
+        if !is_pipe {
+            second_pass =
+                Some((FileAt { file: file.try_clone()?, offset: (&file).stream_position()? }, options.clone()));
+        }
+        Ok(Self { blocks: spawn(file, is_pipe, options)?, is_pipe, second_pass })
     }
 
     /// Returns whether the input has no complete event for now, and may not have one for long.
@@ -72,12 +85,64 @@ impl Reader {
     pub(super) async fn next(&mut self) -> Option<Block> {
         self.blocks.recv().await
     }
+
+    /// Checks the order of what follows a block with a gap, because nothing can be put before an event that is stored.
+    /// Returns the block, possibly with later ones, or one that has only the refusal.
+    pub(super) async fn check_ahead(&mut self, mut block: Block) -> Result<Block, Problem> {
+        if block.has_gap && self.is_pipe {
+            let _ = timeout(HOLD_TIME, self.extend(&mut block)).await;
+        } else if let Some((file, options)) = self.second_pass.take_if(|_| block.has_gap) {
+            let mut blocks = spawn(file, false, options)?;
+            while let Some(ahead) = blocks.recv().await {
+                if ahead.is_misordered {
+                    block = ahead;
+                }
+            }
+        }
+        if block.is_misordered {
+            block.items.retain(|item| matches!(item, Item::End(_)));
+        }
+        Ok(block)
+    }
+
+    async fn extend(&mut self, block: &mut Block) {
+        while block.bytes < HOLD_BYTES_MAX {
+            let Some(Block { items, read, bytes, is_misordered, .. }) = self.next().await else { break };
+            block.items.extend(items);
+            (block.read, block.bytes, block.is_misordered) = (read, block.bytes + bytes, is_misordered);
+        }
+    }
+}
+
+fn spawn(file: impl Read + Send + 'static, is_pipe: bool, options: Options) -> io::Result<mpsc::Receiver<Block>> {
+    let (sender, blocks) = mpsc::channel(AHEAD_MAX);
+    let run = move || read_all(file, is_pipe, &options, &|block| sender.blocking_send(block).is_ok());
+    // Never joined: it may block on input until the process exits.
+    std::thread::Builder::new().name("import-input".into()).spawn(run)?;
+    Ok(blocks)
+}
+
+/// A file with an offset of its own. The clones of a [`File`] share theirs.
+struct FileAt {
+    file: File,
+    offset: u64,
+}
+
+impl Read for FileAt {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(out, self.offset).inspect(|bytes| self.offset += *bytes as u64)
+    }
 }
 
 /// Reads a file to its end, or until `send` returns false.
-pub(super) fn read_all(mut file: impl Read, options: &Options, send: &dyn Fn(Block) -> bool) -> io::Result<()> {
+pub(super) fn read_all(
+    mut file: impl Read,
+    is_pipe: bool,
+    options: &Options,
+    send: &dyn Fn(Block) -> bool,
+) -> io::Result<()> {
     let feed = Feed { file: RefCell::new(&mut file), send, block: RefCell::default(), warned: RefCell::default() };
-    feed.push(Item::End(read(&feed, options))).and_then(|()| feed.flush())
+    feed.push(Item::End(read(&feed, is_pipe, options))).and_then(|()| feed.flush())
 }
 
 /// Both ends of the thread. Reading may block, so it first sends the events that are complete.
@@ -137,18 +202,20 @@ impl Read for &Feed<'_> {
     }
 }
 
-fn read(feed: &Feed<'_>, options: &Options) -> Result<(), Problem> {
+fn read(feed: &Feed<'_>, is_pipe: bool, options: &Options) -> Result<(), Problem> {
     let (mut input, mut mapping) = (Input::open(feed)?, Mapping::new(options));
     while input.skip(BOM)? {}
     let is_utf16 = input.is_utf16;
     let is_damaged = |text: &str| is_utf16 && text.contains(char::REPLACEMENT_CHARACTER);
     let is_table = options.separator.is_some() || options.header.is_some();
     if let Some(mut values) = Values::detect(&mut input)?.filter(|_| !is_table) {
-        let mut objects = Objects { feed, mapping, numbers: HashMap::new(), internal: 0 };
+        let order = (!options.allow_reorder).then(Order::new);
+        let mut objects = Objects { feed, mapping, order, sse_id: None, internal: 0 };
         while let Some((line, json)) = values.next(&mut input)? {
             if is_damaged(&json) {
                 feed.warn_once(line, REPLACED)?;
             }
+            objects.sse_id = values.sse_id.take();
             objects.take(line, &json, true)?;
         }
         if objects.internal > 0 {
@@ -156,11 +223,14 @@ fn read(feed: &Feed<'_>, options: &Options) -> Result<(), Problem> {
         }
         return Ok(());
     }
-    let mut table = Table::open(input, options)?;
+    let mut table = Table::open(input, options, is_pipe)?;
     if table.header_line > 1 && options.header.is_none() {
         feed.push(Item::Note(format!("the header is on line {}; the lines above are skipped", table.header_line)))?;
     }
     while let Some(row) = table.next()? {
+        if let Some((line, warning)) = table.warning.take() {
+            feed.warn_once(line, &warning)?;
+        }
         match row {
             Ok(row) => {
                 let line = row.line;
@@ -180,15 +250,17 @@ fn read(feed: &Feed<'_>, options: &Options) -> Result<(), Problem> {
 struct Objects<'a, 'f> {
     feed: &'a Feed<'f>,
     mapping: Mapping<'a>,
-    /// The number of the last event of recent streams in KurrentDB.
-    numbers: HashMap<String, u64>,
+    /// `None` if any order is allowed.
+    order: Option<Order>,
+    sse_id: Option<u64>,
     internal: u64,
 }
 
 impl Objects<'_, '_> {
     fn take(&mut self, line: u64, json: &str, is_outer: bool) -> Result<(), Problem> {
         if let Some(event) = self.mapping.of_cloudevent(json) {
-            return Ok(self.feed.push(Item::Event(Box::new(Entry::of_object(line, event))))?);
+            let origin = self.check_exported(line, json)?;
+            return Ok(self.feed.push(Item::Event(Box::new(Entry::of_object(line, event, origin))))?);
         }
         let Some(record) = Record::parse(json) else {
             return Ok(self.feed.push(Item::Refused(Problem::new("has a value that is not an object").at(line)))?);
@@ -199,27 +271,40 @@ impl Objects<'_, '_> {
         if stores::is_internal(&record) {
             self.internal += 1;
         } else if !is_trailer(&record) {
-            self.check_order(line, &record)?;
-            let entry = self.mapping.of_object(record).map(|event| Entry::of_object(line, event));
+            let exported = if record.has("specversion") { self.check_exported(line, json)? } else { None };
+            let places = stores::places(&record, self.sse_id);
+            places.iter().try_for_each(|place| self.check_order(line, place))?;
+            let entry = self.mapping.of_object(record).map(|event| {
+                let origin = exported.or_else(|| numbered(&event, places.first()?));
+                Entry::of_object(line, event, origin)
+            });
             self.feed.event(line, entry, &mut self.mapping)?;
         }
         Ok(())
     }
 
-    /// Refuses a stream that is listed backwards. That concerns the whole file, so pending events are not stored.
-    fn check_order(&mut self, line: u64, record: &Record) -> Result<(), Problem> {
-        let Some((stream, number)) = stores::place(record) else { return Ok(()) };
-        if self.numbers.len() == STREAMS_MAX {
-            self.numbers.clear();
-        }
-        match self.numbers.insert(stream.clone(), number).filter(|last| *last > number) {
-            Some(last) => {
-                Err(Problem::new(format!("has event {number} of {stream:?} after event {last}, on line {line}"))
-                    .hint("KurrentDB lists the newest event first: import whole pages, the oldest page first"))
-            }
-            None => Ok(()),
-        }
+    /// Checks the position of a CloudEvent that was read from a log, and returns its origin.
+    fn check_exported(&mut self, line: u64, json: &str) -> Result<Option<Origin>, Problem> {
+        let Some(exported) = Exported::of(json) else { return Ok(None) };
+        self.check_order(line, &Place { sequence: Sequence::Log("position"), number: exported.position })?;
+        Ok(Some(Origin::Exported(exported)))
     }
+
+    fn check_order(&mut self, line: u64, place: &Place) -> Result<(), Problem> {
+        let Some(order) = &mut self.order else { return Ok(()) };
+        let has_gap = order.add(line, place).inspect_err(|_| self.feed.block.borrow_mut().is_misordered = true)?;
+        if order.is_partial {
+            self.feed.warn_once(line, PARTIAL)?;
+        }
+        self.feed.block.borrow_mut().has_gap |= has_gap;
+        Ok(())
+    }
+}
+
+/// Returns the origin of an event from another store, if it has a stream.
+fn numbered(event: &Event, place: &Place) -> Option<Origin> {
+    let Sequence::Stream(stream) = &place.sequence else { return None };
+    Some(if event.stream.as_ref()? == stream { Origin::Numbered(place.number) } else { Origin::Mapped(place.number) })
 }
 
 /// Returns the events of an object that only holds them, oldest first.

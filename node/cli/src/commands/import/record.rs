@@ -126,6 +126,12 @@ pub(super) fn unquoted(json: &str) -> Option<String> {
     if is_number { Some(json.to_owned()) } else { serde_json::from_str(json).ok() }
 }
 
+/// Returns the whole number in a JSON number or string. Data frames write 12 as `12.0`.
+pub(super) fn whole_number(json: &str) -> Option<u64> {
+    let text = unquoted(json)?;
+    text.strip_suffix(".0").unwrap_or(&text).parse().ok()
+}
+
 pub(super) fn is_json(text: &str) -> bool {
     serde_json::from_str::<&RawValue>(text).is_ok()
 }

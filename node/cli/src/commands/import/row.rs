@@ -16,16 +16,19 @@ pub(super) struct Row {
     pub exact: Option<Record>,
     /// What is doubtful about its quotes, as the rest of a sentence that begins with the line.
     pub warning: Option<String>,
+    /// For a row with escapes, the plain form that it has as CSV, if that differs. It supplies the derived id instead,
+    /// because version 0.4.0 read every table as CSV.
+    pub as_csv: Option<Record>,
 }
 
 impl Row {
     /// Creates a row from its plain cells and its text in the file.
     pub(super) fn new(line: u64, names: &[String], cells: &StringRecord, written: &str, separator: u8) -> Self {
+        let plain = plain_record(names, cells);
         let cells = names.iter().zip(cells).zip(split(written, char::from(separator)));
-        let cells: Vec<_> = cells.filter(|((_, cell), _)| !cell.is_empty()).collect();
-        let plain = Record(cells.iter().map(|&((name, cell), _)| (name.clone(), quoted(cell))).collect());
+        let cells = cells.filter(|((_, cell), _)| !cell.is_empty());
         let (mut exact, mut warning) = (None, None);
-        for (nth, ((name, cell), written)) in cells.into_iter().enumerate() {
+        for (nth, ((name, cell), written)) in cells.enumerate() {
             if !written.starts_with('"') {
                 continue;
             }
@@ -39,8 +42,27 @@ impl Row {
                 record.0[nth].1 = quoted(text);
             }
         }
-        Self { line, plain, exact, warning }
+        Self { line, plain, exact, warning, as_csv: None }
     }
+
+    /// Creates a row from the exact values of its cells.
+    pub(super) fn of_values(line: u64, names: &[String], values: &[String]) -> Self {
+        let cells = || names.iter().zip(values).filter(|(_, value)| !value.trim().is_empty());
+        let plain = Record(cells().map(|(name, value)| (name.clone(), quoted(plain(value)))).collect());
+        let exact = Record(cells().map(|(name, value)| (name.clone(), quoted(value))).collect());
+        Self { line, exact: (exact.0 != plain.0).then_some(exact), plain, warning: None, as_csv: None }
+    }
+}
+
+/// Returns the plain form of a row from its plain cells.
+pub(super) fn plain_record(names: &[String], cells: &StringRecord) -> Record {
+    let cells = names.iter().zip(cells).filter(|(_, cell)| !cell.is_empty());
+    Record(cells.map(|(name, cell)| (name.clone(), quoted(cell))).collect())
+}
+
+/// Returns a cell as the plain form of its row has it.
+pub(super) fn plain(cell: &str) -> String {
+    cell.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n").trim().to_owned()
 }
 
 /// Splits a row as the parser does, which does not tell which cells were quoted.

@@ -1,9 +1,12 @@
 //! The events of other event stores, as JSON.
 
+use evener_core::event::Event;
+
 use super::{
     axon,
     foreign::{renamed, with_content},
-    record::{Problem, Record, quoted},
+    order::{Place, Sequence},
+    record::{Problem, Record, quoted, whole_number},
 };
 
 /// The fields of an event of KurrentDB that are converted, or that only describe its entry in a feed.
@@ -31,8 +34,30 @@ pub(super) fn is_internal(record: &Record) -> bool {
     is_kurrent(record) && record.text("eventType").is_some_and(|kind| kind.starts_with('$'))
 }
 
+/// Returns the places of an event of Axon Server or KurrentDB. The place in its own stream, if any, is the first.
+pub(super) fn places(record: &Record, sse_id: Option<u64>) -> Vec<Place> {
+    let Some(own) = place(record) else { return axon::places(record, sse_id) };
+    let number = |record: &Record, name| whole_number(record.get(name)?);
+    // A feed of links, such as that of a category, has numbers of its own.
+    let in_feed = record.text("positionStreamId").zip(number(record, "positionEventNumber"));
+    let in_stream = |(stream, number)| Place { sequence: Sequence::Stream(stream), number };
+    // The clients write the position as a number, or as an object with two.
+    let inner = record.get("position").and_then(Record::parse);
+    let names = ["commitPosition", "commit", "position"];
+    let position = names.into_iter().find_map(|name| number(inner.as_ref().unwrap_or(record), name));
+    let in_log = position.map(|number| Place { sequence: Sequence::Log("position"), number });
+    [own].into_iter().chain(in_feed).map(in_stream).chain(in_log).collect()
+}
+
+/// Returns the number that an imported event had in its stream. With `--map data`, its field keeps its name.
+pub(super) fn number(event: &Event) -> Option<u64> {
+    let names = ["sequencenumber", "eventnumber", "aggregatesequencenumber"];
+    let (_, json) = names.iter().find_map(|name| event.extensions.iter().find(|(known, _)| known == name))?;
+    whole_number(json)
+}
+
 /// Returns the stream of an event of KurrentDB, and its number in that stream.
-pub(super) fn place(record: &Record) -> Option<(String, u64)> {
+fn place(record: &Record) -> Option<(String, u64)> {
     let stream = record.text("streamId").or_else(|| record.text("eventStreamId"))?;
     Some((stream, record.text("eventNumber")?.parse().ok()?))
 }

@@ -1,17 +1,20 @@
 //! Reads CSV and TSV as spreadsheets save them: with any common separator, a title above the header, and empty rows.
+//! A table may also have the text format of PostgreSQL.
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    io::{self, Cursor, Read},
+    io::Read,
 };
 
 use csv::{ReaderBuilder, StringRecord, Trim};
 
 use super::{
+    copy_text::{self, Detector, Escapes},
     input::{Input, Line},
+    lines::Lines,
     mapping::Options,
-    record::{Problem, RECORD_BYTES_MAX},
-    row::Row,
+    record::{Problem, RECORD_BYTES_MAX, Record},
+    row::{Row, plain_record},
 };
 
 /// The separators that are tried. Of two that give as many columns, the later one is less likely to be in a name.
@@ -30,15 +33,21 @@ pub(super) struct Table<'a> {
     is_guessed: bool,
     /// The line of the header.
     pub header_line: u64,
+    /// The value of --escapes. Without one, the detector decides.
+    escapes: Option<Escapes>,
+    detector: Detector,
+    /// The names of the columns in PostgreSQL's text format.
+    unescaped_names: Vec<String>,
+    has_end_marker: bool,
+    /// What is doubtful about the format: a line, and the rest of a sentence that begins with it.
+    pub warning: Option<(u64, String)>,
 }
 
 impl<'a> Table<'a> {
     /// Reads up to the end of the header.
-    pub(super) fn open(mut input: Input<'a>, options: &Options) -> Result<Self, Problem> {
+    pub(super) fn open(mut input: Input<'a>, options: &Options, is_pipe: bool) -> Result<Self, Problem> {
         let (separator, ahead) = find_header(&mut input, options)?;
-        let lines =
-            Lines { input, ahead, rest: Cursor::default(), first: None, written: String::new(), has_ended: false };
-        let mut rows = parser(separator, lines);
+        let mut rows = parser(separator, Lines::new(input, ahead));
         let (header_line, header) = next_row(&mut rows)?.unwrap_or_default();
         let name = |(nth, name): (usize, &str)| match options.columns().find(|it| it.eq_ignore_ascii_case(name)) {
             _ if name.is_empty() => format!("column {}", nth + 1),
@@ -55,29 +64,106 @@ impl<'a> Table<'a> {
             return Err(problem.at(header_line).hint(hint));
         }
         let is_guessed = options.header.is_none() && options.required_columns().next().is_none();
-        Ok(Self { rows, separator, header, names, is_guessed, header_line })
+        let unescaped = |name: &String| {
+            let is_given = options.columns().any(|column| column == name);
+            copy_text::unescape(name).ok().filter(|_| !is_given).unwrap_or_else(|| name.clone())
+        };
+        Ok(Self {
+            detector: Detector::new(header_line, &rows.get_ref().written, separator, is_pipe),
+            unescaped_names: names.iter().map(unescaped).collect(),
+            rows,
+            separator,
+            header,
+            names,
+            is_guessed,
+            header_line,
+            escapes: options.escapes,
+            has_end_marker: false,
+            warning: None,
+        })
     }
 
     /// Returns the next row, or a problem that concerns only that row.
     pub(super) fn next(&mut self) -> Result<Option<Result<Row, Problem>>, Problem> {
-        while let Some((line, row)) = next_row(&mut self.rows)? {
-            if width(&row) == 0 || row == self.header {
-                continue;
+        loop {
+            let lines = self.rows.get_mut();
+            while lines.peek(0, true).is_some_and(|line| line.text.is_empty()) {
+                lines.next()?;
             }
-            if width(&row) > self.header.len() || row.len() < width(&self.header) {
-                let (cells, columns, header) = (row.len(), self.header.len(), self.header_line);
-                let what = format!("does not have the {columns} cells of the header on line {header}, but {cells}");
-                let hint = format!("quote cells that contain the separator, and remove notes; {LAYOUT_HINT}");
-                return Ok(Some(Err(Problem::new(what).at(line).hint(hint))));
+            if self.escapes.is_none() {
+                let warning = self.detector.decide(lines)?;
+                self.warning = self.warning.take().or(warning);
             }
-            if std::mem::take(&mut self.is_guessed) && width(&row) > width(&self.header) {
+            let row = if self.escapes.or(self.detector.escapes) == Some(Escapes::Postgres) {
+                let Some(line) = lines.next()? else { return Ok(None) };
+                self.unescaped_row(&line).map_err(|problem| problem.at(line.number))
+            } else {
+                let Some((line, cells)) = next_row(&mut self.rows)? else { return Ok(None) };
+                let written = &self.rows.get_ref().written;
+                let row = || Row::new(line, &self.names, &cells, written, self.separator);
+                self.is_row(&cells).map(|is_row| is_row.then(|| (width(&cells), row()))).map_err(|it| it.at(line))
+            };
+            let (cells, row) = match row {
+                Ok(Some(row)) => row,
+                Ok(None) => continue,
+                Err(problem) => return Ok(Some(Err(problem))),
+            };
+            if std::mem::take(&mut self.is_guessed) && cells > width(&self.header) {
                 let what = format!("has more cells than line {}, which may be a title", self.header_line);
-                return Err(Problem::new(what).at(line).hint("give the line of the header with --header LINE"));
+                return Err(Problem::new(what).at(row.line).hint("give the line of the header with --header LINE"));
             }
-            let written = &self.rows.get_ref().written;
-            return Ok(Some(Ok(Row::new(line, &self.names, &row, written, self.separator))));
+            return Ok(Some(Ok(row)));
         }
-        Ok(None)
+    }
+
+    /// Returns whether these cells are a row of data, and refuses them if they do not fit the header.
+    fn is_row(&self, cells: &StringRecord) -> Result<bool, Problem> {
+        if width(cells) == 0 || *cells == self.header {
+            return Ok(false);
+        }
+        if width(cells) > self.header.len() || cells.len() < width(&self.header) {
+            let (cells, columns, header) = (cells.len(), self.header.len(), self.header_line);
+            let what = format!("does not have the {columns} cells of the header on line {header}, but {cells}");
+            let hint = format!("quote cells that contain the separator, and remove notes; {LAYOUT_HINT}");
+            return Err(Problem::new(what).hint(hint));
+        }
+        Ok(true)
+    }
+
+    /// Parses a line in PostgreSQL's text format. Returns its width and its row, if it has data.
+    fn unescaped_row(&mut self, line: &Line) -> Result<Option<(usize, Row)>, Problem> {
+        if self.has_end_marker {
+            let what = format!("follows the end marker {}", copy_text::END);
+            return Err(Problem::new(what).hint("remove the marker, or the lines after it"));
+        }
+        if line.text == copy_text::END {
+            self.has_end_marker = true;
+            return Ok(None);
+        }
+        if self.escapes.is_none() {
+            self.detector.confirm(line)?;
+        }
+        let values = copy_text::split(&line.text, self.separator).map(copy_text::unescape);
+        let values = values.collect::<Result<Vec<_>, _>>()?;
+        let cells = values.iter().map(|value| value.trim()).collect();
+        if !self.is_row(&cells)? {
+            return Ok(None);
+        }
+        let row = Row::of_values(line.number, &self.unescaped_names, &values);
+        let as_csv = self.as_csv(&line.text).filter(|record| record.0 != row.plain.0);
+        Ok(Some((width(&cells), Row { as_csv, ..row })))
+    }
+
+    /// Returns the plain form that a line would have without escapes.
+    fn as_csv(&self, line: &str) -> Option<Record> {
+        let cells = || line.split(char::from(self.separator));
+        // It takes long to build a parser.
+        let cells = if cells().any(|cell| cell.starts_with('"')) {
+            parser(self.separator, line.as_bytes()).records().next()?.ok()?
+        } else {
+            cells().map(str::trim).collect()
+        };
+        Some(plain_record(&self.names, &cells))
     }
 }
 
@@ -151,41 +237,4 @@ fn next_row(rows: &mut csv::Reader<Lines<'_>>) -> Result<Option<(u64, StringReco
         return Err(Problem::new("has a quote that is never closed").at(line));
     }
     Ok(Some((line, row)))
-}
-
-/// Passes one line at a time to the parser, which by itself neither bounds a row nor tells its first line.
-struct Lines<'a> {
-    input: Input<'a>,
-    ahead: VecDeque<Line>,
-    rest: Cursor<String>,
-    /// The first line of the row that is being parsed.
-    first: Option<u64>,
-    /// The latest row, as the file has it.
-    written: String,
-    has_ended: bool,
-}
-
-impl Read for Lines<'_> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.rest.position() == self.rest.get_ref().len() as u64 {
-            let next = self.ahead.pop_front().map_or_else(|| self.input.next_line(), |line| Ok(Some(line)));
-            let Some(line) = next.map_err(io::Error::other)? else {
-                self.has_ended = true;
-                break;
-            };
-            if self.first.is_none() {
-                if line.text.is_empty() {
-                    continue;
-                }
-                self.written.clear();
-            }
-            let first = *self.first.get_or_insert(line.number);
-            line.append_to(&mut self.written);
-            if self.written.len() >= RECORD_BYTES_MAX {
-                return Err(io::Error::other(Problem::too_long().at(first)));
-            }
-            self.rest = Cursor::new(line.text + "\n");
-        }
-        self.rest.read(out)
-    }
 }
