@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from inspect import iscoroutinefunction
 from typing import Any, Generic, TypeVar
 
 from .typed import C, Classes, Types, field_names, type_names
+from .unrun import check_ran, refuse_generator
 
 A = TypeVar("A")
 
@@ -14,6 +16,7 @@ A = TypeVar("A")
 SNAPSHOT_EVENTS = 100
 #: The type of the event that ends a process. The aggregate of its stream starts afresh there.
 PROCESS_ENDED = "evener.process-ended.v1"
+NO_ASYNC = "write it without `async`"
 
 
 def aggregate(
@@ -31,14 +34,23 @@ def aggregate(
     declared = AggregateType(type_names(types, classes), classes, snapshot, snapshot_every)
 
     def declare(cls: C) -> C:
-        if not callable(getattr(cls, "evolve", None)):
+        if not callable(method := getattr(cls, "evolve", None)):
             raise TypeError(f"{cls.__name__} needs a method `evolve(self, event)`")
+        refuse_generator(f"{cls.__name__}.evolve", method)
+        if iscoroutinefunction(method):
+            raise TypeError(f"{cls.__name__}.evolve is `async`, so a call would not run its body: {NO_ASYNC}")
         if snapshot is not None:
             field_names(cls)
         cls.__evener_aggregate__ = declared  # type: ignore[attr-defined]
         return cls
 
     return declare
+
+
+def evolve(state: Any, event: object) -> None:
+    """Applies an event to an aggregate."""
+    if (result := state.evolve(event)) is not None:
+        check_ran("`evolve`", result, awaits=NO_ASYNC)
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from typing import Any
 from uuid import UUID
 
 from . import calls
-from .aggregates import PROCESS_ENDED, AggregateType, Loaded
+from .aggregates import PROCESS_ENDED, AggregateType, Loaded, evolve
 from .decoding import decode
 from .error import EvenerError
 from .event import Event
@@ -157,7 +157,7 @@ class Basis:
         if event.type == PROCESS_ENDED and self.stream is not None:
             self._state = type(self._state)()
         elif is_wanted and not (event.erased and self._erased == "skip"):
-            (self._state.append if self._is_list else self._state.evolve)(event)
+            (list.append if self._is_list else evolve)(self._state, event)
 
     def _decoded(self, data: object) -> Any:
         return decode(type(self._state), to_json(data).encode())

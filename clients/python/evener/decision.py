@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import pairwise
+from types import GeneratorType
 from typing import Any
 from uuid import UUID
 
@@ -25,6 +26,8 @@ from .basis import Basis
 from .error import EvenerError
 from .event import Event, NewIds
 from .once import warn_once
+from .timer import Timer
+from .unrun import check_ran
 from .v1 import evener_pb2 as pb
 from .values import text
 
@@ -126,6 +129,9 @@ class Decision:
     def _append(self, decided: Decided) -> calls.Call[calls.Appended] | None:
         """Returns the conditional append; None if there are neither events nor timers."""
         basis = self._basis
+        # A generator runs when its events are listed.
+        if not isinstance(decided, GeneratorType):
+            check_ran("the decision's function", decided, awaits="await it, and decide with `AsyncClient`")
         events, timers = calls.listed(decided or ())
         if not events and not timers:
             return None

@@ -15,7 +15,7 @@ from copy import deepcopy
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, Generic
 
-from .aggregates import PROCESS_ENDED, A, AggregateType
+from .aggregates import PROCESS_ENDED, A, AggregateType, evolve
 from .event import Event
 from .lease import Lease
 from .round_trip import check_event
@@ -196,7 +196,7 @@ class Process(Delivery, Generic[A]):
         declared = AggregateType.of(type(state))
         if declared.takes(event.type):
             # `evolve` gets what a later load will read, so an event that does not fit fails before it is stored.
-            state.evolve(event._read_back(declared.classes))
+            evolve(state, event._read_back(declared.classes))
 
 
 @dataclass(frozen=True)

@@ -7,6 +7,7 @@ import { type Aggregate, type Basis, type BasisInRange, Fold, type Loaded, type 
 import { type EndingManager, handlerOf } from "./manager.js";
 import { refuseUnknown } from "./options.js";
 import type { Timer } from "./timer.js";
+import { refuseGenerator } from "./unrun.js";
 import type { EventHandler } from "./work.js";
 
 const BASIS_OPTIONS = ["stream", "types", "tags", "criteria", "context", "erased"];
@@ -37,6 +38,7 @@ export function aggregateOn<State>(
   if (typeof initial !== "function" || typeof evolve !== "function") {
     throw new TypeError("an aggregate needs the functions `initial` and `evolve`");
   }
+  refuseGenerator("`evolve`", evolve);
   refuseUnknown("a field of an aggregate", aggregate, ["initial", "evolve", "snapshots"]);
   if (snapshots && typeof snapshots.name !== "string") throw new TypeError("`snapshots` needs a `name`");
   refuseUnknown("a field of `snapshots`", snapshots ?? {}, ["name", "every", "encode", "decode"]);

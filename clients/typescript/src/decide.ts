@@ -13,7 +13,8 @@ import type { NewEvent, StoredEvent } from "./event.js";
 import type { Fold } from "./fold.js";
 import type * as pb from "./messages.js";
 import { checkDecided } from "./mismatch.js";
-import { isEvent, isTimer, type Timer } from "./timer.js";
+import { isEvent, isTimer, Timer } from "./timer.js";
+import { ran } from "./unrun.js";
 
 /** How often a decision is made if others append first. */
 const DECISION_ATTEMPTS_MAX = 32;
@@ -101,7 +102,7 @@ async function attempt<State>(
   };
   let changes: (NewEvent | Timer)[];
   try {
-    changes = completed(fold, [(await decision(fold.loaded.state)) ?? []].flat());
+    changes = completed(fold, [ran("the decision's function", await decision(fold.loaded.state)) ?? []].flat());
   } catch (error) {
     if (await isStale()) return STALE;
     throw error;

@@ -12,6 +12,7 @@ import type * as pb from "./messages.js";
 import { type CallOptions, refuseUnknown, warnOnce } from "./options.js";
 import { EMPTY_HISTORY, type Snapshot, snapshotOf } from "./reading.js";
 import type { Timer } from "./timer.js";
+import { ran } from "./unrun.js";
 
 /** The default number of events between snapshots: less than one page of a read. */
 const SNAPSHOT_EVENTS = 100;
@@ -228,7 +229,7 @@ export class Fold<State> {
   private evolved(event: StoredEvent): State {
     const { loaded, aggregate } = this;
     try {
-      const state = aggregate.evolve(loaded.state, event);
+      const state = ran("`evolve`", aggregate.evolve(loaded.state, event));
       if (state !== undefined || aggregate.initial() === undefined) return state;
       throw new TypeError(`\`evolve\` returned nothing for the event ${event.type} at position ${event.position}`);
     } catch (error) {

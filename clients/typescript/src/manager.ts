@@ -11,6 +11,7 @@ import type { BasisInRange, Fold } from "./fold.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown } from "./options.js";
 import { isEvent, isTimer, type Timer } from "./timer.js";
+import { ran, refuseGenerator } from "./unrun.js";
 import { UpcastError } from "./upcast.js";
 import { within } from "./waiting.js";
 import type { EventHandler } from "./work.js";
@@ -61,6 +62,7 @@ export function handlerOf<State>(
   foldOf: (basis: BasisInRange, signal: AbortSignal) => Fold<State>,
 ): Handler {
   if (typeof manager !== "function") throw new TypeError(`a process manager must be a function, not ${shown(manager)}`);
+  refuseGenerator("the process manager", manager);
   const handler = async (delivery: Delivered) => {
     const own = delivery[OWN_STREAM];
     if (!own) throw new TypeError("a process manager was called by another function: pass it to `work` itself");
@@ -75,7 +77,8 @@ export function handlerOf<State>(
       if (!isEnding) delivery.emit({ type: PROCESS_ENDED, source: "", subject: own.stream });
       isEnding = true;
     };
-    await manager(delivery, Object.assign(processOf(fold, own.stream, delivery.emit), { end }));
+    const live = Object.assign(processOf(fold, own.stream, delivery.emit), { end });
+    ran("the process manager", await manager(delivery, live));
     if (isEnding && own.from === undefined) throw new Unable("the node is too old to end a process; upgrade it");
   };
   managers.add(handler);

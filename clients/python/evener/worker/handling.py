@@ -20,6 +20,7 @@ from ..error import EvenerError
 from ..event import Event
 from ..lease import Lease
 from ..runtime import Runtime
+from ..unrun import check_ran
 from ..v1 import evener_pb2 as pb
 from ..work import (
     EMITS_WITH_DATABASE,
@@ -267,7 +268,8 @@ class Handling:
         async def handle(argument: Invocation, flush: Flush | None) -> None:
             if function is not None:
                 with lease.on_cancel(report):
-                    await self._runtime.call(function, argument)
+                    result = await self._runtime.call(function, argument)
+                check_ran("the hook" if task.is_hook else "the handler", result)
             # A handler that is cancelled may return without having done its work.
             if lease.is_cancelled():
                 raise Cancelled(lease.reason)
@@ -301,6 +303,7 @@ class Handling:
             # Its delivery sets it aside. An error here would stall all sequences.
             return ""
         name = await self._runtime.call(part.function, event)
+        check_ran("`sequencing`", name)
         return "" if name is None else cause.cut(str(name))
 
 

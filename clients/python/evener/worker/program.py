@@ -8,6 +8,7 @@ from typing import Any
 from ..aggregates import AggregateType
 from ..event import Event
 from ..typed import Classes, Types, type_names
+from ..unrun import refuse_generator
 from ..work import Component, Handler, Reset, Sequencing, Unavailable, Wrap
 
 #: The most events of a batch that a node allows.
@@ -23,6 +24,8 @@ class Part:
         self.name, self.handler, self.batch = component.name, component.handler, component.batch
         if not callable(self.handler):
             raise TypeError(f"the handler is {self.handler!r}: it must be a function, or a list of `Component`s")
+        refuse_generator("the handler", self.handler)
+        refuse_generator("`sequencing`", component.sequencing)
         if self.batch is not None and (type(self.batch) is not int or not 1 <= self.batch <= BATCH_EVENTS_MAX):
             raise ValueError(f"`batch` is {self.batch!r}: it must be a number from 1 to {BATCH_EVENTS_MAX}")
         #: The class of its state, if it is a process manager.
@@ -65,6 +68,8 @@ class Program:
         wrap: Wrap | None = None,
     ):
         self.before_replay, self.after_replay, self.wrap = before_replay, after_replay, wrap
+        refuse_generator("`before_replay`", before_replay)
+        refuse_generator("`after_replay`", after_replay)
         self.has_hooks = before_replay is not None or after_replay is not None
         if not isinstance(handler, list):
             handler = [Component("", handler, types=types, batch=batch, sequencing=sequencing, aggregate=aggregate)]

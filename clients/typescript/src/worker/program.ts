@@ -11,6 +11,7 @@ import { isManager, setOwnStream } from "../manager.js";
 import type * as pb from "../messages.js";
 import { refuseUnknown } from "../options.js";
 import type { Timer } from "../timer.js";
+import { ran, refuseGenerator } from "../unrun.js";
 import type { BatchHandler, EventHandler, Handlers, WorkerOptions } from "../work.js";
 import { causeOf, shown, wellFormed } from "./cause.js";
 import { Emission, type Emitted } from "./emission.js";
@@ -46,6 +47,7 @@ export class Program {
     if (options.wrap != null && typeof options.wrap !== "function") {
       throw new TypeError(`\`wrap\` must be a function, not ${shown(options.wrap)}`);
     }
+    for (const name of ["beforeReplay", "afterReplay", "wrap"] as const) refuseGenerator(`\`${name}\``, options[name]);
     const batches = [...this.handlers].flatMap(([component, handler]) => {
       return typeof handler === "function" ? [] : [[component, handler.size ?? BATCH_EVENTS_MAX] as const];
     });
@@ -93,7 +95,7 @@ export class Program {
     const hook = after ? "afterReplay" : "beforeReplay";
     const call = async (transaction: unknown) => {
       const reset = { from, generation, epoch, ...this.contextOf(message) };
-      await this.options[hook]?.(withHidden(reset, { signal: task.signal, transaction }) as never);
+      ran("the hook", await this.options[hook]?.(withHidden(reset, { signal: task.signal, transaction }) as never));
     };
     try {
       await this.running.run(task, { segment, hook }, () => this.transact(task, processor, message.save, [call]));
@@ -191,7 +193,8 @@ export class Program {
     const hidden = { signal: task.signal, timeLeft: task.timeLeft, extend: task.extend, transaction };
     const event = this.decode(stored);
     const { wrap } = this.options;
-    const around = (given: { event?: StoredEvent; events: StoredEvent[] }, call: () => unknown) => {
+    const around = (given: { event?: StoredEvent; events: StoredEvent[] }, invoke: () => unknown) => {
+      const call = async () => ran("the handler", await invoke());
       if (!wrap) return call();
       return wrapped((handle) => wrap(withHidden({ processor, ...given, ...common }, hidden) as never, handle), call);
     };
@@ -229,6 +232,7 @@ function byComponent(handlers: AllHandlers): Map<string, Handler> {
   const all = new Map(Object.entries(hasComponents ? handlers.components : { "": handlers }));
   if (all.size === 0) throw new TypeError("`components` is empty: name a handler for each component");
   for (const handler of all.values()) {
+    refuseGenerator("the handler", typeof handler === "function" ? handler : handler?.batch);
     if (typeof handler === "function") continue;
     if (typeof handler?.batch !== "function") {
       throw new TypeError(`a handler must be a function or \`{ batch: function }\`, not ${shown(handler)}`);
