@@ -28,11 +28,11 @@
 //! A version that is promoted while it is behind also inherits letters, which its earlier claims do not know. If some
 //! of them are not listed, it cannot cancel its replay.
 //!
-//! **Other logs.** The database may outlive the log. Rows of a deleted processor do not apply to a new one with the
-//! same name. After a [restore](Restored) from a backup, the database can have the effects of events that the log no
-//! longer has, and other events get their positions. A new cluster has none of the events that the rows of another
-//! cluster refer to. Continuing from such a row would skip events, so the segment stalls until an operator resets the
-//! processor.
+//! **Other logs.** The database may outlive the log. After a [restore](Restored) from a backup, it can have the
+//! effects of events that the log no longer has, and other events get their positions. A new cluster has none of the
+//! events that the rows of another cluster refer to. Continuing from such a row would skip events, so the segment
+//! stalls until an operator resets the processor. So it does at the rows of a deleted processor with the same name:
+//! only the operator knows whether the application's tables still have the effects of those events.
 //!
 //! **Lost transactions.** A failover or a restore can put the database behind. The log keeps what it
 //! [expects](Expected), and nothing is handled under a claim unless the tables [have that](compare).
@@ -52,12 +52,12 @@ use core::{fmt, ops::RangeInclusive};
 
 use uuid::Uuid;
 
-use self::origin::valid_next;
+use self::origin::{claimed_next, valid_next};
 pub use self::{
     comparison::{Doubt, Shortfall, compare, lacks_rows},
     contention::{CONFLICTS_TIME_MAX, Contention, conflict_wait, is_conflict},
     expected::{Expected, RETRIED_MAX, Retried, SKIPPED_MAX},
-    origin::{Origin, Restored, beyond_head},
+    origin::{Origin, Restored, undecided},
     sharing::{CommitBound, SHARED_EVENTS_MAX, Suspects, next_shared},
     survey::survey,
 };
@@ -119,6 +119,8 @@ pub enum ClaimError {
         /// The cluster that wrote this.
         cluster: ClusterId,
     },
+    /// A deleted processor of the same name has handled events that this one would handle again.
+    Deleted,
     /// The database lacks transactions that it had committed. It is repaired unless there is a doubt.
     Behind(Option<Doubt>),
 }
@@ -253,7 +255,7 @@ impl Checkpoint {
     ///
     /// # Errors
     ///
-    /// If a later claim has already written rows, or the database has the effects of events that the log no longer has.
+    /// If a later claim has already written rows, or the rows are [undecided].
     pub fn claim(
         &mut self,
         processor: &Processor,
@@ -266,7 +268,7 @@ impl Checkpoint {
             return Err(ClaimError::Fenced { epoch: self.epoch, latest });
         }
         self.cluster = log.cluster;
-        let valid = |row: &Row| Ok(Row { next: valid_next(row, processor, log)?, ..*row });
+        let valid = |row: &Row| Ok(Row { next: claimed_next(row, processor, log)?, ..*row });
         let valid: Vec<Row> = rows.iter().map(valid).collect::<Result<_, _>>()?;
         // Records from there on are of events that the present log does not have.
         let is_void = |record: &Record| {
@@ -536,6 +538,10 @@ impl fmt::Display for ClaimError {
                 f,
                 "{BEYOND_HEAD_TAG}{next} > {head}: the database has the effects of events that only the cluster \
                  {cluster} had"
+            ),
+            Self::Deleted => write!(
+                f,
+                "the database has the progress of a deleted processor of this name, so events could take effect twice"
             ),
             Self::Behind(Some(doubt)) => write!(f, "the database is behind the log: {doubt}"),
             Self::Behind(None) => {

@@ -4,6 +4,7 @@ import asyncio
 import threading
 from contextlib import suppress
 
+import pytest
 from databases import DRIVERS, ORMS, POSTGRES_ORMS, drivers, execute, insert
 from support import TIMEOUT, causes, resolved, until, with_deadline
 
@@ -42,6 +43,37 @@ def test_each_event_takes_effect_once_through_letters_a_split_and_a_replay(datab
         admin.processor_reset("p", to={"position": 10})
         until(lambda: (admin.processor_show("p").get("replay") or {}).get("phase") == "ended")
         assert database.steps() == list(range(40))
+
+
+@drivers("sqlite3", "asyncpg")
+@pytest.mark.parametrize("remedy", ["hook", "cleared", "accepted"])
+def test_the_rows_of_a_deleted_processor_wait_for_a_reset(database, evener_client, remedy):
+    admin, options = evener_client.admin, {"create": {"segments": 4}}
+    if remedy == "hook":
+        options["before_replay"] = lambda reset: execute(reset, "DELETE FROM steps")
+    evener_client.append([Event("t", subject=f"s{n}") for n in range(10)])
+    with database.working(insert, **options):
+        evener_client.caught_up("p")
+    admin.processor_delete("p")
+    evener_client.append(Event("t", subject="s0"))
+    with database.working(insert, **options):
+        until(lambda: "a deleted processor" in str(admin.processor_show("p")) or len(database.steps()) > 10)
+        assert database.steps() == list(range(10))
+        if remedy == "cleared":
+            database.query("DELETE FROM steps")
+        admin.processor_reset("p", to="tokens-beyond-head" if remedy == "accepted" else "beginning")
+        evener_client.caught_up("p")
+        assert database.steps() == list(range(11))
+
+
+@drivers("sqlite3")
+def test_a_new_processor_may_start_after_the_rows_of_a_deleted_one(database, evener_client):
+    for _ in range(2):
+        with database.working(insert, create={"segments": 4, "start": "head"}):
+            evener_client.append([Event("t", subject=f"s{n}") for n in range(10)])
+            evener_client.caught_up("p")
+        evener_client.admin.processor_delete("p")
+    assert database.steps() == list(range(20))
 
 
 @drivers(*DRIVERS, *ORMS)

@@ -55,7 +55,7 @@ pub fn lacks_rows(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> bool 
 ///
 /// # Errors
 ///
-/// If the database has the effects of events that the log does not have.
+/// If the rows are [undecided](super::undecided).
 pub fn compare(
     processor: &Processor,
     log: Origin<'_>,

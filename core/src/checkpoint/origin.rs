@@ -32,34 +32,69 @@ pub struct Origin<'a> {
     pub restores: &'a [Restored],
     /// What it expects of the database, unless it has no receipts.
     pub expected: Option<&'a Expected>,
+    /// The position of the next event in the processor's context.
+    pub head: Position,
 }
 
-/// Returns the parts for which the database has the effects of events that the log does not have, each with the error
-/// of a claim on it.
+/// Returns the parts whose rows are of another log or of a deleted processor, and need an operator's decision. Each has
+/// the error of a claim on it.
 #[must_use]
-pub fn beyond_head(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> Vec<(Segment, ClaimError)> {
+pub fn undecided(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> Vec<(Segment, ClaimError)> {
     rows.iter().filter_map(|row| Some((row.part, valid_next(row, processor, log).err()?))).collect()
 }
 
-/// Returns the position up to which a row is right about the events of the processor.
+/// Returns the position up to which a row is right about the events of the processor. That of a deleted processor
+/// counts only once a claim has [taken it over](claimed_next).
 ///
 /// # Errors
 ///
-/// The row says that events were handled which the log does not have, and no reset has settled that.
+/// The row says that events were handled which the log does not have, or which the processor would handle again, and
+/// no reset has settled that.
 pub(super) fn valid_next(row: &Row, processor: &Processor, log: Origin<'_>) -> Result<Position, ClaimError> {
-    let restored = log.restores.iter().position(|restored| restored.cluster == row.cluster);
-    // Such a processor was deleted, unless it was created after the backup.
-    let is_lost = restored.is_some_and(|at| row.epoch > log.restores[at].epoch);
-    if row.epoch <= processor.created_epoch && !is_lost && (restored.is_some() || row.cluster == log.cluster) {
+    if is_repeated(row, processor, log) && !processor.replaces_rows {
+        return Err(ClaimError::Deleted);
+    }
+    if is_of_deleted(row, processor, log) {
         return Ok(Position(0));
     }
+    let head = common_next(row, processor, log);
+    if row.next > head && !processor.replaces_rows {
+        return Err(ClaimError::BeyondHead { next: row.next, head, cluster: row.cluster });
+    }
+    Ok(head)
+}
+
+/// Returns the position at which a claim continues a row. After a reset, it takes over the progress of a deleted
+/// processor, so that a reset to an earlier position is a replay and runs its hook.
+///
+/// # Errors
+///
+/// Those of [`valid_next`].
+pub(super) fn claimed_next(row: &Row, processor: &Processor, log: Origin<'_>) -> Result<Position, ClaimError> {
+    let valid = valid_next(row, processor, log)?;
+    Ok(if is_repeated(row, processor, log) { common_next(row, processor, log) } else { valid })
+}
+
+/// Returns whether a row is of a deleted processor, which has passed events that this one has yet to handle.
+fn is_repeated(row: &Row, processor: &Processor, log: Origin<'_>) -> bool {
+    // A row that is beyond the head of its own cluster is about another context.
+    is_of_deleted(row, processor, log)
+        && (row.cluster != log.cluster || row.next <= log.head)
+        && processor.token_items().any(|item| item.next < row.next && item.part.overlaps(row.part))
+}
+
+/// Returns whether a row is from before the processor was created, and not from after the backup that it is in.
+fn is_of_deleted(row: &Row, processor: &Processor, log: Origin<'_>) -> bool {
+    let restored = log.restores.iter().find(|restored| restored.cluster == row.cluster);
+    row.epoch <= processor.created_epoch && restored.map_or(row.cluster == log.cluster, |it| row.epoch <= it.epoch)
+}
+
+/// Returns how far a row has come in the events that its cluster has in common with this one.
+fn common_next(row: &Row, processor: &Processor, log: Origin<'_>) -> Position {
     if row.cluster == log.cluster {
-        return Ok(row.next);
+        return row.next;
     }
-    let head = |restored: &Restored| restored.heads.get(&processor.definition.context).copied();
-    let common = restored.and_then(|at| log.restores[at..].iter().filter_map(head).min()).unwrap_or(Position(0));
-    if row.next > common && !processor.replaces_rows {
-        return Err(ClaimError::BeyondHead { next: row.next, head: common, cluster: row.cluster });
-    }
-    Ok(row.next.min(common))
+    let since = log.restores.iter().skip_while(|restored| restored.cluster != row.cluster);
+    let heads = since.filter_map(|restored| restored.heads.get(&processor.definition.context).copied());
+    heads.min().unwrap_or(Position(0)).min(row.next)
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use sqlx::{Sqlite, SqlitePool, sqlite::SqlitePoolOptions};
 
-use super::Node;
-use crate::{HasPool, ResetAt, ResetRequest, prelude::*};
+use super::{Node, NodeBuilder};
+use crate::{HasPool, ResetAt, ResetRequest, prelude::*, testing::TestCluster};
 
 #[derive(Clone, Debug, Event, Serialize, Deserialize)]
 #[event(name = "account.credited.v1", key = account)]
@@ -219,6 +219,39 @@ async fn a_database_with_the_effects_of_another_log_is_reported_until_an_operato
     accounts.reset(ResetRequest::to(ResetAt::TokensBeyondHead)).await.unwrap();
     node.caught_up("accounts").await.unwrap();
     assert_eq!(entries(&pool).await, [(0, 5), (0, 5), (1, 5), (1, 5), (2, 5), (2, 5), (3, 5), (4, 5)]);
+}
+
+#[tokio::test]
+async fn p5_a_program_that_restarts_after_its_processor_was_deleted_waits_for_a_reset() {
+    async fn clear(_: Reset, mut database: Checkpoint<Sqlite>) -> Result {
+        sqlx::query("DELETE FROM entries").execute(&mut *database).await?;
+        Ok(())
+    }
+    for to in [ResetAt::Beginning, ResetAt::TokensBeyondHead] {
+        let pool = database().await;
+        let state = pool.clone();
+        let processor = move || Processor::new("accounts").on(credit).before_replay(clear).with_state(state.clone());
+        let mut cluster = TestCluster::start(1, move |node: NodeBuilder| node.processor(processor())).await.unwrap();
+        let credits = |accounts: std::ops::Range<u64>| accounts.map(|account| Credited { account, cents: 5 });
+        let node = cluster.node(1);
+        node.append("a", credits(0..10)).await.unwrap();
+        node.caught_up("accounts").await.unwrap();
+        node.processor("accounts").delete().await.unwrap();
+        node.append("a", credits(10..12)).await.unwrap();
+        cluster.crash(1).await;
+        cluster.restart(1).await.unwrap();
+
+        let node = cluster.node(1);
+        let is_stalled = |reason: &str| reason.contains("a deleted processor") && reason.contains("--to beginning");
+        let accounts = node.processor("accounts");
+        while !accounts.status().await.unwrap().segments.iter().any(|it| it.reason.as_deref().is_some_and(is_stalled)) {
+            assert!(entries(&pool).await.len() <= 12, "events have taken effect twice");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        accounts.reset(ResetRequest::to(to)).await.unwrap();
+        node.caught_up("accounts").await.unwrap();
+        assert_eq!(entries(&pool).await, Vec::from_iter((0..12).map(|account| (account, 5))));
+    }
 }
 
 #[tokio::test]

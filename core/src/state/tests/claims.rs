@@ -186,7 +186,7 @@ fn p4_a_former_owner_does_not_claim_the_rows_of_a_later_epoch() {
     let claim = |epoch, written| {
         let rows = [Row { part: segment, epoch: written, next: Position(3), cluster }];
         Checkpoint::new(segment, epoch)
-            .claim(log.processor(), Origin { cluster, restores: &[], expected: None }, &rows, &[])
+            .claim(log.processor(), Origin { cluster, restores: &[], expected: None, head: Position(0) }, &rows, &[])
             .err()
     };
     assert_eq!(claim(old, latest), Some(ClaimError::Fenced { epoch: old, latest }));

@@ -215,7 +215,7 @@ fn p5_an_unlisted_letter_that_a_cancelled_replay_has_handled_stays_handled() {
     reset(&mut log, ResetTo::ReplayEnd);
     let cancelled = log.processor().clone();
     first_letters(&mut log).list(Position(3), &positions.map(|position| (position, "t".into())));
-    let origin = Origin { cluster: log.state.cluster, restores: &[], expected: None };
+    let origin = Origin { cluster: log.state.cluster, restores: &[], expected: None, head: Position(u64::MAX) };
     // The log never learns of the replay's transaction, whichever of these states its claim has seen.
     for seen in [&replaying, &cancelled, log.processor()] {
         let mut replay = Checkpoint::new(Segment::ROOT, epoch);

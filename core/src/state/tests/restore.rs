@@ -85,7 +85,8 @@ fn next_event(state: &State, cluster: u128, epoch: Epoch, next: u64) -> Result<(
     let records: Vec<Record> =
         (0..next).map(|position| Record { position: Position(position), hash: 0, handled: false }).collect();
     let mut checkpoint = Checkpoint::new(Segment::ROOT, Epoch(u64::MAX));
-    let origin = Origin { cluster: state.cluster, restores: &state.restores, expected: None };
+    let head = state.head(state.processor("p").unwrap().definition.context);
+    let origin = Origin { cluster: state.cluster, restores: &state.restores, expected: None, head };
     let changes = checkpoint.claim(state.processor("p").unwrap(), origin, &[row], &records)?;
     Ok((changes.inserted[0].next.0, changes.settled.len()))
 }
@@ -99,11 +100,9 @@ fn a_database_is_believed_only_about_events_of_this_log() {
     assert_eq!(next_event(&log.state, 1, deleted, 8), Ok((8, 0)));
     log.change(Change::Delete("p".into()));
     log.create(OnError::SetAside);
-    assert_eq!(
-        next_event(&log.state, 1, deleted, 8),
-        Ok((0, 8)),
-        "a new processor of the same name handles all events"
-    );
+    assert_eq!(next_event(&log.state, 1, deleted, 8), Err(ClaimError::Deleted));
+    assert_eq!(next_event(&log.state, 1, deleted, 0), Ok((0, 0)), "it has handled nothing");
+    assert_eq!(next_event(&log.state, 1, deleted, 11), Ok((0, 11)), "it has read another context");
     let present = assign(&mut log, 1);
 
     let mut restored = Log { state: log.state.clone(), index: 100 };
@@ -119,7 +118,7 @@ fn a_database_is_believed_only_about_events_of_this_log() {
     };
     assert_eq!(next_event(&restored.state, 1, present, 10), Ok((10, 0)), "the log has the same events up to there");
     assert_eq!(next_event(&restored.state, 1, present, 15), beyond(15, 1), "later ones have other content");
-    assert_eq!(next_event(&restored.state, 1, deleted, 8), Ok((0, 8)));
+    assert_eq!(next_event(&restored.state, 1, deleted, 8), Err(ClaimError::Deleted));
     assert_eq!(next_event(&restored.state, 2, present.next(), 30), Ok((30, 0)));
 
     restored.change(Change::Delete("p".into()));
@@ -132,6 +131,8 @@ fn a_database_is_believed_only_about_events_of_this_log() {
     restored.change(Change::Reset("p".into(), ResetTo::TokensBeyondHead, None));
     assert_eq!(next_event(&restored.state, 1, later, 15), Ok((10, 5)), "an operator has settled it");
     assert_eq!(next_event(&restored.state, 3, later, 15), Ok((0, 15)));
+    assert_eq!(next_event(&restored.state, 1, deleted, 8), Ok((8, 0)), "the deleted one's progress is taken over");
+    assert_eq!(next_event(&restored.state, 1, present, 15), Ok((10, 5)), "as far as the log has the same events");
     restored.apply(Command::Restore(ClusterId(Uuid::from_u128(4))));
     assert_eq!(next_event(&restored.state, 1, later, 15), beyond(15, 1), "another restore, another decision");
 }

@@ -24,7 +24,8 @@ use crate::{
 };
 
 /// The log with which the rows are compared.
-const ORIGIN: Origin<'static> = Origin { cluster: ClusterId(Uuid::from_u128(1)), restores: &[], expected: None };
+const ORIGIN: Origin<'static> =
+    Origin { cluster: ClusterId(Uuid::from_u128(1)), restores: &[], expected: None, head: Position(u64::MAX) };
 /// One transaction in so many loses its answer.
 const LOST_ANSWERS: usize = 7;
 /// The first transaction of an event at such a position is committed late, if at all.

@@ -86,6 +86,10 @@ pub fn unusable(processor: &str, cause: &(dyn StdError + Send + Sync + 'static))
         Some(error @ ClaimError::BeyondHead { .. }) => {
             format!("{error}; to continue, run `{reset} head --tokens-beyond-head`")
         }
+        Some(error @ ClaimError::Deleted) => format!(
+            "{error}; rebuild its tables with `{reset} beginning` (without a replay hook, first clear them), or, if \
+             the tables and the definition are unchanged, continue from them with `{reset} head --accept-database`"
+        ),
         Some(error @ ClaimError::Behind(Some(doubt))) => {
             let rebuild = |to: &str| {
                 format!(

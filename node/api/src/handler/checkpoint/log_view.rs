@@ -25,6 +25,7 @@ pub struct LogView {
     pub next_epoch: Epoch,
     cluster: ClusterId,
     restores: Vec<Restored>,
+    head: Position,
 }
 
 impl LogView {
@@ -39,6 +40,7 @@ impl LogView {
         Some(Self {
             is_rebuilding: reset.is_some_and(|reset| matches!(reset.to, ResetTo::Beginning | ResetTo::At(Position(0)))),
             is_resetting: processor.is_preparing() || state.resets.contains_key(&id),
+            head: state.head(processor.definition.context),
             processor,
             expected,
             takes_receipts: state.takes_receipts(),
@@ -51,6 +53,6 @@ impl LogView {
     /// Returns the log with which rows are compared.
     #[must_use]
     pub fn origin(&self) -> Origin<'_> {
-        Origin { cluster: self.cluster, restores: &self.restores, expected: self.expected.as_ref() }
+        Origin { cluster: self.cluster, restores: &self.restores, expected: self.expected.as_ref(), head: self.head }
     }
 }

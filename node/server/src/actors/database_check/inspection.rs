@@ -7,7 +7,7 @@ use evener_api::internal::{
     checkpoint::{LogView, unusable},
 };
 use evener_core::{
-    checkpoint::{Changes, ClaimError, Doubt, Receipts, Repair, Row, Shortfall, beyond_head, compare},
+    checkpoint::{Changes, ClaimError, Doubt, Receipts, Repair, Row, Shortfall, compare, undecided},
     command::{Command, Outcome, WorkerChange},
     id::{Epoch, Position, ProcessorId},
     segment::Segment,
@@ -115,9 +115,12 @@ impl Inspection {
         let (rows, compared) = read.into_inner();
         match compared {
             Err(_) => {
-                let (name, blocker) = (self.address(), Blocker::TokenBeyondHead);
-                let problem = |(part, error)| Problem { part, blocker, reason: unusable(&name, &error) };
-                let problems = beyond_head(processor, log, &rows).into_iter().map(problem).collect();
+                let name = self.address();
+                let problem = |(part, error)| {
+                    let blocker = if error == ClaimError::Deleted { Blocker::Other } else { Blocker::TokenBeyondHead };
+                    Problem { part, blocker, reason: unusable(&name, &error) }
+                };
+                let problems = undecided(processor, log, &rows).into_iter().map(problem).collect();
                 Ok((Found::Ahead, problems))
             }
             Ok(Some(shortfall)) if !view.is_resetting || shortfall.repair.forgets => {
