@@ -38,6 +38,12 @@ def test_a_repeated_request_succeeds_and_takes_effect_once(http, evener_client):
     assert http.put("/orders/2", json=LAMP, headers=key).status_code == 422
 
 
+def test_a_key_that_is_reused_for_another_item_is_refused(http):
+    key = {"Idempotency-Key": "k"}
+    answers = [http.put("/orders/1", json=body, headers=key) for body in (LAMP, {"item": "sofa"}, LAMP)]
+    assert [answer.status_code for answer in answers] == [200, 422, 200]
+
+
 def test_a_change_that_the_view_lacks_is_still_accepted(http, evener_client, caplog):
     http.put("/orders/1", json=LAMP)
     # Order 2 gets an event that its projection cannot insert.

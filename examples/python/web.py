@@ -1,6 +1,7 @@
 """An HTTP front for the order service, with FastAPI and SQLAlchemy. `docs/build/web-applications.md` explains it."""
 
 import asyncio
+import json
 import logging
 import os
 import signal
@@ -114,7 +115,7 @@ async def show(request: Request, order: str) -> Response:
 
 @app.put("/orders/{order}")
 async def place(request: Request, order: str, item: Annotated[str, Body(embed=True)], key: Key = None) -> Response:
-    return await change(request, order, key, lambda state: state.place(order, item, SECONDS_TO_PAY))
+    return await change(request, order, key, lambda state: state.place(order, item, SECONDS_TO_PAY), item=item)
 
 
 @app.post("/orders/{order}/payment")
@@ -122,11 +123,15 @@ async def pay(request: Request, order: str, key: Key = None) -> Response:
     return await change(request, order, key, lambda state: state.pay(order))
 
 
-async def change(request: Request, order: str, key: str | None, decision: Callable[[Order], Any]) -> Response:
+async def change(
+    request: Request, order: str, key: str | None, decision: Callable[[Order], Any], **body: str
+) -> Response:
     client: AsyncClient = request.state.client
     # With the method in the key, a payment is never taken for a repetition of the order.
     key = key and f"{request.method} {key}"
-    appended = await client.decide(decision, aggregate=Order, stream=stream(order), idempotency_key=key, pure=True)
+    appended = await client.decide(
+        decision, aggregate=Order, stream=stream(order), idempotency_key=key, fingerprint=json.dumps(body), pure=True
+    )
     try:
         await client.handled("order-view", appended, timeout=VIEW_TIMEOUT)
     except EvenerError as error:
@@ -144,7 +149,7 @@ async def refused(_: Request, why: Refused) -> Response:
 @app.exception_handler(EvenerError)
 async def failed(_: Request, error: EvenerError) -> Response:
     if error.code == "EV0211":
-        return JSONResponse({"detail": "the idempotency key belongs to another order"}, 422)
+        return JSONResponse({"detail": "the idempotency key belongs to another request"}, 422)
     if error.is_temporary or error.is_conflict:
         return JSONResponse({"detail": "try again with the same idempotency key"}, 503)
     raise error

@@ -11,6 +11,7 @@ mod emit_tests;
 #[cfg(feature = "sqlite")]
 mod failover_tests;
 mod handler_tests;
+mod key_tests;
 mod lag_tests;
 mod lifetime_tests;
 #[cfg(feature = "sqlite")]

@@ -86,11 +86,12 @@ class AsyncClient(Reader[AsyncReading]):
         context: str = "default",
         attempts: int = DECISION_ATTEMPTS_MAX,
         idempotency_key: str | UUID | None = None,
+        fingerprint: str | None = None,
         pure: bool = False,
     ) -> Appended:
         """Reads, decides and appends, and repeats that after a conflict. See `Client.decide`."""
         basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
-        decision = Decision(basis, attempts, idempotency_key, is_pure=pure)
+        decision = Decision(basis, attempts, idempotency_key, fingerprint, is_pure=pure)
         while True:
             try:
                 await self._update(basis)

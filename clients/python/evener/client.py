@@ -97,6 +97,7 @@ class Client(Reader[Reading]):
         context: str = "default",
         attempts: int = DECISION_ATTEMPTS_MAX,
         idempotency_key: str | UUID | None = None,
+        fingerprint: str | None = None,
         pure: bool = False,
     ) -> Appended:
         """Calls a function with the events of a stream, or those that match, and appends the events that it returns.
@@ -111,9 +112,10 @@ class Client(Reader[Reading]):
 
         If a decision with the same `idempotency_key` is stored, its result is returned with `already_stored`, and the
         function is not called. A refusal or an empty decision stores nothing, so its repetition is decided again.
+        `fingerprint` is any text that stands for the request's content: the same key with another fails with EV0211.
         """
         basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
-        decision = Decision(basis, attempts, idempotency_key, is_pure=pure)
+        decision = Decision(basis, attempts, idempotency_key, fingerprint, is_pure=pure)
         while True:
             try:
                 self._update(basis)

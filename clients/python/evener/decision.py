@@ -23,7 +23,7 @@ from typing_extensions import TypeVar
 
 from . import calls
 from .basis import Basis
-from .error import EvenerError
+from .error import EvenerError, failure
 from .event import Event, NewIds
 from .once import warn_once
 from .timer import Timer
@@ -47,7 +47,15 @@ Decided = calls.Changes | None
 class Decision:
     """The attempts at one decision."""
 
-    def __init__(self, basis: Basis, attempts: int, key: str | UUID | None = None, *, is_pure: bool = False):
+    def __init__(
+        self,
+        basis: Basis,
+        attempts: int,
+        key: str | UUID | None = None,
+        fingerprint: str | None = None,
+        *,
+        is_pure: bool = False,
+    ):
         self._basis, self._attempts, self._failures = basis, attempts, 0
         # A stale state could use up the only attempt.
         basis.allows_stale = is_pure and attempts > 1
@@ -56,11 +64,14 @@ class Decision:
         #: With an idempotency key, the call that returns the result of the first request, if that is stored.
         self.lookup: calls.Call[calls.Appended | None] | None = None
         self._keyed: Any = None
+        self._has_fingerprint = fingerprint is not None
+        if self._has_fingerprint and not isinstance(fingerprint, str):
+            raise TypeError(f"`fingerprint` is a {type(fingerprint).__name__}: pass a string, such as JSON or a hash")
         if key is not None:
             if not isinstance(key, (str, UUID)):
                 raise TypeError(f"`idempotency_key` is {key!r}: it must be a string or a UUID")
             on = [tag for item in basis.criteria for tag in item["tags"]] if basis.stream is None else [basis.stream]
-            request = pb.FindDecisionRequest(context=basis.context, key=text(key), on=on)
+            request = pb.FindDecisionRequest(context=basis.context, key=text(key), on=on, fingerprint=fingerprint)
             self.lookup = calls.Call("FindDecision", request, self._found)
 
     def is_due(self) -> bool:
@@ -115,6 +126,9 @@ class Decision:
         return random.uniform(0, 0.002 * (1 << min(self._failures, 8)))
 
     def _found(self, answer: Any) -> calls.Appended | None:
+        if self._has_fingerprint and not answer.HasField("fingerprint_timer"):
+            why = "the node is too old to compare the fingerprints of requests"
+            raise failure("EV0900", "refused", why, "upgrade all nodes of the cluster")
         self._keyed = answer
         return calls.Appended(answer.decided.first, answer.decided.next, True) if answer.HasField("decided") else None
 
@@ -135,6 +149,8 @@ class Decision:
         events, timers = calls.listed(decided or ())
         if not events and not timers:
             return None
+        if not events and self._keyed is not None and self._keyed.fingerprint_timer:
+            timers.insert(0, Timer.cancel(self._keyed.fingerprint_timer))
         if basis.stream is None:
             basis.tags.check(events)
             return calls.append([*events, *timers], basis.criteria, basis.marker, None, None, basis.context)

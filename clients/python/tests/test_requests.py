@@ -112,6 +112,43 @@ def test_a_repetition_of_timers_alone_does_not_revive_them(call, evener_client):
         assert evener_client.admin.timer_cancel("x")["was_pending"] == is_pending
 
 
+@pytest.mark.parametrize("change", [Event("t"), Timer.after("x", 3600, Event("late"))])
+def test_a_key_with_another_fingerprint_is_refused(call, evener_client, change):
+    def overtaken(_):
+        evener_client.decide(lambda _: change, **request, fingerprint="lamp")
+        return change
+
+    request = {"stream": "s", "idempotency_key": "k"}
+    assert error_of(call, "decide", overtaken, **request, fingerprint="sofa").code == "EV0211"
+    for fingerprint in "lamp", None:
+        assert call("decide", never, **request, fingerprint=fingerprint).already_stored
+    for other in {"fingerprint": "sofa"}, {"fingerprint": ""}, {"fingerprint": "lamp", "stream": "t"}:
+        assert error_of(call, "decide", never, **request | other).code == "EV0211"
+    assert evener_client.head() + evener_client.admin.timer_list()["pending"] == 1
+    assert not call("decide", lambda _: Event("t"), stream="s", fingerprint="no key").already_stored
+    with pytest.raises(TypeError, match="pass a string"):
+        call("decide", never, **request, fingerprint=b"lamp")
+
+
+def test_a_node_that_ignores_the_fingerprint_is_named_as_too_old(kind, evener_node):
+    with grpc.insecure_channel(evener_node.url.removeprefix("http://")) as channel:
+        read = channel.unary_unary("/evener.v1.Events/ReadPage")
+        with serving(ReadPage=lambda request, _: read(request), FindDecision=lambda *_: b"") as url:
+            error = error_of(caller(kind, url), "decide", never, stream="s", idempotency_key="k", fingerprint="")
+    assert error.code == "EV0900"
+
+
+def test_a_context_that_is_created_again_has_no_keys(evener_client):
+    admin = evener_client.admin
+    for fingerprint in "lamp", "sofa":
+        admin.context_create("shop")
+        for key, change in {"event": Event("t"), "timer": Timer.cancel("x")}.items():
+            request = {"stream": "s", "context": "shop", "idempotency_key": key, "fingerprint": fingerprint}
+            assert not evener_client.decide(lambda _, change=change: change, **request).already_stored
+        admin.erase(context="shop", delete_context=True, reason="test")
+        until(lambda: "shop" not in str(admin.context_list()))
+
+
 @pytest.mark.parametrize("subject", ["s", "a stream that the decision does not read"])
 def test_a_repetition_that_overtakes_the_request_wins(call, evener_client, subject):
     def overtaken(_):

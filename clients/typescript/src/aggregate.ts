@@ -11,10 +11,11 @@ import { refuseGenerator } from "./unrun.js";
 import type { EventHandler } from "./work.js";
 
 const BASIS_OPTIONS = ["stream", "types", "tags", "criteria", "context", "erased"];
+const DECIDE_OPTIONS = [...BASIS_OPTIONS, "attempts", "idempotencyKey", "fingerprint", "pure"];
 
 /** The calls for an aggregate. */
 export interface Aggregates<State, New = NewEvent, On = Basis> {
-  load(basis: Omit<On, "attempts" | "idempotencyKey" | "pure">): Promise<Loaded<State>>;
+  load(basis: Omit<On, "attempts" | "idempotencyKey" | "fingerprint" | "pure">): Promise<Loaded<State>>;
   /** As `Client.decide`, with the state instead of the events. The function must not change the state. */
   decide(basis: On, decision: (state: State) => Decided<New>): Promise<Appended>;
 }
@@ -51,7 +52,7 @@ export function aggregateOn<State>(
       return loaded;
     },
     async decide(basis, decision) {
-      refuseUnknown("an option of decide", basis, [...BASIS_OPTIONS, "attempts", "idempotencyKey", "pure"]);
+      refuseUnknown("an option of decide", basis, DECIDE_OPTIONS);
       return decide(new Fold(owner, aggregate, basis), decision);
     },
     manager(manager) {

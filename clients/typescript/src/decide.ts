@@ -8,7 +8,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Appended } from "./append.js";
-import { EvenerError, hasCode } from "./error.js";
+import { EvenerError, hasCode, tooOldFor } from "./error.js";
 import type { NewEvent, StoredEvent } from "./event.js";
 import type { Fold } from "./fold.js";
 import type * as pb from "./messages.js";
@@ -72,11 +72,16 @@ export async function decide<State>(
 
 /** Asks the node about the idempotency key, if the decision has one. */
 async function lookUpKey<State>({ basis, criteria, owner }: Fold<State>) {
-  const { idempotencyKey: key, stream, context } = basis;
+  const { idempotencyKey: key, fingerprint = null, stream, context } = basis;
   if (key == null) return undefined;
   if (typeof key !== "string") throw new TypeError("`idempotencyKey` must be a string");
+  if (fingerprint !== null && typeof fingerprint !== "string") {
+    throw new TypeError("`fingerprint` must be a string, such as JSON or a hash");
+  }
   const on = stream === undefined ? criteria.flatMap(({ tags = [] }) => tags) : [stream];
-  return owner.findDecision({ context, key, on });
+  const found = await owner.findDecision({ context, key, on, fingerprint: fingerprint ?? undefined });
+  if (fingerprint !== null && !found.fingerprintTimer) throw tooOldFor("`fingerprint`");
+  return found;
 }
 
 function repeated({ first = 0, next = 0 }: pb.AppendResponse): Appended {
@@ -147,5 +152,6 @@ function append<State>({ basis, owner, loaded }: Fold<State>, changes: (NewEvent
   const options = { ...condition, context: basis.context, [CONFIRMING]: confirming };
   const { key } = confirming;
   const tagged = changes.map((it) => (key && isEvent(it) ? { ...it, tags: (it.tags ?? []).concat(key.tags) } : it));
+  if (key?.fingerprintTimer && !changes.some(isEvent)) tagged.unshift(Timer.cancel(key.fingerprintTimer));
   return owner.client.append(tagged, options);
 }

@@ -62,6 +62,8 @@ export interface Basis extends Selection {
   pure?: boolean;
   /** Identifies the request within the context: a repetition returns the first result without deciding again. */
   idempotencyKey?: string | null;
+  /** Any text that stands for the request's content. The same key with another one fails with EV0211. */
+  fingerprint?: string | null;
 }
 
 /** A basis that may be limited to the positions from `from` (inclusive) to `to` (exclusive). */

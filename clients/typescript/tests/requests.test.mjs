@@ -99,3 +99,23 @@ test("a refusal and an empty decision do not use the key, and timers alone do", 
   await assert.rejects(client.decide({ ...basis, idempotencyKey: "" }, never), { name: "EvenerError" });
   await assert.rejects(client.decide({ ...basis, idempotencyKey: 7 }, never), /must be a string/);
 });
+
+for (const [kind, change] of Object.entries({ events: { type: "t" }, timers: Timer.after("x", 9e6, { type: "t" }) })) {
+  test(`${kind}: a key with another fingerprint is refused`, async ({ name }) => {
+    const request = (fingerprint, stream = name) => ({ stream, idempotencyKey: name, fingerprint });
+    const overtaken = async () => (await client.decide(request("lamp"), () => change), change);
+    await assert.rejects(client.decide(request("sofa"), overtaken), { code: "EV0211" });
+    for (const same of ["lamp", null, undefined]) assert.ok((await client.decide(request(same), never)).alreadyStored);
+    for (const other of [request("sofa"), request(""), request("lamp", "elsewhere")]) {
+      await assert.rejects(client.decide(other, never), { code: "EV0211" });
+    }
+    await assert.rejects(client.decide(request({}), never), /must be a string/);
+  });
+}
+
+test("a node that ignores the fingerprint is named as too old", async ({ t }) => {
+  const answer = (_, done) => done(null, { marker: 0 });
+  const old = await mockNode(t, v1.Events, { readPage: answer, findDecision: answer });
+  const request = { stream: "s", idempotencyKey: "k", fingerprint: "" };
+  await assert.rejects(old.decide(request, never), /too old for `fingerprint`/);
+});

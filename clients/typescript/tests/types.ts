@@ -157,6 +157,7 @@ const closing = () => ({ type: "closed", extensions: { correlationid: "r" } }) a
 await orders.handled("totals", await balance.decide({ stream: "order-1", idempotencyKey: "k" }, closing));
 // @ts-expect-error A load has no key.
 await balance.load({ stream: "order-1", idempotencyKey: "k" });
+await balance.decide({ stream: "order-1", idempotencyKey: "k", fingerprint: "lamp" }, closing);
 await orders.work("wrapped", ({ event }) => is<string>(event.extensions?.causationid), {
   create: { types: ["paid"], emit_to: "shared" },
   database: new pg.Pool(),

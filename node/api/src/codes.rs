@@ -185,7 +185,7 @@ codes! {
     OTHER_DECISION = "EV0211" Invalid 422 "this idempotency key was used for another decision",
         "give each decision its own key; if a request creates a stream, derive the stream's name from the key",
         "A key identifies one decision within its context. A repetition must be on the same stream, or on the same \
-         tags. Nothing is stored.";
+         tags. If both requests have a fingerprint, it must be the same. Nothing is stored.";
 
     UNKNOWN_PROCESSOR = "EV0300" Invalid 404 "there is no such processor",
         "`evener processor list` (GET /processors) lists the existing ones",
@@ -195,7 +195,7 @@ codes! {
         "choose another name; to change a processor, use `evener processor edit`, which keeps its progress",
         "Creating something again with the same definition is not an error. The sequencing policy, which decides which \
          segment an event belongs to, never changes silently. A processor that is deleted and created again handles \
-         all events again.";
+         all events again; if its database has the progress of the deleted one, it first waits for a reset.";
     UNKNOWN_SEGMENT = "EV0302" Invalid 404 "the processor has no such segment",
         "`evener processor show NAME` (GET /processors/NAME) lists its segments",
         "Segments are numbered from 0: a processor with 16 segments has 0 to 15.";

@@ -72,7 +72,7 @@ async fn manage(input: Input, meta: Meta, mut count: Process<Count>, emit: Emit)
 }
 
 /// Returns an ephemeral node whose wall clock follows the paused time too.
-fn builder() -> NodeBuilder {
+pub(super) fn builder() -> NodeBuilder {
     let runtime = tokio::runtime::Handle::current();
     let disk = MemoryDisk::with(DiskImage::default(), Arc::new(move |job| drop(runtime.spawn(async move { job() }))));
     let transport = Arc::new(SimNet::new(Settings::seeded(1)).host("127.0.0.1"));

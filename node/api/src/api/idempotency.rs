@@ -1,8 +1,11 @@
 //! The idempotency keys of decisions.
 //!
-//! The events of such a decision have two tags: a hash of the key, and a hash of what was decided on. Its append has
-//! the condition that no event has the first. So the log stores one decision for each key, and the key lasts as long
-//! as the stubs of its events, also in a copy.
+//! The events of such a decision have tags with hashes of the key, of what was decided on, and of the request's
+//! fingerprint if it has one. Its append has the condition that no event has the first. So the log stores one decision
+//! for each key, and the key lasts as long as the stubs of its events, also in a copy.
+//!
+//! A decision that only changes timers is found by its request id. With a fingerprint, it first cancels a timer whose
+//! key consists of those tags, so that the record of that cancellation keeps them.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +17,13 @@ use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Ask, Erased, Read, ReadEvents, Service, timers::context_of};
+use super::{Ask, Read, ReadEvents, Service, timers::context_of};
 use crate::{cloudevent::derived_id, codes, error::ApiError};
 
 /// The most bytes of a key: `idempotency_key_bytes_max`.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+
+const FINGERPRINT_TAG: &str = "evener.fingerprint=";
 
 /// A request for the decision with an idempotency key. Send it after each load, before deciding, and after a conflict.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
@@ -32,6 +37,9 @@ pub struct FindDecision {
     /// What the decision is on: its stream, or else all tags of its criteria. It fails with EV0211 if the key was used
     /// for something else.
     pub on: Option<BTreeSet<String>>,
+    /// Any text that stands for the request's content. It fails with EV0211 if the key was used with another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
 }
 
 /// The first decision with a key, or what its append needs.
@@ -49,6 +57,10 @@ pub struct FoundDecision {
     pub tags: Vec<String>,
     /// The id of an append with timers.
     pub request_id: Uuid,
+    /// Present if the request has a fingerprint. An append with timers but no events must cancel the timer with this
+    /// key as its first change, which records the fingerprint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint_timer: Option<String>,
 }
 
 impl FoundDecision {
@@ -60,39 +72,42 @@ impl FoundDecision {
 }
 
 impl FindDecision {
-    /// Searches the events of a store for the decision.
+    /// Searches the events of a store for the decision. `has_tag` tells whether any context has an event with this id
+    /// and this tag.
+    ///
+    /// A handler may copy the tags of its event to those that it emits, also to another context. Callers choose their
+    /// ids freely, so an event counts as such a copy only if the cause in its id exists and has the key.
     #[doc(hidden)]
-    pub async fn search(&self, store: &dyn Service) -> Result<FoundDecision, ApiError> {
-        if !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&self.key.len()) {
-            let why =
-                format!("an idempotency key needs 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes (idempotency_key_bytes_max)");
-            return Err(ApiError::new(&codes::BAD_QUERY, why).hint("give each request its own key, such as a UUID"));
-        }
-        let on = serde_json::json!(self.on).to_string();
-        let tag = |name, text| format!("evener.{name}={}", derived_id(name, text).simple());
-        let (tags, request_id) = (vec![tag("key", &self.key), tag("on", &on)], derived_id(&on, &self.key));
-        let mut found = FoundDecision { tags, request_id, ..FoundDecision::default() };
-        let mut read =
-            Read { context: context_of(self.context.as_ref()), criteria: found.criteria(), ..Read::default() };
+    pub async fn search<F: Future<Output = Result<bool, ApiError>>>(
+        &self,
+        store: &dyn Service,
+        has_tag: impl Fn(Uuid, String) -> F,
+    ) -> Result<FoundDecision, ApiError> {
+        let (mut found, mut seen) = (self.undecided()?, BTreeSet::new());
+        let (context, key) = (context_of(self.context.as_ref()), found.tags[0].clone());
+        let mut read = Read { context, criteria: found.criteria(), ..Read::default() };
         loop {
-            let page =
-                ReadEvents { erased: Erased::Stubs, ..ReadEvents::read(read.clone()) }.send(store).await?.unpack()?;
-            // A handler may copy the tags of its event.
-            for stored in page.events.iter().filter(|it| Origin::of(&it.event).is_none()) {
-                if found.decided && stored.position.0 != found.next {
+            let page = ReadEvents::read(read.clone()).with_stubs().send(store).await?.unpack()?;
+            // Every read returns the stub that stands for dropped events, whatever its criteria.
+            for stored in page.events.iter().filter(|it| it.event.tags.contains(&key)) {
+                let (event, position) = (&stored.event, stored.position);
+                if found.decided && position.0 != found.next {
                     return Ok(found);
                 }
-                if self.on.is_some() && !stored.event.tags.contains(&found.tags[1]) {
-                    let other =
-                        stored.event.stream.as_ref().map_or("other tags".into(), |it| format!("the stream {it:?}"));
-                    let why = format!(
-                        "this idempotency key was used for a decision on {other}, at position {}",
-                        stored.position
-                    );
-                    return Err(ApiError::new(&codes::OTHER_DECISION, why));
+                let is_copy = match Origin::of(event).map(|origin| origin.cause) {
+                    Some(cause) => seen.contains(&cause) || has_tag(cause, key.clone()).await?,
+                    None => false,
+                };
+                seen.insert(event.id);
+                if is_copy {
+                    continue;
                 }
-                found.first = if found.decided { found.first } else { stored.position.0 };
-                (found.decided, found.next) = (true, stored.position.next().0);
+                if !found.decided {
+                    let on = event.stream.as_ref().map_or("other tags".into(), |it| format!("the stream {it:?}"));
+                    self.compare(&event.tags, &on, &format!("at position {position}"))?;
+                    (found.decided, found.first) = (true, position.0);
+                }
+                found.next = position.next().0;
             }
             if page.end {
                 let marker = page.marker.0;
@@ -100,5 +115,66 @@ impl FindDecision {
             }
             (read.from, read.to) = (page.next, Some(page.to));
         }
+    }
+
+    /// Returns the request ids that the decision may have: without a fingerprint, and with any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn request_ids(&self) -> [Uuid; 2] {
+        [derived_id(&self.on_text(), &self.key), derived_id("request", &self.key)]
+    }
+
+    /// Compares the request with a stored decision that only changes timers, given the key of its first timer.
+    #[doc(hidden)]
+    pub fn compare_timer(&self, key: &str) -> Result<(), ApiError> {
+        let tags = Vec::from_iter(key.split(' ').map(String::from));
+        if tags.first() != Some(&self.key_tag()) {
+            return Ok(());
+        }
+        self.compare(&tags, "another stream or other tags", "which only changed timers")
+    }
+
+    /// Refuses a request that differs from the stored decision with these tags. `on` and `which` describe that one.
+    fn compare(&self, tags: &[String], on: &str, which: &str) -> Result<(), ApiError> {
+        let has_fingerprint = tags.iter().any(|tag| tag.starts_with(FINGERPRINT_TAG));
+        let other = if self.on.is_some() && !tags.contains(&self.on_tag()) {
+            format!("a decision on {on}")
+        } else if has_fingerprint && self.fingerprint_tag().is_some_and(|own| !tags.contains(&own)) {
+            "a request with another fingerprint".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(ApiError::new(&codes::OTHER_DECISION, format!("this idempotency key was used for {other}, {which}")))
+    }
+
+    /// Returns the answer if the decision is not stored, without its marker.
+    fn undecided(&self) -> Result<FoundDecision, ApiError> {
+        if !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&self.key.len()) {
+            let why =
+                format!("an idempotency key needs 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes (idempotency_key_bytes_max)");
+            return Err(ApiError::new(&codes::BAD_QUERY, why).hint("give each request its own key, such as a UUID"));
+        }
+        let tags = Vec::from_iter([self.key_tag(), self.on_tag()].into_iter().chain(self.fingerprint_tag()));
+        let fingerprint_timer = self.fingerprint.as_ref().map(|_| tags.join(" "));
+        let request_id = self.request_ids()[usize::from(self.fingerprint.is_some())];
+        Ok(FoundDecision { tags, request_id, fingerprint_timer, ..FoundDecision::default() })
+    }
+
+    fn key_tag(&self) -> String {
+        format!("evener.key={}", derived_id("key", &self.key).simple())
+    }
+
+    fn on_tag(&self) -> String {
+        format!("evener.on={}", derived_id("on", &self.on_text()).simple())
+    }
+
+    /// The tag outlasts an erasure. With the key in its hash, it does not show which requests were equal.
+    fn fingerprint_tag(&self) -> Option<String> {
+        let salt = derived_id("fingerprint", &self.key).to_string();
+        self.fingerprint.as_ref().map(|it| format!("{FINGERPRINT_TAG}{}", derived_id(&salt, it).simple()))
+    }
+
+    fn on_text(&self) -> String {
+        serde_json::json!(self.on).to_string()
     }
 }

@@ -181,9 +181,12 @@ impl Append {
         self.in_context(name.id_and_name().0)
     }
 
-    /// Makes it the only decision with an idempotency key.
+    /// Makes it the only decision with an idempotency key. Its timers must be added afterwards.
     pub(super) fn keyed(mut self, key: &FoundDecision) -> Self {
         self.request.request = key.request_id;
+        if let Some(timer) = key.fingerprint_timer.as_ref().filter(|_| self.request.events.is_empty()) {
+            self = self.timer(Timer::cancel(timer));
+        }
         self.tagged(&key.tags).unless(key.criteria(), Position(key.next))
     }
 

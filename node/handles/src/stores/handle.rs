@@ -7,7 +7,7 @@ use evener_core::{
     append::{self, Appended},
     limits::Limits,
 };
-use futures::future::join_all;
+use futures::future::{join_all, ok};
 
 use super::EventStore;
 use crate::{
@@ -67,7 +67,10 @@ impl Service for StoreService {
                 AnyRequest::SaveSnapshot(snapshot) => {
                     self.0.save_snapshot(snapshot.0).await.map(AnyReply::SaveSnapshot)
                 }
-                AnyRequest::FindDecision(request) => request.search(self).await.map(AnyReply::FindDecision),
+                AnyRequest::FindDecision(request) => {
+                    // Only the handlers of a cluster emit to other contexts.
+                    request.search(self, |_, _| ok(false)).await.map(AnyReply::FindDecision)
+                }
                 other => {
                     // The other verbs have their own error.
                     other.into_released()?;

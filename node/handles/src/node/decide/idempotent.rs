@@ -16,6 +16,7 @@ use crate::{
 pub struct Idempotent {
     context: ContextHandle,
     key: String,
+    fingerprint: Option<String>,
 }
 
 impl Node {
@@ -31,15 +32,21 @@ impl Node {
 impl ContextHandle {
     /// Gives a decision an idempotency key as [`Node::idempotent`] does.
     pub fn idempotent(&self, key: impl Into<String>) -> Idempotent {
-        Idempotent { context: self.clone(), key: key.into() }
+        Idempotent { context: self.clone(), key: key.into(), fingerprint: None }
     }
 }
 
 impl Idempotent {
+    /// Adds any text that stands for the request's content, such as its body or a hash of it. If the key was used with
+    /// another fingerprint, the decision fails with `EV0211` instead of returning the other request's result.
+    pub fn fingerprint(self, fingerprint: impl Into<String>) -> Self {
+        Self { fingerprint: Some(fingerprint.into()), ..self }
+    }
+
     /// Decides as [`Node::decide`] does.
     ///
     /// # Errors
-    /// Those of [`Node::decide`], and `EV0211` if the key was used for a decision on something else.
+    /// Those of [`Node::decide`], and `EV0211` if the key was used for another decision.
     pub async fn decide<A: Aggregate, D: Decision>(
         self,
         stream: impl Into<String>,
@@ -53,7 +60,7 @@ impl Idempotent {
     /// Decides as [`Node::decide_by_tags`] does.
     ///
     /// # Errors
-    /// Those of [`Node::decide_by_tags`], and `EV0211` if the key was used for a decision on something else.
+    /// Those of [`Node::decide_by_tags`], and `EV0211` if the key was used for another decision.
     pub async fn decide_by_tags<F: Decide<Shape, N>, Shape, const N: usize>(
         self,
         tags: [impl Into<String>; N],
@@ -69,6 +76,7 @@ impl Idempotent {
             context: Some(self.context.name.clone()),
             key: self.key.clone(),
             on: Some(names.into()),
+            fingerprint: self.fingerprint.clone(),
         }
         .build()
     }

@@ -201,9 +201,10 @@ impl Events for Service {
         &self,
         request: Request<evener::FindDecisionRequest>,
     ) -> Result<Response<evener::FindDecisionResponse>, Status> {
-        let (caller, evener::FindDecisionRequest { context, key, on }) = (caller(&request), request.into_inner());
+        let caller = caller(&request);
+        let evener::FindDecisionRequest { context, key, on, fingerprint } = request.into_inner();
         let (context, on) = (Some(context).filter(|name| !name.is_empty()), Some(on.into_iter().collect()));
-        let request = Literal::<crate::api::FindDecision> { context, key, on }.build();
+        let request = Literal::<crate::api::FindDecision> { context, key, on, fingerprint }.build();
         let found = caller.get(request).await.map_err(|error| status(&error))?;
         let criteria = found.criteria().0.into_iter().map(|it| evener::Criterion { types: it.types, tags: it.tags });
         Ok(Response::new(evener::FindDecisionResponse {
@@ -215,6 +216,7 @@ impl Events for Service {
             condition: Some(evener::Condition { criteria: criteria.collect(), marker: found.next }),
             request_id: found.request_id.to_string(),
             tags: found.tags,
+            fingerprint_timer: found.fingerprint_timer,
         }))
     }
 

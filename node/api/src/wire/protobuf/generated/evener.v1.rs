@@ -474,6 +474,9 @@ pub struct FindDecisionRequest {
     /// What the decision is on: its stream, or else all tags of its criteria, in any order.
     #[prost(string, repeated, tag = "3")]
     pub on: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Any text that stands for the request's content. The call fails with EV0211 if the key was used with another one.
+    #[prost(string, optional, tag = "4")]
+    pub fingerprint: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FindDecisionResponse {
@@ -489,6 +492,10 @@ pub struct FindDecisionResponse {
     /// The `request_id` of an append with timers.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
+    /// Present if the request has a `fingerprint`, unless the node is too old to compare it. An append with timers but no
+    /// events must cancel the timer with this key as its first change, which records the fingerprint.
+    #[prost(string, optional, tag = "5")]
+    pub fingerprint_timer: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AwaitHandledRequest {
