@@ -7,13 +7,15 @@ import { type Aggregate, type Basis, type BasisInRange, Fold, type Loaded, type 
 import { type EndingManager, handlerOf } from "./manager.js";
 import { refuseUnknown } from "./options.js";
 import type { Timer } from "./timer.js";
+import { refuseGenerator } from "./unrun.js";
 import type { EventHandler } from "./work.js";
 
 const BASIS_OPTIONS = ["stream", "types", "tags", "criteria", "context", "erased"];
+const DECIDE_OPTIONS = [...BASIS_OPTIONS, "attempts", "idempotencyKey", "fingerprint", "pure"];
 
 /** The calls for an aggregate. */
 export interface Aggregates<State, New = NewEvent, On = Basis> {
-  load(basis: Omit<On, "attempts" | "idempotencyKey" | "pure">): Promise<Loaded<State>>;
+  load(basis: Omit<On, "attempts" | "idempotencyKey" | "fingerprint" | "pure">): Promise<Loaded<State>>;
   /** As `Client.decide`, with the state instead of the events. The function must not change the state. */
   decide(basis: On, decision: (state: State) => Decided<New>): Promise<Appended>;
 }
@@ -37,6 +39,7 @@ export function aggregateOn<State>(
   if (typeof initial !== "function" || typeof evolve !== "function") {
     throw new TypeError("an aggregate needs the functions `initial` and `evolve`");
   }
+  refuseGenerator("`evolve`", evolve);
   refuseUnknown("a field of an aggregate", aggregate, ["initial", "evolve", "snapshots"]);
   if (snapshots && typeof snapshots.name !== "string") throw new TypeError("`snapshots` needs a `name`");
   refuseUnknown("a field of `snapshots`", snapshots ?? {}, ["name", "every", "encode", "decode"]);
@@ -49,7 +52,7 @@ export function aggregateOn<State>(
       return loaded;
     },
     async decide(basis, decision) {
-      refuseUnknown("an option of decide", basis, [...BASIS_OPTIONS, "attempts", "idempotencyKey", "pure"]);
+      refuseUnknown("an option of decide", basis, DECIDE_OPTIONS);
       return decide(new Fold(owner, aggregate, basis), decision);
     },
     manager(manager) {
