@@ -56,8 +56,8 @@ impl Cluster {
     /// No leader, or no quorum.
     pub async fn barrier(&self) -> Result<LogIndex, Error> {
         self.check_running()?;
-        if let Some(index) = self.applied_alone() {
-            return Ok(index);
+        if self.leads_alone() {
+            return self.indexed().await;
         }
         let wait = self.config.proposer.deadline;
         let deadline = Instant::now() + wait;
@@ -78,20 +78,35 @@ impl Cluster {
         timeout_at(deadline, asked).await.unwrap_or_else(|_| Err(Error::no_leader(wait)))
     }
 
+    /// Waits until reads have everything that the state has now, and returns the last entry of that. Each entry
+    /// changes the state before the index, so an answer from the state may be ahead of a read that follows it.
+    ///
+    /// # Errors
+    ///
+    /// This node has stopped applying entries.
+    pub async fn indexed(&self) -> Result<LogIndex, Error> {
+        let (view, wait) = (&self.applied_state.view, self.config.proposer.deadline);
+        let last = view.with_state(|_, last| last);
+        if view.applied().borrow().index < last {
+            Box::pin(timeout(wait, view.wait_applied(last))).await.map_err(|_| Error::no_leader(wait))?;
+        }
+        Ok(last)
+    }
+
     /// Returns how often this node has asked the quorum to confirm reads.
     #[must_use]
     pub fn read_confirmations(&self) -> u64 {
         self.barriers.count.load(Relaxed)
     }
 
-    /// Returns the applied mark if this node is the only member, and has applied an entry of its own term. No node can
-    /// have seen more then: a new member gets the log only after its admission was applied here, and each start
-    /// begins a new term.
-    fn applied_alone(&self) -> Option<LogIndex> {
+    /// Returns whether this node is the only member, and has applied an entry of its own term. No node can have seen
+    /// more then: a new member gets the log only after its admission was applied here, and each start begins a new
+    /// term.
+    fn leads_alone(&self) -> bool {
         let (mark, leadership) = (*self.applied_state.view.applied().borrow(), self.leadership.borrow().clone());
         let leads = leadership.deciding_leader() == Some(self.me()) && leadership.term == mark.term;
         let is_alone = || self.with_state(|state, _| self.is_own(state) && state.members.keys().eq([&self.me()]));
-        (leads && is_alone() && self.consensus.is_alone()).then_some(mark.index)
+        leads && is_alone() && self.consensus.is_alone()
     }
 
     /// Returns a confirmation that begins after this call. An earlier one could miss an acknowledged append.
