@@ -192,7 +192,7 @@ impl Evidence {
         let is_known = place.streak.get(&hash).is_some_and(|entry| entry.event.position == position);
         if is_new && !is_known && !has_failed_elsewhere && place.streak.len() < STREAK_MAX {
             let (component, sequence) = (failed.sequence.component, Some(failed.sequence.clone()));
-            let event = Routed { position, component, sequence, is_selected: true };
+            let event = Routed::delivered(position, component, sequence);
             place.streak.insert(hash, Entry::new(event, now, unrefuted.unwrap_or(call.began), self.successes));
         }
         let mut is_own = failed.attempt == 1;

@@ -14,7 +14,7 @@ pub const SKIPS_MAX: usize = 1_024;
 pub struct Skips {
     /// The processor has never been before this position.
     pub start: Position,
-    /// Earlier events were passed by an earlier release, or under other criteria.
+    /// Earlier events may have been passed by an earlier release, or under other criteria.
     pub known_from: Position,
     /// Some skips before this position are forgotten.
     pub forgotten_until: Position,
@@ -46,6 +46,10 @@ pub enum Passed {
     BeforeStart,
     /// It may be among events that were skipped.
     PerhapsSkipped,
+    /// It is erased, and may have been when the processor came to it.
+    Erased,
+    /// Only this version selects it, and has got it as a replay before its promotion.
+    Added,
     /// The log has no record.
     Unknown,
 }

@@ -76,7 +76,7 @@ mod versions;
 mod workers;
 
 pub use crate::subject::{ChangeKind, Subject};
-pub use fate::{Fate, Routed};
+pub use fate::{Fate, Routed, Standing};
 pub use operation::Operation;
 pub use permits::Scope;
 

@@ -26,6 +26,7 @@ mod timer_tests;
 mod tree_tests;
 mod upgrade_tests;
 mod version_tests;
+mod wait_tests;
 #[cfg(feature = "sqlite")]
 mod work_tests;
 

@@ -23,6 +23,8 @@ use crate::{
 pub const LOST: ContextId = ContextId(0x7fff_fffb);
 /// The context of its last frame, if that ends the chunk early.
 pub const LOST_END: ContextId = ContextId(0x7fff_fffa);
+/// The source that readers get for a lost event.
+pub const LOST_SOURCE: &str = "/evener/lost";
 
 const ID_PREFIX: u32 = u32::from_be_bytes(*b"lost");
 

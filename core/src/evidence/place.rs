@@ -103,7 +103,7 @@ impl Place {
                     }
                     return false;
                 }
-                Fate::SetAside(..) | Fate::NotSelected | Fate::Pending | Fate::Unknown => {}
+                Fate::SetAside(..) | Fate::NotSelected | Fate::Pending | Fate::Replaced | Fate::Unknown => {}
             }
             true
         });

@@ -26,7 +26,7 @@ impl Evidence {
                 continue;
             }
             let (position, component, sequence) = (first.position, sequence.component, Some(sequence.clone()));
-            let event = Routed { position, component, sequence, is_selected: true };
+            let event = Routed::delivered(position, component, sequence);
             let streak = &mut self.places.entry(GONE).or_default().streak;
             if streak.len() < STREAK_MAX {
                 streak.insert(

@@ -45,7 +45,7 @@ impl State {
         if let Some((id, criteria)) = before
             && self.processors[&id].definition.criteria != criteria
         {
-            self.on_criteria_changed(id);
+            self.on_criteria_changed(id, &criteria);
         }
         let known = Operation {
             operation: *operation,

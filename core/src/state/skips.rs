@@ -2,6 +2,7 @@
 
 use super::State;
 use crate::{
+    criteria::Criteria,
     id::{FeatureLevel, Position, ProcessorId},
     letter::SequenceKey,
     processor::Processor,
@@ -24,10 +25,18 @@ impl State {
         self.skips = self.processors.values().map(skips).collect();
     }
 
-    /// Records that a processor has passed the events so far under other criteria.
-    pub(super) fn on_criteria_changed(&mut self, id: ProcessorId) {
-        let high = self.processors.get(&id).and_then(Processor::high).unwrap_or_default();
-        self.skips.entry(id).and_modify(|skips| skips.known_from = high);
+    /// Records that a processor may have passed the events so far without selecting them.
+    pub(super) fn on_criteria_changed(&mut self, id: ProcessorId, before: &Criteria) {
+        let head = self.head_of(id);
+        let (Some(processor), Some(skips)) = (self.processors.get(&id), self.skips.get_mut(&id)) else { return };
+        let high = processor.high().unwrap_or_default();
+        if self.level < FeatureLevel::BLAME {
+            skips.known_from = high;
+        } else if before.joined(&processor.definition.criteria) != *before {
+            // An owner may have passed over more events than it has reported.
+            let is_owned = processor.segments.values().any(|share| share.claim.owner.is_some());
+            skips.known_from = skips.known_from.max(if is_owned { head } else { high });
+        }
     }
 
     /// Counts and records the skip of one event.

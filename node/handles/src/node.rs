@@ -365,8 +365,8 @@ impl Node {
     }
 
     /// Waits until a processor has passed every event that is in the log now (read your writes). Events that are set
-    /// aside count as passed. It waits indefinitely if the processor is paused or stalled: wrap it in
-    /// `tokio::time::timeout` if that can happen.
+    /// aside count as passed. It waits indefinitely if events are left and the processor is paused, stalled or replaced
+    /// by another version: wrap it in `tokio::time::timeout` if that can happen.
     ///
     /// # Errors
     /// If there is no such processor, or the cluster does not answer.

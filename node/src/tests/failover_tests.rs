@@ -193,3 +193,19 @@ async fn a_wrapper_writes_in_the_transaction_of_its_handlers() {
     it.append(&[1, 2, 3]).await;
     assert_eq!(it.entries().await, [-1, 1, -1, 3]);
 }
+
+#[tokio::test]
+async fn all_answers_agree_on_an_event_that_the_database_lacks() {
+    let it = Projection::start().await;
+    it.back_up().await;
+    let appended = it.node.append("a", [Entered { account: 1, number: 1 }]).await.unwrap();
+    assert_eq!(it.entries().await, [0, 1]);
+    it.restore().await;
+    it.node.handled("p", appended).await.unwrap();
+    let rows: i64 = sqlx::query_scalar("SELECT count(*) FROM entries").fetch_one(&it.pool).await.unwrap();
+    assert_eq!(rows, 2, "the wait includes the repair");
+
+    assert_eq!(it.entries().await, [0, 1]);
+    it.execute(&TABLES.map(|it| format!("DELETE FROM {it};")).concat()).await;
+    super::wait_tests::check(&it.node, "p", appended, "pending").await;
+}

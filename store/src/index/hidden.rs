@@ -3,7 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use evener_core::{
-    erasure::{Rules, loss::is_lost, retention::TimeResets},
+    erasure::{
+        Rules,
+        loss::{LOST_SOURCE, is_lost},
+        retention::TimeResets,
+    },
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
 };
@@ -11,9 +15,6 @@ use parking_lot::RwLock;
 
 use super::{Index, UNKNOWN_NAME, is_alias, starts::Starts};
 use crate::codec::{borrow_event, is_stub, put_event, take_event};
-
-/// The source that readers get for a lost event.
-const LOST_SOURCE: &str = "/evener/lost";
 
 #[derive(Default)]
 pub(super) struct Hidden {

@@ -3,6 +3,7 @@
 mod clients;
 mod compaction;
 mod handlers;
+mod minority;
 mod orders;
 mod readers;
 

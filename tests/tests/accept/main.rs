@@ -84,6 +84,7 @@ mod timers;
 mod typescript;
 mod unowned;
 mod versions;
+mod waits;
 mod webhook_answers;
 mod webhook_receiver;
 mod webhook_requests;

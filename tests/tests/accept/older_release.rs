@@ -77,6 +77,10 @@ async fn check_answers(cluster: &TestCluster, file: &str, changed: &[&str]) {
             remove(system.unwrap(), &["head"]);
         } else if !path.starts_with("/events") {
             remove(&mut before, &[&TRANSIENT, changed].concat());
+            // That release did not count the lag of a replaced version.
+            if before[0]["state"] == "replaced" {
+                remove(&mut before, &["lag_events"]);
+            }
             // Unlike "paused", this state depends on the handlers that the node has.
             if before[0]["state"] == "caught-up" {
                 remove(&mut before, &["state"]);

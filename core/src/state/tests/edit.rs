@@ -10,7 +10,7 @@ use crate::{
     command::{Change, LetterMove, Outcome, RefusalReason, Right, TokenMove},
     criteria::{Criteria, Criterion},
     event::DataKind,
-    id::Position,
+    id::{FeatureLevel, Position},
     letter::{Failure, LetterEdit, Payload, WaitsFor},
     limits::{LimitExceeded, LimitName, Limits, Measured},
     processor::{DefinitionEdit, Handler},
@@ -174,5 +174,23 @@ fn an_edit_holds_until_the_program_declares_another_value() {
         log.change(Change::Create(super::definition(declared).into()));
         let known = &log.processor().definition;
         assert_eq!((known.on_error, known.backoff.attempts), (expected, 77));
+    }
+}
+
+#[test]
+fn only_added_criteria_make_it_unknown_how_the_events_so_far_were_passed() {
+    let of = |types: &[&str]| Criteria::types(types.iter().copied());
+    for (level, types, known_from) in [
+        (FeatureLevel::CURRENT, &["a", "b", "c"][..], 3),
+        (FeatureLevel::CURRENT, &["a"], 0),
+        (FeatureLevel::PROCESSES, &["a", "b", "c"], 0),
+    ] {
+        let mut log = set_up(OnError::SetAside, 3);
+        let id = log.processor().id;
+        let definition = &mut log.state.processors.get_mut(&id).unwrap().definition;
+        (definition.handler, definition.criteria, log.state.level) = (Handler::Remote, of(&["a", "b"]), level);
+        let edit = DefinitionEdit { criteria: Some(of(types)), ..DefinitionEdit::default() };
+        assert_eq!(log.change(Change::Edit("p".into(), edit)), Outcome::Changed(1));
+        assert_eq!(log.state.skips[&id].known_from, Position(known_from), "{types:?} at {level:?}");
     }
 }

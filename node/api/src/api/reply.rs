@@ -201,6 +201,14 @@ impl Processor {
         self.definition.get("context").and_then(Value::as_str).map_or(ContextId::DEFAULT, context::of)
     }
 
+    /// Returns the segments that have events before a position left to handle, of those before its `head`.
+    #[doc(hidden)]
+    pub fn behind(&self, position: u64) -> impl Iterator<Item = &Segment> {
+        // Nodes up to 0.4.0 give a replaced version neither a lag nor a reason.
+        let may_lag = |it: &Segment| it.lag_events > 0 || (it.state == "replaced" && it.reason.is_none());
+        self.segments.iter().filter(move |it| it.token < position && may_lag(it))
+    }
+
     /// Returns the number of its component with this name.
     #[must_use]
     pub fn component(&self, name: &str) -> Option<ComponentId> {

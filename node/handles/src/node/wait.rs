@@ -90,7 +90,12 @@ pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>
         let waker = Arc::new(Notify::new());
         let watcher = node.0.running.as_ref().and_then(|it| it.watch_progress(processor, head, waker.clone()));
         let seen = node.processor(processor).status().await?;
-        if seen.segments.iter().all(|segment| segment.token >= head.0) {
+        // The token of a segment that runs soon passes the events that it does not select, and callers may expect that.
+        let stands =
+            |state: &str| matches!(state, "paused" | "replaced" | "stalled" | "unowned") && seen.head >= head.0;
+        if seen.behind(head.0).next().is_none()
+            && seen.segments.iter().all(|it| it.token >= head.0 || stands(&it.state))
+        {
             return Ok(());
         }
         let _ = timeout(if watcher.is_some() { NOTICE_DELAY } else { POLL_DELAY }, waker.notified()).await;

@@ -12,7 +12,7 @@ use tokio::{runtime::Handle, time::timeout};
 use super::{
     applications, backup, busiest, change, database, lag, letters,
     local::{ANSWER_WAIT, Engine, OfProcessors},
-    node_status, operations, peers, read, snapshots,
+    node_status, operations, peers, quotes, read, snapshots,
 };
 use crate::{
     api::{self, Erased, MakeChange, Operation, Page, Pending, Reply, Request, StatusReport, ask},
@@ -110,7 +110,16 @@ impl Engine {
 
 impl Service for Engine {
     fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
-        request.answer(self)
+        if !quotes::is_diagnosis(request.verb()) {
+            return request.answer(self);
+        }
+        Box::pin(async {
+            let mut reply = request.answer(self).await?;
+            if self.is_cut_off() {
+                quotes::hide(&mut reply);
+            }
+            Ok(reply)
+        })
     }
 
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
@@ -180,9 +189,17 @@ impl Answer<ask::Processor> for Engine {
         self.cluster().await_progress();
         let reported = self.reported_by_owners(Some(name)).await;
         self.found(|| lag::find(self, name)).await?;
-        let fence = database::fence(self, name);
-        let mut found = lag::processor(self, name, &reported).await?;
-        database::confirm(self, &mut found, fence).await;
+        let (id, fence, awaited) = {
+            let state = self.cluster().state();
+            let known = state.processor(name).ok_or_else(|| lag::unknown(name))?;
+            (known.id, database::fence(&state, known.id), state.awaited_from(known))
+        };
+        let mut found = lag::processor(self, name, &reported, true).await?;
+        if let Some(from) = awaited {
+            lag::show_behind(&mut found, from, "running", Some("its added events are still to be delivered"));
+        }
+        database::show(&mut found, &database::confirm(self, id, fence).await);
+        read::indexed(self).await?;
         found.history = operations::history(self, name);
         Ok(found)
     }
@@ -190,6 +207,7 @@ impl Answer<ask::Processor> for Engine {
 
 impl Answer<ask::Busiest> for Engine {
     async fn answer(&self, ask::Busiest(name): &ask::Busiest) -> Result<Vec<api::BusySequence>, ApiError> {
+        read::fresh_data(self).await?;
         busiest::list(self, name).await
     }
 }
@@ -197,7 +215,14 @@ impl Answer<ask::Busiest> for Engine {
 impl Answer<ask::DeadLetters> for Engine {
     async fn answer(&self, request: &ask::DeadLetters) -> Result<Vec<api::DeadLetter>, ApiError> {
         let ask::DeadLetters(name, sequence) = request;
-        self.found(|| letters::list(self, name, sequence.as_deref())).await
+        // The whole list is a diagnosis, whereas one sequence is requested for its data.
+        if sequence.is_none() && self.is_cut_off() {
+            let mut all = letters::list(self, name, None)?;
+            all.iter_mut().for_each(quotes::dead_letter);
+            return Ok(all);
+        }
+        read::fresh_data(self).await?;
+        letters::list(self, name, sequence.as_deref())
     }
 }
 

@@ -1,5 +1,4 @@
-//! The status of a processor counts its progress only if its database confirms it. Clients of every release wait for
-//! tokens and lags, so those show what is not confirmed.
+//! The progress of a processor counts only if its database confirms it, in the status and in every wait.
 
 use std::time::Duration;
 
@@ -7,8 +6,9 @@ use bytes::Bytes;
 use evener_api::internal::Found;
 use evener_core::{
     checkpoint::ClaimError,
-    id::{Epoch, LogIndex, NodeId, ProcessorId},
+    id::{Epoch, LogIndex, NodeId, Position, ProcessorId},
     processor::Handler,
+    state::State,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -28,16 +28,39 @@ struct Question {
     applied: LogIndex,
 }
 
-/// Returns the epoch of the latest reset or repair of a processor's database.
-pub(super) fn fence(engine: &Engine, name: &str) -> Epoch {
-    let state = engine.cluster().state();
-    state.id_of(name).and_then(|id| state.databases.get(&id)).map(|expected| expected.fence).unwrap_or_default()
+/// How much of a processor's progress its database has confirmed.
+pub(super) enum Confirmed {
+    /// All of it, or there is no database.
+    All,
+    /// Without a worker, no database is in use.
+    Unchecked,
+    /// Only the events before this position.
+    Until(Position, Found),
 }
 
-/// Checks the database, and corrects a status that was taken since the processor had this [`fence`].
-pub(super) async fn confirm(engine: &Engine, shown: &mut Processor, fence: Epoch) {
+impl Confirmed {
+    /// Returns why an event that the processor has passed does not count as handled.
+    pub(super) fn doubt(&self, position: Position) -> Option<String> {
+        let Self::Until(until, found) = self else { return None };
+        (*until <= position).then(|| reason(found).unwrap_or_else(|| "its database is ahead of the log".into()))
+    }
+}
+
+/// Returns the epoch of the latest reset or repair of a processor's database.
+pub(super) fn fence(state: &State, id: ProcessorId) -> Epoch {
+    state.databases.get(&id).map(|expected| expected.fence).unwrap_or_default()
+}
+
+/// Returns whether this node's latest check has found that the database differs from the log.
+pub(super) fn is_known_to_differ(engine: &Engine, id: ProcessorId) -> bool {
+    let database = engine.board().database(id);
+    matches!(database.checked.borrow().found, Some(Found::Ahead | Found::Repairing(_) | Found::Behind(..)))
+}
+
+/// Checks the database for the progress that the log has had since the processor got this [`fence`].
+pub(super) async fn confirm(engine: &Engine, id: ProcessorId, fence: Epoch) -> Confirmed {
     let asked = engine.cluster().with_state(|state, applied| {
-        let processor = state.processor(&shown.name).filter(|it| !it.role.is_released())?;
+        let processor = state.processors.get(&id).filter(|it| !it.role.is_released())?;
         state.databases.get(&processor.id).filter(|expected| expected.has_progress())?;
         let is_remote = processor.definition.handler == Handler::Remote;
         let able =
@@ -46,7 +69,7 @@ pub(super) async fn confirm(engine: &Engine, shown: &mut Processor, fence: Epoch
         let is_here = is_remote || engine.board().segments_wanted().contains_key(&processor.definition.name);
         Some((Question { database: processor.id, applied }, is_here, others))
     });
-    let Some((question, is_here, others)) = asked else { return };
+    let Some((question, is_here, others)) = asked else { return Confirmed::All };
     let mut found =
         if is_here { engine.board().database(question.database).check(None, CONFIRM_WAIT).await } else { None };
     for member in others {
@@ -55,10 +78,11 @@ pub(super) async fn confirm(engine: &Engine, shown: &mut Processor, fence: Epoch
         }
     }
     match found {
-        // Without a worker, no database is in use.
-        None => add_note(shown, "no worker with a database is connected, so its database was not checked"),
-        Some(Found::Matches(checked)) if checked == fence => {}
-        Some(found) => show(shown, found),
+        None => Confirmed::Unchecked,
+        Some(Found::Matches(checked)) if checked == fence => Confirmed::All,
+        Some(Found::Matches(_)) => Confirmed::Until(Position(0), Found::pending()),
+        Some(found @ (Found::Repairing(from) | Found::Behind(from, _))) => Confirmed::Until(from, found),
+        Some(found) => Confirmed::Until(Position(0), found),
     }
 }
 
@@ -77,28 +101,27 @@ async fn ask(engine: &Engine, member: NodeId, question: &Question) -> Option<Fou
     answer.ok().and_then(|answer| serde_json::from_slice(&answer).ok()).unwrap_or_else(|| Some(Found::pending()))
 }
 
-/// Shows each segment before the first event that may be missing.
-fn show(shown: &mut Processor, found: Found) {
-    let (token, state, reason) = match found {
-        Found::Matches(_) => return show(shown, Found::pending()),
-        Found::Unconfirmed(reason) => (0, "running", Some(reason)),
-        Found::Ahead => (0, "running", None),
-        Found::Repairing(from) => (from.0, "running", Some(ClaimError::Behind(None).to_string())),
-        Found::Behind(from, reason) => (from.0, "stalled", Some(reason)),
-    };
-    add_note(shown, "its tokens show only what its database has confirmed, and its lag is a minimum");
-    for segment in &mut shown.segments {
-        if token >= segment.token {
-            continue;
+/// Corrects a status that was taken before the check.
+pub(super) fn show(shown: &mut Processor, confirmed: &Confirmed) {
+    match confirmed {
+        Confirmed::All => {}
+        Confirmed::Unchecked => {
+            add_note(shown, "no worker with a database is connected, so its database was not checked")
         }
-        (segment.token, segment.lag_events, shown.lag_is_estimated) = (token, segment.lag_events.max(1), true);
-        if segment.state == "caught-up" {
-            (segment.state, segment.reason) = (state.into(), reason.clone().or(segment.reason.take()));
-            segment.display_state = lag::display_state(state, segment.set_aside.sequences);
+        Confirmed::Until(until, found) => {
+            add_note(shown, "its tokens show only what its database has confirmed, and its lag is a minimum");
+            let state = if matches!(found, Found::Behind(..)) { "stalled" } else { "running" };
+            lag::show_behind(shown, *until, state, reason(found).as_deref());
         }
     }
-    shown.state = lag::overall(&shown.segments, shown.state == "paused").into();
-    shown.display_state = lag::display_state(&shown.state, shown.set_aside.sequences);
+}
+
+fn reason(found: &Found) -> Option<String> {
+    match found {
+        Found::Matches(_) | Found::Ahead => None,
+        Found::Repairing(_) => Some(ClaimError::Behind(None).to_string()),
+        Found::Unconfirmed(reason) | Found::Behind(_, reason) => Some(reason.clone()),
+    }
 }
 
 fn add_note(shown: &mut Processor, note: &str) {

@@ -1,14 +1,22 @@
 //! Describes how far each processor is with one event.
 
+use std::collections::BTreeMap;
+
 use evener_api::internal::{Answer, PageSize};
 use evener_core::{
     event::Event,
     id::{ContextId, Position, ProcessorId},
-    skips::{Passed, SkippedBy},
+    processor::Processor,
+    skips::Passed,
     state::{Fate, Routed, State},
 };
+use futures::future::join_all;
 
-use super::local::Engine;
+use super::{
+    database::{self, Confirmed},
+    local::Engine,
+    read,
+};
 use crate::{
     api::{Consistency, Handling, Read, ShowHandling},
     codes,
@@ -17,25 +25,49 @@ use crate::{
     literal::Literal,
 };
 
+/// One event, as each component of some processors gets it.
+pub(super) type Readers = Vec<(ProcessorId, Routed)>;
+
 impl Answer<ShowHandling> for Engine {
     async fn answer(&self, request: &ShowHandling) -> Result<Vec<Handling>, ApiError> {
         let (context, position) = (request.context_id(), Position(request.position));
         let stored = self.event_at(context, position).await?;
-        let state = self.cluster().state();
-        let readers = state.processors.values().filter(|it| it.definition.context == context);
-        Ok(handlings(&state, &stored.event, readers.map(|it| (it.id, position))))
+        let readers = self.cluster().with_state(|state, _| {
+            let all = state.processors.values().filter(|it| it.definition.context == context);
+            route(state, &stored.event, all.map(|it| (it.id, position)))
+        });
+        Ok(self.handlings(&[readers]).await.remove(0))
     }
 }
 
 impl Engine {
     /// Returns an event or its stub.
     pub(super) async fn event_at(&self, context: ContextId, position: Position) -> Result<Stored, ApiError> {
-        // Only a node that lacks the event has to ask the quorum.
-        let is_applied = position < self.cluster().events().head(context);
-        let consistency = if is_applied { Consistency::Local } else { Consistency::Linearizable };
-        let read = Read { context, from: position, limit: Some(1), consistency, ..Read::default() };
-        let found = super::read::read(self, &read, PageSize::SMALL).await?.unpack()?.events.pop();
+        read::fresh_data(self).await?;
+        let read = Read { context, from: position, limit: Some(1), consistency: Consistency::Local, ..Read::default() };
+        let found = read::read(self, &read, PageSize::SMALL).await?.unpack()?.events.pop();
         found.filter(|it| it.position == position).ok_or_else(|| no_event(position))
+    }
+
+    /// Returns the states of each of these events, after one check of each database.
+    pub(super) async fn handlings(&self, events: &[Readers]) -> Vec<Vec<Handling>> {
+        let fences = self.cluster().with_state(|state, _| {
+            let selecting = events.iter().flatten().filter(|(_, routed)| routed.is_selected);
+            BTreeMap::from_iter(selecting.map(|(id, _)| (*id, database::fence(state, *id))))
+        });
+        let checks =
+            fences.into_iter().map(|(id, fence)| async move { (id, database::confirm(self, id, fence).await) });
+        let confirmed = BTreeMap::from_iter(join_all(checks).await);
+        let of_event = |readers: &Readers| {
+            let state = self.cluster().state();
+            let describe = |(id, routed): &(ProcessorId, Routed)| {
+                Some(handling(&state, &*state.after_resets(*id)?, routed, confirmed.get(id).unwrap_or(&Confirmed::All)))
+            };
+            let mut all = Vec::from_iter(readers.iter().filter_map(describe));
+            all.sort_by(|a, b| a.processor.cmp(&b.processor));
+            all
+        };
+        events.iter().map(of_event).collect()
     }
 }
 
@@ -44,68 +76,44 @@ pub(super) fn no_event(position: Position) -> ApiError {
         .hint("`evener context list` shows how many events each context has")
 }
 
-/// Returns the state of an event in these processors, each of which has it at its own position.
-pub(super) fn handlings(
+/// Returns an event for these processors, each of which has it at its own position.
+pub(super) fn route(
     state: &State,
     event: &Event,
     readers: impl IntoIterator<Item = (ProcessorId, Position)>,
-) -> Vec<Handling> {
-    let mut all = Vec::new();
-    for (processor, position) in readers.into_iter().filter_map(|(id, at)| Some((state.after_resets(id)?, at))) {
-        for routed in Routed::all(&processor, event, position) {
-            let fate = state.fate(&processor, &routed);
-            let (word, outcome) = match fate {
-                Fate::NotSelected => ("not-selected", None),
-                Fate::Pending => ("pending", None),
-                Fate::Stalled(_) => ("failing", None),
-                Fate::SetAside(..) => ("set-aside", None),
-                // It may have been a stub already when the processor came to it.
-                Fate::Passed(Passed::Handled) if !event.is_erased() => ("passed", Some("handled")),
-                Fate::Passed(Passed::Skipped(_)) => ("passed", Some("skipped")),
-                Fate::Passed(Passed::BeforeStart) => ("passed", Some("before-start")),
-                Fate::Passed(_) => ("passed", None),
-                Fate::Unknown => ("unknown", None),
-            };
-            let key = match fate {
-                Fate::SetAside(key, _) => Some(key),
-                _ => routed.sequence.as_ref().filter(|_| routed.is_selected),
-            };
-            let handling = Literal::<Handling> {
-                processor: state.address(&processor),
-                component: processor.definition.sequencing.component_name(routed.component).map(str::to_owned),
-                state: word.to_owned(),
-                segment: key.and_then(|key| processor.share_of(key.hash())).map(|(id, _)| id.0),
-                sequence: key.map(|key| key.name.clone()),
-                outcome: outcome.map(str::to_owned),
-                cause: cause_of(fate, position).filter(|_| !event.is_erased()),
-            };
-            all.push(handling.build());
-        }
-    }
-    all.sort_by(|a, b| a.processor.cmp(&b.processor));
-    all
+) -> Readers {
+    let readers = readers.into_iter().filter_map(|(id, position)| Some((state.processors.get(&id)?, position)));
+    readers.flat_map(|(it, position)| Routed::all(state, it, event, position).map(|routed| (it.id, routed))).collect()
 }
 
-/// Returns why the event at a position is not handled, if it has more than its turn to wait for.
-pub(super) fn cause_of(fate: Fate<'_>, position: Position) -> Option<String> {
-    Some(match fate {
-        Fate::Stalled(stall) => stall.failure.cause.clone(),
-        // The letters behind a failure are being handled.
-        Fate::SetAside(_, aside) if aside.cause.is_empty() => return None,
-        Fate::SetAside(_, aside) if aside.first().position == position => aside.cause.clone(),
-        Fate::SetAside(_, aside) => {
-            format!("it waits behind event {}, which has failed: {}", aside.first().position, aside.cause)
-        }
-        Fate::Passed(Passed::Skipped(SkippedBy::Handler)) => {
-            "its handler has skipped it; the node's log says why".into()
-        }
-        Fate::Passed(Passed::Skipped(SkippedBy::Policy)) => {
-            "it was skipped after its last attempt; the node's log says why".into()
-        }
-        Fate::Passed(Passed::Skipped(SkippedBy::Operator)) => "an operator has skipped it".into(),
-        Fate::Passed(Passed::Skipped(SkippedBy::Reset)) => "a reset has skipped it, or its replay".into(),
-        Fate::Passed(Passed::BeforeStart) => "it precedes the processor's start".into(),
-        Fate::Passed(Passed::PerhapsSkipped) => "it may be among the events that were skipped".into(),
-        _ => return None,
-    })
+fn handling(state: &State, processor: &Processor, routed: &Routed, confirmed: &Confirmed) -> Handling {
+    let fate = state.fate(processor, routed);
+    let doubt = confirmed.doubt(routed.position).filter(|_| fate.needs_confirmation());
+    let (word, outcome) = match fate {
+        _ if doubt.is_some() => ("pending", None),
+        Fate::NotSelected => ("not-selected", None),
+        Fate::Pending | Fate::Replaced => ("pending", None),
+        Fate::Stalled(_) => ("failing", None),
+        Fate::SetAside(..) => ("set-aside", None),
+        Fate::Passed(Passed::Handled) => ("passed", Some("handled")),
+        Fate::Passed(Passed::Skipped(_)) => ("passed", Some("skipped")),
+        Fate::Passed(Passed::BeforeStart) => ("passed", Some("before-start")),
+        Fate::Passed(_) => ("passed", None),
+        Fate::Unknown => ("unknown", None),
+    };
+    let is_untold = word == "passed" && matches!(fate, Fate::Passed(Passed::Unknown));
+    let key = match fate {
+        Fate::SetAside(key, _) => Some(key),
+        _ => routed.sequence.as_ref().filter(|_| routed.is_selected),
+    };
+    let handling = Literal::<Handling> {
+        processor: state.address(processor),
+        component: processor.definition.sequencing.component_name(routed.component).map(str::to_owned),
+        state: word.to_owned(),
+        segment: key.and_then(|key| processor.share_of(key.hash())).map(|(id, _)| id.0),
+        sequence: key.map(|key| key.name.clone()),
+        outcome: outcome.map(str::to_owned),
+        cause: doubt.or_else(|| fate.cause(routed)).filter(|_| !is_untold && !routed.is_erased),
+    };
+    handling.build()
 }

@@ -2,7 +2,7 @@
 
 use evener_core::{coordinator::STALLED, id::SegmentId, state::State};
 
-use super::{leader, local::Engine, node_status::unowned, votes};
+use super::{leader, local::Engine, node_status::unowned, quotes, votes};
 use crate::{
     api::Unowned,
     process::{health::Check, log_writer},
@@ -70,8 +70,10 @@ impl Engine {
         let log = Check { name: "log", vital: false, trouble: None, note: log_writer::trouble() };
         // Other processors continue, and this node can answer.
         let own = self.board().standstills();
-        let processors =
-            Check { name: PROCESSORS, vital: false, trouble: None, note: standstill(&cluster.state(), &own) };
+        let note = standstill(&cluster.state(), &own);
+        let note =
+            note.map(|note| if self.is_cut_off() { format!("a segment waits; {}", quotes::HIDDEN) } else { note });
+        let processors = Check { name: PROCESSORS, vital: false, trouble: None, note };
         let check = |name, vital, trouble| Check { name, vital, trouble, note: None };
         vec![
             check("node", true, stopped.map(|why| format!("it has stopped: {why}"))),

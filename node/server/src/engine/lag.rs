@@ -19,6 +19,7 @@ use serde_json::Value;
 
 use super::{
     change::reset_waits_for,
+    lag_counter::Lags,
     letters,
     local::{Engine, Now, OfProcessors},
     node_status::why_unowned,
@@ -55,7 +56,7 @@ pub(super) async fn processors(engine: &Engine, reported: &OfProcessors) -> Vec<
     let mut processors = Vec::with_capacity(names.len());
     for name in names {
         // It may have been deleted in the meantime.
-        processors.extend(processor(engine, &name, reported).await.map(|processor| *processor).ok());
+        processors.extend(processor(engine, &name, reported, false).await.map(|processor| *processor).ok());
     }
     processors
 }
@@ -70,11 +71,13 @@ pub(super) fn unknown(name: &str) -> ApiError {
     ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {name}"))
 }
 
-/// Returns one processor, with the status that its nodes report.
+/// Returns one processor, with the status that its nodes report. A replaced version has a lag only if the client
+/// `may_wait` for it: in lists, that would raise alarms.
 pub(super) async fn processor(
     engine: &Engine,
     name: &str,
     reported: &OfProcessors,
+    may_wait: bool,
 ) -> Result<Box<Processor>, ApiError> {
     let now = Now::of(engine.cluster());
     let ((address, note), known, mut segments, head) = {
@@ -115,7 +118,8 @@ pub(super) async fn processor(
     let (known, set_aside, room) = known;
     let definition = definition_shown(engine, &known.definition);
     let name = known.definition.name.as_str();
-    let lags = engine.lag_counter().count(engine.cluster(), &known, head).await;
+    let has_lag = may_wait || known.role != version::Role::Previous;
+    let lags = if has_lag { engine.lag_counter().count(engine.cluster(), &known, head).await } else { Lags::default() };
     let pace = engine.paces().of(known.id);
     let now = now.log;
     for (segment, share) in segments.iter_mut().zip(known.segments.values()) {
@@ -212,6 +216,20 @@ pub(super) fn display_state(state: &str, sequences: u64) -> String {
     }
 }
 
+/// Shows each segment before an event that is still to be handled, although its token has passed that. Clients of every
+/// release wait for tokens and lags.
+pub(super) fn show_behind(shown: &mut Processor, from: Position, state: &str, reason: Option<&str>) {
+    for segment in shown.segments.iter_mut().filter(|segment| segment.token > from.0) {
+        (segment.token, segment.lag_events, shown.lag_is_estimated) = (from.0, segment.lag_events.max(1), true);
+        if segment.state == "caught-up" {
+            (segment.state, segment.reason) = (state.into(), reason.map(str::to_owned).or(segment.reason.take()));
+            segment.display_state = display_state(state, segment.set_aside.sequences);
+        }
+    }
+    shown.state = overall(&shown.segments, shown.state == "paused").into();
+    shown.display_state = display_state(&shown.state, shown.set_aside.sequences);
+}
+
 /// Marks a segment while there is no leader: it makes no progress, although the applied state shows no problem.
 fn without_leader(segment: &mut Segment) {
     if matches!(segment.state.as_str(), "running" | "replaying" | "preparing" | "caught-up" | "moving") {
@@ -281,6 +299,7 @@ fn segment(
     }
     if processor.role.is_released() && share.claim.owner.is_none() {
         segment.state = "replaced".to_owned();
+        segment.reason.get_or_insert_with(|| "another version has replaced it".to_owned());
         return segment;
     }
     if processor.must_leave(share) {

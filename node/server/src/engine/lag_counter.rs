@@ -12,7 +12,6 @@ use evener_core::{
     processor::{Processor, Share},
     segment::Segment,
     time::Timestamp,
-    version::Role,
 };
 use evener_store::EventReader;
 use parking_lot::Mutex;
@@ -66,10 +65,6 @@ pub(super) struct Lag {
 impl LagCounter {
     /// Returns the lag of a processor. If this node has too many searches, it is estimated without reading.
     pub(super) async fn count(&self, cluster: &Cluster, processor: &Processor, head: Position) -> Lags {
-        if processor.role == Role::Previous {
-            // It handles nothing any more.
-            return Lags::default();
-        }
         let counted = timeout(COUNT_WAIT, self.search(cluster, processor.clone(), head)).await.ok().flatten();
         counted.unwrap_or_else(|| Lags::default().with_rest(None, processor, processor.low().unwrap_or(head), head))
     }

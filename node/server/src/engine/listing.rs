@@ -44,7 +44,7 @@ impl Engine {
             let why = format!("`limit` is {limit}, and a page has from 1 to {NAMES_PAGE_MAX} names (names_page_max)");
             return Err(ApiError::new(&codes::BAD_QUERY, why).hint("pass the `next` of each page as `after`"));
         }
-        read::fresh(self).await.map_err(|error| error.hint("try again"))?;
+        read::fresh_data(self).await?;
         let sources = self.cluster().with_state(|state, _| {
             let known = state.listed_context(context)?;
             let sources = known.merges.iter().filter(|source| !state.is_deleted(source));

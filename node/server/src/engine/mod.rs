@@ -42,6 +42,7 @@ mod operations;
 mod overview;
 mod pace;
 pub(crate) mod peers;
+mod quotes;
 mod read;
 mod replay;
 mod retention;

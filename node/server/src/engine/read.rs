@@ -104,9 +104,25 @@ pub(super) async fn fresh(engine: &Engine) -> Result<(), ApiError> {
     Err(error.doing("failed to get the commit index from a majority").hint(hint))
 }
 
+/// Waits as [`fresh`] does, for a request that has no local form. Every answer with data of events needs one of them,
+/// because a majority may have erased that data.
+pub(super) async fn fresh_data(engine: &Engine) -> Result<(), ApiError> {
+    fresh(engine).await.map_err(|error| error.hint("try again or on another node; see `evener cluster status`"))
+}
+
+/// Waits until reads have all that an answer from the state has confirmed.
+pub(super) async fn indexed(engine: &Engine) -> Result<(), ApiError> {
+    engine.cluster().indexed().await.map(drop).map_err(|error| engine.api_error(error))
+}
+
 /// Returns a page of events as soon as there are any, or an empty one after [`TAIL_WAIT`], which tells how far the read
-/// has come. Other events do not wake the reader.
+/// has come. Other events do not wake the reader. A node that is cut off has events only for a local tail.
 pub(super) async fn tail(engine: &Engine, read: &Read, size: PageSize) -> Result<Page<PackedEvents>, ApiError> {
+    if read.consistency == Consistency::Linearizable && engine.is_cut_off() {
+        drop(timeout(TAIL_WAIT, engine.cluster().until(|| !engine.is_cut_off())).await);
+        let empty = page(engine, &Read { limit: Some(0), ..read.clone() }, size, false).await?;
+        return Ok(Page { next: read.from, end: false, ..empty });
+    }
     let (waker, mut watcher, mut read) = (Arc::new(Notify::new()), None, read.clone());
     let skip = |read: &mut Read, watcher: &Watcher| {
         read.from = watcher.skip(read.from).min(read.to.unwrap_or(Position(u64::MAX))).max(read.from);

@@ -16,7 +16,7 @@ use crate::{
 pub(super) async fn save(engine: &Engine, request: SaveSnapshot) -> Result<SavedSnapshot, ApiError> {
     rules::check(&request)?;
     // Another node may have applied more of the log: the event, or the previous snapshot.
-    read::fresh(engine).await.map_err(|error| error.hint("try again"))?;
+    read::fresh_data(engine).await?;
     let (last, previous) = (last_included(engine, &request).await?, previous(engine, &request).await?);
     let head = engine.cluster().events().head(request.context);
     let (saved, append) = rules::to_append(request, last, head, previous)?;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use evener_api::internal::Answer;
 use evener_core::{
-    id::{Position, ProcessorId},
+    id::{Epoch, Position, ProcessorId},
     processor::Processor,
     state::State,
     time::Timestamp,
@@ -13,6 +13,7 @@ use evener_store::events::Query;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    database,
     handled::{failed, lacks_worker},
     local::{ANSWER_WAIT, Engine},
 };
@@ -34,8 +35,17 @@ impl Answer<AdvanceTime> for Engine {
     async fn answer(&self, request: &AdvanceTime) -> Result<AdvancedTime, ApiError> {
         let (begun, cluster) = (Instant::now(), self.cluster());
         loop {
-            let waits_for = self.advance_once(Duration::from_millis(request.skipped_ms), request.allow_failures)?;
+            let fences = cluster.with_state(|state, _| {
+                let running = state.processors.values().filter(|it| !it.paused);
+                Vec::from_iter(running.map(|it| (it.id, database::fence(state, it.id))))
+            });
+            let waits_for =
+                match self.advance_once(Duration::from_millis(request.skipped_ms), request.allow_failures)? {
+                    None => self.unconfirmed(fences).await,
+                    busy => busy,
+                };
             if waits_for.is_none() || begun.elapsed() >= ANSWER_WAIT {
+                super::read::indexed(self).await?;
                 let (skipped_ms, now) = (Timestamp(0).after(cluster.advanced()).0, time_text(cluster.log_time()));
                 return Ok(Literal::<AdvancedTime> { settled: waits_for.is_none(), skipped_ms, now, waits_for }.build());
             }
@@ -46,6 +56,16 @@ impl Answer<AdvanceTime> for Engine {
 }
 
 impl Engine {
+    /// Returns why the progress of one of these processors does not count yet.
+    async fn unconfirmed(&self, fences: Vec<(ProcessorId, Epoch)>) -> Option<String> {
+        for (id, fence) in fences {
+            if let Some(doubt) = database::confirm(self, id, fence).await.doubt(Position(u64::MAX)) {
+                return Some(doubt);
+            }
+        }
+        None
+    }
+
     /// Returns the positions ahead of each processor that have none of its events. It takes a second to report those.
     fn quiet_ranges(&self) -> Result<BTreeMap<ProcessorId, Range<Position>>, ApiError> {
         let of = |it: &Processor| {

@@ -11,12 +11,13 @@ use evener_core::{
     causation::{self, CORRELATION},
     id::{ContextId, Position},
     process::Origin,
+    timer::Timers,
     version::Role,
 };
 use evener_store::{EventReader, Stored, events::ReadError};
 
 use super::{
-    handling::{handlings, no_event},
+    handling::{Readers, no_event, route},
     local::Engine,
     read,
 };
@@ -40,6 +41,10 @@ struct Search<'s> {
     tree: EventTree,
     /// The id of each timer's event, and the timer's key.
     timers: Vec<(String, String)>,
+    /// The timers that were pending before the search. The index has the end of all earlier ones.
+    pending: Timers,
+    /// The processors of each event of the tree.
+    readers: Vec<Readers>,
 }
 
 impl Answer<ShowTree> for Engine {
@@ -48,17 +53,29 @@ impl Answer<ShowTree> for Engine {
         let (id, cluster) = (self.event_at(context, position).await?.event.id, self.cluster().clone());
         let is_merged = cluster.state().is_merged(context);
         let types = if is_merged { Vec::new() } else { self.some_types(context).await };
+        let pending = cluster.state().timers.clone();
+        read::indexed(self).await?;
         let search = self.cluster().search(SearchPhase::Start, move |events| {
-            let search = Search { cluster: &cluster, events, types, tree: EventTree::default(), timers: Vec::new() };
+            let (tree, timers, readers) = Default::default();
+            let search = Search { cluster: &cluster, events, types, tree, timers, pending, readers };
             let place = if is_merged { search.find(context, id, Some(position))? } else { Some((context, position)) };
             place.map(|place| search.run(place)).transpose()
         });
-        search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?.ok_or_else(|| no_event(position))
+        let found = search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
+        let (mut tree, readers) = found.ok_or_else(|| no_event(position))?;
+        let is_replaced =
+            |name: &str| self.cluster().state().processor(name).is_some_and(|it| it.role == Role::Previous);
+        let handlings = self.handlings(&readers).await;
+        for (event, mut handling) in tree.events.iter_mut().zip(handlings) {
+            handling.retain(|it| it.state != "not-selected" && !(it.state == "pending" && is_replaced(&it.processor)));
+            event.handling = handling;
+        }
+        Ok(tree)
     }
 }
 
 impl Search<'_> {
-    fn run(mut self, selected: Place) -> Result<EventTree, ReadError> {
+    fn run(mut self, selected: Place) -> Result<(EventTree, Vec<Readers>), ReadError> {
         let chain = self.chain(selected)?;
         // Users' own ids can form a cycle.
         let mut seen = BTreeSet::from_iter(chain.iter().copied());
@@ -76,7 +93,7 @@ impl Search<'_> {
                 );
             }
         }
-        Ok(self.tree)
+        Ok((self.tree, self.readers))
     }
 
     /// Returns an event and its causes, the first one last.
@@ -112,9 +129,7 @@ impl Search<'_> {
             readers
                 .extend(self.events.position_in(reader.context, context, stored.position)?.map(|at| (reader.id, at)));
         }
-        let mut handling = handlings(&self.cluster.state(), event, readers);
-        let is_replaced = |name: &str| self.cluster.state().processor(name).is_some_and(|it| it.role == Role::Previous);
-        handling.retain(|it| it.state != "not-selected" && !(it.state == "pending" && is_replaced(&it.processor)));
+        self.readers.push(route(&self.cluster.state(), event, readers));
         let is_own =
             |of_timer: &str| id.strip_prefix(of_timer).is_some_and(|rest| rest.is_empty() || rest.starts_with('@'));
         let timer = self.timers.iter().find(|(of_timer, _)| is_own(of_timer)).map(|(_, key)| key.clone());
@@ -133,7 +148,7 @@ impl Search<'_> {
             selected,
             emitted_by: Origin::of(event).map(|origin| origin.processor.to_owned()),
             timer,
-            handling,
+            handling: Vec::new(),
             timers,
         };
         Ok(shown.build())

@@ -57,14 +57,10 @@ pub(super) struct Written<T> {
 impl Pages {
     /// Returns the pages of a read or a tail. They fail unless this node continues the request's history, which each
     /// page extends.
-    pub(super) fn new(caller: &Caller, mut request: ReadEvents) -> Result<Self, ApiError> {
-        if request.is_tail {
-            if request.read.until.is_some() {
-                let why = "a tail has no `until`: read the events instead, or set `to`";
-                return Err(ApiError::new(&codes::BAD_QUERY, why));
-            }
-            // It sends what this node has.
-            request.read.consistency = Consistency::Local;
+    pub(super) fn new(caller: &Caller, request: ReadEvents) -> Result<Self, ApiError> {
+        if request.is_tail && request.read.until.is_some() {
+            let why = "a tail has no `until`: read the events instead, or set `to`";
+            return Err(ApiError::new(&codes::BAD_QUERY, why));
         }
         let _place = caller.stream(if request.is_tail { StreamKind::Tail } else { StreamKind::Other })?;
         Ok(Self { caller: caller.clone(), request, marker: None, is_checked: false, is_packed: false, _place })
@@ -135,10 +131,20 @@ impl Pages {
 
     async fn fetch(&self, wait: Wait) -> Result<Page<PackedEvents>, ApiError> {
         let waits = self.request.is_tail && wait == Wait::ForEvents;
-        let request = || ReadEvents { is_tail: waits, ..self.request.to_fetch() };
+        // A tail sends what this node has, unless the others may have erased that meanwhile.
+        let is_first = self.request.is_tail && !waits;
+        let is_held = is_first && self.request.read.consistency != Consistency::Local && self.caller.is_cut_off();
+        let request = || {
+            let mut request = ReadEvents { is_tail: waits, ..self.request.to_fetch() };
+            if is_first {
+                request.read.consistency = Consistency::Local;
+                request.read.limit = is_held.then_some(0).or(request.read.limit);
+            }
+            request
+        };
         let page = match self.caller.get(request()).await {
             // A node that is catching up may not know the context yet, and this error ends a tail for good.
-            Err(error) if self.request.is_tail && !waits && error.is(&codes::UNKNOWN_CONTEXT) => {
+            Err(error) if is_first && error.is(&codes::UNKNOWN_CONTEXT) => {
                 let mut fresh = request();
                 fresh.read.consistency = Consistency::Linearizable;
                 self.caller.get(fresh).await?
@@ -146,6 +152,9 @@ impl Pages {
             page => page?,
         };
         let mut page = self.request.select(page)?;
+        if is_held {
+            page.next = self.request.read.from;
+        }
         // Otherwise the client would take a node that is cut off for an idle cluster. The first page is always sent, so
         // a client that repeats the tail outlasts the loss of a majority.
         let has_waited = waits && page.events.is_empty() && !page.end;
@@ -164,7 +173,10 @@ impl Pages {
     /// Continues after this page.
     fn advance_past(&mut self, page: &Page<PackedEvents>) {
         let read = &mut self.request.read;
-        (read.consistency, read.continues) = (Consistency::Local, true);
+        read.continues = true;
+        if !self.request.is_tail {
+            read.consistency = Consistency::Local;
+        }
         if read.backwards {
             self.marker = Some(page.marker);
             read.to = Some(page.next);

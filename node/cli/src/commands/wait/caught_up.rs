@@ -138,13 +138,15 @@ fn condition_of(processor: &Processor, head: Position) -> Condition {
         return Condition::Blocked(format!("{0} has a token beyond the head (see: evener why {0})", processor.name));
     }
     // Events that were appended since are not waited for.
-    let behind = || processor.segments.iter().filter(|segment| segment.lag_events > 0 && segment.token < head.0);
-    let lag: u64 = behind().map(|segment| segment.lag_events).sum();
-    if lag == 0 {
+    let behind = || processor.behind(head.0);
+    if behind().next().is_none() {
         return Condition::Met;
     }
-    let name = &processor.name;
+    let (name, lag) = (&processor.name, behind().map(|segment| segment.lag_events).sum::<u64>());
     // No numbers that change with every check: the reason is printed whenever it changes.
+    if let Some(note) = processor.note.as_ref().filter(|_| processor.state == "replaced") {
+        return Condition::Blocked(format!("{name} has events left, and {note}"));
+    }
     if processor.state == "paused" {
         return Condition::Blocked(format!("{name} is paused (resume with: evener processor resume {name})"));
     }

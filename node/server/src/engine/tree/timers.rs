@@ -70,8 +70,10 @@ impl Search<'_> {
     }
 
     fn fate(&self, context: ContextId, id: Uuid, record: &Stored) -> Result<Fate, ReadError> {
-        let pending = self.cluster.state().timers.get(context, &record.event.source);
-        if let Some(pending) = pending.filter(|it| it.record == record.position && !record.event.is_erased()) {
+        let key = &record.event.source;
+        let mut pending =
+            self.cluster.state().timers.get(context, key).into_iter().chain(self.pending.get(context, key));
+        if let Some(pending) = pending.find(|it| it.record == record.position && !record.event.is_erased()) {
             return Ok(("pending", Some(pending.due), None));
         }
         let criteria = &Criteria(vec![Criterion { types: Vec::new(), tags: vec![dropped::tag(record.position)] }]);

@@ -238,6 +238,11 @@ impl Caller {
         self.pass().map(|pass| pass.token.name.as_str())
     }
 
+    /// Returns whether this node may have missed an erasure.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.engine().is_some_and(Engine::is_cut_off)
+    }
+
     /// Returns the health checks; without the role `observe`, only whether each passes.
     pub(crate) fn health(&self) -> Vec<Check> {
         let mut checks = (self.0.gate.health)();

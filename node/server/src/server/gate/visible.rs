@@ -175,7 +175,9 @@ impl View<'_> {
         for segment in &mut processor.segments {
             let has_failed =
                 segment.set_aside.sequences > 0 || segment.waits_with.is_some() || segment.attempt.is_some();
-            if has_failed || !matches!(segment.state.as_str(), "unowned" | "moving" | "running" | "caught-up") {
+            if has_failed
+                || !matches!(segment.state.as_str(), "unowned" | "moving" | "running" | "caught-up" | "replaced")
+            {
                 hide(&mut segment.reason);
             }
         }

@@ -56,7 +56,7 @@ const keepDigits = (_, value, context) =>
 export const parseExact = (text) => JSON.parse(text, keepDigits);
 
 /**
- * Reads events from this node's copy of the log, which also works without a leader.
+ * Reads events. That needs a majority, which may have erased what this node still has.
  * @param {import('./route.js').Params} params
  * @param {Record<string, string[]>} lists
  * @returns {Promise<StoredEvent[]>}
@@ -64,7 +64,7 @@ export const parseExact = (text) => JSON.parse(text, keepDigits);
 export async function readEvents(params, lists = {}) {
   const rest = Object.entries(lists).filter(([, values]) => values.length)
     .map(([name, values]) => `&${name}=${values.map(encodeURIComponent).join(',')}`);
-  const text = await request(`/events${query({ ...params, consistency: 'local', erased: 'stubs' })}${rest.join('')}`);
+  const text = await request(`/events${query({ ...params, erased: 'stubs' })}${rest.join('')}`);
   const lines = text.trim().split('\n').map(parseExact);
   const end = lines.pop();
   if (end.code) throw new ApiError(200, end);

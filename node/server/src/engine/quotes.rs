@@ -1,0 +1,89 @@
+//! Diagnosis works without a majority, but handlers' errors and the names of sequences may quote events that the
+//! majority has erased. A node that is cut off leaves those out.
+
+use evener_api::internal::AnyReply;
+
+use super::local::Engine;
+use crate::{
+    api::{DeadLetter, Health, Operation, Processor, Role, Verb},
+    text::masking::MASK,
+};
+
+/// Replaces a text that may quote events.
+pub(super) const HIDDEN: &str =
+    "the cause is not shown while this node has no majority, because it may quote erased events";
+
+impl Engine {
+    /// Returns whether an erasure can finish without this node: it has no leader, and none waits for its session.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let has_leader = self.cluster().leadership().borrow().deciding_leader().is_some();
+        !has_leader && self.cluster().session().borrow().is_none()
+    }
+}
+
+/// Returns whether a verb describes the cluster, and is answered without a majority.
+pub(super) fn is_diagnosis(verb: Verb) -> bool {
+    verb.role() == Role::Observe
+}
+
+/// Removes the texts that may quote events.
+pub(super) fn hide(reply: &mut AnyReply) {
+    match reply {
+        AnyReply::Processors(all) => all.iter_mut().for_each(processor),
+        AnyReply::Processor(shown) => processor(shown),
+        AnyReply::Status(report) => {
+            report.status.standstills.iter_mut().for_each(|it| it.reason = HIDDEN.into());
+            report.status.actors.iter_mut().for_each(|it| actor(&it.kind, &mut it.last_error));
+        }
+        AnyReply::Actors(nodes) => {
+            let actors = nodes.iter_mut().flat_map(|node| &mut node.actors).flatten();
+            actors.for_each(|it| actor(&it.kind, &mut it.last_error));
+        }
+        AnyReply::Operations(all) => all.iter_mut().for_each(operation),
+        AnyReply::Operation(shown) => operation(shown),
+        AnyReply::Health(shown) => health(shown),
+        AnyReply::Overview(overview) => health(&mut overview.health),
+        // `why` is made from the status of the processor.
+        _ => {}
+    }
+}
+
+/// Removes those texts from a set-aside sequence, and the payloads that operators have edited.
+pub(super) fn dead_letter(shown: &mut DeadLetter) {
+    if !shown.sequence.is_empty() {
+        shown.sequence = MASK.into();
+    }
+    shown.cause = HIDDEN.into();
+    shown.attempts.iter_mut().for_each(|attempt| attempt.cause = HIDDEN.into());
+    shown.letters.iter_mut().for_each(|letter| letter.edited = None);
+}
+
+fn processor(shown: &mut Processor) {
+    shown.history.iter_mut().for_each(operation);
+    for segment in &mut shown.segments {
+        let has_failed = segment.set_aside.sequences > 0 || segment.waits_with.is_some();
+        if has_failed || matches!(segment.state.as_str(), "stalled" | "flooded" | "preparing") {
+            text(&mut segment.reason);
+        }
+    }
+}
+
+fn actor(kind: &str, last_error: &mut Option<String>) {
+    if matches!(kind, "coordinator" | "worker") {
+        text(last_error);
+    }
+}
+
+fn operation(shown: &mut Operation) {
+    if let Some(sequence) = shown.note.as_mut().and_then(|note| note.subject.sequence.as_mut()) {
+        (*sequence, shown.why) = (MASK.into(), None);
+    }
+}
+
+fn health(shown: &mut Health) {
+    shown.findings.iter_mut().for_each(|finding| text(&mut finding.detail));
+}
+
+fn text(text: &mut Option<String>) {
+    text.iter_mut().for_each(|text| *text = HIDDEN.into());
+}
