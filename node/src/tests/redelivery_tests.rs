@@ -160,9 +160,10 @@ async fn a_promotion_does_not_deliver_what_a_version_has_handled_before_its_roll
     }
     for is_deleted in [false, true] {
         let sum = Arc::<AtomicU32>::default();
-        let first = |version| Processor::new("p").version(version).on(nothing);
-        let adding = |version| first(version).on(add).no_replay().with_state(sum.clone());
-        let node = builder().processor(first(1)).processor(adding(2)).processor(adding(3)).start().await.unwrap();
+        let first = Processor::new("p").on(nothing);
+        let adding =
+            |version| Processor::new("p").version(version).on(nothing).on(add).no_replay().with_state(sum.clone());
+        let node = builder().processor(first).processor(adding(2)).processor(adding(3)).start().await.unwrap();
         let append = async || {
             node.append("a", [Out]).await.unwrap();
             sleep(5 * SECOND).await;

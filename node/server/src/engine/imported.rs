@@ -80,7 +80,8 @@ fn awaited(
         let is_awaited = cluster.with_state(|state, _| {
             let is_new = |it: &&Processor| state.passed_before(it.id, Segment::ROOT, position).is_none();
             state.processors.get(&id).filter(is_new).is_some_and(|it| {
-                Routed::all(it, &cause.event, position).all(|event| matches!(state.fate(it, &event), Fate::Pending))
+                Routed::all(state, it, &cause.event, position)
+                    .all(|event| matches!(state.fate(it, &event), Fate::Pending))
             })
         });
         found.extend(is_awaited.then_some((id, position)));

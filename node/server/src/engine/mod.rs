@@ -43,6 +43,7 @@ mod operations;
 mod overview;
 mod pace;
 pub(crate) mod peers;
+mod quotes;
 mod read;
 mod replay;
 mod retention;

@@ -1,6 +1,6 @@
 //! Histories: up to four operations in a row, drawn from every verb that changes a processor, a context or stored data.
 
-use evener::engine::{Effect, TABLE, Verb};
+use evener::engine::{TABLE, Verb};
 use evener_sim::sim_rng::SimRng;
 
 use super::{
@@ -100,7 +100,7 @@ impl History {
 
 #[test]
 fn each_verb_that_changes_anything_is_drawn_or_has_a_reason_not_to_be() {
-    for entry in TABLE.iter().filter(|entry| entry.effect != Effect::Reads) {
+    for entry in TABLE.iter().filter(|entry| entry.effect != Verb::Read.entry().effect) {
         let is_drawn = DRAWN.iter().any(|(_, verbs)| verbs.contains(&entry.verb));
         let has_reason = NOT_DRAWN.iter().any(|(verbs, _)| verbs.contains(&entry.verb));
         assert!(is_drawn != has_reason, "list `{}` either in DRAWN or in NOT_DRAWN", entry.words);
