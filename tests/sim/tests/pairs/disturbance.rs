@@ -306,7 +306,7 @@ impl Run<'_> {
         let manager = self.site.node.processor(MANAGER);
         // The pause keeps the tokens where the reset has put them.
         self.set_paused(true).await?;
-        let reset = manager.reset_with(ResetRequest::to(ResetAt::Beginning), options.clone()).await?;
+        let reset = manager.reset_with(ResetRequest::to(ResetAt::Beginning), options).await?;
         let first = self.site.node.running().unwrap().cluster.events().first(ContextId::DEFAULT);
         let is_back = manager.status().await?.segments.iter().all(|segment| segment.token <= first.0);
         ensure(reset.state == OperationState::Done && is_back, "the manager is not at the beginning")?;
