@@ -1,6 +1,8 @@
 //! The waits of the command line do not succeed for an event that no handler has got.
 
-use evener_tests::test_cluster::TestCluster;
+use std::time::Instant;
+
+use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
 
 use super::EVENER;
 
@@ -44,4 +46,25 @@ async fn a_replaced_version_has_caught_up_only_with_the_events_that_it_has_passe
     cluster.run_ok(&["processor", "promote", "p", "--version", "1"]).await;
     cluster.run_ok(&["wait", "handled", "p@1", "1"]).await;
     cluster.run_ok(&["wait", "caught-up", "p@1", "--strict"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_before_the_start_is_not_handled_even_once_its_stub_is_dropped() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    cluster.run_ok(&["append", "--type", "a"]).await;
+    cluster.run_ok(&["processor", "create", "p", "--type", "a", "--start", "head", "--exec", ACCEPT]).await;
+    cluster.run_ok(&["wait", "caught-up", "p", "--strict"]).await;
+    assert!(cluster.run_ok(&["tree", "0", "-o", "table"]).await.contains("p: before-start"));
+    cluster.run_ok(&["context", "retain", "default", "1s", "--drop-stubs", "--yes"]).await;
+    let begun = Instant::now();
+    loop {
+        let is_dropped = cluster.run_ok(&["export"]).await.contains("events-dropped");
+        assert!(cluster.run_err(&["wait", "handled", "p", "0"]).await.1.contains("precedes the processor's start"));
+        if is_dropped {
+            break;
+        }
+        assert!(begun.elapsed() < TIMEOUT);
+        pause().await;
+    }
 }
