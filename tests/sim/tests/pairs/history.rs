@@ -38,7 +38,7 @@ const DRAWN: &[(&[Operation], &[Verb])] = {
         (&[Other(Step::Letter(Remedy::Edit))], &[Verb::Edit]),
         (&[Other(Step::Letter(Remedy::Skip))], &[Verb::Skip]),
         (&[Other(Step::Letter(Remedy::Drop))], &[Verb::Drop]),
-        (&[Other(Step::ReplaceTenant)], &[Verb::Erase, Verb::CreateContext]),
+        (&[Other(Step::EvictTenant), Other(Step::AdmitTenant)], &[Verb::Erase, Verb::CreateContext]),
         (&[Other(Step::SpareContexts)], &[Verb::CreateContext, Verb::MergeContexts, Verb::DeleteContext]),
     ]
 };

@@ -62,6 +62,8 @@ pub(super) struct Run<'a> {
     pub(super) latest_version: u32,
     pub(super) paused_since: Option<Duration>,
     pub(super) backup: Option<JoinHandle<DiskImage>>,
+    /// Deletes the tenant's context, and returns how many of all tenants' events were published.
+    pub(super) eviction: Option<JoinHandle<usize>>,
     /// The results before these positions of [`OBSERVED`] are in the outcome.
     pub(super) observed: [Position; 2],
     /// The disturbances that were seen to take effect.
@@ -109,6 +111,7 @@ impl<'a> Run<'a> {
             versions,
             replaced: Vec::new(),
             latest_version: 1,
+            eviction: None,
             paused_since,
             backup,
             observed,

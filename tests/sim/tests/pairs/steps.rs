@@ -45,8 +45,10 @@ pub(super) enum Step {
     Release,
     /// Sets an event aside, and ends that in one way.
     Letter(Remedy),
-    /// Deletes a context and its processor, and creates both again. The new tenant's ids are those of the old one.
-    ReplaceTenant,
+    /// Deletes a context and its processor.
+    EvictTenant,
+    /// Creates both again. The new tenant's ids are those of the old one.
+    AdmitTenant,
     /// Creates, merges and deletes contexts that have no events.
     SpareContexts,
 }
@@ -95,9 +97,15 @@ impl Run<'_> {
                 manager.claim(first, None).await?;
                 manager.unpin(first).await?
             }
-            Step::Release => manager.release(first).await?,
+            Step::Release => {
+                manager.release(first).await?;
+                // The only node would otherwise be barred from the segment for two leases.
+                manager.claim(first, None).await?;
+                manager.unpin(first).await?
+            }
             Step::Letter(remedy) => return self.remedy(remedy).await,
-            Step::ReplaceTenant => return self.replace_tenant().await,
+            Step::EvictTenant => return self.evict_tenant().await,
+            Step::AdmitTenant => return self.admit_tenant().await,
             Step::SpareContexts => {
                 node.context("spare").create().await?;
                 node.context("spares").merge(["spare"]).await?;
@@ -140,10 +148,19 @@ impl Run<'_> {
         ensure(letters.list().await?.is_empty(), "the event is still set aside")
     }
 
-    async fn replace_tenant(&mut self) -> Fallible {
-        let announced = self.announce().await?;
-        self.site.node.processor(TENANTS).delete().await?;
-        self.site.node.get(Erase::delete_context(TENANT).because("left")).await?;
+    async fn evict_tenant(&mut self) -> Fallible {
+        let (announced, node) = (self.announce().await?, self.site.node.clone());
+        node.processor(TENANTS).delete().await?;
+        // It may wait for an expiry to complete, while the clients go on.
+        self.eviction = Some(tokio::spawn(async move {
+            node.get(Erase::delete_context(TENANT).because("left")).await.unwrap();
+            announced
+        }));
+        Ok(())
+    }
+
+    async fn admit_tenant(&mut self) -> Fallible {
+        let announced = self.eviction.take().unwrap().await?;
         self.restart().await?;
         ensure(self.announce().await? == announced + 1, "the new tenant's event has no effect")
     }
