@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::{
     criteria::Criteria,
     event::Event,
-    id::{ContextId, LogIndex, Position},
+    id::{ContextId, LogIndex, Position, ProcessorId},
     segment::{Positions, Segment},
 };
 
 /// The most deleted processors that are remembered: `deleted_processors_max`.
 pub const DELETED_PROCESSORS_MAX: usize = 1_024;
 
-/// The most former criteria of a name: `former_criteria_max`. Beyond it, the oldest two are joined.
+/// The latest edits and promotions that are remembered for a name: `former_criteria_max`.
 pub const FORMER_CRITERIA_MAX: usize = 16;
 
 /// See the [module](self).
@@ -25,7 +25,9 @@ pub struct Past {
     pub context: ContextId,
     /// How far they had come by the entry of the last reset or deletion.
     pub passed: Option<(Reached, LogIndex)>,
-    /// The criteria that an edit or the deletion of a version has ended, the oldest first.
+    /// The first event that was set aside then.
+    pub first_letter: Option<Position>,
+    /// The criteria that an edit or a promotion has ended, the oldest first.
     pub former: Vec<Former>,
 }
 
@@ -38,11 +40,15 @@ pub struct Reached {
     pub next: Positions,
 }
 
-/// Events that a processor of the name has selected and passed.
+/// Events that a version has selected, and has got as new.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Former {
+    /// The version.
+    pub processor: ProcessorId,
     /// What it selected.
     pub criteria: Criteria,
+    /// Before this position, it had other criteria, or got only replays.
+    pub from: Position,
     /// How far it had come.
     pub until: Reached,
 }
@@ -67,7 +73,7 @@ impl Former {
     /// Returns whether it has an event, whose hash is that of the policy of `until`.
     #[must_use]
     pub fn contains(&self, hash: u64, position: Position, event: &Event) -> bool {
-        position < self.until.next.of(hash) && self.criteria.matches_event(event)
+        (self.from..self.until.next.of(hash)).contains(&position) && self.criteria.matches_event(event)
     }
 }
 
@@ -76,31 +82,33 @@ impl Past {
     pub fn add(&mut self, former: Former) {
         self.former.push(former);
         if self.former.len() > FORMER_CRITERIA_MAX {
-            let Former { criteria, until } = self.former.remove(0);
-            self.former[0].criteria = self.former[0].criteria.joined(&criteria);
-            self.former[0].until.raise(&until);
+            self.former.remove(0);
         }
+    }
+
+    /// Returns whether a version has selected an event under all criteria that it had since the event was stored.
+    #[must_use]
+    pub fn was_always_selected(&self, processor: ProcessorId, position: Position, event: &Event) -> bool {
+        let own = self.former.iter().rev().filter(|it| it.processor == processor);
+        own.take_while(|it| it.criteria.matches_event(event)).any(|it| it.from <= position)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-
     use super::*;
 
     #[test]
-    fn p10_former_criteria_are_limited_and_none_of_their_events_is_forgotten() {
-        let mut past = Past::default();
-        for nth in 0..2 * FORMER_CRITERIA_MAX as u64 {
-            let until =
-                Reached { fingerprint: nth % 2, next: [(Segment::ROOT, Position(99 - nth))].into_iter().collect() };
-            past.add(Former { criteria: Criteria::types([format!("{nth}")]), until });
+    fn p10_only_the_latest_criteria_tell_which_events_were_selected() {
+        let (mut past, processor) = (Past::default(), ProcessorId(1));
+        for nth in 0..=FORMER_CRITERIA_MAX as u64 {
+            let criteria = if nth < 9 { Criteria::types(["a"]) } else { Criteria::types(["a", "b"]) };
+            past.add(Former { processor, criteria, from: Position(nth), until: Reached::default() });
         }
-        assert_eq!(past.former.len(), FORMER_CRITERIA_MAX);
-        for nth in 0..2 * FORMER_CRITERIA_MAX as u64 {
-            let event = Event { kind: format!("{nth}"), ..Event::default() };
-            assert!(past.former.iter().any(|it| it.contains(7, Position(98 - nth), &event)), "{nth}");
-        }
+        let first = |kind: &str| {
+            let event = Event { kind: kind.into(), ..Event::default() };
+            (0..99).find(|position| past.was_always_selected(processor, Position(*position), &event))
+        };
+        assert_eq!([first("a"), first("b"), first("c")], [Some(1), Some(9), None]);
     }
 }

@@ -27,8 +27,8 @@ pub const START_EXTENSION: &str = "processstart";
 /// The extension of a record that follows records for later events. All others are in the order of their causes.
 pub const LATE_EXTENSION: &str = "processlate";
 
-/// The extension, with the value `false`, of an event that a manager has emitted to a stream below its own name, but not
-/// to that of its process. Earlier releases did not mark records, so the exception has the mark.
+/// The extension, with the value `false`, of an event that a manager has emitted to a stream below its own name, but
+/// not to that of its process. Earlier releases did not mark records, so the exception has the mark.
 pub const RECORD_EXTENSION: &str = "processrecord";
 
 /// The record of a change is stored before the change takes effect, by much less than this. An older record cannot

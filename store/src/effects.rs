@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use evener_core::{
-    append::Request,
+    append::{History, Request},
     criteria::{Criteria, Criterion},
     event::Event,
     id::{ContextId, LogIndex, Position, ProcessorId},
@@ -17,6 +17,7 @@ use uuid::Uuid;
 use crate::{
     EventReader, Stored,
     events::{Query, ReadError},
+    history::HistorySearch,
     timer::{StoredTimer, from_record},
 };
 
@@ -35,6 +36,8 @@ pub struct Feed {
     pub target: ContextId,
     /// Each other source whose name a deleted context had, with the entry of that deletion.
     deletions: Vec<(ContextId, LogIndex)>,
+    /// Earlier records of timers are those of a deleted context with the target's name.
+    timers_since: LogIndex,
 }
 
 /// An event of a [`Feed`].
@@ -54,11 +57,12 @@ impl Feed {
     pub fn of(state: &State, processor: ProcessorId, context: ContextId) -> Self {
         let target = state.emits_to(processor);
         let others = state.sources_of(context).filter(|source| *source != target);
-        Self { context, target, deletions: others.filter_map(|it| Some((it, state.deleted_at(it)?))).collect() }
+        let deletions = others.filter_map(|it| Some((it, state.deleted_at(it)?))).collect();
+        Self { context, target, deletions, timers_since: state.deleted_at(target).unwrap_or_default() }
     }
 
-    /// Returns the first position of the target at which an event of this source can have an effect. Earlier effects are
-    /// those of a deleted context, whose events may have had the same ids.
+    /// Returns the first position of the target at which an event of this source can have an effect. Earlier effects
+    /// are those of a deleted context, whose events may have had the same ids.
     fn effects_from(&self, events: &EventReader, source: ContextId) -> Result<Position, ReadError> {
         let deletion = self.deletions.iter().find(|(context, _)| *context == source);
         Ok(deletion.map_or(Ok(Position(0)), |(_, entry)| events.position_at(self.target, *entry))?)
@@ -98,7 +102,7 @@ impl Feed {
         if events.index.is_merged(source) || stored.is_some() && stored < Some(self.effects_from(events, source)?) {
             return Ok(None);
         }
-        let Some(cause) = events.position_of(source, origin.cause)? else { return Ok(None) };
+        let Some(cause) = position_of(events, source, origin.cause)? else { return Ok(None) };
         Ok(events.position_in(self.context, source, cause)?)
     }
 
@@ -134,12 +138,13 @@ impl Feed {
         let Some((timer, origin)) = change.set.as_ref().and_then(|it| Some((it, Origin::of(&it.event)?))) else {
             return Ok(false);
         };
+        let from = events.position_at(ContextId::TIMERS, self.timers_since)?;
         let to = events.position_at(ContextId::TIMERS, before)?;
         // An erased record has lost its cause, but that of a process keeps the tag.
         let criteria = &Criteria(vec![Criterion { types: Vec::new(), tags: vec![record::event_tag(timer.event.id)] }]);
-        let tagged = events.locate(&Query { criteria, ..Query::all(ContextId::TIMERS) })?.map(|it| it.position);
+        let tagged = events.locate(&Query { from, criteria, ..Query::all(ContextId::TIMERS) })?.map(|it| it.position);
         let listed = events.effects(ContextId::TIMERS, &origin.cause.to_string(), EFFECTS_MAX)?;
-        for position in listed.into_iter().chain(tagged).filter(|position| *position < to) {
+        for position in listed.into_iter().chain(tagged).filter(|position| (from..to).contains(position)) {
             let Some(Stored { event: record, .. }) = events.get(ContextId::TIMERS, position)? else { continue };
             if record.source != change.key || record::owner(ContextId::TIMERS, &record) != Some(self.target) {
                 continue;
@@ -155,6 +160,12 @@ impl Feed {
         }
         Ok(false)
     }
+}
+
+/// Returns the position of the event with an id. The context must not be a merged one.
+pub fn position_of(events: &EventReader, context: ContextId, id: Uuid) -> Result<Option<Position>, ReadError> {
+    let history = HistorySearch::of(context, events, usize::MAX);
+    history.checked(history.event_id(context, id).map(|(position, _)| position))
 }
 
 /// Returns whether a timer is the one that is pending. A delay is compared with the time of the record.

@@ -2,7 +2,7 @@
 
 pub mod live;
 
-use std::io;
+use std::{collections::BTreeSet, io};
 
 use evener_core::{
     causation,
@@ -121,7 +121,11 @@ impl<'p> ProcessStream<'p> {
         if self.events.locate(&Query { backwards: true, ..self.since(from) })?.is_none() {
             return Ok(Vec::new());
         }
-        let mut records = input.feed.effects(self.events, input.cause)?;
+        self.records_of(input.feed, input.cause)
+    }
+
+    fn records_of(self, feed: &Feed, cause: Cause) -> Result<Vec<Stored>, ReadError> {
+        let mut records = feed.effects(self.events, cause)?;
         records.retain(|it| it.event.stream.as_deref() == Some(self.name) && Origin::of_record(&it.event).is_some());
         Ok(records)
     }
@@ -193,10 +197,11 @@ impl<'p> ProcessStream<'p> {
             return Ok(false);
         }
         if let Some(end) = self.last_end(None)? {
-            if set_at.is_some() && set_at < Some(self.events.position_at(ContextId::TIMERS, end.index)?) {
-                return Ok(true);
-            }
-            if self.has_ended_after(input, timer.as_ref(), end)? {
+            let is_ended = match set_at {
+                Some(set_at) => set_at < self.events.position_at(ContextId::TIMERS, end.index)?,
+                None => self.has_ended_after(input, end)?,
+            };
+            if is_ended {
                 return Ok(true);
             }
         }
@@ -214,36 +219,63 @@ impl<'p> ProcessStream<'p> {
     }
 
     /// Returns whether an end was recorded for the event that has set a timer, or for a later one.
-    fn has_ended_after(self, input: Input<'_>, timer: Option<&Event>, end: EventLocation) -> Result<bool, ReadError> {
+    fn has_ended_after(self, input: Input<'_>, end: EventLocation) -> Result<bool, ReadError> {
         let Some(end) = self.events.get(self.context, end.position)? else { return Ok(false) };
         let Some(ended) = self.cause(input, Origin::of_record(&end.event), Some(end.position))? else {
             return Ok(false);
         };
         let (event, origin) = (&input.stored.event, Origin::of(&input.stored.event));
-        let set = timer.map_or_else(|| self.cause(input, origin, None), |timer| Ok(record::cause(timer)))?;
         // Its cause has expired, unless a user's id only looks like that of a timer.
-        let is_timer =
-            || timer.is_some() || origin.is_some_and(|it| causation::has_source_of(&event.source, it.processor));
-        Ok(set.map_or_else(is_timer, |set| set <= ended))
+        let is_timer = || origin.is_some_and(|it| causation::has_source_of(&event.source, it.processor));
+        Ok(self.cause(input, origin, None)?.map_or_else(is_timer, |set| set <= ended))
     }
 
-    /// Returns the keys of the timers that the process has changed for events after a position.
-    pub fn changed_after(self, cause: Position) -> Result<Vec<String>, ReadError> {
-        let criteria = &self.changes(self.tag());
+    /// Returns those of these keys whose timers the process has changed for a later event than the one at `cause`. If
+    /// that has a record, it is at `own`.
+    pub fn changed_after(
+        self,
+        feed: &Feed,
+        (cause, own): (Position, Option<Position>),
+        mut keys: BTreeSet<String>,
+    ) -> Result<Vec<String>, ReadError> {
+        let (criteria, mut changed) = (&self.changes(self.tag()), Vec::new());
         let changes = self.events.walk(Query { criteria, backwards: true, ..Query::all(ContextId::TIMERS) });
-        let key = |it: Stored| (record::cause(&it.event) > Some(cause)).then_some(it.event.source);
-        changes.take(LATER_CHANGES_MAX).filter_map(|change| change.map(key).transpose()).collect()
+        for change in changes.take(LATER_CHANGES_MAX) {
+            let change = change?.event;
+            let Some(other) = record::cause(&change).filter(|_| keys.contains(&change.source)) else { continue };
+            // A copy of a merged context has another order than the one in which its events were handled.
+            let theirs = match own.filter(|_| feed.context != self.context) {
+                Some(_) => self.first_record_at(feed, other)?,
+                None => None,
+            };
+            if theirs.map_or(other > cause, |theirs| Some(theirs) > own) {
+                changed.extend(keys.take(&change.source));
+            }
+        }
+        Ok(changed)
     }
 
-    /// Returns the keys of the pending timers that an end would have cancelled if it had been recorded in this log, for
-    /// the event at `cause`.
-    pub fn outliving(self, schedule: &Schedule, end: Position, cause: Position) -> Result<Vec<String>, ReadError> {
+    /// Returns the position of the first record for the event at a position of a merged context.
+    fn first_record_at(self, feed: &Feed, position: Position) -> Result<Option<Position>, ReadError> {
+        let Some(Stored { event, .. }) = self.events.get(feed.context, position)? else { return Ok(None) };
+        let cause = Cause { source: self.events.source_at(feed.context, position)?, position, id: event.id };
+        Ok(self.records_of(feed, cause)?.first().map(|record| record.position))
+    }
+
+    /// Returns the keys of the pending timers that the process had set before an imported end. `cause` is the event
+    /// that has ended it, unless that is of a merged context. A renewed timer is recognized only by that.
+    pub fn outliving(
+        self,
+        schedule: &Schedule,
+        end: Position,
+        cause: Option<Position>,
+    ) -> Result<Vec<String>, ReadError> {
         let Some(ended) = self.events.location(self.context, end)? else { return Ok(Vec::new()) };
         let mut keys = Vec::new();
         for key in self.set_after(self.last_end(Some(end))?, schedule)? {
             let Some(timer) = schedule.get(&key) else { continue };
             let set = self.events.get(ContextId::TIMERS, timer.record)?.and_then(|it| record::cause(&it.event));
-            keys.extend(set.map_or(timer.entry < ended.index, |set| set <= cause).then_some(key));
+            keys.extend((timer.entry < ended.index || set.is_some_and(|set| Some(set) <= cause)).then_some(key));
         }
         Ok(keys)
     }

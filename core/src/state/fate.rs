@@ -32,6 +32,8 @@ pub struct Routed {
     pub is_erased: bool,
     /// Whether it is among the events that the version has added, and has not got as new.
     pub is_added: bool,
+    /// Whether the processor has selected it before the edits of its criteria too.
+    pub was_selected: bool,
 }
 
 /// How far a component is with an event.
@@ -71,11 +73,14 @@ impl Routed {
         let is_gone = is_erased && (event.kind == DROPPED_TYPE || event.source == LOST_SOURCE);
         let is_selected = is_gone || processor.definition.criteria.matches_event(event);
         let added = state.open_added(processor).filter(|_| is_selected);
+        let was_selected =
+            state.past_of(processor).is_some_and(|it| it.was_always_selected(processor.id, position, event));
         let former = added.as_ref().map(|_| state.formerly_selected(processor)).unwrap_or_default();
         sequencing.components().map(move |(component, _)| {
             let policy = Some(sequencing.of_component(component)).filter(|policy| !policy.needs_program());
             let sequence = policy.map(|policy| SequenceKey { component, name: policy.name(event).into_owned() });
-            let routed = Self { is_selected, is_erased, ..Self::delivered(position, component, sequence) };
+            let routed =
+                Self { is_selected, is_erased, was_selected, ..Self::delivered(position, component, sequence) };
             let has = |part: Segment| {
                 added.as_ref().is_some_and(|it| it.contains(part.id.into(), position, event))
                     && !former.iter().any(|it| it.contains(part.id.into(), position, event))
@@ -88,7 +93,15 @@ impl Routed {
     /// Returns an event that a handler has got.
     #[must_use]
     pub const fn delivered(position: Position, component: ComponentId, sequence: Option<SequenceKey>) -> Self {
-        Self { position, component, sequence, is_selected: true, is_erased: false, is_added: false }
+        Self {
+            position,
+            component,
+            sequence,
+            is_selected: true,
+            is_erased: false,
+            is_added: false,
+            was_selected: false,
+        }
     }
 
     /// Returns whether the success of a delivery proves that it is handled. A stub or a replay may be passed over.
@@ -154,7 +167,8 @@ impl State {
     /// Returns the fate of an event that the tokens have passed.
     fn passed(&self, processor: &Processor, event: &Routed) -> Fate<'static> {
         let skips = self.skips.get(&processor.id);
-        Fate::Passed(match skips.map_or(Passed::Unknown, |skips| skips.passed(event.part(), event.position)) {
+        let passed = skips.map_or(Passed::Unknown, |skips| skips.passed(event.part(), event.position));
+        Fate::Passed(match if passed == Passed::Unknown && event.was_selected { Passed::Handled } else { passed } {
             Passed::Handled | Passed::Unknown if event.is_erased => Passed::Erased,
             passed @ (Passed::Handled | Passed::Unknown) if event.is_added => match self.open_added(processor) {
                 Some(added) if added.phase == AddedPhase::Wanted => return Fate::Pending,

@@ -45,8 +45,8 @@ impl State {
         if let Some((id, criteria)) = before
             && self.processors[&id].definition.criteria != criteria
         {
+            self.remember_criteria(id, criteria.clone());
             self.on_criteria_changed(id, &criteria);
-            self.remember_criteria(id, criteria);
         }
         let known = Operation {
             operation: *operation,

@@ -8,8 +8,8 @@ use crate::{
     id::{FeatureLevel, LogIndex, Position, ProcessorId},
     past::{DELETED_PROCESSORS_MAX, Former, Past, Reached},
     processor::Processor,
-    segment::Segment,
-    version::{Role, split},
+    segment::{Positions, Segment},
+    version::{AddedPhase, split},
 };
 
 impl State {
@@ -23,27 +23,28 @@ impl State {
         (reached.next.overlapping(part)? > position).then_some(*entry)
     }
 
-    /// Returns what replaced versions of a processor, and its versions before their edits, have selected and passed.
+    /// Returns whether that holds, and no event up to this one was set aside then.
     #[must_use]
-    pub fn formerly_selected(&self, processor: &Processor) -> Vec<Former> {
-        let replaced = self.all_versions(split(&processor.definition.name).0).filter(|it| {
-            it.role == Role::Previous && it.id != processor.id && it.definition.context == processor.definition.context
-        });
-        let replaced = replaced.map(|it| Former { criteria: it.definition.criteria.clone(), until: it.reached() });
-        let all = self.past_of(processor).into_iter().flat_map(|past| past.former.iter().cloned()).chain(replaced);
-        all.map(|it| Former { until: it.until.under(processor.fingerprint), ..it }).collect()
+    pub fn was_handled_before(&self, id: ProcessorId, part: Segment, position: Position) -> bool {
+        let past = self.processors.get(&id).and_then(|processor| self.past_of(processor));
+        self.passed_before(id, part, position).is_some()
+            && past.and_then(|past| past.first_letter).is_none_or(|first| position < first)
     }
 
-    fn past_of(&self, Processor { definition, .. }: &Processor) -> Option<&Past> {
+    /// Returns the events that the versions of a processor have got as new under criteria that have ended.
+    #[must_use]
+    pub fn formerly_selected(&self, processor: &Processor) -> Vec<Former> {
+        let all = self.past_of(processor).into_iter().flat_map(|past| &past.former);
+        all.map(|it| Former { until: it.until.under(processor.fingerprint), ..it.clone() }).collect()
+    }
+
+    pub(super) fn past_of(&self, Processor { definition, .. }: &Processor) -> Option<&Past> {
         self.past.get(split(&definition.name).0).filter(|past| past.context == definition.context)
     }
 
-    /// Returns a processor that has handled events as new, with the past of its name.
+    /// Returns a processor with the past of its name.
     fn past_to_change(&mut self, id: ProcessorId) -> Option<(&Processor, &mut Past)> {
-        let processor = self.processors.get(&id).filter(|it| it.role != Role::Next)?;
-        if self.level < FeatureLevel::BLAME {
-            return None;
-        }
+        let processor = self.processors.get(&id).filter(|_| self.level >= FeatureLevel::BLAME)?;
         let (name, context) = (split(&processor.definition.name).0, processor.definition.context);
         let past = self.past.entry(name.into()).or_default();
         if past.context != context {
@@ -56,29 +57,41 @@ impl State {
     pub(super) fn remember_passed(&mut self, index: LogIndex, id: ProcessorId) {
         let is_needed = self.timers.contexts.contains_key(&self.emits_to(id))
             || self.processors.get(&id).is_some_and(|it| self.is_manager(it));
-        if is_needed && let Some((processor, past)) = self.past_to_change(id) {
+        let is_in_place = self.processors.get(&id).is_some_and(|it| it.role.is_in_place());
+        if is_needed
+            && is_in_place
+            && let Some((processor, past)) = self.past_to_change(id)
+        {
+            let (dropped, set_aside) = (processor.still_dropped(), processor.set_aside.values().map(|it| &it.letters));
+            past.first_letter = set_aside.chain(dropped.values()).filter_map(|it| Some(it.first()?.position)).min();
             let mut reached = processor.reached();
             past.passed.iter().for_each(|(earlier, _)| reached.raise(earlier));
             past.passed = Some((reached, index));
         }
     }
 
-    /// Records the criteria that a processor had until now, unless it still selects all of their events.
+    /// Records the criteria that a version had until now.
     pub(super) fn remember_criteria(&mut self, id: ProcessorId, criteria: Criteria) {
-        let is_narrowed = |it: &Processor| it.definition.criteria.joined(&criteria) != it.definition.criteria;
-        if self.processors.get(&id).is_some_and(is_narrowed)
-            && let Some((processor, past)) = self.past_to_change(id)
-        {
-            past.add(Former { criteria, until: processor.reached() });
+        let Some(processor) = self.processors.get(&id) else { return };
+        let as_new_from = self.added.get(&id).map(|added| match added.phase {
+            AddedPhase::Delivered(..) => added.range().start,
+            AddedPhase::Unhandled | AddedPhase::Wanted => added.range().end,
+        });
+        let from = self.skips.get(&id).map(|skips| skips.start.max(skips.known_from)).max(as_new_from);
+        let mut until = processor.reached();
+        if !processor.role.is_in_place() {
+            until.next = Positions::default();
+        } else if self.replayed_added(processor).is_some() {
+            until.next = processor.positions();
+        }
+        if let Some((_, past)) = self.past_to_change(id) {
+            past.add(Former { processor: id, criteria, from: from.unwrap_or_default(), until });
         }
     }
 
     /// Records a processor that is about to be deleted. One that is created again handles all its events as new.
     pub(super) fn remember_deleted(&mut self, index: LogIndex, id: ProcessorId, name: &str) {
         if self.versions(name).count() > 1 {
-            if let Some((processor, past)) = self.past_to_change(id) {
-                past.add(Former { criteria: processor.definition.criteria.clone(), until: processor.reached() });
-            }
             return;
         }
         self.remember_passed(index, id);

@@ -97,6 +97,7 @@ async fn an_acknowledged_timer_fires_whatever_ids_its_request_has() {
         let append = evener_core::append::Request { request, events, ..Default::default() };
         node.get(TimedAppend { append, timers: vec![timer] }).await
     };
+    node.timer(Timer::after("c", SECOND, "c", Out)).timer(Timer::cancel("c")).await.unwrap();
     assert!(!request("1", "a").await.unwrap().repeated && !request("2", "b").await.unwrap().repeated);
     sleep(99 * SECOND).await;
     assert!(request("1", "a").await.unwrap().repeated);
@@ -127,4 +128,20 @@ async fn a_timer_that_is_set_at_every_start_keeps_its_schedule() {
     node.get(ResumeTimers::default()).await.unwrap();
     sleep(SECOND).await;
     assert_eq!(streams(&node, "default").await, ["fixed", "fixed", "cron", "kept"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_target_gets_the_timers_that_a_deleted_one_had() {
+    async fn remind(_: Raw, emit: Emit) -> Result {
+        emit.timer(Timer::after("later", 50 * SECOND, "later", Out))
+    }
+    let node = builder().processor(Processor::new("p").on_any(remind).emit_to("shared")).start().await.unwrap();
+    let definition = node.running().unwrap().cluster.state().processor("p").unwrap().definition.clone();
+    send(&node, "a", [Input::Step]).await;
+    node.processor("p").delete().await.unwrap();
+    node.get(Erase::delete_context("shared").because("left")).await.unwrap();
+    node.context("shared").create().await.unwrap();
+    create(&node, definition, Some("shared")).await;
+    sleep(99 * SECOND).await;
+    assert_eq!(streams(&node, "shared").await, ["later"]);
 }

@@ -14,7 +14,7 @@ use crate::{
     Criteria, Emit, Event, Meta, Node, Process, Processor, Promotion, RawEvent, ResetAt, ResetOptions, ResetRequest,
     Result, Timer,
     engine::{ListTimers, PauseTimers, Read, ResumeTimers},
-    handler::{Raw, State},
+    handler::{Error, Raw, State},
     stores::{self, EventStore},
 };
 
@@ -76,6 +76,9 @@ async fn an_imported_end_or_cancellation_takes_effect_before_the_timers_resume()
     restored.get(PauseTimers::default()).await.unwrap();
     send(&original, "cancelled", [Input::Cancel, Input::Step]).await;
     send(&original, "ended", [Input::Step, Input::End]).await;
+    for _ in 0..2 {
+        original.append("others", (0..600).map(|_| Out)).await.unwrap();
+    }
     copy(&original, "default", &restored).await;
     sleep(60 * SECOND).await;
 
@@ -158,7 +161,7 @@ async fn a_promotion_does_not_deliver_what_a_version_has_handled_before_its_roll
     async fn add(_: Out, State(sum): State<Arc<AtomicU32>>) {
         sum.fetch_add(1, SeqCst);
     }
-    for is_deleted in [false, true] {
+    for (is_deleted, is_handled) in [(false, true), (true, true), (false, false)] {
         let sum = Arc::<AtomicU32>::default();
         let first = Processor::new("p").on(nothing);
         let adding =
@@ -169,17 +172,21 @@ async fn a_promotion_does_not_deliver_what_a_version_has_handled_before_its_roll
             sleep(5 * SECOND).await;
         };
         append().await;
-        node.processor("p").promote_and_handle_added(Promotion::of(2)).await.unwrap();
+        let (handle, second) = (node.processor("p"), Promotion::of(2));
+        if is_handled { handle.promote_and_handle_added(second).await } else { handle.promote(second).await }.unwrap();
         append().await;
         node.processor("p").promote(Promotion::of(1)).await.unwrap();
         append().await;
         if is_deleted {
             node.processor("p@2").delete().await.unwrap();
         }
-        assert_eq!(sum.load(SeqCst), 2);
+        assert_eq!(sum.load(SeqCst), 1 + u32::from(is_handled));
         let why = node.processor("p").promote_and_handle_added(Promotion::of(3)).await.unwrap().why.unwrap();
         append().await;
-        assert!(sum.load(SeqCst) == 4 && why.contains("1 added event "), "{sum:?}: {why}");
+        assert!(
+            sum.load(SeqCst) == 4 && why.contains(if is_handled { "1 added event " } else { "2 added events" }),
+            "{sum:?}: {why}"
+        );
     }
 }
 
@@ -217,5 +224,62 @@ async fn a_copy_of_a_merged_context_in_another_order_emits_nothing_twice() {
         }
         sleep(SECOND).await;
         assert_eq!((count(&node, "out").await, seen(&node, "s").await), (7, Vec::from_iter(0..7)), "{order:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_changes_a_timer_twice_leaves_it_when_it_comes_again() {
+    async fn restart(_: Input, emit: Emit) -> Result {
+        emit.timer(Timer::cancel("k"))?;
+        emit.timer(Timer::after("k", 30 * SECOND, "a", Out))
+    }
+    let node = builder().processor(Processor::new("p").on(restart)).start().await.unwrap();
+    send(&node, "a", [Input::Step]).await;
+    reset_as_new(&node).await;
+    assert_eq!(pending(&node).await, ["k"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_was_set_aside_before_an_end_by_hand_is_handled_after_a_reset() {
+    async fn fragile(input: Input, meta: Meta, count: Process<Count>, emit: Emit) -> Result {
+        if count.0 > 0 { Err(Error::set_aside("the state is broken")) } else { manage(input, meta, count, emit).await }
+    }
+    let node = builder().processor(Processor::new("p").on(fragile)).start().await.unwrap();
+    node.append("a", [Input::Step, Input::Step]).await.unwrap();
+    sleep(SECOND).await;
+    node.append_raw([named(END_TYPE, "p/a", "end")]).await.unwrap();
+    reset_as_new(&node).await;
+    assert_eq!(seen(&node, "a").await, [0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_a_merged_context_in_another_order_has_the_same_timers() {
+    async fn order(event: Raw, mut count: Process<Count>, emit: Emit) -> Result {
+        let key = event.event.stream.clone().unwrap();
+        match event.event.kind.as_str() {
+            "placed" => emit.timer(Timer::after(&key, 999 * SECOND, &key, Out))?,
+            "paid" => emit.timer(Timer::cancel(key))?,
+            "closed" => return count.end(),
+            _ => return Ok(()),
+        }
+        count.record(Counted { before: count.0 })
+    }
+    let manager = || Processor::new("p").on_any(order).contexts(["orders", "payments", "default"]);
+    let original = builder().processor(manager()).start().await.unwrap();
+    let steps = [("placed", "paid"), ("paid", "paid"), ("placed", "open"), ("closed", "open"), ("placed", "open")];
+    for (nth, (kind, stream)) in steps.into_iter().enumerate() {
+        let context = original.context(if kind == "placed" { "orders" } else { "payments" });
+        context.append_raw([named(kind, stream, &nth.to_string())]).await.unwrap();
+    }
+    sleep(SECOND).await;
+    for order in [["orders", "payments", "default"], ["payments", "orders", "default"]] {
+        let node = builder().processor(manager()).start().await.unwrap();
+        node.processor("p").pause().await.unwrap();
+        for context in order {
+            copy(&original, context, &node).await;
+        }
+        node.processor("p").resume().await.unwrap();
+        sleep(SECOND).await;
+        assert_eq!(pending(&node).await, ["open"], "{order:?}");
     }
 }

@@ -2,16 +2,10 @@
 
 use std::io;
 
-use evener_core::{
-    append::History,
-    id::{ContextId, LogIndex, Position},
-};
+use evener_core::id::{ContextId, LogIndex, Position};
 
 use super::{EventReader, LogEvent, Query, ReadError, Stored};
-use crate::{
-    history::HistorySearch,
-    index::{EventLocation, Wanted},
-};
+use crate::index::{EventLocation, Wanted};
 
 impl EventReader {
     /// Returns the events of a query. Its limit is only that of the first page, and each further one is twice as long.
@@ -63,10 +57,12 @@ impl EventReader {
 
     /// Returns the context that stores an event of `context`, which may be a merged one.
     pub fn source_of(&self, context: ContextId, event: &LogEvent) -> io::Result<ContextId> {
-        if let Some(source) = event.source_context() {
-            return Ok(source);
-        }
-        let Some(location) = self.index.location(context, event.position)? else { return Ok(context) };
+        event.source_context().map_or_else(|| self.source_at(context, event.position), Ok)
+    }
+
+    /// Does the same for the event at a position.
+    pub fn source_at(&self, context: ContextId, position: Position) -> io::Result<ContextId> {
+        let Some(location) = self.index.location(context, position)? else { return Ok(context) };
         Ok(self.index.source_at(context, location.index)?.unwrap_or(context))
     }
 
@@ -75,12 +71,6 @@ impl EventReader {
         let candidates = self.view_of(context).with_ids(context, &[id])?;
         let mut events = candidates.into_iter().filter_map(|(_, position)| self.get(context, position).transpose());
         events.find(|found| found.as_ref().map_or(true, |it| it.event.id == id)).transpose()
-    }
-
-    /// Returns the position of the event with an id. The context must not be a merged one.
-    pub fn position_of(&self, context: ContextId, id: uuid::Uuid) -> Result<Option<Position>, ReadError> {
-        let history = HistorySearch::of(context, self, usize::MAX);
-        history.checked(history.event_id(context, id).map(|(position, _)| position))
     }
 
     /// Returns the position of a context's first event in an entry or after it.

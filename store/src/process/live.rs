@@ -14,6 +14,7 @@ use evener_core::{
 use super::ProcessStream;
 use crate::{
     EventReader, Stored,
+    effects::position_of,
     events::{Query, ReadError},
 };
 
@@ -65,7 +66,7 @@ fn is_record(events: &EventReader, context: ContextId, live: &LiveProcesses, eve
         || causation::extension(event, causation::CAUSATION).is_some()
         || origin.position.is_some()
         || events.first(context) > Position(0)
-        || events.position_of(origin.scope.map_or(context, |scope| scope.context), origin.cause)?.is_some())
+        || position_of(events, origin.scope.map_or(context, |scope| scope.context), origin.cause)?.is_some())
 }
 
 /// Adds the streams of the wanted events before a position, and returns the position at which the step ends.

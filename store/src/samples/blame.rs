@@ -57,8 +57,10 @@ pub(crate) fn add_to(state: &mut State) {
         Troubles { nodes: [(NodeId(1), trouble())].into(), turns: vec![NodeId(1)], suspects, loans_from: Epoch(7) };
     state.troubles.insert(ProcessorId(3), troubles);
     let reached = Reached { fingerprint: 5, next: [(Segment { id: 1, mask: 3 }, Position(6))].into_iter().collect() };
-    let former = vec![Former { criteria: Criteria::types(["t"]), until: reached.clone() }];
-    state.past.insert("p".into(), Past { context: ContextId(2), passed: Some((reached, LogIndex(8))), former });
+    let (processor, criteria, from) = (ProcessorId(3), Criteria::types(["t"]), Position(2));
+    let former = vec![Former { processor, criteria, from, until: reached.clone() }];
+    let (passed, first_letter) = (Some((reached, LogIndex(8))), Some(Position(4)));
+    state.past.insert("p".into(), Past { context: ContextId(2), passed, first_letter, former });
     state.drained.insert(NodeId(2));
     state.instances.insert(NodeId(1), [(ProcessorId(3), vec![0, 5, 600])].into());
     let refused = RefusalReason::Invalid(Invalid::LastNode { member: "m".into(), processor: "p".into() });

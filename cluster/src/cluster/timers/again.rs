@@ -1,16 +1,18 @@
 //! Requests about timers that the log knows already.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{borrow::Cow, collections::BTreeMap};
 
 use evener_core::{
     append::Appended,
+    causation::{self, CAUSATION},
     criteria::Criteria,
+    event::Event,
     id::{ContextId, Position},
     process::CHANGE_TIME_MAX,
     timer::{Due, Effect, Seen, TimerChange, record},
 };
 use evener_store::{
-    EventReader,
+    EventReader, Stored,
     events::{Query, ReadError},
 };
 use tokio::time::Instant;
@@ -59,7 +61,8 @@ impl Cluster {
         appended: Appended,
         changes: &[TimerChange],
     ) -> Result<Option<String>, Error> {
-        let keys = BTreeSet::from_iter(changes.iter().filter(|it| it.set.is_some()).map(|it| it.key.clone()));
+        let set = changes.iter().filter_map(|it| Some((it.key.clone(), it.set.as_ref()?.event.clone())));
+        let keys = BTreeMap::from_iter(set);
         if !appended.repeated || appended.first == appended.next || keys.is_empty() {
             return Ok(None);
         }
@@ -80,12 +83,13 @@ impl Cluster {
     }
 }
 
-/// Returns one of these keys that has no record just before an event.
+/// Returns the key of one of these timers that has no record just before an event. A repetition may give a timer's
+/// event another id, but the same cause.
 fn without_record(
     events: &EventReader,
     context: ContextId,
     position: Position,
-    mut keys: BTreeSet<String>,
+    mut keys: BTreeMap<String, Event>,
 ) -> Result<Option<String>, ReadError> {
     let Some(event) = events.location(context, position)? else { return Ok(None) };
     let (criteria, to) =
@@ -96,9 +100,15 @@ fn without_record(
         if event.recorded.since(record.recorded) > CHANGE_TIME_MAX {
             break;
         }
-        if record.event.key.is_some() && keys.remove(&record.event.source) && keys.is_empty() {
+        let Stored { event: record, .. } = record;
+        let is_own = |timer: &Event| {
+            let has_cause =
+                causation::key(timer).is_some_and(|it| causation::extension(&record, CAUSATION) == Some(it));
+            record::event_id(&record).is_some_and(|id| id == timer.id || has_cause || record.is_erased())
+        };
+        if keys.get(&record.source).is_some_and(is_own) && keys.remove(&record.source).is_some() && keys.is_empty() {
             break;
         }
     }
-    Ok(keys.pop_first())
+    Ok(keys.into_keys().next())
 }

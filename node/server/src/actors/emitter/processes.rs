@@ -57,7 +57,7 @@ impl HandlingNode {
         let timer = timer.map(|given| cloudevent::derived_id(&stored.event.source, given));
         let (part, position) = (Segment::of_hash(delivery.guard.sequence()), stored.position);
         let (feed, is_added, was_passed) = self.services.look(|state, _| {
-            let was_passed = !delivery.is_set_aside && state.passed_before(self.processor_id, part, position).is_some();
+            let was_passed = !delivery.is_set_aside && state.was_handled_before(self.processor_id, part, position);
             (Feed::of(state, self.processor_id, context), self.is_added(state, delivery), was_passed)
         });
         let found = self.search(&own, move |stream| {
@@ -84,6 +84,7 @@ impl HandlingNode {
     /// Ends the timers of a process whose end was imported. A restored backup may have them.
     async fn end_timers(&self, own: &OwnStream, end: Position, cause: Position) -> Result<(), Verdict> {
         let context = self.emits_to();
+        let cause = Some(cause).filter(|_| context == self.context);
         let (schedule, as_of) = self.services.look(|state, last| (state.timers.contexts.get(&context).cloned(), last));
         let Some(schedule) = schedule.filter(|it| it.count() > 0) else { return Ok(()) };
         let timers = self.search(own, move |stream| {
@@ -145,7 +146,10 @@ impl HandlingNode {
         as_of.complete(&mut output, &own.name, position, pending);
         // A timer that a later event has cancelled could fire before that event is handled again.
         if as_of.to.is_some() && !ends && !output.timers.is_empty() {
-            let overtaken = self.search(&own, move |stream| stream.changed_after(position)).await?;
+            let feed = self.services.look(|state, _| Feed::of(state, self.processor_id, self.context));
+            let cause = (position, as_of.to.filter(|_| as_of.is_repeated));
+            let keys = output.timers.iter().map(|change| change.key.clone()).collect();
+            let overtaken = self.search(&own, move |stream| stream.changed_after(&feed, cause, keys)).await?;
             output.timers.retain(|change| !overtaken.contains(&change.key));
         }
         Ok(if output == Output::default() { Verdict::Handled } else { self.timers.verdict(position, output) })

@@ -1,5 +1,7 @@
 //! Removes from the output of handlers what this log has seen already, although no stored id shows that.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
     command::{Emission, Handled, Output},
@@ -48,10 +50,14 @@ pub(in crate::actors) async fn sift(
         for (Emission { handled, output }, repeated) in emissions.iter_mut().zip(repeated) {
             let position = position_of(handled);
             if let Some(Repeated { before, pending }) = repeated {
-                for (change, pending) in std::mem::take(&mut output.timers).into_iter().zip(pending) {
-                    let is_outdated = feed.is_outdated(events, &change, pending, (&name, position, before))?;
-                    output.timers.extend((!is_outdated).then_some(change));
+                // The last change of a key decides for all of them.
+                let last = BTreeMap::from_iter(output.timers.iter().zip(pending).map(|it| (it.0.key.clone(), it)));
+                let mut outdated = BTreeSet::new();
+                for (key, (change, pending)) in last {
+                    outdated
+                        .extend(feed.is_outdated(events, change, pending, (&name, position, before))?.then_some(key));
                 }
+                output.timers.retain(|change| !outdated.contains(&change.key));
             }
             if feed.context != feed.target {
                 remove_renamed(events, &feed, position, output)?;

@@ -6,7 +6,7 @@ use evener_core::{
     process::{Origin, Scope},
     timer::TimerChange,
 };
-use evener_store::events::ReadError;
+use evener_store::{effects::position_of, events::ReadError};
 
 use super::HandlingNode;
 use crate::{cloudevent, event::LogEvent};
@@ -33,7 +33,7 @@ impl HandlingNode {
         let of_timers = timers.iter_mut().flat_map(|change| &mut change.set).map(|timer| &mut timer.event);
         for event in events.iter_mut().chain(of_timers) {
             // The index files of version 0.3.0 find an effect only by its id.
-            if !is_first || reader.position_of(target, event.id)?.is_none() {
+            if !is_first || position_of(reader, target, event.id)?.is_none() {
                 add(scope, event);
             }
         }

@@ -65,9 +65,9 @@ pub(super) async fn of_version(engine: &Engine, id: ProcessorId, read_max: usize
         state.processors.get(&id).filter(|it| !it.role.is_in_place()).map(|_| state.head(own.context))
     });
     let Range { start, end } = added.range();
-    // If one former version has selected all added types, the search need not begin before its end.
+    // The search need not look at a part in which a version has selected all added types.
     let covers = |it: &&Former| beyond(&own.criteria, &added.others.joined(&it.criteria)).is_none();
-    let start = former.iter().filter(covers).map(low).fold(start, Position::max);
+    let start = former.iter().filter(covers).fold(start, |at, it| if it.from <= at { at.max(low(it)) } else { at });
     count(engine, own.context, (&own.criteria, &added.others, former), start..head.unwrap_or(end), read_max).await
 }
 
@@ -105,8 +105,9 @@ async fn count(
                 Query { context, from, to: Some(end), limit: PAGE_EVENTS, criteria, stream: None, backwards: false };
             let page = events.read(&query)?;
             (from, read) = (page.next, read + PAGE_EVENTS);
-            let is_former =
-                |it: &Stored| former.iter().any(|f| it.position < low(f) && f.criteria.matches_event(&it.event));
+            let is_former = |Stored { position, event, .. }: &Stored| {
+                former.iter().any(|it| (it.from..low(it)).contains(position) && it.criteria.matches_event(event))
+            };
             let events = page.events.into_iter().filter(|it| !is_former(it)).map(|stored| stored.event);
             for event in events.filter(|event| !event.is_erased() && !others.matches_event(event)) {
                 *by_type.entry(event.kind).or_default() += 1;
