@@ -49,7 +49,8 @@ pub(crate) async fn node_with(lines: &str) -> TestCluster {
     cluster.add_node_with("n1", Path::new(EVENER), &args, &variables).await;
     let file = cluster.folder().join("events.ndjson");
     std::fs::write(&file, lines).unwrap();
-    cluster.run_ok(&["import", file.to_str().unwrap()]).await;
+    // Some tests give their events extreme positions, as if they were exported.
+    cluster.run_ok(&["import", file.to_str().unwrap(), "--allow-reorder"]).await;
     cluster
 }
 
