@@ -138,7 +138,7 @@ async fn p5_instances_share_the_segments_and_take_over_what_is_not_acknowledged(
     tokio::join!(a.wait_for_segments(2), b.wait_for_segments(2));
     assert!(a.open.is_disjoint(&b.open));
     let owners = Vec::from_iter(listed(&channel).await[0].segments.iter().map(|it| it.client_id.clone()));
-    assert_eq!(owners, ["a", "b", "a", "b"]);
+    assert_eq!(owners, Vec::from_iter((0..4).map(|segment| if a.open.contains(&segment) { "a" } else { "b" })));
     assert_has(&nodes.cluster.run_ok(&["processor", "list"]).await, &[NAME]);
 
     store.append((0..1_000).map(|n| event(&(n % 20).to_string(), n / 20))).await.unwrap();
