@@ -69,6 +69,11 @@ async function editAndSkip() {
 }
 
 async function bulk() {
+  // Failures without any success count as an outage, in which every sequence is still retried.
+  await until(() => {
+    evener('append fine --type mail --data 1');
+    return letters().every((letter) => letter.state === 'dead');
+  });
   await open('letters');
   await sees('1–25 of 31');
   await checkLayout();
