@@ -47,7 +47,7 @@ pub struct Cause {
     pub source: ContextId,
     /// Its position in the context that the processor reads.
     pub position: Position,
-    /// What stands for it in the ids of emitted events.
+    /// The UUID that identifies the cause in the ids of emitted events.
     pub id: Uuid,
 }
 

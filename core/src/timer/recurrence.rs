@@ -17,7 +17,7 @@ pub const CRON_BYTES_MAX: usize = 256;
 pub enum Recurrence {
     /// At this interval.
     Every(Duration),
-    /// At this interval, which does not begin anew when the timer is set again. It is stored as [`Every`](Self::Every).
+    /// At this interval, which does not restart when the timer is set again. It is stored as [`Every`](Self::Every).
     Kept(Duration),
     /// Whenever the local time matches an expression.
     Cron {

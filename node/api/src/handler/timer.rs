@@ -88,7 +88,7 @@ impl Timer {
     }
 
     /// Keeps the due time of a pending timer with the same key and interval, so that a program can set it at every
-    /// start. Otherwise the interval begins anew. A handler cannot use this.
+    /// start. Otherwise the interval restarts. A handler cannot use this.
     pub fn keep_schedule(self) -> Self {
         self.with(|timer| {
             if let Due::Recurring(recurrence, _) = &mut timer.due {

@@ -88,7 +88,7 @@ pub(super) struct SetArgs {
     #[arg(long, value_name = "TIME", value_parser = args::duration, group = "due")]
     #[arg(conflicts_with_all = ["cron", "time_zone"])]
     every: Option<Duration>,
-    /// Keep the due time of a pending timer with the same interval, instead of starting the interval anew
+    /// Keep the due time of a pending timer with the same interval, instead of restarting the interval
     #[arg(long, requires = "every")]
     keep_schedule: bool,
     /// Fire repeatedly by a cron expression: minute, hour, day, month and weekday
