@@ -28,6 +28,7 @@ fn escapes_are_decoded_once_a_line_shows_the_format() {
     check_notes(&notes, "", &values);
     check_notes(&["a\\\\b\n\\."], "", &[Some(r"a\b")]);
     check("type\tdata\nt\t{\"a\": \"\\\\\"b\\\\\"\"}\n", "--source /s", &[json!({"data": {"a": "\"b\""}})]);
+    check("type;data\nt;{\"a\": \"\\\\\"b\\\\\"\"}\n", "--source /s", &[json!({"data": {"a": "\"b\""}})]);
     check("type|a\\\\b|c\nt|x\\|y|\\N\n", "--source /s", &[json!({"data": {"a\\b": "x|y"}})]);
     check("type\ttime\tn\nt\t\\N\t\\N\n", "--source /s --number n", &[json!({"time": null, "data": null})]);
     refused(table(&["a\n\\.", "b"]), "--source /s", &["line 4", "follows the end marker"]);

@@ -72,6 +72,8 @@ pub(super) struct Detector {
     backslash: Option<u64>,
     /// A line has a null, the end marker, or JSON that is valid only without its escapes.
     is_likely: bool,
+    /// It is the JSON, which no other format explains.
+    has_escaped_json: bool,
     /// A line has the quotes of CSV, JSON that is valid only as it is, or an escape that only `COPY FROM` knows.
     is_unlikely: bool,
     /// A line has a backslash that begins no escape.
@@ -101,7 +103,7 @@ impl Detector {
         let is_quoted = cells().any(has_needless_quote);
         let differs = self.backslash.is_some() || cells().any(|cell| cell.starts_with('"') || cell.trim() != cell);
         // With other separators, CSV is far more common, and may have `\N` too.
-        let is_usual = matches!(self.separator, b'\t' | b'|');
+        let is_usual = matches!(self.separator, b'\t' | b'|') || self.has_escaped_json;
         if is_usual && differs {
             self.look_ahead(lines);
         }
@@ -183,7 +185,8 @@ impl Detector {
         }
         if cell.contains('\\') && cell.trim_start().starts_with(['{', '[']) {
             let (as_it_is, unescaped) = (is_json(cell), unescape(cell).is_ok_and(|value| is_json(&value)));
-            self.is_likely |= unescaped && !as_it_is;
+            self.has_escaped_json |= unescaped && !as_it_is;
+            self.is_likely |= self.has_escaped_json;
             self.is_unlikely |= as_it_is && !unescaped;
         }
     }

@@ -110,8 +110,9 @@ fn misordered(line: u64, Place { sequence, number }: &Place, last: u64) -> Probl
         Sequence::Log(word) => format!("has {word} {number} after {word} {last}, on line {line}"),
     };
     Problem::new(what).hint(format!(
-        "list the oldest event first: join whole pages with the oldest page first, reverse the lines with `tac`, or \
-         sort them with `jq -s 'sort_by(.FIELD)'`; {ALLOW}"
+        "list the oldest event first: join whole pages with the oldest page first, or reverse single events with \
+         `jq -cs 'reverse | .[]'` (rows of a table with `tac`); a page of KurrentDB must keep its newest entry first; \
+         {ALLOW}"
     ))
 }
 
