@@ -18,6 +18,8 @@ unpack() {
 cargo_in() (
     cd "$1" || exit
     export CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_{OPT_LEVEL=0,DEBUG=false,LTO=off,CODEGEN_UNITS=16}
+    # librdkafka would be built with -O2 -g.
+    export CFLAGS="-O0 -g0" CXXFLAGS="-O0 -g0"
     # Rustdoc JSON is unstable. Builds set this too, because a change of it rebuilds the dependencies.
     export RUSTC_BOOTSTRAP=1
     # Otherwise a release would add the flags of its .cargo folder to ours, and share nothing with this checkout.
