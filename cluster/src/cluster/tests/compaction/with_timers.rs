@@ -4,7 +4,7 @@ use evener_core::{
     command::{Emit, Handled, Outcome, RefusalReason},
     context,
     id::{Epoch, ProcessorId, SegmentId, SessionId},
-    timer::{Due, NewTimer, TimerChange},
+    timer::{Due, NewTimer, Seen, TimerChange},
 };
 use evener_store::index::{Listed, Listing};
 
@@ -80,6 +80,42 @@ async fn p11_a_repetition_at_a_node_that_lags_does_not_store_an_erased_timer_aga
     assert!(answer.as_ref().map_or_else(|error| error.class == Class::Refused, |it| it.repeated), "{answer:?}");
     node.barrier().await.unwrap();
     assert_eq!(node.events().head(ContextId::TIMERS), Position(1));
+}
+
+#[tokio::test(start_paused = true, crate = "seeded")]
+async fn the_end_of_a_process_takes_only_the_timers_that_it_has_seen_whenever_the_leader_dies() {
+    for round in 0..12 {
+        let mut cluster = TestCluster::configured(100 + round, 3, local).await;
+        let leader = cluster.leader().unwrap();
+        let node = cluster.nodes[&(leader % 3 + 1)].clone();
+        for key in ["ended", "replaced"] {
+            set(&node, CLICKS, key, "never").await;
+        }
+        node.barrier().await.unwrap();
+        let seen = ["ended", "replaced"].map(|key| {
+            node.with_state(|state, as_of| Seen {
+                key: key.into(),
+                record: state.timers.get(CLICKS, key).unwrap().record,
+                as_of,
+            })
+        });
+        let kill = async {
+            pass(Duration::from_millis(round)).await;
+            cluster.kill(leader).await;
+        };
+        drop(tokio::join!(node.end_timers(CLICKS, seen.to_vec()), kill));
+        cluster.revive(leader).await;
+        cluster.settle().await;
+        let event = in_stream(7, "replaced").events.remove(0);
+        let timer = NewTimer { due: Due::After(YEAR), event, conditions: Vec::new(), expect: Vec::new() };
+        let request = Request { context: CLICKS, request: Uuid::from_u128(7), ..Request::default() };
+        node.append_timed(&request, &[TimerChange::new("replaced".into(), Some(timer))]).await.unwrap();
+        // A handler whose outcome is unknown is called again.
+        node.end_timers(CLICKS, seen.to_vec()).await.unwrap();
+        cluster.settle().await;
+        let pending = ["ended", "replaced"].map(|key| node.state().timers.get(CLICKS, key).is_some());
+        assert_eq!(pending, [false, true], "round {round}");
+    }
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
