@@ -1,7 +1,7 @@
 //! What the processors of one name have passed before a reset, an edit or a deletion. Their tokens no longer show it,
 //! but an event that comes again must not repeat what this log has seen of it.
 
-use alloc::vec::Vec;
+use alloc::{collections::BTreeMap, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,11 @@ use crate::{
 /// The most deleted processors that are remembered: `deleted_processors_max`.
 pub const DELETED_PROCESSORS_MAX: usize = 1_024;
 
-/// The latest edits and promotions that are remembered for a name: `former_criteria_max`.
+/// The latest edits and promotions, and the latest contexts, that are remembered for a name: `former_criteria_max`.
 pub const FORMER_CRITERIA_MAX: usize = 16;
+
+/// The sequences whose first letters are remembered one by one: `former_letters_max`.
+pub const FORMER_LETTERS_MAX: usize = 1_024;
 
 /// See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,10 +28,14 @@ pub struct Past {
     pub context: ContextId,
     /// How far they had come by the entry of the last reset or deletion.
     pub passed: Option<(Reached, LogIndex)>,
-    /// The first event that was set aside then.
-    pub first_letter: Option<Position>,
+    /// The events that were set aside then.
+    pub letters: FirstLetters,
+    /// The position before which a version has got events only as replays, if its skips no longer show that.
+    pub replayed_until: BTreeMap<ProcessorId, Position>,
     /// The criteria that an edit or a promotion has ended, the oldest first.
     pub former: Vec<Former>,
+    /// The contexts that deleted processors have read, each with the entry of the deletion, the oldest first.
+    pub read: Vec<(ContextId, LogIndex)>,
 }
 
 /// How far a processor has come.
@@ -51,14 +58,46 @@ pub struct Former {
     pub from: Position,
     /// How far it had come.
     pub until: Reached,
+    /// The position from which each part has got them as new.
+    pub new_from: Positions,
+    /// What it had set aside when another version replaced it.
+    pub letters: FirstLetters,
+}
+
+/// The first event that each sequence has set aside. The position of [`Segment::ROOT`] applies to all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FirstLetters(pub BTreeMap<Segment, Position>);
+
+impl FirstLetters {
+    /// Keeps the earliest letters, each with the hash of its sequence. The next one stands for the rest.
+    pub fn new(letters: impl Iterator<Item = (Position, u64)>) -> Self {
+        let (mut sorted, mut all) = (Vec::from_iter(letters), BTreeMap::new());
+        sorted.sort_unstable();
+        for (nth, (position, hash)) in sorted.into_iter().take(FORMER_LETTERS_MAX + 1).enumerate() {
+            all.entry(if nth < FORMER_LETTERS_MAX { Segment::of_hash(hash) } else { Segment::ROOT })
+                .or_insert(position);
+        }
+        Self(all)
+    }
+
+    /// Returns whether a part of one sequence, or [`Segment::ROOT`], may have had a letter up to this position.
+    #[must_use]
+    pub fn hold(&self, part: Segment, position: Position) -> bool {
+        match part {
+            Segment::ROOT => self.0.values().any(|first| *first <= position),
+            _ => [part, Segment::ROOT].iter().any(|part| self.0.get(part).is_some_and(|first| *first <= position)),
+        }
+    }
 }
 
 impl Reached {
     /// Returns the positions for a policy. Another one has other parts, so each of those gets the highest position.
     #[must_use]
     pub fn under(&self, fingerprint: u64) -> Self {
-        let highest = || self.next.overlapping(Segment::ROOT).map(|next| (Segment::ROOT, next)).into_iter().collect();
-        Self { fingerprint, next: if fingerprint == self.fingerprint { self.next.clone() } else { highest() } }
+        Self {
+            fingerprint,
+            next: if fingerprint == self.fingerprint { self.next.clone() } else { highest(&self.next) },
+        }
     }
 
     /// Includes what another one has reached.
@@ -69,11 +108,34 @@ impl Reached {
     }
 }
 
+fn highest(positions: &Positions) -> Positions {
+    positions.overlapping(Segment::ROOT).map(|next| (Segment::ROOT, next)).into_iter().collect()
+}
+
 impl Former {
+    /// Returns it for a policy, as [`Reached::under`] does.
+    #[must_use]
+    pub fn under(&self, fingerprint: u64) -> Self {
+        if fingerprint == self.until.fingerprint {
+            return self.clone();
+        }
+        let letters = FirstLetters(self.letters.0.values().min().map(|at| (Segment::ROOT, *at)).into_iter().collect());
+        Self { until: self.until.under(fingerprint), new_from: highest(&self.new_from), letters, ..self.clone() }
+    }
+
+    /// Returns the positions at which it has the events of all sequences.
+    #[must_use]
+    pub fn common(&self) -> core::ops::Range<Position> {
+        let end = self.until.next.0.values().chain(self.letters.0.values()).min();
+        self.new_from.overlapping(Segment::ROOT).unwrap_or_default()..end.copied().unwrap_or_default()
+    }
+
     /// Returns whether it has an event, whose hash is that of the policy of `until`.
     #[must_use]
     pub fn contains(&self, hash: u64, position: Position, event: &Event) -> bool {
-        (self.from..self.until.next.of(hash)).contains(&position) && self.criteria.matches_event(event)
+        (self.new_from.of(hash)..self.until.next.of(hash)).contains(&position)
+            && !self.letters.hold(Segment::of_hash(hash), position)
+            && self.criteria.matches_event(event)
     }
 }
 
@@ -84,6 +146,20 @@ impl Past {
         if self.former.len() > FORMER_CRITERIA_MAX {
             self.former.remove(0);
         }
+    }
+
+    /// Records that a processor of a context was deleted.
+    pub fn add_deleted(&mut self, context: ContextId, entry: LogIndex) {
+        self.read.pop_if(|(last, _)| *last == context);
+        self.read.push((context, entry));
+        if self.read.len() > FORMER_CRITERIA_MAX {
+            self.read.remove(0);
+        }
+    }
+
+    /// Forgets all positions, which mean nothing in this context.
+    pub fn begin(&mut self, context: ContextId) {
+        *self = Self { context, read: core::mem::take(&mut self.read), ..Self::default() };
     }
 
     /// Returns whether a version has selected an event under all criteria that it had since the event was stored.
@@ -99,11 +175,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn p10_letters_beyond_the_limit_count_for_all_sequences() {
+        let letters = FirstLetters::new((0..2_000).map(|nth| (Position(nth), nth)));
+        let holds = |hash, position| letters.hold(Segment::of_hash(hash), Position(position));
+        assert_eq!([holds(7, 7), holds(8, 7), holds(5_000, 1_023), holds(5_000, 1_024)], [true, false, false, true]);
+    }
+
+    #[test]
+    fn p10_only_the_latest_contexts_are_remembered() {
+        let mut past = Past::default();
+        (0..2 * FORMER_CRITERIA_MAX as u32 + 2)
+            .for_each(|nth| past.add_deleted(ContextId(nth / 2), LogIndex(nth.into())));
+        assert_eq!((past.read.len(), past.read[0]), (FORMER_CRITERIA_MAX, (ContextId(1), LogIndex(3))));
+    }
+
+    #[test]
     fn p10_only_the_latest_criteria_tell_which_events_were_selected() {
         let (mut past, processor) = (Past::default(), ProcessorId(1));
         for nth in 0..=FORMER_CRITERIA_MAX as u64 {
             let criteria = if nth < 9 { Criteria::types(["a"]) } else { Criteria::types(["a", "b"]) };
-            past.add(Former { processor, criteria, from: Position(nth), until: Reached::default() });
+            let (until, new_from, letters) = Default::default();
+            past.add(Former { processor, criteria, from: Position(nth), until, new_from, letters });
         }
         let first = |kind: &str| {
             let event = Event { kind: kind.into(), ..Event::default() };

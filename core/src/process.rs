@@ -36,7 +36,7 @@ pub const RECORD_EXTENSION: &str = "processrecord";
 pub const CHANGE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The context of a cause, in the ids of its effects. Ids are unique only within a context, so an id names it if the
-/// processor reads several, or if an earlier context had its name.
+/// processor reads several, if an earlier context had its name, or if an earlier processor has used the id for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scope {
     /// The context that stores the cause.

@@ -1,5 +1,6 @@
 //! Tests of whole nodes in this process.
 
+mod added_tests;
 mod balance_tests;
 #[cfg(feature = "sqlite")]
 mod checkpoint_tests;

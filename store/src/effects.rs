@@ -38,6 +38,8 @@ pub struct Feed {
     deletions: Vec<(ContextId, LogIndex)>,
     /// Earlier records of timers are those of a deleted context with the target's name.
     timers_since: LogIndex,
+    /// See [`State::read_before`].
+    read_before: Vec<(ContextId, LogIndex)>,
 }
 
 /// An event of a [`Feed`].
@@ -58,7 +60,23 @@ impl Feed {
         let target = state.emits_to(processor);
         let others = state.sources_of(context).filter(|source| *source != target);
         let deletions = others.filter_map(|it| Some((it, state.deleted_at(it)?))).collect();
-        Self { context, target, deletions, timers_since: state.deleted_at(target).unwrap_or_default() }
+        let read_before = state.read_before(processor).unwrap_or_default().to_vec();
+        Self { context, target, deletions, timers_since: state.deleted_at(target).unwrap_or_default(), read_before }
+    }
+
+    /// Returns whether the event at a position of the target was emitted for another context's event, which only has
+    /// the id of this cause. A copy of the cause counts as the same event.
+    pub fn is_for_other(&self, events: &EventReader, effect: Position, cause: Position) -> Result<bool, ReadError> {
+        let Some(stored) = events.location(self.target, effect)? else { return Ok(false) };
+        let read = self.read_before.iter().find(|(_, deleted)| stored.index < *deleted).map(|(context, _)| *context);
+        let Some(other) = read.filter(|other| *other != self.context) else { return Ok(false) };
+        let Some(Stored { event: own, .. }) = events.get(self.context, cause)? else { return Ok(false) };
+        let position = if events.index.is_merged(other) { None } else { position_of(events, other, own.id)? };
+        let Some(Stored { event, .. }) = position.map_or(Ok(None), |at| events.get(other, at))? else {
+            return Ok(true);
+        };
+        let is_erased = own.is_erased() || event.is_erased();
+        Ok(own.kind != event.kind || (!is_erased && (own.stream, own.data) != (event.stream, event.data)))
     }
 
     /// Returns the first position of the target at which an event of this source can have an effect. Earlier effects
@@ -80,6 +98,7 @@ impl Feed {
                 Some(Origin { position: Some(at), .. }) if at != cause.position => {
                     events.get(self.context, at)?.is_none_or(|other| other.event.id != cause.id)
                 }
+                Some(_) if !self.read_before.is_empty() => !self.is_for_other(events, position, cause.position)?,
                 origin => origin.is_some(),
             };
             effects.extend(is_effect.then_some(effect));
@@ -149,11 +168,15 @@ impl Feed {
             if record.source != change.key || record::owner(ContextId::TIMERS, &record) != Some(self.target) {
                 continue;
             }
-            // An earlier release has given it another id.
+            // An earlier release has given it another id, and an earlier handler perhaps another number.
             let earlier = from_record(self.target, &record)?.and_then(|mut it| it.append.events.pop());
-            let earlier =
-                earlier.as_ref().and_then(Origin::of).filter(|it| it.scope.is_none() && it.has_handler_of(&origin));
-            if record::event_id(&record) == Some(timer.event.id) || earlier.is_some_and(|it| it.number == origin.number)
+            let is_earlier = |it: Origin<'_>| {
+                it.has_handler_of(&origin)
+                    && it.cause == origin.cause
+                    && it.scope.is_none_or(|it| Some(it) == origin.scope)
+            };
+            if record::event_id(&record) == Some(timer.event.id)
+                || earlier.as_ref().and_then(Origin::of).is_some_and(is_earlier)
             {
                 return Ok(true);
             }

@@ -209,7 +209,7 @@ impl State {
         }
         self.timers.contexts.remove(&id);
         self.processes.remove(&id);
-        self.past.retain(|_, past| past.context != id);
+        self.past.values_mut().filter(|past| past.context == id).for_each(|past| past.begin(id));
         self.storage.retention.remove(&id);
         self.safeguards.retention.held.remove(&id);
         self.safeguards.compaction.contexts.remove(&id);

@@ -44,6 +44,12 @@ impl State {
         }
         if repair.forgets {
             *expected = Expected::default();
+            // Nothing tells which events the accepted tables have.
+            if let Some(skips) = self.skips.get_mut(&id).filter(|_| self.level >= FeatureLevel::BLAME) {
+                for item in processor.token_items() {
+                    skips.add(Span { from: skips.start, until: item.next, part: item.part }, SkippedBy::Operator);
+                }
+            }
         }
         expected.is_accepted = false;
         for (part, next) in &repair.rows.0 {

@@ -242,9 +242,9 @@ impl Passed {
             Self::Skipped(SkippedBy::Reset) => "a reset has skipped it, or its replay",
             Self::BeforeStart => "it precedes the processor's start",
             Self::PerhapsSkipped => "it may be among the events that were skipped",
-            Self::Erased => "at least the log cannot tell, because it is erased",
+            Self::Erased => "it is erased, so the log cannot tell whether a handler has got it",
             Self::Added => "this version has got it only as a replay; see `evener processor promote --handle-added`",
-            Self::Unknown => "at least the log cannot tell, because it precedes an upgrade or a change of the criteria",
+            Self::Unknown => "it precedes an upgrade or a change of the criteria, so only a reset ensures its delivery",
         })
     }
 }

@@ -5,8 +5,8 @@ use alloc::{string::String, vec::Vec};
 use super::State;
 use crate::{
     criteria::Criteria,
-    id::{FeatureLevel, LogIndex, Position, ProcessorId},
-    past::{DELETED_PROCESSORS_MAX, Former, Past, Reached},
+    id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    past::{DELETED_PROCESSORS_MAX, FirstLetters, Former, Past, Reached},
     processor::Processor,
     segment::{Positions, Segment},
     version::{AddedPhase, split},
@@ -23,19 +23,31 @@ impl State {
         (reached.next.overlapping(part)? > position).then_some(*entry)
     }
 
-    /// Returns whether that holds, and no event up to this one was set aside then.
+    /// Returns whether that holds, and no event of the sequence with this hash, up to this one, was set aside then.
     #[must_use]
-    pub fn was_handled_before(&self, id: ProcessorId, part: Segment, position: Position) -> bool {
-        let past = self.processors.get(&id).and_then(|processor| self.past_of(processor));
-        self.passed_before(id, part, position).is_some()
-            && past.and_then(|past| past.first_letter).is_none_or(|first| position < first)
+    pub fn was_handled_before(&self, id: ProcessorId, hash: u64, position: Position) -> bool {
+        let Some(processor) = self.processors.get(&id) else { return false };
+        let was_set_aside = |past: &Past| {
+            let is_same = past.passed.iter().all(|(reached, _)| reached.fingerprint == processor.fingerprint);
+            past.letters.hold(if is_same { Segment::of_hash(hash) } else { Segment::ROOT }, position)
+        };
+        self.passed_before(id, Segment::of_hash(hash), position).is_some()
+            && !self.past_of(processor).is_some_and(was_set_aside)
     }
 
     /// Returns the events that the versions of a processor have got as new under criteria that have ended.
     #[must_use]
     pub fn formerly_selected(&self, processor: &Processor) -> Vec<Former> {
         let all = self.past_of(processor).into_iter().flat_map(|past| &past.former);
-        all.map(|it| Former { until: it.until.under(processor.fingerprint), ..it.clone() }).collect()
+        all.map(|it| it.under(processor.fingerprint)).collect()
+    }
+
+    /// Returns what deleted processors of this name have [read](Past::read), if one of them has read another context.
+    #[must_use]
+    pub fn read_before(&self, id: ProcessorId) -> Option<&[(ContextId, LogIndex)]> {
+        let definition = &self.processors.get(&id)?.definition;
+        let read = &self.past.get(split(&definition.name).0)?.read;
+        read.iter().any(|(context, _)| *context != definition.context).then_some(read)
     }
 
     pub(super) fn past_of(&self, Processor { definition, .. }: &Processor) -> Option<&Past> {
@@ -48,7 +60,7 @@ impl State {
         let (name, context) = (split(&processor.definition.name).0, processor.definition.context);
         let past = self.past.entry(name.into()).or_default();
         if past.context != context {
-            *past = Past { context, ..Past::default() };
+            past.begin(context);
         }
         Some((processor, past))
     }
@@ -62,8 +74,7 @@ impl State {
             && is_in_place
             && let Some((processor, past)) = self.past_to_change(id)
         {
-            let (dropped, set_aside) = (processor.still_dropped(), processor.set_aside.values().map(|it| &it.letters));
-            past.first_letter = set_aside.chain(dropped.values()).filter_map(|it| Some(it.first()?.position)).min();
+            past.letters = processor.first_letters();
             let mut reached = processor.reached();
             past.passed.iter().for_each(|(earlier, _)| reached.raise(earlier));
             past.passed = Some((reached, index));
@@ -73,11 +84,14 @@ impl State {
     /// Records the criteria that a version had until now.
     pub(super) fn remember_criteria(&mut self, id: ProcessorId, criteria: Criteria) {
         let Some(processor) = self.processors.get(&id) else { return };
-        let as_new_from = self.added.get(&id).map(|added| match added.phase {
-            AddedPhase::Delivered(..) => added.range().start,
-            AddedPhase::Unhandled | AddedPhase::Wanted => added.range().end,
+        let of_added = self.added.get(&id).map(|added| match added.phase {
+            AddedPhase::Delivered(..) => (added.range().start, added.from.clone()),
+            AddedPhase::Unhandled | AddedPhase::Wanted => (added.range().end, added.until.clone()),
         });
-        let from = self.skips.get(&id).map(|skips| skips.start.max(skips.known_from)).max(as_new_from);
+        let (selected_from, mut new_from) = of_added.unwrap_or_default();
+        let start = self.skips.get(&id).map(|skips| skips.start.max(skips.known_from)).unwrap_or_default();
+        let replayed = self.past_of(processor).and_then(|past| past.replayed_until.get(&id));
+        new_from.raise(Segment::ROOT, start.max(replayed.copied().unwrap_or_default()));
         let mut until = processor.reached();
         if !processor.role.is_in_place() {
             until.next = Positions::default();
@@ -85,21 +99,54 @@ impl State {
             until.next = processor.positions();
         }
         if let Some((_, past)) = self.past_to_change(id) {
-            past.add(Former { processor: id, criteria, from: from.unwrap_or_default(), until });
+            let (from, letters) = (start.max(selected_from), FirstLetters::default());
+            past.add(Former { processor: id, criteria, from, until, new_from, letters });
+        }
+    }
+
+    /// Records a version that is being replaced by `next`. Its letters go to that one if it selects them.
+    pub(super) fn remember_replaced(&mut self, id: ProcessorId, next: &Processor) {
+        let Some(criteria) = self.processors.get(&id).map(|it| it.definition.criteria.clone()) else { return };
+        let takes_letters = next.definition.criteria.joined(&criteria) == next.definition.criteria;
+        self.remember_criteria(id, criteria);
+        let Some((processor, past)) = self.past_to_change(id) else { return };
+        let letters = if takes_letters { FirstLetters::default() } else { processor.first_letters() };
+        for former in &mut past.former {
+            if former.processor == id {
+                former.letters = letters.clone();
+            } else if former.processor == next.id {
+                former.letters = FirstLetters::default();
+            }
+        }
+    }
+
+    /// Records which events a reset delivers only as replays, before it makes the skips forget that.
+    pub(super) fn remember_replays(&mut self, after: &Processor) {
+        let start = self.skips.get(&after.id).map(|skips| skips.start.max(skips.known_from)).unwrap_or_default();
+        let is_known = self.past_of(after).is_some_and(|past| past.replayed_until.contains_key(&after.id));
+        if (start.0 > 0 || is_known)
+            && let Some((_, past)) = self.past_to_change(after.id)
+        {
+            let until = past.replayed_until.entry(after.id).or_default();
+            *until = start.max(*until);
+            after.replay.iter().filter(|replay| replay.as_new).for_each(|replay| *until = replay.from.min(*until));
         }
     }
 
     /// Records a processor that is about to be deleted. One that is created again handles all its events as new.
     pub(super) fn remember_deleted(&mut self, index: LogIndex, id: ProcessorId, name: &str) {
+        self.past.get_mut(name).into_iter().for_each(|past| _ = past.replayed_until.remove(&id));
         if self.versions(name).count() > 1 {
             return;
         }
         self.remember_passed(index, id);
-        self.past.get_mut(name).into_iter().for_each(|past| past.former.clear());
-        self.past.retain(|_, past| past.passed.is_some() || !past.former.is_empty());
+        if let Some((_, past)) = self.past_to_change(id) {
+            past.former.clear();
+            past.add_deleted(past.context, index);
+        }
         let is_deleted = |(other, _): &(&String, &Past)| *other == name || self.in_place(other).is_none();
         let deleted = Vec::from_iter(self.past.iter().filter(is_deleted));
-        let oldest = deleted.iter().min_by_key(|(_, past)| past.passed.as_ref().map(|(_, entry)| *entry));
+        let oldest = deleted.iter().min_by_key(|(_, past)| (past.passed.is_some(), past.read.last().map(|it| it.1)));
         if let Some(oldest) = oldest.filter(|_| deleted.len() > DELETED_PROCESSORS_MAX).map(|(it, _)| (*it).clone()) {
             self.past.remove(&oldest);
         }
@@ -107,6 +154,11 @@ impl State {
 }
 
 impl Processor {
+    fn first_letters(&self) -> FirstLetters {
+        let (dropped, set_aside) = (self.still_dropped(), self.set_aside.iter().map(|(key, it)| (key, &it.letters)));
+        FirstLetters::new(set_aside.chain(&dropped).filter_map(|(key, it)| Some((it.first()?.position, key.hash()))))
+    }
+
     fn reached(&self) -> Reached {
         let next = self.token_items().map(|item| (item.part, item.next.max(item.replay_until))).collect();
         Reached { fingerprint: self.fingerprint, next }

@@ -48,6 +48,7 @@ impl State {
 
     /// Records a reset, given the processor as it will be.
     pub(super) fn reset_skips(&mut self, after: &Processor) {
+        self.remember_replays(after);
         let (Some(skips), Some(before)) = (self.skips.get_mut(&after.id), self.processors.get(&after.id)) else {
             return;
         };

@@ -226,9 +226,7 @@ impl State {
     fn replace(&mut self, index: LogIndex, present: ProcessorId, id: ProcessorId) {
         let (items_max, now) = (self.limits.token_items_max, self.recorded);
         let Some(mut next) = self.processors.remove(&id) else { return };
-        if let Some(criteria) = self.processors.get(&present).map(|it| it.definition.criteria.clone()) {
-            self.remember_criteria(present, criteria);
-        }
+        self.remember_replaced(present, &next);
         if let Some(previous) = self.processors.get(&present).filter(|_| self.level >= FeatureLevel::RECEIPTS) {
             let added = self.added_to(previous, &next);
             self.databases.entry(id).and_modify(|expected| expected.replays = added.until.clone());

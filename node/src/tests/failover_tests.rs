@@ -123,6 +123,9 @@ async fn p5_a_database_without_rows_waits_until_it_is_rebuilt_or_accepted() {
         it.append(&[1]).await;
         it.reset(to).await;
         assert_eq!(it.entries().await, [0, 1]);
+        let mut first = crate::engine::AwaitHandled::default();
+        (first.name, first.next) = ("p".into(), 1);
+        assert_eq!(it.node.get(first).await.is_ok(), !clear.is_empty(), "an accepted table may lack the event");
     }
 }
 

@@ -70,6 +70,30 @@ async fn the_events_of_a_new_context_have_effects_although_their_ids_were_used()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_processor_that_moves_to_another_context_emits_for_all_events_but_copies() {
+    async fn publish(_: Raw, emit: Emit) -> Result {
+        emit.append("now", [Out])?;
+        emit.timer(Timer::after("later", SECOND, "later", Out))
+    }
+    let node = builder().processor(Processor::new("p").on_any(publish).context("a").emit_to("shared"));
+    let node = node.start().await.unwrap();
+    let definition = node.running().unwrap().cluster.state().processor("p").unwrap().definition.clone();
+    for (name, stream) in [("a", "s"), ("copy", "s"), ("b", "other")] {
+        node.context(name).create().await.unwrap();
+        node.context(name).append_raw([named("in", stream, "1")]).await.unwrap();
+    }
+    for (name, effects) in [("a", 1), ("copy", 1), ("b", 2), ("b", 2), ("a", 2), ("b", 2)] {
+        sleep(5 * SECOND).await;
+        node.processor("p").delete().await.unwrap();
+        let mut moved = definition.clone();
+        moved.context = evener_core::context::of(name);
+        create(&node, moved, Some("shared")).await;
+        sleep(5 * SECOND).await;
+        assert_eq!(streams(&node, "shared").await, ["now", "later"].repeat(effects), "on {name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_event_with_an_id_in_the_form_of_an_emitted_one_is_an_ordinary_event() {
     let node = start().await;
     send(&node, "a", [Input::Step, Input::End]).await;

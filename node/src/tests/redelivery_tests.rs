@@ -114,6 +114,35 @@ async fn a_timer_that_a_client_has_cancelled_is_not_set_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_corrected_handler_that_sets_another_timer_first_revives_none() {
+    async fn expire(_: Input, State(reminds): State<Arc<AtomicU32>>, emit: Emit) -> Result {
+        if reminds.load(SeqCst) > 0 {
+            emit.timer(Timer::after("reminder", 20 * SECOND, "a", Out))?;
+        }
+        emit.timer(Timer::after("expiry", 30 * SECOND, "a", Out))
+    }
+    let reminds = Arc::<AtomicU32>::default();
+    let node = builder().processor(Processor::new("p").on(expire).with_state(reminds.clone())).start().await.unwrap();
+    send(&node, "a", [Input::Step]).await;
+    node.append("payments", [Out]).timer(Timer::cancel("expiry")).await.unwrap();
+    reminds.store(1, SeqCst);
+    reset_as_new(&node).await;
+    assert_eq!(pending(&node).await, ["reminder"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn timers_do_not_resume_before_a_copied_process_has_set_and_cancelled_its_own() {
+    let (original, copied) = (start().await, start().await);
+    send(&original, "paid", [Input::Snooze { seconds: 30 }, Input::Cancel, Input::Step]).await;
+    // The log learns from the running program that it has a process manager.
+    sleep(SECOND).await;
+    copied.processor("p").pause().await.unwrap();
+    copied.get(PauseTimers::default()).await.unwrap();
+    copy(&original, "default", &copied).await;
+    assert!(copied.get(ResumeTimers::default()).await.unwrap_err().message.contains("processor p has yet"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_earlier_cancellation_leaves_a_later_timer() {
     for handler in handlers() {
         let node = builder().processor(handler).start().await.unwrap();
@@ -141,12 +170,15 @@ async fn a_corrected_handler_replaces_its_pending_timer() {
 #[tokio::test(start_paused = true)]
 async fn an_end_by_hand_covers_the_events_and_timers_before_it() {
     async fn greet(input: Input, meta: Meta, count: Process<Count>, emit: Emit) -> Result {
-        if input == Input::Cancel && count.0 == 0 {
+        if meta.stream() == Some("broken") {
+            return Err(Error::set_aside("another order fails"));
+        } else if input == Input::Cancel && count.0 == 0 {
             emit.append("greeted", [Out])?;
         }
         manage(input, meta, count, emit).await
     }
     let node = builder().processor(Processor::new("p").on(greet)).start().await.unwrap();
+    node.append("broken", [Input::Step]).await.unwrap();
     send(&node, "a", [Input::Step, Input::Cancel, Input::Snooze { seconds: 5 }]).await;
     node.append_raw([named(END_TYPE, "p/a", "end")]).await.unwrap();
     sleep(10 * SECOND).await;

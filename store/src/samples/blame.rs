@@ -5,7 +5,7 @@ use evener_core::{
     command::{Announcement, Change, Command, Operate, Outcome, RefusalReason, WorkerChange},
     criteria::Criteria,
     id::{ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
-    past::{Former, Past, Reached},
+    past::{FirstLetters, Former, Past, Reached},
     reason::Invalid,
     segment::Segment,
     state::{ChangeKind, Goal, Operation, State, Subject},
@@ -58,9 +58,11 @@ pub(crate) fn add_to(state: &mut State) {
     state.troubles.insert(ProcessorId(3), troubles);
     let reached = Reached { fingerprint: 5, next: [(Segment { id: 1, mask: 3 }, Position(6))].into_iter().collect() };
     let (processor, criteria, from) = (ProcessorId(3), Criteria::types(["t"]), Position(2));
-    let former = vec![Former { processor, criteria, from, until: reached.clone() }];
-    let (passed, first_letter) = (Some((reached, LogIndex(8))), Some(Position(4)));
-    state.past.insert("p".into(), Past { context: ContextId(2), passed, first_letter, former });
+    let (letters, new_from) = (FirstLetters::new([(Position(4), 11)].into_iter()), reached.next.clone());
+    let former = vec![Former { processor, criteria, from, until: reached.clone(), new_from, letters: letters.clone() }];
+    let (passed, read) = (Some((reached, LogIndex(8))), vec![(ContextId(9), LogIndex(10))]);
+    let replayed_until = [(processor, Position(12))].into();
+    state.past.insert("p".into(), Past { context: ContextId(2), passed, letters, replayed_until, former, read });
     state.drained.insert(NodeId(2));
     state.instances.insert(NodeId(1), [(ProcessorId(3), vec![0, 5, 600])].into());
     let refused = RefusalReason::Invalid(Invalid::LastNode { member: "m".into(), processor: "p".into() });

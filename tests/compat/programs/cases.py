@@ -301,3 +301,28 @@ def pending_work_at_sigterm(it):
 @case("0.4.0", {"output": ["begun", "handled"]})
 def work_in_a_loop_at_sigterm(it):
     return terminate_in_a_handler(it, "work_in_a_loop")
+
+
+ONLY_OLD_PYTHON = {"wrong_in_0_4": LANGUAGES, "old_client": ("python",), "has_new_client": False}
+
+
+@case({"python": "0.3.0"}, {"status": 0, "types": ["placed", "counted", "counted"]}, **ONLY_OLD_PYTHON)
+def manager_at_sigterm(it):
+    outcome = terminate_in_a_handler(it, "slow_manager")
+    it.cluster.run("wait", "caught-up", "p", "--position", 2, "--timeout", "10s", check=False)
+    return {**outcome, "types": [event["type"] for event in it.cluster.read("")]}
+
+
+@case({"python": "0.3.0"}, {"status": 0, "timers": ["expiry"]}, **ONLY_OLD_PYTHON)
+def manager_in_a_copy(it):
+    it.start_node()
+    it.append("placed", [("order-1", 0)])
+    original, program = it.cluster, it.start("slow_manager")
+    assert it.catches_up("p", program)
+    program.outcome(SIGTERM)
+    it.start_node("copy")
+    it.copy_from(original)
+    program = it.start("slow_manager")
+    assert it.catches_up("p", program)
+    timers = [timer["key"] for timer in it.cluster.get("/timers")["timers"]]
+    return {"status": program.outcome(SIGTERM)["status"], "timers": timers}

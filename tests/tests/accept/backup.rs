@@ -289,7 +289,8 @@ async fn a_restored_cluster_handles_nothing_while_its_processors_are_paused() {
 
     let data = other.folder().join("r1").display().to_string();
     let printed = cluster.run_ok(&["restore", &backup, "--data", &data, "--paused"]).await;
-    assert!(printed.contains("are paused. To continue, run\n`evener processor resume PROCESSOR`"), "{printed}");
+    let advice = "are paused. Import any newer events first, then run\n`evener processor resume PROCESSOR`";
+    assert!(printed.contains(advice), "{printed}");
     assert!(printed.contains("--name \"${NAME:?}\" --allow-exec\n"), "{printed}");
     other.add_node("r1", &[]).await;
     other.run_ok(&["append", "s", "--type", "t", "--data", "2"]).await;

@@ -177,6 +177,35 @@ async fn a_paused_restore_holds_the_timers_of_its_backup_and_reports_them() {
 }
 
 #[tokio::test]
+async fn after_a_restore_timers_wait_for_the_plain_handler_that_has_set_them() {
+    const HANDLER: &str = r#"n=0; while read -r line; do n=$((n+1))
+        case $line in
+        *'"paid"'*) timer='{"key":"k","cancel":true}' ;;
+        *) timer='{"key":"k","in_ms":3600000,"event":{"type":"expired"}}' ;;
+        esac
+        echo '{"delivery":'$n',"verdict":"handled","timers":['$timer']}'; done"#;
+    let cluster = one_node(&[]).await;
+    for (name, handler) in [("p", HANDLER), ("other", "cat")] {
+        let kinds = if name == "p" { "--type=placed" } else { "--type=paid" };
+        cluster.run_ok(&["processor", "create", name, kinds, "--type=paid", "--exec", handler]).await;
+    }
+    run(&cluster, "append a --type placed").await;
+    until_pending(&cluster, 1).await;
+    let backup = cluster.folder().join("backup");
+    cluster.run_ok(&["backup", backup.to_str().unwrap()]).await;
+    let mut restored = TestCluster::new(EVENER);
+    let data = restored.folder().join("n1");
+    cluster.run_ok(&["restore", backup.to_str().unwrap(), "--data", data.to_str().unwrap(), "--paused"]).await;
+    restored.add_node("n1", &[]).await;
+    run(&restored, "timer resume --dry-run").await;
+    run(&restored, "append a --type paid").await;
+    assert!(restored.run_err(&["timer", "resume"]).await.1.contains("processor p has yet to handle"));
+    run(&restored, "processor resume p").await;
+    run(&restored, "wait caught-up p").await;
+    assert!(run(&restored, "timer resume").await.contains("0 pending"));
+}
+
+#[tokio::test]
 async fn the_benchmark_of_timers_has_a_row_for_each_number_and_for_none() {
     let rows = run(&TestCluster::new(EVENER), "bench timers --pending 600 --burst 1500 --for 200ms -o json").await;
     let rows: Vec<Value> = serde_json::from_str(&rows).unwrap();

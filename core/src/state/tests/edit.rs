@@ -194,3 +194,30 @@ fn only_added_criteria_make_it_unknown_how_the_events_so_far_were_passed() {
         assert_eq!(log.state.skips[&id].known_from, Position(known_from), "{types:?} at {level:?}");
     }
 }
+
+#[test]
+fn a_replay_does_not_count_as_the_delivery_of_events_that_an_edit_has_added() {
+    for as_new in [false, true] {
+        let mut log = set_up(OnError::SetAside, 3);
+        let id = log.processor().id;
+        let definition = &mut log.state.processors.get_mut(&id).unwrap().definition;
+        (definition.handler, definition.criteria) = (Handler::Exec("x".into()), Criteria::types(["a"]));
+        let select = |log: &mut Log, types: &[&str]| {
+            let edit = DefinitionEdit { criteria: Some(Criteria::types(types.iter().copied())), ..Default::default() };
+            assert_eq!(log.change(Change::Edit("p".into(), edit)), Outcome::Changed(1));
+        };
+        let pass_all = |log: &mut Log| {
+            let shares = log.state.processors.get_mut(&id).unwrap().segments.values_mut();
+            shares.for_each(|share| share.token.advance(Position(3)));
+        };
+        pass_all(&mut log);
+        select(&mut log, &["a", "b"]);
+        log.change(if as_new { Change::ResetAsNew } else { Change::Reset }("p".into(), ResetTo::Beginning, None));
+        log.drain();
+        pass_all(&mut log);
+        select(&mut log, &["a"]);
+        let event = crate::event::Event { kind: "b".into(), ..Default::default() };
+        let former = log.state.formerly_selected(log.processor());
+        assert_eq!(former.iter().any(|it| it.contains(0, Position(1), &event)), as_new);
+    }
+}

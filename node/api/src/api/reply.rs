@@ -136,7 +136,7 @@ impl Page {
 pub struct Context {
     /// Its name.
     pub name: String,
-    /// The position of its next event, which is the number of its events.
+    /// The position of its next event. Positions continue after those of a deleted context of its name.
     pub head: u64,
     /// The contexts whose events it has, if it is a merged one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -6,7 +6,7 @@
 use std::{
     any::Any,
     fmt,
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
 };
 
 use evener_core::{
@@ -34,6 +34,10 @@ pub struct OwnStream {
     pub as_of: OnceLock<AsOf>,
     /// Set by the node if the event follows from the manager's own records.
     pub echo: OnceLock<Echo>,
+    /// Set by the node if the event has a record, but was handled only in the log from which that was copied.
+    pub is_copied: AtomicBool,
+    /// Set by the node if the program that gets the event expects [no guard](evener_core::process::EchoRule).
+    pub is_unguarded: AtomicBool,
     /// The state, between its load and the call of a handler.
     loaded: Mutex<Option<Box<dyn Any + Send>>>,
 }
@@ -59,7 +63,8 @@ impl OwnStream {
     /// Creates one whose state is not loaded yet.
     #[must_use]
     pub fn new(context: String, name: String) -> Arc<Self> {
-        Arc::new(Self { context, name, as_of: OnceLock::new(), echo: OnceLock::new(), loaded: Mutex::default() })
+        let (as_of, echo, is_copied, is_unguarded, loaded) = Default::default();
+        Arc::new(Self { context, name, as_of, echo, is_copied, is_unguarded, loaded })
     }
 
     /// Takes the state that was loaded, if it has this type.

@@ -102,6 +102,6 @@ fn list(server: &Server) -> Result<(), ApiError> {
             let Context { name, head, merges, processors } = context;
             [name.clone(), count(*head), merges.join(", "), processors.join(", ")]
         };
-        table(["name", "events", "merged from", "processors"], contexts.iter().map(row))
+        table(["name", "head", "merged from", "processors"], contexts.iter().map(row))
     })
 }

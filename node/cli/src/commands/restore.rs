@@ -162,7 +162,7 @@ fn words(done: &RestoreOutcome, archive: Option<&str>, is_paused: bool) -> Strin
     // The directory keeps the name of its first start, so the shell must refuse a placeholder.
     let serve = format!(r#"--data {} --name "${{NAME:?}}"{secure}{archive}{exec}{webhooks}"#, quoted(directory));
     let pause = if is_paused {
-        "The backup's processors, timers and retention are paused. To continue, run\n\
+        "The backup's processors, timers and retention are paused. Import any newer events first, then run\n\
          `evener processor resume PROCESSOR`, `evener timer resume` and `evener context confirm-expiry`."
     } else if processors.is_empty() {
         "Pending timers fire again. To inspect the data first, restore it with --paused."

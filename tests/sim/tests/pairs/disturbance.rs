@@ -298,7 +298,14 @@ impl Run<'_> {
         for name in managers.chain(self.running(PUBLISHER)).chain([TENANTS.into()]) {
             self.site.node.processor(name).resume().await?;
         }
+        let resumed = self.site.node.get(ResumeTimers::default()).await;
+        if self.paused_since.is_none() || !resumed.as_ref().is_err_and(|error| error.hint.starts_with("resume it")) {
+            return Ok(resumed.map(drop)?);
+        }
+        // The remedy for a paused manager that has yet to handle imported events.
+        self.set_paused(false).await?;
         self.site.node.get(ResumeTimers::default()).await?;
+        self.set_paused(true).await?;
         Ok(())
     }
 

@@ -1,6 +1,9 @@
 //! Applies the [rules of processes](evener_core::process) before and after each call of a process manager.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use evener_api::internal::OwnStream;
 use evener_cluster::SearchPhase;
@@ -10,7 +13,6 @@ use evener_core::{
     event::Event,
     id::Position,
     process::{self, END_TYPE, Echo, EchoRule, Origin},
-    segment::Segment,
     state::State,
     timer::Seen,
     version::{AddedPhase, split},
@@ -55,9 +57,9 @@ impl HandlingNode {
         let timer =
             Origin::of(&stored.event).filter(|it| (it.processor, it.component) == handler).and_then(|it| it.timer);
         let timer = timer.map(|given| cloudevent::derived_id(&stored.event.source, given));
-        let (part, position) = (Segment::of_hash(delivery.guard.sequence()), stored.position);
+        let (hash, position) = (delivery.guard.sequence(), stored.position);
         let (feed, is_added, was_passed) = self.services.look(|state, _| {
-            let was_passed = !delivery.is_set_aside && state.was_handled_before(self.processor_id, part, position);
+            let was_passed = !delivery.is_set_aside && state.was_handled_before(self.processor_id, hash, position);
             (Feed::of(state, self.processor_id, context), self.is_added(state, delivery), was_passed)
         });
         let found = self.search(&own, move |stream| {
@@ -69,7 +71,10 @@ impl HandlingNode {
         });
         match found.await? {
             (true, Found::State(as_of)) if !as_of.is_repeated => return Err(Verdict::Handled),
-            (_, Found::State(as_of)) => own.as_of.set(as_of).expect("a delivery is prepared once"),
+            (_, Found::State(as_of)) => {
+                own.is_copied.store(as_of.is_repeated && !was_passed, Relaxed);
+                own.as_of.set(as_of).expect("a delivery is prepared once");
+            }
             (_, handled) => {
                 if let (Found::End(end), false) = (handled, was_passed) {
                     self.end_timers(&own, end, position).await?;
@@ -122,7 +127,7 @@ impl HandlingNode {
             (_, verdict) => return Ok(verdict),
         };
         let loops = own.echo.get().is_some_and(|echo| echo.loops(&events, &own.name));
-        if loops && self.runner.echo_rule() != EchoRule::Unguarded {
+        if loops && !own.is_unguarded.load(Relaxed) {
             drop(self.timers.take(position));
             if self.services.looping.lock().insert(self.processor_id) {
                 crate::log::warn!(

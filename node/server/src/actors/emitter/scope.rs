@@ -4,9 +4,13 @@ use evener_core::{
     event::Event,
     id::FeatureLevel,
     process::{Origin, Scope},
+    state::State,
     timer::TimerChange,
 };
-use evener_store::{effects::position_of, events::ReadError};
+use evener_store::{
+    effects::{Feed, position_of},
+    events::ReadError,
+};
 
 use super::HandlingNode;
 use crate::{cloudevent, event::LogEvent};
@@ -21,19 +25,28 @@ impl HandlingNode {
         level: FeatureLevel,
     ) -> Result<Vec<Event>, ReadError> {
         let (reader, target) = (self.services.cluster().events(), self.emits_to());
-        if level < FeatureLevel::BLAME || target == self.context {
+        let has_moved = |state: &State| state.read_before(self.processor_id).is_some();
+        let feed =
+            self.services.look(|state, _| has_moved(state).then(|| Feed::of(state, self.processor_id, self.context)));
+        if level < FeatureLevel::BLAME || (target == self.context && feed.is_none()) {
             return Ok(events);
         }
         let context = reader.source_of(self.context, cause)?;
-        let deleted = self.services.look(|state, _| state.deleted_at(context));
-        let (scope, is_first) = (Scope { context, since: deleted.unwrap_or_default() }, deleted.is_none());
-        if is_first && context == self.context {
+        let deleted = self.services.look(|state, _| state.deleted_at(context)).filter(|_| target != self.context);
+        let scope = Scope { context, since: deleted.unwrap_or_default() };
+        if deleted.is_none() && context == self.context && feed.is_none() {
             return Ok(events);
         }
         let of_timers = timers.iter_mut().flat_map(|change| &mut change.set).map(|timer| &mut timer.event);
         for event in events.iter_mut().chain(of_timers) {
-            // The index files of version 0.3.0 find an effect only by its id.
-            if !is_first || position_of(reader, target, event.id)?.is_none() {
+            let needs_scope = deleted.is_some()
+                || match (position_of(reader, target, event.id)?, &feed) {
+                    (None, _) => context != self.context,
+                    (Some(stored), Some(feed)) => feed.is_for_other(reader, stored, cause.position)?,
+                    // The index files of version 0.3.0 find an effect only by its id.
+                    (Some(_), None) => false,
+                };
+            if needs_scope {
                 add(scope, event);
             }
         }

@@ -64,10 +64,11 @@ pub(super) async fn of_version(engine: &Engine, id: ProcessorId, read_max: usize
     let head = engine.cluster().with_state(|state, _| {
         state.processors.get(&id).filter(|it| !it.role.is_in_place()).map(|_| state.head(own.context))
     });
-    let Range { start, end } = added.range();
+    let end = added.range().end;
     // The search need not look at a part in which a version has selected all added types.
     let covers = |it: &&Former| beyond(&own.criteria, &added.others.joined(&it.criteria)).is_none();
-    let start = former.iter().filter(covers).fold(start, |at, it| if it.from <= at { at.max(low(it)) } else { at });
+    let start = former.iter().filter(covers).map(Former::common);
+    let start = start.fold(added.range().start, |at, common| if common.start <= at { at.max(common.end) } else { at });
     count(engine, own.context, (&own.criteria, &added.others, former), start..head.unwrap_or(end), read_max).await
 }
 
@@ -84,10 +85,6 @@ pub(in crate::engine) async fn undecided(engine: &Engine) -> Vec<String> {
     names
 }
 
-fn low(former: &Former) -> Position {
-    former.until.next.0.values().min().copied().unwrap_or_default()
-}
-
 /// Counts the events that match the first criteria, but neither the second nor former ones. Returns `None` if there are
 /// none.
 async fn count(
@@ -100,13 +97,14 @@ async fn count(
     let (criteria, others) = (beyond(wanted, others)?, others.clone());
     let search = move |events: &EventReader| -> Result<Count, ReadError> {
         let (mut by_type, mut read, criteria) = (BTreeMap::new(), 0, &criteria);
+        let former = Vec::from_iter(former.iter().map(|it| (it.common(), &it.criteria)));
         while from < end && read < read_max {
             let query =
                 Query { context, from, to: Some(end), limit: PAGE_EVENTS, criteria, stream: None, backwards: false };
             let page = events.read(&query)?;
             (from, read) = (page.next, read + PAGE_EVENTS);
             let is_former = |Stored { position, event, .. }: &Stored| {
-                former.iter().any(|it| (it.from..low(it)).contains(position) && it.criteria.matches_event(event))
+                former.iter().any(|(common, criteria)| common.contains(position) && criteria.matches_event(event))
             };
             let events = page.events.into_iter().filter(|it| !is_former(it)).map(|stored| stored.event);
             for event in events.filter(|event| !event.is_erased() && !others.matches_event(event)) {

@@ -1,6 +1,6 @@
 //! What a node asks of a connected program, and the answers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, sync::atomic::Ordering::Relaxed};
 
 use evener_core::{
     blame::PlaceId,
@@ -107,11 +107,14 @@ impl Abilities {
 
     /// Keeps a process manager that reads whole streams from getting a wrong state.
     pub(super) fn adapt(&self, tasks: &mut [Task]) -> Result<(), &'static str> {
-        for task in tasks.iter_mut().take_while(|_| self.own_streams && !self.own_ranges) {
+        for task in tasks.iter_mut().take_while(|_| self.own_streams) {
             let Task::Handle(delivery, ..) = task else { continue };
-            let Some(as_of) = delivery.emitted.own_stream.as_ref().and_then(|own| own.as_of.get()) else { continue };
-            // It is not called in a replay.
-            delivery.replaying |= as_of.is_repeated;
+            let Some(own) = &delivery.emitted.own_stream else { continue };
+            // The program may have left the pool by the time of its answer.
+            own.is_unguarded.store(self.echo_rule() == Some(EchoRule::Unguarded), Relaxed);
+            let Some(as_of) = own.as_of.get().filter(|_| !self.own_ranges) else { continue };
+            // It is not called in a replay. In a copy it must be, to set its timers.
+            delivery.replaying |= as_of.is_repeated && (as_of.from.0 > 0 || !own.is_copied.load(Relaxed));
             if !delivery.replaying && as_of.from.0 > 0 {
                 return Err("a process has ended, which the worker's client library does not support; upgrade it");
             }

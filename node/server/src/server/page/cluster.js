@@ -36,7 +36,7 @@ export async function clusterView({ caller }) {
     card('Contexts', null, table(contexts, (it) => it.name, [
       ['Context', ({ name }) => (readable.includes(name) ? link(href('events', { context: name }), name) : name),
         'name'],
-      ['Events', (it) => number(it.head), 'number'],
+      ['Head', (it) => number(it.head), 'number'],
       contexts.some((it) => it.merges) && ['Merges', (it) => it.merges?.join(', ')],
       ['Processors', (it) => it.processors.join(', '), 'text'],
     ])),
