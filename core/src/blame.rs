@@ -88,6 +88,8 @@ pub struct Trouble {
     pub hung: Vec<Hung>,
     /// Whether it has an event that must be the only suspect in the processor's workers.
     pub wants_turn: bool,
+    /// The names of the ejected workers, by their instances, for the timeline.
+    pub names: BTreeMap<u32, alloc::string::String>,
 }
 
 /// A call of an embedded handler that has not returned.

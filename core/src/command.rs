@@ -13,7 +13,7 @@ use crate::{
     event::Event,
     id::{
         ClusterId, ContextId, Epoch, FeatureLevel, Generation, Incarnation, LogIndex, NodeId, Position, ProcessorId,
-        SegmentId, SessionId,
+        SegmentId, SessionId, Term,
     },
     letter::{Failure, SequenceKey},
     limits::{LimitExceeded, Limits, Measured},
@@ -99,6 +99,8 @@ pub enum Command<E = Event> {
     Storage(StorageChange),
     /// A deadline is set, or a node announces its workers.
     Workers(WorkerChange),
+    /// A member has taken the place of another as the leader, in this term. It only adds to the timeline.
+    Elected(NodeId, Term),
 }
 
 impl Command {

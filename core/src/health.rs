@@ -13,6 +13,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod time;
+mod workers;
 
 use alloc::{format, string::String, vec::Vec};
 use core::{cmp::Reverse, time::Duration};
@@ -23,11 +24,21 @@ pub use members::MemberFacts;
 pub use nodes::NodeFacts;
 pub use processors::{Explained, ProcessorFacts, SegmentFacts, Wait};
 pub use storage::StorageFacts;
+pub use workers::{WorkerState, is_slow};
 
 use crate::{blame::Blame, erasure::retention::Hold, shell::quoted};
 
 /// The most subjects that a folded finding names.
 const SUBJECTS_MAX: usize = 5;
+
+/// Stands for the program that embeds a node. The shell refuses to guess it.
+const PROGRAM: &str = r#""${PROGRAM:?}""#;
+
+/// Returns the beginning of the command that starts a node. `evener serve` would lack an embedded node's handlers.
+#[must_use]
+pub const fn node_program(is_embedded: bool) -> &'static str {
+    if is_embedded { PROGRAM } else { "evener serve" }
+}
 
 /// What a node knows of its cluster.
 #[derive(Clone, Debug, Default)]
@@ -229,7 +240,10 @@ impl Finding {
     /// Creates a finding about one subject.
     #[must_use]
     pub fn new(code: Code, subject: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
-        let (message, remedy) = (message.into(), remedy.into());
+        let (mut message, remedy): (String, String) = (message.into(), remedy.into());
+        if remedy.starts_with(PROGRAM) {
+            message += " Set PROGRAM to your program that embeds the node, which has its handlers.";
+        }
         Self {
             code,
             subjects: [subject.into()].into(),
@@ -289,7 +303,7 @@ pub fn assess(facts: &Facts, thresholds: &Thresholds) -> Assessment {
 pub fn assess_with(facts: &Facts, thresholds: &Thresholds, of_applications: Vec<Finding>) -> Assessment {
     let mut all = members::findings(facts);
     for member in &facts.members {
-        all.extend(member.node.iter().flat_map(|node| node.findings(&member.name, thresholds)));
+        all.extend(member.node.iter().flat_map(|node| node.findings(member, thresholds)));
     }
     // Without a leader every processor waits, for that one reason.
     for processor in facts.processors.iter().filter(|_| facts.trouble.is_none()) {

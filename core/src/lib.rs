@@ -75,6 +75,7 @@ pub mod principal;
 pub mod reason;
 pub mod state;
 pub mod subject;
+pub mod timeline;
 
 pub mod canonical;
 

@@ -34,8 +34,8 @@ pub struct Past {
     pub replayed_until: BTreeMap<ProcessorId, Position>,
     /// The criteria that an edit or a promotion has ended, the oldest first.
     pub former: Vec<Former>,
-    /// The contexts that deleted processors have read, each with the entry of the deletion, the oldest first.
-    pub read: Vec<(ContextId, LogIndex)>,
+    /// The contexts that deleted processors have read and emitted to, with the entry of each deletion, oldest first.
+    pub read: Vec<([ContextId; 2], LogIndex)>,
 }
 
 /// How far a processor has come.
@@ -148,10 +148,10 @@ impl Past {
         }
     }
 
-    /// Records that a processor of a context was deleted.
-    pub fn add_deleted(&mut self, context: ContextId, entry: LogIndex) {
-        self.read.pop_if(|(last, _)| *last == context);
-        self.read.push((context, entry));
+    /// Records that a processor was deleted, with the contexts that it has read and emitted to.
+    pub fn add_deleted(&mut self, contexts: [ContextId; 2], entry: LogIndex) {
+        self.read.pop_if(|(last, _)| *last == contexts);
+        self.read.push((contexts, entry));
         if self.read.len() > FORMER_CRITERIA_MAX {
             self.read.remove(0);
         }
@@ -185,8 +185,8 @@ mod tests {
     fn p10_only_the_latest_contexts_are_remembered() {
         let mut past = Past::default();
         (0..2 * FORMER_CRITERIA_MAX as u32 + 2)
-            .for_each(|nth| past.add_deleted(ContextId(nth / 2), LogIndex(nth.into())));
-        assert_eq!((past.read.len(), past.read[0]), (FORMER_CRITERIA_MAX, (ContextId(1), LogIndex(3))));
+            .for_each(|nth| past.add_deleted([ContextId(nth / 2); 2], LogIndex(nth.into())));
+        assert_eq!((past.read.len(), past.read[0]), (FORMER_CRITERIA_MAX, ([ContextId(1); 2], LogIndex(3))));
     }
 
     #[test]

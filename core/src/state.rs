@@ -38,6 +38,7 @@ use crate::{
     skips::Skips,
     tail::Tail,
     time::Timestamp,
+    timeline::Timeline,
     timer::Timers,
     tracking::Tracked,
     version::{Added, Promotion},
@@ -73,6 +74,7 @@ mod skips;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod timers;
 mod versions;
 mod workers;
@@ -165,6 +167,8 @@ pub struct State {
     pub troubles: BTreeMap<ProcessorId, Troubles>,
     /// What the processors of each name have passed before their resets, edits and deletions.
     pub past: BTreeMap<String, Past>,
+    /// What has happened to the members and the segments.
+    pub timeline: Timeline,
 }
 
 /// An event store of its own.
@@ -283,6 +287,7 @@ impl State {
             Command::Storage(change) => self.change_storage(index, change),
             Command::Emit(emit) => self.emit(index, context, emit),
             Command::Restore(cluster) => self.restore(index, *cluster),
+            Command::Elected(node, term) => self.elected(index, *node, *term),
         }
     }
 
@@ -303,7 +308,9 @@ impl State {
         for (id, name) in [(ContextId::DEFAULT, "default"), (ContextId::SYSTEM, "system")] {
             self.contexts.insert(id, Context { name: name.into(), ..Context::default() });
         }
-        self.admit(index, &bootstrap.first)
+        let admitted = self.admit(index, &bootstrap.first);
+        self.timeline.leader = (self.level >= FeatureLevel::BLAME).then_some((self.issued.node, Term(0)));
+        admitted
     }
 
     fn append_events(&mut self, index: LogIndex, context: ContextId, append: &Append<impl EventContent>) -> Outcome {

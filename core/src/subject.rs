@@ -49,6 +49,12 @@ impl ChangeKind {
     pub const fn number(self) -> u16 {
         self as u16
     }
+
+    /// Returns whether a change of this kind is made to a context.
+    #[must_use]
+    pub const fn is_of_context(self) -> bool {
+        matches!(self, Self::CreateContext | Self::DeleteContext | Self::MergeContexts)
+    }
 }
 
 /// The subject of a change. Several fields may be set: a segment has a processor, and is claimed for a node.

@@ -66,8 +66,8 @@ pub(crate) fn extend_image(image: &mut Vec<u8>, version: u16) {
         crate::codec::put(image, &(trusted_time, processes, losses, emit_targets, skips));
     }
     if version < 25 {
-        let State { drained, instances, troubles, past, .. } = State::default();
-        crate::codec::put(image, &(drained, instances, troubles, past));
+        let State { drained, instances, troubles, past, timeline, .. } = State::default();
+        crate::codec::put(image, &(drained, instances, troubles, past, timeline));
     }
 }
 

@@ -38,8 +38,8 @@ pub struct Feed {
     deletions: Vec<(ContextId, LogIndex)>,
     /// Earlier records of timers are those of a deleted context with the target's name.
     timers_since: LogIndex,
-    /// See [`State::read_before`].
-    read_before: Vec<(ContextId, LogIndex)>,
+    /// See [`State::read_before`]. The flag is set if that context still stores its own events.
+    read_before: Vec<(ContextId, LogIndex, bool)>,
 }
 
 /// An event of a [`Feed`].
@@ -60,7 +60,11 @@ impl Feed {
         let target = state.emits_to(processor);
         let others = state.sources_of(context).filter(|source| *source != target);
         let deletions = others.filter_map(|it| Some((it, state.deleted_at(it)?))).collect();
-        let read_before = state.read_before(processor).unwrap_or_default().to_vec();
+        let with_flag = |(other, entry)| {
+            let is_plain = state.contexts.get(&other).is_some_and(|it| it.merges.is_empty());
+            (other, entry, is_plain && state.deleted_at(other) < Some(entry))
+        };
+        let read_before = state.read_before(processor).into_iter().map(with_flag).collect();
         Self { context, target, deletions, timers_since: state.deleted_at(target).unwrap_or_default(), read_before }
     }
 
@@ -68,12 +72,13 @@ impl Feed {
     /// the id of this cause. A copy of the cause counts as the same event.
     pub fn is_for_other(&self, events: &EventReader, effect: Position, cause: Position) -> Result<bool, ReadError> {
         let Some(stored) = events.location(self.target, effect)? else { return Ok(false) };
-        let read = self.read_before.iter().find(|(_, deleted)| stored.index < *deleted).map(|(context, _)| *context);
-        let Some(other) = read.filter(|other| *other != self.context) else { return Ok(false) };
+        let read = self.read_before.iter().find(|(_, deleted, _)| stored.index < *deleted);
+        let Some(&(other, _, is_intact)) = read.filter(|(other, ..)| *other != self.context) else { return Ok(false) };
         let Some(Stored { event: own, .. }) = events.get(self.context, cause)? else { return Ok(false) };
         let position = if events.index.is_merged(other) { None } else { position_of(events, other, own.id)? };
         let Some(Stored { event, .. }) = position.map_or(Ok(None), |at| events.get(other, at))? else {
-            return Ok(true);
+            // If that context has never had the id, the effect was imported.
+            return Ok(!is_intact || events.first(other) > Position(0));
         };
         let is_erased = own.is_erased() || event.is_erased();
         Ok(own.kind != event.kind || (!is_erased && (own.stream, own.data) != (event.stream, event.data)))

@@ -23,6 +23,7 @@ FINDING_DELAY = 10
 #: The findings about failed work.
 EVENT_CODES = ["dead-sequences", "sequences-failing", "event-crashes", "handler-hung"]
 CODES = [*EVENT_CODES, "place-failing", "worker-hung", "outage", "segments-stalled"]
+ACTOR_LISTS = ["coordinators", "workers"]
 
 
 class Cell:
@@ -180,6 +181,19 @@ class Cell:
         self.observe(within, until=is_reported)
         if not is_reported():
             self.note_wrong_finding(f"no {' or '.join(codes)} with blame {blame} and {texts}, only {seen}")
+
+    def expect_actors(self, what, condition, within=FINDING_DELAY):
+        """Expects `GET /actors` to name a culprit. `condition` gets all coordinators and all segment workers."""
+        seen = []
+
+        def is_named():
+            nodes = self.cluster.get("/actors")
+            seen[:] = [[{**it, "node": of["node"]} for of in nodes for it in of[rows]] for rows in ACTOR_LISTS]
+            return condition(*seen)
+
+        self.observe(within, until=is_named)
+        if not condition(*seen):
+            self.note_wrong_finding(f"the actors do not show that {what}: {seen}")
 
     def wait_handled(self, keys=KEYS, skipped=()):
         """Waits until the events that these keys have by now are handled."""

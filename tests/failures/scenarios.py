@@ -54,6 +54,28 @@ def watch(cell, **fields):
     return lambda: len(cell.journal.lines(**fields)) > count
 
 
+def expect_failing(cell, state, bad, **fields):
+    """Expects that only the segment workers of these keys are in trouble, each with one of them and an error."""
+
+    def names_them(_, workers):
+        troubled = [it for it in workers if it["severity"] != "ok"]
+        return {it["segment"] for it in troubled} == {cell.segment_of[key] for key in bad} and all(
+            it["state"] == state
+            and it["failing"]["key"] in bad
+            and it["last_error"]["text"]
+            and all(check(it["failing"][name]) for name, check in fields.items())
+            for it in troubled
+        )
+
+    cell.expect_actors(f"{bad} are {state}", names_them)
+
+
+def failing_places(coordinators):
+    """Returns the nodes and the remote workers that the coordinators blame."""
+    ejected = {it["node"] for it in coordinators if it["state"] == "ejected" and it["last_error"]}
+    return ejected | {name for it in coordinators for name in it["failing_workers"]}
+
+
 def only_these_die(cell, bad, code="dead-sequences", **texts):
     """Checks that these sequences die, that all others go on, and that a retry after the repair handles them."""
     good = [key for key in KEYS if key not in bad]
@@ -63,6 +85,7 @@ def only_these_die(cell, bad, code="dead-sequences", **texts):
     cell.append(*KEYS)
     cell.wait_handled(good)
     cell.expect([code], "event", **texts)
+    expect_failing(cell, "dead", bad, retry_in_ms=lambda wait: wait is None)
     assert not any(has_begun() for has_begun in deliveries), "a dead sequence is delivered"
     cell.repair()
     cell.command("dead-letters/retry", all=True)
@@ -88,6 +111,7 @@ def event_in_retries(cell):
     # Without other events, the bad one is all that its place handles, which still says nothing about the place.
     cell.observe(EJECTED_WITHIN)
     cell.expect(["sequences-failing"], "event")
+    expect_failing(cell, "retrying", [bad], attempts=lambda count: count > 3, backoff_ms=lambda wait: wait > 300)
     cell.repair()
     cell.check_recovery()
 
@@ -116,6 +140,12 @@ def hung_event(cell, action, command):
     cell.expect(["handler-hung"], "event", HUNG_AFTER + 10, message=names, detail=[bad])
     assert time.monotonic() - began >= HUNG_AFTER - 1, "the handler is reported too early"
     assert len(cell.journal.lines(position=position)) == 1, "the call was cancelled or repeated"
+
+    def hung_calls(workers):
+        calls = [(it["node"], it["current"]) for it in workers if it["state"] == "hung" and it["current"]]
+        return [(at, call["position"], call["key"], call["elapsed_ms"] >= HUNG_AFTER * 1000) for at, call in calls]
+
+    cell.expect_actors(f"{bad} hangs", lambda _, workers: hung_calls(workers) == [(node, position, bad, True)])
 
     cell.keeps_shares, cell.may_die = False, [bad] if command == "edit" else []
     fields = {"release": {"segment": segment}, "skip-event": {"segment": segment, "position": position}}
@@ -189,6 +219,7 @@ def two_events_under_stop(cell):
         wait_stalled(cell, segment, position)
         skip = f"skip-event steps --segment {segment} --position {number(position)}"
         cell.expect(["segments-stalled"], "event", last_resort=[skip])
+    expect_failing(cell, "stalled", bad, position=lambda at: at in [position for _, position in stalls])
     cell.command("skip-event", segment=stalls[0][0], position=stalls[0][1])
     cell.repair()
     cell.check_recovery(skipped=[stalls[0][1]])
@@ -217,6 +248,7 @@ def bad_place(cell, is_late=False, **declaration):
     with cell.load():
         wait_ejected(cell, place)
         cell.expect(codes, "place", message=[] if is_late and cell.kind in WORKERS else [place], detail=detail)
+        cell.expect_actors(f"{place} fails", lambda of, _: failing_places(of) == {place}, within=EJECTED_WITHIN)
         cell.wait_handled()
         check_return(cell, place)
     cell.check_recovery()
@@ -280,6 +312,11 @@ def slow_place(cell):
     has_handled = watch(cell, place=place, what="end")
     with cell.load():
         cell.observe(EJECTED_WITHIN)
+
+        def slow_places(workers):
+            return {it["remote_worker"] or it["node"] for it in workers if (it["rates"]["duration_ms"] or 0) > 1400}
+
+        cell.expect_actors(f"{place} is slow", lambda _, workers: slow_places(workers) == {place}, EJECTED_WITHIN)
     assert has_handled(), f"{place} has handled no slow event"
     cell.repair()
     cell.check_recovery()
@@ -300,6 +337,12 @@ def outage(cell, is_explicit=False, **shape):
         cell.expect(["outage", "segments-stalled"], "outage")
     else:
         cell.expect(["outage"], "outage", detail=["500" if cell.kind == "webhook" else CAUSE])
+
+    def shows_outage(coordinators, _):
+        states = ["outage", "stalled"] if is_explicit else ["outage"]
+        return any(it["state"] in states and it["last_error"] for it in coordinators)
+
+    cell.expect_actors("every call fails", shows_outage)
     cell.repair()
     if is_unreachable:
         cell.cluster.receiver.start()

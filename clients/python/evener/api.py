@@ -17,9 +17,9 @@ class Admin:
     def __init__(self, send: Callable[..., Any]) -> None:
         self._send = send
 
-    def actors(self, *, timeout: float | None = None) -> list[NodeActors]:
-        """`evener actors`: list the actors of all nodes."""
-        return cast('list[NodeActors]', self._send("GET", "/actors", {}, timeout))
+    def actors(self, *, processor: str | None = None, samples: int | None = None, timeout: float | None = None) -> list[NodeActors]:
+        """`evener actors`: show what the actors of all nodes are doing."""
+        return cast('list[NodeActors]', self._send("GET", "/actors", {"processor": processor, "samples": samples}, timeout))
 
     def storage_abandon(self, *, chunk: int, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> AbandonedObject:
         """`evener storage abandon`: give up an object of the archive that cannot be repaired."""
@@ -265,6 +265,10 @@ class Admin:
         """`evener timer advance`: advance the time of a test node, and wait until its processors are idle."""
         return cast('AdvancedTime', self._send("POST", "/test/advance", {"allow_failures": allow_failures, "skipped_ms": skipped_ms}, timeout))
 
+    def timeline(self, *, limit: int | None = None, processor: str | None = None, timeout: float | None = None) -> list[TimelineEntry]:
+        """`evener timeline`: list what has happened to the members and the segments, newest first."""
+        return cast('list[TimelineEntry]', self._send("GET", "/timeline", {"limit": limit, "processor": processor}, timeout))
+
     def timer_list(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> TimerPage:
         """`evener timer list`: list the pending timers of a context."""
         return cast('TimerPage', self._send("GET", "/timers", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
@@ -296,9 +300,9 @@ class AsyncAdmin:
     def __init__(self, send: Callable[..., Any]) -> None:
         self._send = send
 
-    async def actors(self, *, timeout: float | None = None) -> list[NodeActors]:
-        """`evener actors`: list the actors of all nodes."""
-        return cast('list[NodeActors]', await self._send("GET", "/actors", {}, timeout))
+    async def actors(self, *, processor: str | None = None, samples: int | None = None, timeout: float | None = None) -> list[NodeActors]:
+        """`evener actors`: show what the actors of all nodes are doing."""
+        return cast('list[NodeActors]', await self._send("GET", "/actors", {"processor": processor, "samples": samples}, timeout))
 
     async def storage_abandon(self, *, chunk: int, dry_run: bool | None = None, reason: str | None = None, timeout: float | None = None) -> AbandonedObject:
         """`evener storage abandon`: give up an object of the archive that cannot be repaired."""
@@ -544,6 +548,10 @@ class AsyncAdmin:
         """`evener timer advance`: advance the time of a test node, and wait until its processors are idle."""
         return cast('AdvancedTime', await self._send("POST", "/test/advance", {"allow_failures": allow_failures, "skipped_ms": skipped_ms}, timeout))
 
+    async def timeline(self, *, limit: int | None = None, processor: str | None = None, timeout: float | None = None) -> list[TimelineEntry]:
+        """`evener timeline`: list what has happened to the members and the segments, newest first."""
+        return cast('list[TimelineEntry]', await self._send("GET", "/timeline", {"limit": limit, "processor": processor}, timeout))
+
     async def timer_list(self, *, after: str | None = None, context: str | None = None, limit: int | None = None, prefix: str | None = None, timeout: float | None = None) -> TimerPage:
         """`evener timer list`: list the pending timers of a context."""
         return cast('TimerPage', await self._send("GET", "/timers", {"after": after, "context": context, "limit": limit, "prefix": prefix}, timeout))
@@ -584,6 +592,15 @@ class AbandonedObject(TypedDict):
     refusal: NotRequired[str | None]
     #: The pending timers that will not fire, each as `CONTEXT/KEY`.
     timers: list[str]
+
+
+class ActivitySample(TypedDict):
+    """What the handlers of a node have done since the previous sample."""
+
+    #: The rates.
+    rates: Rates
+    #: When it was taken, in milliseconds since the Unix epoch.
+    time: int
 
 
 class ActorStatus(TypedDict):
@@ -798,7 +815,7 @@ class ConfirmedExpiry(TypedDict):
 class Context(TypedDict):
     """A context: a separate event store."""
 
-    #: The position of its next event, which is the number of its events.
+    #: The position of its next event. Positions continue after those of a deleted context of its name.
     head: int
     #: The contexts whose events it has, if it is a merged one.
     merges: NotRequired[list[str]]
@@ -808,11 +825,49 @@ class Context(TypedDict):
     processors: list[str]
 
 
+class CoordinatorStatus(TypedDict):
+    """One processor on one node."""
+
+    #: The names of the remote workers on this node that are hung or ejected.
+    failing_workers: list[str]
+    #: The error of its most urgent segment worker, or else the latest failure of a handler on this node.
+    last_error: NotRequired[LastError | None]
+    #: The name that commands take.
+    processor: str
+    #: What its handlers have just done.
+    rates: Rates
+    #: The number of its segment workers in each state, including those that `workers` leaves out.
+    segments: dict[str, int]
+    #: What its segments have set aside.
+    set_aside: SetAside
+    #: `ok`, `warning` or `critical`.
+    severity: str
+    #: Whether its calls take at least 100 ms, and ten times as long as those on another node.
+    slow: bool
+    #: `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again), `outage` (no call succeeds on any node), `no-segments`, or the most urgent state of its segment workers.
+    state: str
+
+
 class CriteriaItem(TypedDict):
     """CriteriaItem"""
 
     tags: NotRequired[list[str]]
     types: NotRequired[list[str]]
+
+
+class CurrentCall(TypedDict):
+    """A call of a handler that has not returned yet."""
+
+    #: The number of the attempt, from 1.
+    attempt: int
+    #: For how long it has run.
+    elapsed_ms: int
+    #: The name of its sequence. Only callers that may read the processor's events get it.
+    key: NotRequired[str | None]
+    #: The position of its event, or of the first one of a batch.
+    position: int
+    #: The type of that event.
+    type: str
 
 
 class DamagedObject(TypedDict):
@@ -956,6 +1011,8 @@ class Explanation(TypedDict):
 
     #: What the first one's owner or handler reports; only for callers that may read the events.
     detail: NotRequired[str | None]
+    #: That state as tables show it.
+    display_state: NotRequired[str]
     #: The events that they have to handle.
     lag_events: int
     #: A command that cannot be undone, for the case that `waits_for` names.
@@ -966,10 +1023,29 @@ class Explanation(TypedDict):
     remedy: NotRequired[str | None]
     #: Their ids.
     segments: list[int]
+    #: What they have set aside, which the lag leaves out.
+    set_aside: NotRequired[SetAside]
     #: Their state.
     state: str
     #: What they wait for.
     waits_for: str
+
+
+class FailingEvent(TypedDict):
+    """An event whose handler has failed."""
+
+    #: The number of its failed attempts.
+    attempts: int
+    #: The back-off after the last attempt; absent if it waits for an operator.
+    backoff_ms: NotRequired[int | None]
+    #: The name of its sequence. Only callers that may read the processor's events get it.
+    key: NotRequired[str | None]
+    #: The node that makes the next attempt, if it is another one.
+    lent_to: NotRequired[str | None]
+    #: Its position.
+    position: int
+    #: What is left of that time.
+    retry_in_ms: NotRequired[int | None]
 
 
 class Finding(TypedDict):
@@ -1013,6 +1089,15 @@ class Invitation(TypedDict):
     expires: str
     #: The line for `--invite-file`; absent in a dry run.
     secret: NotRequired[str | None]
+
+
+class LastError(TypedDict):
+    """A failure."""
+
+    #: The time since then, if it is known.
+    age_ms: NotRequired[int | None]
+    #: The beginning of its first line. Only callers that may read the processor's events get it.
+    text: str
 
 
 class Letter(TypedDict):
@@ -1116,14 +1201,30 @@ class NewToken(TypedDict):
 
 
 class NodeActors(TypedDict):
-    """The actors of one node."""
+    """The actors of one node. Each list has at most 256 rows (`actors_max`)."""
 
-    #: Its actors, by name; absent if it does not answer, or is older than 0.2.0.
+    #: Its supervision tree, by name; absent if it does not answer, or is older than 0.2.0.
     actors: NotRequired[list[ActorStatus] | None]
+    #: The coordinator of each processor that it runs or could run, those that need attention first.
+    coordinators: NotRequired[list[CoordinatorStatus]]
+    #: Whether it is the leader.
+    leader: NotRequired[bool]
     #: Its name.
     node: str
     #: The number of actors that are left out; those without errors and queues go first.
     omitted: int
+    #: What its handlers have just done.
+    rates: NotRequired[Rates]
+    #: What its handlers have done during `health.window`, the oldest first, if that was requested.
+    samples: NotRequired[list[ActivitySample]]
+    #: The number of segments that it owns.
+    segments: NotRequired[int]
+    #: `up`, `drained`, `stopping`, `unreachable` (it has a session, but does not answer) or `down`.
+    state: NotRequired[str]
+    #: On the node that has answered: the number of segments that no node owns, by processor.
+    unowned: NotRequired[dict[str, int]]
+    #: The worker of each segment that it owns, those that need attention first.
+    workers: NotRequired[list[SegmentWorker]]
 
 
 class NodeStorage(TypedDict):
@@ -1407,14 +1508,31 @@ class ProcessorSummary(TypedDict):
     name: str
     #: The number of its segments on each node.
     owners: dict[str, int]
+    #: What its handlers have just done, on all nodes.
+    rates: NotRequired[Rates]
     #: The number of its segments.
     segments: int
     #: What it has set aside.
     set_aside: SetAside
     #: The most urgent state of its segments.
     state: str
+    #: The events of its lag, and those that it has set aside.
+    unhandled_events: NotRequired[int]
+    #: For how long the oldest of them has waited.
+    unhandled_seconds: NotRequired[float]
     #: The severity of its worst finding, or `ok`.
     verdict: str
+
+
+class Rates(TypedDict):
+    """What handlers have done in a few seconds."""
+
+    #: The mean duration of a call; absent if there was none.
+    duration_ms: NotRequired[float | None]
+    #: The failed attempts per second.
+    failed: float
+    #: The handled events per second.
+    handled: float
 
 
 Replay = TypedDict('Replay', {'context': 'NotRequired[Any]', 'eta_seconds': 'NotRequired[float | None]', 'events_per_second': 'NotRequired[float | None]', 'from': 'int', 'phase': 'str', 'position': 'int', 'started': 'str', 'until': 'int'})
@@ -1499,6 +1617,8 @@ class Sample(TypedDict):
     lag_events: int
     #: The age of the oldest of them.
     lag_seconds: float
+    #: The events that all processors have set aside.
+    set_aside_events: NotRequired[int]
     #: When it was taken, in milliseconds since the Unix epoch.
     time: int
 
@@ -1553,6 +1673,35 @@ class Segment(TypedDict):
     token: int
     #: The position of the event that blocks it, if any: `skip-event` skips that one.
     waits_with: NotRequired[int | None]
+
+
+class SegmentWorker(TypedDict):
+    """The actor that handles the events of one segment."""
+
+    #: The call that has run the longest.
+    current: NotRequired[CurrentCall | None]
+    #: The event that blocks the segment, or else the set-aside one that needs attention first.
+    failing: NotRequired[FailingEvent | None]
+    #: The latest failure, or what blocks the segment.
+    last_error: NotRequired[LastError | None]
+    #: The node to which it hands its segment over.
+    moving_to: NotRequired[str | None]
+    #: The name that commands take.
+    processor: str
+    #: The events in its queue.
+    queue: int
+    #: What its handlers have just done.
+    rates: Rates
+    #: The name of the remote worker that gets its events now.
+    remote_worker: NotRequired[str | None]
+    #: The id of the segment.
+    segment: int
+    #: What it has set aside.
+    set_aside: SetAside
+    #: `critical` if the whole segment stands still, `warning` if some sequences do, else `ok`.
+    severity: str
+    #: The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `handling` and `idle`; `unknown` on a node before 0.5.0.
+    state: str
 
 
 class SegmentsWanted(TypedDict):
@@ -1666,6 +1815,9 @@ class StreamPage(TypedDict):
 
 
 TimeReset = TypedDict('TimeReset', {'ahead': 'bool', 'events': 'int', 'from': 'str', 'to': 'str'})
+
+
+TimelineEntry = TypedDict('TimelineEntry', {'cause': 'NotRequired[str | None]', 'from': 'NotRequired[str | None]', 'kind': 'str', 'node': 'NotRequired[str | None]', 'number': 'int', 'processor': 'NotRequired[str | None]', 'reason': 'NotRequired[str | None]', 'segments': 'list[int]', 'severity': 'str', 'text': 'str', 'time': 'str', 'worker': 'NotRequired[int | None]'})
 
 
 class TimerPage(TypedDict):

@@ -6,9 +6,9 @@ import type { Send } from "./http.js";
 export class Admin {
   constructor(private readonly send: Send) {}
 
-  /** `evener actors`: list the actors of all nodes. */
+  /** `evener actors`: show what the actors of all nodes are doing. */
   actors(options: ActorsOptions = {}): Promise<Array<NodeActors>> {
-    return this.send({ method: "GET", path: "/actors", known: [] }, {}, options);
+    return this.send({ method: "GET", path: "/actors", known: ["processor", "samples"] }, {}, options);
   }
 
   /** `evener storage abandon`: give up an object of the archive that cannot be repaired. */
@@ -316,6 +316,11 @@ export class Admin {
     return this.send({ method: "POST", path: "/test/advance", known: ["allow_failures", "skipped_ms"] }, {}, options);
   }
 
+  /** `evener timeline`: list what has happened to the members and the segments, newest first. */
+  timeline(options: TimelineOptions = {}): Promise<Array<TimelineEntry>> {
+    return this.send({ method: "GET", path: "/timeline", known: ["limit", "processor"] }, {}, options);
+  }
+
   /** `evener timer list`: list the pending timers of a context. */
   timerList(options: TimerListOptions = {}): Promise<TimerPage> {
     return this.send({ method: "GET", path: "/timers", known: ["after", "context", "limit", "prefix"] }, {}, options);
@@ -363,6 +368,14 @@ export interface AbandonedObject {
   timers: Array<string>;
 }
 
+/** What the handlers of a node have done since the previous sample. */
+export interface ActivitySample {
+  /** The rates. */
+  rates: Rates;
+  /** When it was taken, in milliseconds since the Unix epoch. */
+  time: number;
+}
+
 /** The status of one actor. */
 export interface ActorStatus {
   /** The kind: `coordinator`, `worker`, `balancer`, … */
@@ -384,6 +397,10 @@ export interface ActorStatus {
 }
 
 export interface ActorsOptions {
+  /** Only the coordinators, segment workers and samples of this processor. */
+  processor?: string;
+  /** The most samples of each node, the latest ones; by default none. A node keeps 360. */
+  samples?: number;
   /** How long the call may take, in milliseconds. */
   timeout?: number;
 }
@@ -707,7 +724,7 @@ export interface ConfirmedExpiry {
 
 /** A context: a separate event store. */
 export interface Context {
-  /** The position of its next event, which is the number of its events. */
+  /** The position of its next event. Positions continue after those of a deleted context of its name. */
   head: number;
   /** The contexts whose events it has, if it is a merged one. */
   merges?: Array<string>;
@@ -774,9 +791,45 @@ export interface ContextRetainOptions {
   timeout?: number;
 }
 
+/** One processor on one node. */
+export interface CoordinatorStatus {
+  /** The names of the remote workers on this node that are hung or ejected. */
+  failing_workers: Array<string>;
+  /** The error of its most urgent segment worker, or else the latest failure of a handler on this node. */
+  last_error?: LastError | null;
+  /** The name that commands take. */
+  processor: string;
+  /** What its handlers have just done. */
+  rates: Rates;
+  /** The number of its segment workers in each state, including those that `workers` leaves out. */
+  segments: Record<string, number>;
+  /** What its segments have set aside. */
+  set_aside: SetAside;
+  /** `ok`, `warning` or `critical`. */
+  severity: string;
+  /** Whether its calls take at least 100 ms, and ten times as long as those on another node. */
+  slow: boolean;
+  /** `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again), `outage` (no call succeeds on any node), `no-segments`, or the most urgent state of its segment workers. */
+  state: string;
+}
+
 export interface CriteriaItem {
   tags?: Array<string>;
   types?: Array<string>;
+}
+
+/** A call of a handler that has not returned yet. */
+export interface CurrentCall {
+  /** The number of the attempt, from 1. */
+  attempt: number;
+  /** For how long it has run. */
+  elapsed_ms: number;
+  /** The name of its sequence. Only callers that may read the processor's events get it. */
+  key?: string | null;
+  /** The position of its event, or of the first one of a batch. */
+  position: number;
+  /** The type of that event. */
+  type: string;
 }
 
 /** An object of the archive that is missing or has wrong bytes. */
@@ -1015,6 +1068,8 @@ export interface ErasuresOptions {
 export interface Explanation {
   /** What the first one's owner or handler reports; only for callers that may read the events. */
   detail?: string | null;
+  /** That state as tables show it. */
+  display_state?: string;
   /** The events that they have to handle. */
   lag_events: number;
   /** A command that cannot be undone, for the case that `waits_for` names. */
@@ -1025,10 +1080,28 @@ export interface Explanation {
   remedy?: string | null;
   /** Their ids. */
   segments: Array<number>;
+  /** What they have set aside, which the lag leaves out. */
+  set_aside?: SetAside;
   /** Their state. */
   state: string;
   /** What they wait for. */
   waits_for: string;
+}
+
+/** An event whose handler has failed. */
+export interface FailingEvent {
+  /** The number of its failed attempts. */
+  attempts: number;
+  /** The back-off after the last attempt; absent if it waits for an operator. */
+  backoff_ms?: number | null;
+  /** The name of its sequence. Only callers that may read the processor's events get it. */
+  key?: string | null;
+  /** The node that makes the next attempt, if it is another one. */
+  lent_to?: string | null;
+  /** Its position. */
+  position: number;
+  /** What is left of that time. */
+  retry_in_ms?: number | null;
 }
 
 /** Something that needs attention. */
@@ -1069,6 +1142,14 @@ export interface Invitation {
   expires: string;
   /** The line for `--invite-file`; absent in a dry run. */
   secret?: string | null;
+}
+
+/** A failure. */
+export interface LastError {
+  /** The time since then, if it is known. */
+  age_ms?: number | null;
+  /** The beginning of its first line. Only callers that may read the processor's events get it. */
+  text: string;
 }
 
 /** An event set aside. */
@@ -1165,14 +1246,30 @@ export interface NewToken {
   secret?: string | null;
 }
 
-/** The actors of one node. */
+/** The actors of one node. Each list has at most 256 rows (`actors_max`). */
 export interface NodeActors {
-  /** Its actors, by name; absent if it does not answer, or is older than 0.2.0. */
+  /** Its supervision tree, by name; absent if it does not answer, or is older than 0.2.0. */
   actors?: Array<ActorStatus> | null;
+  /** The coordinator of each processor that it runs or could run, those that need attention first. */
+  coordinators?: Array<CoordinatorStatus>;
+  /** Whether it is the leader. */
+  leader?: boolean;
   /** Its name. */
   node: string;
   /** The number of actors that are left out; those without errors and queues go first. */
   omitted: number;
+  /** What its handlers have just done. */
+  rates?: Rates;
+  /** What its handlers have done during `health.window`, the oldest first, if that was requested. */
+  samples?: Array<ActivitySample>;
+  /** The number of segments that it owns. */
+  segments?: number;
+  /** `up`, `drained`, `stopping`, `unreachable` (it has a session, but does not answer) or `down`. */
+  state?: string;
+  /** On the node that has answered: the number of segments that no node owns, by processor. */
+  unowned?: Record<string, number>;
+  /** The worker of each segment that it owns, those that need attention first. */
+  workers?: Array<SegmentWorker>;
 }
 
 /** How much of the log is on a node's disk, and in the archive. */
@@ -1680,12 +1777,18 @@ export interface ProcessorSummary {
   name: string;
   /** The number of its segments on each node. */
   owners: Record<string, number>;
+  /** What its handlers have just done, on all nodes. */
+  rates?: Rates;
   /** The number of its segments. */
   segments: number;
   /** What it has set aside. */
   set_aside: SetAside;
   /** The most urgent state of its segments. */
   state: string;
+  /** The events of its lag, and those that it has set aside. */
+  unhandled_events?: number;
+  /** For how long the oldest of them has waited. */
+  unhandled_seconds?: number;
   /** The severity of its worst finding, or `ok`. */
   verdict: string;
 }
@@ -1706,6 +1809,16 @@ export interface ProcessorUnpinOptions {
   segment: number;
   /** How long the call may take, in milliseconds. */
   timeout?: number;
+}
+
+/** What handlers have done in a few seconds. */
+export interface Rates {
+  /** The mean duration of a call; absent if there was none. */
+  duration_ms?: number | null;
+  /** The failed attempts per second. */
+  failed: number;
+  /** The handled events per second. */
+  handled: number;
 }
 
 /** The latest replay of a processor. */
@@ -1800,6 +1913,8 @@ export interface Sample {
   lag_events: number;
   /** The age of the oldest of them. */
   lag_seconds: number;
+  /** The events that all processors have set aside. */
+  set_aside_events?: number;
   /** When it was taken, in milliseconds since the Unix epoch. */
   time: number;
 }
@@ -1852,6 +1967,34 @@ export interface Segment {
   token: number;
   /** The position of the event that blocks it, if any: `skip-event` skips that one. */
   waits_with?: number | null;
+}
+
+/** The actor that handles the events of one segment. */
+export interface SegmentWorker {
+  /** The call that has run the longest. */
+  current?: CurrentCall | null;
+  /** The event that blocks the segment, or else the set-aside one that needs attention first. */
+  failing?: FailingEvent | null;
+  /** The latest failure, or what blocks the segment. */
+  last_error?: LastError | null;
+  /** The node to which it hands its segment over. */
+  moving_to?: string | null;
+  /** The name that commands take. */
+  processor: string;
+  /** The events in its queue. */
+  queue: number;
+  /** What its handlers have just done. */
+  rates: Rates;
+  /** The name of the remote worker that gets its events now. */
+  remote_worker?: string | null;
+  /** The id of the segment. */
+  segment: number;
+  /** What it has set aside. */
+  set_aside: SetAside;
+  /** `critical` if the whole segment stands still, `warning` if some sequences do, else `ok`. */
+  severity: string;
+  /** The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `handling` and `idle`; `unknown` on a node before 0.5.0. */
+  state: string;
 }
 
 /** A processor for which the program on this node requests a different number of segments than it was created with. */
@@ -2021,6 +2164,43 @@ export interface TimeReset {
   from: string;
   /** The time of the majority's clocks. */
   to: string;
+}
+
+/** Something that has happened. */
+export interface TimelineEntry {
+  /** Why segments have moved: `new`, `balance`, `newcomer`, `trial`, `lost`, `stopping`, `drained`, `ejected`, `no-worker`, `pinned`, `released`, `failed` or `unable`. In a change, the kind of its operation. */
+  cause?: string | null;
+  /** In a move, the previous owner, if there was one. */
+  from?: string | null;
+  /** `join`, `start`, `stop`, `crash`, `leave`, `election`, `restore`, `move`, `ejection`, `trial`, `split`, `merge` or `change`. */
+  kind: string;
+  /** The member that it concerns. In a move, the new owner. */
+  node?: string | null;
+  /** Identifies it, on every node. For three seconds, an entry takes up further segments or repetitions. */
+  number: number;
+  /** The processor that it concerns, with its version from the second one on. */
+  processor?: string | null;
+  /** In a change, the reason that the operator has given. */
+  reason?: string | null;
+  /** The ids of the segments that it concerns. */
+  segments: Array<number>;
+  /** `warning` if it is a failure or follows from one, else `ok`. */
+  severity: string;
+  /** One sentence about it. Its wording may change. */
+  text: string;
+  /** When it began, by the log's clock, in RFC 3339. */
+  time: string;
+  /** The instance number of the remote worker that it concerns. */
+  worker?: number | null;
+}
+
+export interface TimelineOptions {
+  /** The most to return; by default 100. The cluster keeps 1,024 (`timeline_max`). */
+  limit?: number;
+  /** Only the entries of this processor and its versions, and those of the members. */
+  processor?: string;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
 }
 
 export interface TimerAdvanceOptions {

@@ -78,6 +78,7 @@ fn repeatable(command: &Command) -> bool {
         | Command::Access(_)
         | Command::Announce(..)
         | Command::Workers(_)
+        | Command::Elected(..)
         | Command::Storage(_)
         | Command::RaiseLevel(_) => true,
         // The second one would be rejected as stale, although the first one succeeded.

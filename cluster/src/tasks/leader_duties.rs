@@ -87,7 +87,7 @@ pub(crate) async fn reconcile(node: Cluster) {
         let (mut changes, mut down_since) = (node.applied_state.view.changes(), BTreeMap::new());
         while node.leads_in(term) {
             changes.mark_unchanged();
-            match step(&node, &dead(&node, &mut down_since)).await {
+            match step(&node, term, &dead(&node, &mut down_since)).await {
                 Ok(true) => {}
                 // Nothing to do until an entry changes the state or a learner catches up.
                 Ok(false) => {
@@ -111,10 +111,13 @@ fn dead(node: &Cluster, down_since: &mut BTreeMap<NodeId, Instant>) -> Vec<NodeI
 }
 
 /// Performs the next step, if there is one; returns whether there was.
-async fn step(node: &Cluster, dead: &[NodeId]) -> Result<bool, String> {
+async fn step(node: &Cluster, term: Term, dead: &[NodeId]) -> Result<bool, String> {
     // Before the cluster is created there are no members, and without a majority no step can succeed.
     if !node.is_bootstrapped() || node.cannot_decide() {
         return Ok(false);
+    }
+    if node.state().misses_election(node.me(), term) {
+        node.propose(Command::Elected(node.me(), term)).await.map_err(|error| error.to_string())?;
     }
     let raft_status = node.consensus.status();
     let (step, replaced, least, level) = {

@@ -29,7 +29,7 @@ impl Command {
             Self::Announce(..) => FeatureLevel::WORKERS,
             Self::HookDone(_) => FeatureLevel::RESET,
             Self::Surveyed(_) | Self::Operate(Operate { change: Change::ResetAsNew(..), .. }) => FeatureLevel::DRAINS,
-            Self::Operate(Operate { change: Change::Drain(..), .. }) => FeatureLevel::BLAME,
+            Self::Elected(..) | Self::Operate(Operate { change: Change::Drain(..), .. }) => FeatureLevel::BLAME,
             Self::Restore(_) => FeatureLevel::VERSIONS,
             Self::Operate(Operate {
                 change: Change::Letters(_, Selection::FailedBefore(_) | Selection::OfType(_), _),

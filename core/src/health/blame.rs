@@ -73,7 +73,7 @@ impl Conclusion {
                     }
                 };
                 let message = format!("Every call fails on {place}, but not elsewhere. Fix the cause there. {state}");
-                finding(Code::PlaceFailing, message, "evener cluster status".into())
+                finding(Code::PlaceFailing, message, format!("evener actors {name}"))
             }
             Self::Hung { node, segment, position, is_batch, time } => {
                 let what = if *is_batch { "the batch that begins" } else { "the event" };

@@ -7,7 +7,7 @@ use alloc::{
     vec::Vec,
 };
 
-use super::{Code, Facts, Finding, NodeFacts, quoted, some};
+use super::{Code, Facts, Finding, NodeFacts, node_program, quoted, some};
 use crate::voters::may_lose;
 
 /// What is known of a member.
@@ -25,6 +25,8 @@ pub struct MemberFacts {
     pub votes: bool,
     /// Whether it has a session.
     pub is_alive: bool,
+    /// Whether it is a program with handlers of its own.
+    pub is_embedded: bool,
     /// What it reports; `None` if it does not answer.
     pub node: Option<NodeFacts>,
 }
@@ -185,7 +187,10 @@ const fn invitation_hint(facts: &Facts) -> &'static str {
 fn serve(facts: &Facts, name: &str) -> String {
     let peers: Vec<&str> = facts.members.iter().filter(|it| it.name != name).map(|it| it.peer.as_str()).collect();
     let secure = if facts.members.iter().any(|member| member.http.starts_with("https:")) { " --secure" } else { "" };
-    format!("evener serve --name {}{secure} --join {}", quoted(name), quoted(&peers.join(",")))
+    // A new node is to be like the others.
+    let known = facts.members.iter().find(|member| member.name == name);
+    let is_embedded = known.map_or_else(|| facts.members.iter().any(|it| it.is_embedded), |it| it.is_embedded);
+    format!("{} --name {}{secure} --join {}", node_program(is_embedded), quoted(name), quoted(&peers.join(",")))
 }
 
 /// Returns a numbered name that differs from the `count` names that are taken.

@@ -3,7 +3,7 @@
 use alloc::{format, string::String, vec::Vec};
 use core::time::Duration;
 
-use super::{Code, Finding, Thresholds, quoted, some, span};
+use super::{Code, Finding, MemberFacts, Thresholds, node_program, quoted, some, span};
 use crate::clocks;
 
 /// What a node reports of itself.
@@ -46,8 +46,13 @@ pub struct NodeFacts {
 }
 
 impl NodeFacts {
-    pub(super) fn findings(&self, name: &str, thresholds: &Thresholds) -> Vec<Finding> {
+    pub(super) fn findings(
+        &self,
+        MemberFacts { name, is_embedded, .. }: &MemberFacts,
+        thresholds: &Thresholds,
+    ) -> Vec<Finding> {
         let (subject, data, mut found) = (format!("node/{name}"), quoted(&self.data), Vec::new());
+        let program = node_program(*is_embedded);
         let mut add = |code, message: String, remedy: &str| found.push(Finding::new(code, &subject, message, remedy));
         if let Some((code, state)) = self.disk(thresholds) {
             let advice = "Enlarge the file system, or delete files outside the data directory.";
@@ -100,11 +105,11 @@ impl NodeFacts {
         } else if let Some(state) = expiring(self.certificate_time) {
             let advice = "Replace the files of --tls-cert and --tls-key. If the node issues its own, check its log and \
                           restart it with its usual settings and a longer lifetime.";
-            let remedy = format!("evener serve --name {} --data {data} --certificate-lifetime 30d", quoted(name));
+            let remedy = format!("{program} --name {} --data {data} --certificate-lifetime 30d", quoted(name));
             add(Code::Certificate, format!("The certificate {state}. {advice}"), &remedy);
         }
         for (risk, effect) in &self.risks {
-            let serve = format!("evener serve --name {} --data {data} --secure", quoted(name));
+            let serve = format!("{program} --name {} --data {data} --secure", quoted(name));
             let (advice, remedy) = match *risk {
                 "migrating" => ("Restart each remaining node with an invitation", "evener cluster invite".into()),
                 "insecure-clients" => ("Once all clients have tokens, restart it without --insecure-clients", serve),

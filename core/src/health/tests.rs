@@ -221,3 +221,22 @@ fn a_backup_by_an_earlier_release_is_one_finding_at_any_age() {
         assert!(matches!(&found[..], [only] if only.code == Code::Backup && only.message.contains(text)), "{found:?}");
     }
 }
+
+#[test]
+fn the_remedy_for_an_embedded_node_starts_its_program() {
+    let findings = |is_embedded: bool| {
+        let assessment = assessed(&[], |facts| {
+            facts.members.truncate(2);
+            (facts.members[1].votes, facts.members[1].is_embedded) = (false, is_embedded);
+            (facts.members[0].is_embedded, node(facts).would_bootstrap) = (is_embedded, true);
+            (node(facts).certificate_time, node(facts).risks) = (Some(Duration::ZERO), [("open", "It is open")].into());
+        });
+        Vec::from_iter(assessment.findings.into_iter().filter(|it| it.remedy.contains(" --name ")))
+    };
+    let (plain, embedded) = (findings(false), findings(true));
+    assert_eq!((plain.len(), embedded.len()), (4, 4), "{plain:#?}");
+    assert!(plain.iter().all(|it| it.remedy.starts_with("evener serve ") && !it.message.contains("PROGRAM")));
+    assert!(
+        embedded.iter().all(|it| it.remedy.starts_with(r#""${PROGRAM:?}" "#) && it.message.contains("Set PROGRAM"))
+    );
+}

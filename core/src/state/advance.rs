@@ -81,6 +81,9 @@ impl State {
         let to = to.filter(|to| {
             self.processors.get(id).is_some_and(|processor| self.can_run(*to, processor) && may_go_on(processor))
         });
+        if let Some(cause) = self.move_cause(*id, *segment, to) {
+            self.note_departure(index, (*id, *segment), (*node, to), cause);
+        }
         if let Some(processor) = self.processors.get_mut(id)
             && let Some(share) = processor.segments.get_mut(segment)
         {

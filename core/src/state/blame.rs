@@ -14,6 +14,7 @@ use crate::{
     reason::NotFound,
     segment::Segment,
     skips::SkippedBy,
+    timeline::Place,
 };
 
 impl State {
@@ -60,11 +61,19 @@ impl State {
         trouble.ejected_workers.truncate(ANNOUNCED_MAX);
         trouble.failing_workers.truncate(ANNOUNCED_MAX);
         trouble.sound_workers.truncate(ANNOUNCED_MAX);
+        trouble.names.retain(|instance, _| trouble.ejected_workers.contains(instance));
+        let workers_before = self.ejected_workers(id);
         let was_ejected = self.troubles.entry(id).or_default().set(node, trouble.clone()).is_ejected;
         self.changed = index;
         if was_ejected != trouble.is_ejected {
+            self.note_ejection(index, id, Place::Node(self.name_of(node)), trouble.is_ejected);
             self.mark_changed(index);
         }
+        for worker in trouble.ejected_workers.iter().filter(|worker| !workers_before.contains(worker)) {
+            let name = trouble.names.get(worker).cloned().unwrap_or_else(|| alloc::format!("#{worker}"));
+            self.note_ejection(index, id, Place::Worker(*worker, name), true);
+        }
+        self.note_worker_trials(index, id);
         self.cancel_hung(index, id, |_, call| call.is_overdue);
         Outcome::Done
     }

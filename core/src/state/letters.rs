@@ -16,6 +16,7 @@ use crate::{
     segment::Segment,
     skips::SkippedBy,
     time::Timestamp,
+    timeline::MoveCause,
 };
 
 /// The bounds of what is set aside.
@@ -315,6 +316,8 @@ impl State {
             let until = now.after(core::time::Duration::from_millis(u64::from(bar_ms)));
             share.claim.bar(now, Bar { node, until, cause });
             share.claim.give(Some(to), self.issued.next_epoch(), index);
+            let cause = if *unable { MoveCause::Unable } else { MoveCause::Failed };
+            self.note_departure(index, (id, *segment), (node, Some(to)), cause);
             self.mark_changed(index);
         }
     }

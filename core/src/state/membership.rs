@@ -11,7 +11,8 @@ use crate::{
     member::Member,
     reason::{Existing, Invalid, LimitReached, NotFound},
     removal::{REMOVALS_MAX, Removal},
-    session::{Session, zone_in},
+    session::{Session, processors_in, zone_in},
+    timeline::{MemberChange, MoveCause},
 };
 
 /// The greatest weight of a node relative to another's: a greater one would leave the others nothing to do.
@@ -22,6 +23,12 @@ impl State {
     #[must_use]
     pub fn zone_of(&self, node: NodeId) -> Option<&str> {
         zone_in(self.programs.get(&node)?)
+    }
+
+    /// Returns whether a member ran last as a program with its own handlers.
+    #[must_use]
+    pub fn embeds_handlers(&self, node: NodeId) -> bool {
+        self.programs.get(&node).is_some_and(|it| processors_in(it).next().is_some())
     }
 
     /// Admits a node as a member.
@@ -51,9 +58,10 @@ impl State {
         let node = self.issued.node.next();
         self.issued.node = node;
         if let Some(lost) = replaces {
-            self.replace_member(lost, node);
+            self.replace_member(index, lost, node);
         }
         self.members.insert(node, Member { node, name, incarnation, peer, http, level, leaving: false });
+        self.note_member(index, node, MemberChange::Joined);
         self.mark_changed(index);
         Outcome::Admitted(node)
     }
@@ -70,11 +78,11 @@ impl State {
 
     /// Lets a new member take the place and the name of one that lost its directory. That one remains a member until
     /// the new one has the log: its directory may have been missing only for a moment.
-    fn replace_member(&mut self, lost: NodeId, by: NodeId) {
+    fn replace_member(&mut self, index: LogIndex, lost: NodeId, by: NodeId) {
         let first = self.replacements.iter().find(|(_, known)| **known == lost).map(|(first, _)| *first);
         if let Some(first) = first {
             // It lost its directory again before it had taken the place.
-            self.dismiss(lost);
+            self.dismiss(index, lost);
             self.replacements.insert(first, by);
         } else if let Some(member) = self.members.get(&lost) {
             let mut name = format!("{}~{lost}", member.name);
@@ -91,7 +99,7 @@ impl State {
         let Some(by) = self.replacements.remove(&node) else { return };
         let name = self.members.get(&by).map(|member| member.name.clone());
         self.end_session(index, by);
-        self.dismiss(by);
+        self.dismiss(index, by);
         if let (Some(name), Some(member)) = (name, self.members.get_mut(&node)) {
             member.name = name;
         }
@@ -104,13 +112,14 @@ impl State {
             return invalid(Invalid::LastMember(member.name.clone()));
         }
         self.end_session(index, node);
-        self.dismiss(node);
+        self.dismiss(index, node);
         self.mark_changed(index);
         Outcome::Done
     }
 
     /// Ends a membership, its drain, and all pins to the node. Only the latest removals are remembered.
-    fn dismiss(&mut self, node: NodeId) {
+    fn dismiss(&mut self, index: LogIndex, node: NodeId) {
+        self.note_member(index, node, MemberChange::Left);
         self.programs.remove(&node);
         self.drained.remove(&node);
         self.replacements.retain(|lost, by| *lost != node && *by != node);
@@ -144,7 +153,7 @@ impl State {
         match self.sessions.get_mut(&node) {
             Some(_) if asked_before => return Outcome::Changed(0),
             Some(session) => session.draining = true,
-            None => self.dismiss(node),
+            None => self.dismiss(index, node),
         }
         self.mark_changed(index);
         Outcome::Changed(1)
@@ -177,6 +186,7 @@ impl State {
             claims.for_each(|share| share.claim.admit_again(node));
         }
         self.sessions.insert(node, Session { node, session, since: index, capabilities, weight, nonce, draining });
+        self.note_member(index, node, MemberChange::Started);
         self.mark_changed(index);
         Outcome::Begun(session)
     }
@@ -203,7 +213,7 @@ impl State {
         self.end_session(index, node);
         // It was asked to leave, and has ended.
         if self.members.get(&node).is_some_and(|member| member.leaving) {
-            self.dismiss(node);
+            self.dismiss(index, node);
         }
         self.mark_changed(index);
         Outcome::Done
@@ -211,12 +221,11 @@ impl State {
 
     /// Ends all claims and loans of a node, in this one entry.
     pub(super) fn end_session(&mut self, index: LogIndex, node: NodeId) {
-        if self.sessions.remove(&node).is_none() {
-            return;
-        }
+        let Some(Session { draining, .. }) = self.sessions.remove(&node) else { return };
+        self.note_member(index, node, if draining { MemberChange::Stopped } else { MemberChange::Lost });
         self.instances.remove(&node);
         self.end_troubles(index, node);
-        let (mut returned, mut reshaped) = (Vec::new(), Vec::new());
+        let (mut returned, mut reshaped, mut vacated) = (Vec::new(), Vec::new(), Vec::new());
         for processor in self.processors.values_mut() {
             if processor.segments.values().any(|share| share.reshape.is_some() && share.claim.owner == Some(node)) {
                 reshaped.push(processor.id);
@@ -224,6 +233,7 @@ impl State {
             for share in processor.segments.values_mut() {
                 if share.claim.owner == Some(node) {
                     share.claim.give(None, self.issued.next_epoch(), index);
+                    vacated.push((processor.id, share.segment.name()));
                     processor.changed = index;
                 } else if share.claim.motion == Motion::To(node) {
                     share.claim.motion = Motion::Stay;
@@ -238,6 +248,8 @@ impl State {
                 }
             }
         }
+        let cause = if draining { MoveCause::Stopping } else { MoveCause::Lost };
+        vacated.into_iter().for_each(|segment| self.note_departure(index, segment, (node, None), cause));
         for (processor, sequence) in returned {
             self.take_back(index, processor, &sequence);
             self.lend(index, processor, &sequence);
@@ -259,13 +271,17 @@ impl State {
             }
             let processor = self.processors.get_mut(&wanted.processor).expect("it was found above");
             let Some(share) = processor.segments.get_mut(&wanted.segment) else { continue };
-            match share.claim.owner {
+            let owner = share.claim.owner;
+            match owner {
                 None => share.claim.give(Some(wanted.to), self.issued.next_epoch(), index),
                 Some(owner) if owner == wanted.to => share.claim.motion = Motion::Stay,
                 Some(_) => share.claim.motion = Motion::To(wanted.to),
             }
             processor.changed = index;
             given += 1;
+            if owner.is_none() {
+                self.note_arrival(index, (wanted.processor, wanted.segment), wanted.to);
+            }
         }
         if given > 0 {
             self.mark_changed(index);

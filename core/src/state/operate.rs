@@ -41,6 +41,7 @@ impl State {
             _ => None,
         };
         let before = redefined.map(|it| (it.id, it.definition.criteria.clone()));
+        let is_void = matches!(change, Change::SetLimits(limits) if *limits == self.limits);
         let outcome = self.change(index, change, reason.as_deref());
         if let Some((id, criteria)) = before
             && self.processors[&id].definition.criteria != criteria
@@ -61,6 +62,9 @@ impl State {
             goal: self.goal(change),
         };
         self.operations.push_back(known);
+        if !is_void && matches!(outcome, Outcome::Done | Outcome::Changed(1..)) {
+            self.note_operation(index);
+        }
         while self.operations.len() > self.limits.operations_max as usize {
             self.operations.pop_front();
         }
@@ -284,6 +288,7 @@ impl State {
         self.emit_targets.remove(&id);
         self.skips.remove(&id);
         self.troubles.remove(&id);
+        self.timeline.vacant.retain(|(processor, _), _| *processor != id);
         self.instances.values_mut().for_each(|announced| drop(announced.remove(&id)));
         self.on_manager_deleted(index, base);
         self.mark_changed(index);
@@ -351,6 +356,9 @@ impl State {
         let Some(processor) = self.processor(name) else { return processor_not_found(name) };
         if !self.can_run(node, processor) {
             return invalid(Invalid::CannotRun { node, processor: name.into() });
+        }
+        if processor.segments.get(&segment).is_some_and(|share| share.claim.owner.is_none()) {
+            self.note_arrival(index, (processor.id, segment), node);
         }
         self.with_claim(index, name, segment, |claim, issued| {
             claim.bars.retain(|bar| bar.node != node);

@@ -42,12 +42,15 @@ impl State {
         all.map(|it| it.under(processor.fingerprint)).collect()
     }
 
-    /// Returns what deleted processors of this name have [read](Past::read), if one of them has read another context.
+    /// Returns the contexts that deleted processors of this name and target have [read](Past::read), each with the
+    /// entry of the deletion. Returns none unless one of them has read another context.
     #[must_use]
-    pub fn read_before(&self, id: ProcessorId) -> Option<&[(ContextId, LogIndex)]> {
-        let definition = &self.processors.get(&id)?.definition;
-        let read = &self.past.get(split(&definition.name).0)?.read;
-        read.iter().any(|(context, _)| *context != definition.context).then_some(read)
+    pub fn read_before(&self, id: ProcessorId) -> Vec<(ContextId, LogIndex)> {
+        let Some(Processor { definition, .. }) = self.processors.get(&id) else { return Vec::new() };
+        let all = self.past.get(split(&definition.name).0).into_iter().flat_map(|past| &past.read);
+        let read =
+            all.filter(|([_, target], _)| *target == self.emits_to(id)).map(|([read, _], entry)| (*read, *entry));
+        if read.clone().any(|(context, _)| context != definition.context) { read.collect() } else { Vec::new() }
     }
 
     pub(super) fn past_of(&self, Processor { definition, .. }: &Processor) -> Option<&Past> {
@@ -140,9 +143,10 @@ impl State {
             return;
         }
         self.remember_passed(index, id);
+        let target = self.emits_to(id);
         if let Some((_, past)) = self.past_to_change(id) {
             past.former.clear();
-            past.add_deleted(past.context, index);
+            past.add_deleted([past.context, target], index);
         }
         let is_deleted = |(other, _): &(&String, &Past)| *other == name || self.in_place(other).is_none();
         let deleted = Vec::from_iter(self.past.iter().filter(is_deleted));

@@ -18,6 +18,7 @@ use crate::{
     limits::{LimitName, Limits},
     processor::{Processor, Reshape, Share},
     reason::{Invalid, LimitReached, NotFound},
+    timeline::Happening,
     token::Error,
 };
 
@@ -107,6 +108,7 @@ impl State {
         let (level, now) = (self.level, self.recorded);
         let mut epochs = core::iter::repeat_with(|| self.issued.next_epoch());
         let Some(processor) = self.processors.get_mut(&id) else { return };
+        let mut happened = Vec::new();
         for share in ready {
             // It may have been merged with its sibling just now.
             if !processor.segments.contains_key(&share.segment.name()) {
@@ -127,6 +129,10 @@ impl State {
                 }
                 continue;
             };
+            happened.extend(match &made[..] {
+                [low, high] => Some(Happening::Split(low.segment.name(), high.segment.name())),
+                whole => whole[0].segment.split().map(|(low, high)| Happening::Merged(low.name(), high.name())),
+            });
             processor.segments.retain(|_, old| !made.iter().any(|new| overlap(old, new)));
             for mut share in made {
                 let epoch = epochs.next().expect("there is always another epoch");
@@ -135,6 +141,12 @@ impl State {
             }
             processor.changed = index;
         }
+        if !happened.is_empty() {
+            let is_vacant =
+                |segment: &SegmentId| processor.segments.get(segment).is_some_and(|it| it.claim.owner.is_none());
+            self.timeline.vacant.retain(|(other, segment), _| *other != id || is_vacant(segment));
+        }
+        happened.into_iter().for_each(|what| self.note(index, Some(id), what));
     }
 }
 

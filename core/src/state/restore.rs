@@ -8,6 +8,7 @@ use crate::{
     command::Outcome,
     id::{ClusterId, Epoch, FeatureLevel, LogIndex, NodeId},
     reason::Existing,
+    timeline::{Happening, Timeline},
 };
 
 /// The epochs that a cluster may issue per millisecond, on average, and still be fenced by a later restore.
@@ -39,7 +40,11 @@ impl State {
         self.issued.epoch = by_time.filter(|epoch| *epoch > last).unwrap_or(skipped);
         self.processors.values_mut().for_each(|processor| processor.replaces_rows = false);
         let active: Vec<NodeId> = self.sessions.keys().copied().collect();
+        // The old nodes have not crashed.
+        let timeline = Timeline { leader: None, vacant: Default::default(), ..self.timeline.clone() };
         active.into_iter().for_each(|node| self.end_session(index, node));
+        self.timeline = timeline;
+        self.note(index, None, Happening::Restored);
         self.members.clear();
         self.programs.clear();
         self.drained.clear();

@@ -21,6 +21,7 @@ mod programs;
 mod reset;
 mod reshape;
 mod restore;
+mod timeline;
 mod timers;
 mod versions;
 mod workers;

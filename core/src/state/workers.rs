@@ -91,7 +91,9 @@ impl State {
                 self.announce(index, (*node, *session), *id, announced, &[])
             }
             WorkerChange::AnnounceInstances(node, session, id, announced, instances) => {
-                self.announce(index, (*node, *session), *id, announced, instances)
+                let outcome = self.announce(index, (*node, *session), *id, announced, instances);
+                self.note_worker_trials(index, *id);
+                outcome
             }
             WorkerChange::Trouble(node, session, id, trouble) => {
                 self.set_trouble(index, (*node, *session), *id, trouble)
@@ -112,8 +114,13 @@ impl State {
                     return Outcome::Changed(0);
                 }
                 let Some(id) = self.id_of(processor) else { return processor_not_found(processor) };
+                let is_only_change = last.is_some_and(|last| last.outcome == Outcome::Changed(0));
+                let is_new = self.deadlines.insert(id, *deadline_ms) != Some(*deadline_ms);
+                if is_new && is_only_change {
+                    self.note_operation(index);
+                }
                 self.changed = index;
-                Outcome::Changed(u64::from(self.deadlines.insert(id, *deadline_ms) != Some(*deadline_ms)))
+                Outcome::Changed(is_new.into())
             }
         }
     }

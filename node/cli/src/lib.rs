@@ -12,6 +12,7 @@ pub use harness::ReservedPort;
 
 mod commands;
 
+mod activity;
 mod bench;
 mod demo;
 mod harness;

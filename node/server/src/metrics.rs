@@ -1,5 +1,6 @@
 //! The metrics of a node, for Prometheus. The registry is a value, so that several nodes can run in one process.
 
+pub(crate) mod activity;
 mod exposition;
 mod overview;
 
@@ -165,6 +166,8 @@ pub struct Metrics {
     pub log_lines_dropped: Counter,
     /// The time from the loss of a segment's owner until this node has taken the segment over.
     pub takeover: Histogram,
+    /// What the handlers of each segment have done, for the status of actors.
+    pub(crate) activity: activity::Activity,
 }
 
 impl fmt::Debug for Metrics {
@@ -271,6 +274,7 @@ impl Default for Metrics {
             emits_dropped: Family::default(),
             log_lines_dropped: Counter::default(),
             takeover: short_histogram(),
+            activity: activity::Activity::default(),
         }
         .registered()
     }
@@ -369,6 +373,9 @@ impl Metrics {
         let handled = self.handled.get_or_create_owned(&ProcessorLabels { processor: processor.clone() });
         let time = self.handler_time.get_or_create_owned(&ProcessorLabels { processor: processor.clone() });
         let emits_dropped = self.emits_dropped.get_or_create_owned(&ProcessorLabels { processor: processor.clone() });
+        for verdict in ["retry", "set-aside", "skip", "unable"] {
+            drop(self.failures.get_or_create(&VerdictLabels { processor: processor.clone(), verdict }));
+        }
         HandlerMetrics { processor, handled, emits_dropped, time, failures: self.failures.clone() }
     }
 

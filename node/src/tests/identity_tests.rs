@@ -94,6 +94,26 @@ async fn a_processor_that_moves_to_another_context_emits_for_all_events_but_copi
 }
 
 #[tokio::test(start_paused = true)]
+async fn imported_effects_are_not_those_of_a_deleted_processor_of_another_context() {
+    async fn publish(_: Input, emit: Emit) -> Result {
+        emit.append("mail", [Out])
+    }
+    let original = builder().processor(Processor::new("p").on(publish)).start().await.unwrap();
+    send(&original, "order", [Input::Step]).await;
+    let definition = original.running().unwrap().cluster.state().processor("p").unwrap().definition.clone();
+    for target in ["b", "default"] {
+        let earlier = Processor::new("p").on(publish).context("b").emit_to(target);
+        let node = builder().processor(earlier).start().await.unwrap();
+        crate::stores::copy(&original, crate::engine::Read::default(), &node).await.unwrap();
+        node.processor("p").delete().await.unwrap();
+        create(&node, definition.clone(), None).await;
+        sleep(5 * SECOND).await;
+        assert_eq!(node.processor("p").status().await.unwrap().state, "caught-up");
+        assert_eq!(streams(&node, "default").await, ["order", "mail"], "after one that emitted to {target}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_event_with_an_id_in_the_form_of_an_emitted_one_is_an_ordinary_event() {
     let node = start().await;
     send(&node, "a", [Input::Step, Input::End]).await;

@@ -22,6 +22,7 @@
 //! | 18 | `Announce` | the node, its session, the processor and the number of workers |
 //! | 19 | `Storage` | the value |
 //! | 20 | `Workers` | the value |
+//! | 21 | `Elected` | the node and the term |
 //!
 //! ```text
 //! version 0           [body]
@@ -73,6 +74,7 @@ use crate::{
 
 /// The kind number of a change of workers, the latest kind.
 const KIND_WORKERS: u16 = 20;
+const KIND_ELECTED: u16 = 21;
 
 const EMIT_HEAD: &str = "the head of emitted events";
 
@@ -113,6 +115,7 @@ pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
         Command::Storage(change) => put(out, change),
         Command::Access(change) => put(out, change),
         Command::Workers(change) => put(out, change),
+        Command::Elected(node, term) => put(out, &(node, term)),
         Command::Announce(node, session, processor, workers) => put(out, &(node, session, processor, workers)),
         Command::Unreadable { body, .. } => out.extend_from_slice(body),
     }
@@ -153,6 +156,7 @@ fn version_needed(command: &Command) -> u16 {
         Command::Storage(change) if change.level() >= FeatureLevel::PROCESSES => 14,
         Command::Storage(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
         Command::Access(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
+        Command::Elected(..) => 15,
         Command::Workers(change) if change.level() >= FeatureLevel::BLAME => 15,
         Command::Workers(change) if change.level() >= FeatureLevel::PROCESSES => 14,
         Command::Workers(change) if change.level() >= FeatureLevel::RECEIPTS => 13,
@@ -241,6 +245,7 @@ const fn number_of(command: &Command) -> u16 {
         Command::Announce(..) => 18,
         Command::Storage(_) => 19,
         Command::Workers(_) => KIND_WORKERS,
+        Command::Elected(..) => KIND_ELECTED,
         Command::Unreadable { kind, .. } => *kind,
     }
 }
@@ -272,7 +277,7 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
     body: &'p [u8],
 ) -> Result<Command<E>, DecodeError> {
     let kind = kind_of(row);
-    if !(1..=KIND_WORKERS).contains(&kind) {
+    if !(1..=KIND_ELECTED).contains(&kind) {
         return Err(DecodeError::UnknownKind { number, kind });
     }
     let (fields, body) = fields_and_body(row, body)?;
@@ -314,6 +319,7 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
         16 => Command::Surveyed(take_body("the result of a survey", body)?),
         19 => Command::Storage(take_body("a change of storage", body)?),
         KIND_WORKERS => Command::Workers(take_body("a change of workers", body)?),
+        KIND_ELECTED => take_body("an election", body).map(|(node, term)| Command::Elected(node, term))?,
         17 => Command::Access(take_body("a change of access", body)?),
         _ => {
             let (node, session, processor, workers) = take_body("an announcement of workers", body)?;

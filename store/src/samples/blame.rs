@@ -4,12 +4,16 @@ use evener_core::{
     blame::{Call, Crash, Hung, Trouble, Troubles},
     command::{Announcement, Change, Command, Operate, Outcome, RefusalReason, WorkerChange},
     criteria::Criteria,
-    id::{ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    id::{
+        ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Term,
+    },
     past::{FirstLetters, Former, Past, Reached},
+    principal::Principal,
     reason::Invalid,
     segment::Segment,
     state::{ChangeKind, Goal, Operation, State, Subject},
     time::Timestamp,
+    timeline::{Changed, Happening, MemberChange, MoveCause, Place, Route, Timeline},
 };
 use uuid::Uuid;
 
@@ -29,7 +33,7 @@ pub(crate) fn commands() -> Vec<Command> {
     let troubled = WorkerChange::Trouble(NodeId(1), SessionId(2), ProcessorId(3), trouble());
     let of_workers = [instances, troubled, WorkerChange::Crash(NodeId(1), ProcessorId(3), crash)];
     let others = [Command::RaiseLevel(FeatureLevel::BLAME), drain(true), drain(false)];
-    others.into_iter().chain(of_workers.map(Command::Workers)).collect()
+    others.into_iter().chain(of_workers.map(Command::Workers)).chain([Command::Elected(NodeId(2), Term(3))]).collect()
 }
 
 fn trouble() -> Trouble {
@@ -45,10 +49,34 @@ fn trouble() -> Trouble {
         failing_workers,
         hung,
         wants_turn: true,
+        names: [(8, "w".into())].into(),
     }
 }
 
+fn timeline() -> Timeline {
+    use {MemberChange::*, MoveCause::*};
+    let members = [Joined, Started, Stopped, MemberChange::Lost, Left].map(|it| Happening::Member("m".into(), it));
+    let causes = [New, Balance, Newcomer, Trial, MoveCause::Lost, Stopping, Drained, Ejected, NoWorker, Pinned];
+    let moved = |cause| Happening::Moved(Route { from: Some("a".into()), to: "b".into(), cause }, vec![SegmentId(7)]);
+    let (principal, reason) = (Some(Principal("o".into())), Some("r".into()));
+    let others = [
+        Happening::Elected("m".into(), Term(3)),
+        Happening::Restored,
+        Happening::Ejected(Place::Node("m".into()), true),
+        Happening::Trial(Place::Worker(8, "w".into())),
+        Happening::Split(SegmentId(1), SegmentId(3)),
+        Happening::Merged(SegmentId(1), SegmentId(3)),
+        Happening::Changed(Changed { kind: ChangeKind::Pause, subject: Subject::default(), principal, reason }, 2),
+    ];
+    let vacant = [((ProcessorId(3), SegmentId(4)), ("m".into(), Stopping))].into();
+    let mut timeline = Timeline { leader: Some((NodeId(2), Term(3))), vacant, ..Timeline::default() };
+    let all = members.into_iter().chain(causes.into_iter().chain([Released, Failed, Unable]).map(moved)).chain(others);
+    all.for_each(|what| timeline.add((LogIndex(5), Timestamp(6)), Some("p"), what));
+    timeline
+}
+
 pub(crate) fn add_to(state: &mut State) {
+    state.timeline = timeline();
     // The fields of suspects are private: a generation, a watch, the crashed calls, their sessions, and skipped events.
     let watch = Some((Position(1), LogIndex(2), Timestamp(3), true));
     let fields = (Generation(4), watch, vec![(CALL, true)], vec![(NodeId(5), SessionId(6))], vec![CALL]);
@@ -60,7 +88,7 @@ pub(crate) fn add_to(state: &mut State) {
     let (processor, criteria, from) = (ProcessorId(3), Criteria::types(["t"]), Position(2));
     let (letters, new_from) = (FirstLetters::new([(Position(4), 11)].into_iter()), reached.next.clone());
     let former = vec![Former { processor, criteria, from, until: reached.clone(), new_from, letters: letters.clone() }];
-    let (passed, read) = (Some((reached, LogIndex(8))), vec![(ContextId(9), LogIndex(10))]);
+    let (passed, read) = (Some((reached, LogIndex(8))), vec![([ContextId(9), ContextId(2)], LogIndex(10))]);
     let replayed_until = [(processor, Position(12))].into();
     state.past.insert("p".into(), Past { context: ContextId(2), passed, letters, replayed_until, former, read });
     state.drained.insert(NodeId(2));

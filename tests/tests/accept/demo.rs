@@ -98,3 +98,13 @@ async fn an_injected_fault_is_reported_and_the_records_are_kept() {
     assert!(output.contains("was acknowledged at") && acked.contains(named), "{output}");
     std::fs::remove_dir_all(PathBuf::from(kept).parent().unwrap()).unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_demo_tells_its_whole_story() {
+    let ended = timeout(5 * TIMEOUT, demo(&[]).wait_with_output()).await.expect("it ends").unwrap();
+    let (report, told): (serde_json::Value, _) =
+        (serde_json::from_slice(&ended.stdout).unwrap(), String::from_utf8_lossy(&ended.stderr));
+    assert!(ended.status.success() && (1..=6).all(|step| told.contains(&format!("\n{step}/6  "))), "{told}");
+    let steps = serde_json::json!(["share", "back-off", "reassign", "kill", "join", "check"]);
+    assert!(report["steps"] == steps && report["kills"] == 1 && report["lost"] == 0, "{report}");
+}

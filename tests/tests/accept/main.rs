@@ -1,6 +1,7 @@
 //! Acceptance tests: real processes, used only through their public interfaces.
 #![allow(clippy::unwrap_used, reason = "a panic in a test is its report")]
 
+mod actors;
 mod appends;
 mod attributes;
 mod backup;

@@ -1,6 +1,7 @@
 //! The verbs with their requests and replies, which clients and nodes share. Programs find them in `engine`.
 
 mod access;
+mod actors;
 mod archive;
 #[doc(hidden)]
 pub mod ask;
@@ -24,6 +25,7 @@ pub(crate) mod retry;
 pub(crate) mod service;
 mod test_time;
 pub(crate) mod time_range;
+mod timeline;
 pub(crate) mod timers;
 mod tree;
 pub(crate) mod unknown_outcome;
@@ -33,6 +35,10 @@ pub(crate) mod what;
 pub use crate::model::snapshot::SaveSnapshot;
 pub use access::{
     CreateToken, Invitation, Invite, ListTokens, NewToken, RevokeToken, RotateCa, RotatedCa, SecretText, Token,
+};
+pub use actors::{
+    ActivitySample, CoordinatorStatus, CurrentCall, FailingEvent, LastError, ListActors, NodeActors, Rates,
+    SegmentWorker,
 };
 pub use archive::{
     AbandonObject, AbandonedObject, AdoptArchive, AdoptedArchive, DamagedObject, LostEvents, RepairArchive,
@@ -49,8 +55,8 @@ pub use handling::{AwaitHandled, HANDLED_WAIT_MAX, HandledState, Handling, ShowH
 pub use idempotency::{FindDecision, FoundDecision, IDEMPOTENCY_KEY_BYTES_MAX};
 pub use listing::{ListStreams, ListTypes, ListedStream, ListedType, NAMES_PAGE, NAMES_PAGE_MAX, StreamPage, TypePage};
 pub use overview::{
-    Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, NodeActors, NodeSettings,
-    NodeStorage, NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
+    Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListSettings, NodeSettings, NodeStorage,
+    NodeSummary, Overview, ProcessorSummary, Sample, Vitals,
 };
 pub(crate) use read_events::ReadEvents;
 pub use reply::{
@@ -68,6 +74,7 @@ pub(crate) use service::{AnyReply, AnyRequest, BackupPurpose, BackupStep, Servic
 pub use service::{GetCluster, GetStatus};
 pub use test_time::{AdvanceTime, AdvancedTime};
 pub(crate) use time_range::TimeRange;
+pub use timeline::{ShowTimeline, TimelineEntry};
 pub use timers::{
     CancelTimer, CancelledTimer, DroppedTimer, DroppedTimerPage, ListDroppedTimers, ListTimers, PauseTimers,
     PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX, TimerPage, TimerSummary,

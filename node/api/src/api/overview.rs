@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use evener_derive::HasLiteral;
 use serde::{Deserialize, Serialize};
 
-use super::{Bridge, Disk, Security, SetAside, Worker};
-use crate::status::ActorStatus;
+use super::{Bridge, Disk, Rates, Security, SetAside, Worker};
 
 /// A request for the verdict on the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -19,12 +18,6 @@ pub struct GetHealth {}
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct GetOverview {}
-
-/// A request for the actors of all nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct ListActors {}
 
 /// A request for the settings of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -218,6 +211,15 @@ pub struct ProcessorSummary {
     pub eta_seconds: Option<f64>,
     /// What it has set aside.
     pub set_aside: SetAside,
+    /// The events of its lag, and those that it has set aside.
+    #[serde(default)]
+    pub unhandled_events: u64,
+    /// For how long the oldest of them has waited.
+    #[serde(default)]
+    pub unhandled_seconds: f64,
+    /// What its handlers have just done, on all nodes.
+    #[serde(default)]
+    pub rates: Rates,
 }
 
 /// A measurement of the cluster.
@@ -232,18 +234,9 @@ pub struct Sample {
     pub lag_events: u64,
     /// The age of the oldest of them.
     pub lag_seconds: f64,
-}
-
-/// The actors of one node.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
-#[non_exhaustive]
-pub struct NodeActors {
-    /// Its name.
-    pub node: String,
-    /// Its actors, by name; absent if it does not answer, or is older than 0.2.0.
-    pub actors: Option<Vec<ActorStatus>>,
-    /// The number of actors that are left out; those without errors and queues go first.
-    pub omitted: u64,
+    /// The events that all processors have set aside.
+    #[serde(default)]
+    pub set_aside_events: u64,
 }
 
 /// What some segments wait for.
@@ -256,8 +249,14 @@ pub struct Explanation {
     pub owners: Vec<String>,
     /// Their state.
     pub state: String,
+    /// That state as tables show it.
+    #[serde(default)]
+    pub display_state: String,
     /// The events that they have to handle.
     pub lag_events: u64,
+    /// What they have set aside, which the lag leaves out.
+    #[serde(default)]
+    pub set_aside: SetAside,
     /// What they wait for.
     pub waits_for: String,
     /// What the first one's owner or handler reports; only for callers that may read the events.

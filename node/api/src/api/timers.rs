@@ -179,7 +179,11 @@ pub struct ListTimers {
 }
 
 pub(super) fn number_in_query<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    let wrong = |text: &str| D::Error::custom(format!("`limit` is '{text}': it must be a non-negative integer"));
+    named_number("limit", from)
+}
+
+pub(super) fn named_number<'de, D: Deserializer<'de>>(name: &str, from: D) -> Result<Option<u64>, D::Error> {
+    let wrong = |text: &str| D::Error::custom(format!("`{name}` is '{text}': it must be a non-negative integer"));
     match Deserialize::deserialize(from)? {
         serde_json::Value::Null => Ok(None),
         serde_json::Value::String(text) => text.parse().map(Some).map_err(|_| wrong(&text)),

@@ -125,7 +125,7 @@ macro_rules! verbs {
                 api::GetOverview => api::Overview;
             Why: Reads(Observe) GET "/processors/{name}/why", "why", "explain what a processor's segments wait for",
                 api::Explain => Vec<api::Explanation>;
-            Actors: Reads(Observe) GET "/actors", "actors", "list the actors of all nodes",
+            Actors: Reads(Observe) GET "/actors", "actors", "show what the actors of all nodes are doing",
                 api::ListActors => Vec<api::NodeActors>;
             Settings: Reads(Operate) GET "/settings", "bundle", "list the settings of all nodes, without secrets",
                 api::ListSettings => api::NodeSettings;
@@ -198,6 +198,9 @@ macro_rules! verbs {
             UndrainNode: Changes(Operate) POST "/cluster/undrain", "cluster undrain",
                 "let a drained member have segments again",
                 api::UndrainNode => api::Operation;
+            Timeline: Reads(Observe) GET "/timeline", "timeline",
+                "list what has happened to the members and the segments, newest first",
+                api::ShowTimeline => Vec<api::TimelineEntry>;
         }
     };
 }

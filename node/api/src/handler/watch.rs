@@ -78,12 +78,13 @@ struct Begun {
     allowed: Option<Duration>,
     is_batch: bool,
     is_lent: bool,
+    attempt: u32,
 }
 
 impl Begun {
     fn new(delivery: &Delivery, at: u64, is_batch: bool) -> Self {
-        let Delivery { stored, epoch, timing, lent, .. } = delivery;
-        Self { event: stored.clone(), at, epoch: *epoch, allowed: timing.allowed, is_batch, is_lent: *lent }
+        let Delivery { ref stored, ref timing, epoch, lent: is_lent, attempt, .. } = *delivery;
+        Self { event: stored.clone(), at, epoch, allowed: timing.allowed, is_batch, is_lent, attempt }
     }
 }
 
@@ -102,6 +103,8 @@ pub struct LongCall {
     pub is_batch: bool,
     /// Whether its event is lent to this node.
     pub is_lent: bool,
+    /// The number of the attempt.
+    pub attempt: u32,
     /// The deadline that the log had for it when it began.
     pub allowed: Option<Duration>,
     /// For how long it has run.
@@ -173,10 +176,21 @@ impl HandlerWatch {
                 calls.extend(row.current.lock().clone());
             }
             let blocked = Duration::from_millis(row.blocked(now).map_or(0, |held| held.held_ms));
-            for Begun { event, at, epoch, allowed, is_batch, is_lent } in calls {
+            for Begun { event, at, epoch, allowed, is_batch, is_lent, attempt } in calls {
                 let (processor, segment) = (row.processor.clone(), row.segment);
                 let elapsed = Duration::from_millis(now.saturating_sub(at));
-                let call = LongCall { processor, segment, epoch, event, is_batch, is_lent, allowed, elapsed, blocked };
+                let call = LongCall {
+                    processor,
+                    segment,
+                    epoch,
+                    event,
+                    is_batch,
+                    is_lent,
+                    attempt,
+                    allowed,
+                    elapsed,
+                    blocked,
+                };
                 found.extend((elapsed >= longer_than).then_some(call));
             }
         }

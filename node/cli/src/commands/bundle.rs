@@ -8,7 +8,9 @@ use std::{
 use evener::{
     client::Client,
     codes,
-    engine::{GetCluster, GetHealth, GetOverview, GetStatus, ListActors, ListSettings, OperationFilter, ask},
+    engine::{
+        GetCluster, GetHealth, GetOverview, GetStatus, ListActors, ListSettings, OperationFilter, ShowTimeline, ask,
+    },
     error::ApiError,
     masking::MASK,
 };
@@ -20,7 +22,8 @@ use tempfile::NamedTempFile;
 use super::{Server, block_on};
 
 /// The fields whose text may come from an event, a handler, a command line or an operator.
-const PRIVATE: &[&str] = &["exec", "webhook", "webhook_headers", "tags", "sequence", "reason", "last_error", "detail"];
+const PRIVATE: &[&str] =
+    &["exec", "webhook", "webhook_headers", "tags", "sequence", "reason", "last_error", "detail", "key"];
 
 /// Write one archive for a bug report, without payloads or secrets
 ///
@@ -73,6 +76,7 @@ async fn collect(client: &Client) -> Result<Vec<Part>, ApiError> {
         part("cluster", client.get(GetCluster::default()).await),
         part("settings", client.get(ListSettings::default()).await),
         part("actors", client.get(ListActors::default()).await),
+        part("timeline", client.get(ShowTimeline::default()).await),
         part("contexts", client.get(ask::Contexts).await),
         part("processors", client.get(ask::Processors).await),
         part("operations", client.get(ask::Operations(OperationFilter::default())).await),

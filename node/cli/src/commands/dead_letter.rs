@@ -264,7 +264,7 @@ fn text(name: &str, letters: &[DeadLetter]) -> String {
         let first = aside.letters.first();
         [
             called(aside),
-            aside.state.clone(),
+            if aside.state == "dead" { "dead" } else { "retrying" }.into(),
             count(aside.count),
             maybe(first.map(|letter| letter.position)),
             maybe(first.map(|letter| letter.attempts)),

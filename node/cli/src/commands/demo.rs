@@ -13,15 +13,16 @@ use super::{
 use crate::demo::{InjectedFault, Options, Outcome, Report, run, run_handler};
 use evener::{codes, error::ApiError};
 
-/// Run three nodes under load, kill some of them, and check every promise
+/// Watch a cluster under load deal with failures, and check every promise
 ///
-/// Ctrl-C ends the load early and checks the results so far; a second Ctrl-C skips the check. All files are removed
-/// unless a promise is broken. The result is text on a terminal, and one JSON object otherwise.
+/// In about a minute, a key fails and backs off, a node's handler breaks, the leader is killed, and a fourth node
+/// joins. Ctrl-C ends the load early and checks the results so far; a second Ctrl-C skips the check. All files are
+/// removed unless a promise is broken. The result is text on a terminal, and one JSON object otherwise.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Duration of the load
-    #[arg(long = "for", alias = "duration", value_name = "TIME", default_value = "30s", value_parser = duration)]
-    time: Duration,
+    /// Duration of the load: a short one has the steps that fit, a long one further kills [default: all steps]
+    #[arg(long = "for", alias = "duration", value_name = "TIME", value_parser = duration)]
+    time: Option<Duration>,
     /// Print only one JSON object, without a live view
     #[arg(long)]
     headless: bool,
@@ -64,9 +65,10 @@ fn words(report: &Report) -> String {
     words += &match kills {
         0 => "No node was killed.\n".to_owned(),
         kills => format!(
-            "Nodes were killed {kills} times, and segments changed their owner {} times:\n  \
+            "{}, and segments changed their owner {} times:\n  \
              all segments had a running owner again after {} ms (median), {} ms at most;\n  \
              the longest wait for an acknowledgement was {} ms.\n",
+            if *kills == 1 { "One node was killed".into() } else { format!("Nodes were killed {kills} times") },
             count(*moves),
             count(takeover_ms.p50),
             count(takeover_ms.max),
@@ -75,7 +77,7 @@ fn words(report: &Report) -> String {
     };
     words += &format!("{}\n", report.machine);
     match report.broken() {
-        [] => words + "Every promise held: nothing was lost or stored twice, and everything is in order.\n",
+        [] => words + "Every promise held: nothing was lost or stored twice, and all is in order.\n",
         broken => broken.iter().fold(words + "A promise was broken:\n", |words, broken| format!("{words}  {broken}\n")),
     }
 }
@@ -135,7 +137,7 @@ mod tests {
         for part in ["12,345 events were acknowledged", "killed 2 times", "1,200 ms at most", "50 %"] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        assert!(text.ends_with("everything is in order.\n"), "{text}");
+        assert!(text.ends_with("all is in order.\n"), "{text}");
         report.broken.push("event x is not on n1".into());
         assert!(words(&report).ends_with("A promise was broken:\n  event x is not on n1\n"));
     }

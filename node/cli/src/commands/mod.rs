@@ -25,6 +25,7 @@ mod listing;
 mod read;
 mod tail;
 mod telemetry;
+mod timeline;
 mod timer;
 mod token;
 mod token_recover;
@@ -137,6 +138,7 @@ enum Command {
     Why(why::Args),
     Status(status::Args),
     Actors(actors::Args),
+    Timeline(timeline::Args),
     Bundle(bundle::Args),
     Storage(storage::Args),
     Backup(backup::Args),
@@ -220,6 +222,7 @@ impl Command {
             Self::Top(args) => args.run(),
             Self::Why(args) => args.run(),
             Self::Actors(args) => args.run(),
+            Self::Timeline(args) => args.run(),
             Self::Bundle(args) => args.run(),
         }
     }

@@ -152,11 +152,12 @@ fn text(operations: &[Operation]) -> String {
 
 /// Formats the latest operations on a processor, for the end of its status.
 pub(super) fn history(name: &str, operations: &[Operation]) -> String {
-    if operations.is_empty() {
+    let rows: Vec<_> = operations.iter().filter(|it| outcome(it) != NO_CHANGE).map(cells).collect();
+    if rows.is_empty() {
         return String::new();
     }
-    let rows = table(["when", "verb", "subject", "outcome", "reason"], operations.iter().map(cells));
-    format!("\nlast operations (all: evener operations --processor {name}):\n{rows}")
+    let rows = table(["when", "verb", "subject", "outcome", "reason"], rows);
+    format!("\nlast operations (all: evener operations --processor {name}; moves: evener timeline {name}):\n{rows}")
 }
 
 fn cells(operation: &Operation) -> [String; 5] {
@@ -199,9 +200,11 @@ fn subject(note: &Note, changed: Option<u64>) -> String {
     }
 }
 
+const NO_CHANGE: &str = "no change";
+
 const fn outcome(operation: &Operation) -> &'static str {
     match (operation.state, operation.changed) {
-        (OperationState::Done, Some(0)) => "no change",
+        (OperationState::Done, Some(0)) => NO_CHANGE,
         (OperationState::Done, _) => "done",
         (OperationState::Waiting, _) => "waiting",
         (OperationState::Refused, _) => "refused",

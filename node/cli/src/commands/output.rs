@@ -13,6 +13,8 @@ use evener::{
     internal::printable::{printable, printable_json},
 };
 
+pub(super) use crate::text::{count, some, span};
+
 /// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -245,15 +247,6 @@ pub(super) fn due(time: &str) -> String {
     }
 }
 
-/// Formats seconds in a suitable unit.
-pub(super) fn span(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        _ => format!("{} h", count(seconds / 3_600)),
-    }
-}
-
 /// Returns the hint on how to get the page after a name, safe to paste into a shell.
 pub(super) fn after_hint(name: &str) -> String {
     format!("--after '{}' continues\n", name.replace('\'', r"'\''"))
@@ -262,24 +255,6 @@ pub(super) fn after_hint(name: &str) -> String {
 /// Formats an optional value; none is `-`.
 pub(super) fn maybe<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-/// Formats a count with its noun: `1 event`, `8,577 events`.
-pub(super) fn some(number: u64, thing: &str) -> String {
-    format!("{} {thing}{}", count(number), if number == 1 { "" } else { "s" })
-}
-
-/// Formats `8577` as `8,577`.
-pub(super) fn count(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::with_capacity(digits.len() + 6);
-    for (n, digit) in digits.chars().enumerate() {
-        if n > 0 && (digits.len() - n).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
 }
 
 #[cfg(test)]

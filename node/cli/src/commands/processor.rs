@@ -457,12 +457,13 @@ fn dead_text(dead: u64) -> String {
     if dead == 0 { String::new() } else { format!(" ({} dead: they need an operator)", count(dead)) }
 }
 
-/// Formats a lag, which is not "none" while events are set aside.
+/// Formats a lag, with the events that are set aside.
 fn lag_text(events: u64, aside: SetAside) -> String {
     match (events, aside.letters) {
         (0, 0) => "none".to_owned(),
         (0, letters) => format!("{} set aside", count(letters)),
-        _ => some(events, "event"),
+        (_, 0) => some(events, "event"),
+        (_, letters) => format!("{} + {} set aside", count(events), count(letters)),
     }
 }
 

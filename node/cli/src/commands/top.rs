@@ -17,6 +17,7 @@ use evener::{
 use ratatui::DefaultTerminal;
 
 use super::{Server, args::measured_time, block_on, doctor, output::table};
+use crate::activity::Activity;
 use crate::harness::{Interrupt, Keyboard};
 use view::View;
 
@@ -27,7 +28,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(5);
 
 /// Show the verdict, the nodes and the processors live in the terminal
 ///
-/// Without a terminal, or with --output, it prints them once.
+/// The key `a` switches to the actors and the timeline. Without a terminal, or with --output, it prints them once.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Time between two updates
@@ -56,7 +57,13 @@ impl Args {
             block_on(async {
                 let mut interrupt = Interrupt::listen();
                 let polling = async {
-                    while sender.send(client.get(GetOverview::default()).await).is_ok() {
+                    // A server before 0.5.0 has no timeline.
+                    let ask = async || {
+                        let (overview, activity) =
+                            tokio::join!(client.get(GetOverview::default()), Activity::of(&client));
+                        Ok((overview?, activity.map_err(|error| error.message)))
+                    };
+                    while sender.send(ask().await).is_ok() {
                         tokio::time::sleep(interval).await;
                     }
                 };
@@ -81,12 +88,11 @@ impl Args {
     }
 }
 
-fn show(
-    terminal: &mut DefaultTerminal,
-    overview: Overview,
-    answers: &mpsc::Receiver<Result<Overview, ApiError>>,
-) -> io::Result<()> {
-    let (mut view, mut has_changed) = (View { overview, error: None, scroll: 0 }, true);
+type Answer = Result<(Overview, Result<Activity, String>), ApiError>;
+
+fn show(terminal: &mut DefaultTerminal, overview: Overview, answers: &mpsc::Receiver<Answer>) -> io::Result<()> {
+    let mut view = View { overview, activity: Ok(Activity::default()), shows_actors: false, error: None, scroll: 0 };
+    let mut has_changed = true;
     let keyboard = Keyboard::listen();
     loop {
         if has_changed {
@@ -95,7 +101,9 @@ fn show(
         let event = keyboard.next(KEY_WAIT)?;
         has_changed = event.is_some();
         if let Some(Event::Key(key)) = event {
+            view.shows_actors ^= matches!(key.code, KeyCode::Char('a') | KeyCode::Tab);
             view.scroll = match key.code {
+                KeyCode::Char('a') | KeyCode::Tab => 0,
                 KeyCode::Char('q') | KeyCode::Esc => return Ok(()),
                 KeyCode::Char('c') if key.modifiers == KeyModifiers::CONTROL => return Ok(()),
                 KeyCode::Down | KeyCode::Char('j') => view.scroll + 1,
@@ -107,7 +115,7 @@ fn show(
         }
         loop {
             match answers.try_recv() {
-                Ok(Ok(overview)) => (view.overview, view.error, has_changed) = (overview, None, true),
+                Ok(Ok(answer)) => ((view.overview, view.activity), view.error, has_changed) = (answer, None, true),
                 Ok(Err(error)) => (view.error, has_changed) = (Some(error.message), true),
                 Err(mpsc::TryRecvError::Empty) => break,
                 Err(mpsc::TryRecvError::Disconnected) => return Ok(()),

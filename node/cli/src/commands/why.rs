@@ -40,10 +40,12 @@ impl Args {
 }
 
 fn text(name: &str, explanation: &Explanation) -> String {
-    let Explanation { owners, state, lag_events, waits_for, detail, remedy, last_resort, .. } = explanation;
+    let Explanation { owners, lag_events, set_aside, waits_for, detail, remedy, last_resort, .. } = explanation;
     let owners = if owners.is_empty() { "none".into() } else { owners.join(", ") };
     let detail = detail.as_ref().map(|detail| format!("  reported:  {detail}\n")).unwrap_or_default();
-    let (ids, lag) = (segments(&explanation.segments), some(*lag_events, "event"));
+    let (ids, lag) = (segments(&explanation.segments), some(lag_events + set_aside.letters, "event"));
+    // A server before 0.5.0 has only the plain state.
+    let state = if explanation.display_state.is_empty() { &explanation.state } else { &explanation.display_state };
     let facts = format!(
         "{name}, {ids}\n  owner:     {owners}\n  state:     {state}, {lag} to handle\n  \
          waits for: {waits_for}\n{detail}"

@@ -1,15 +1,17 @@
-//! The demo's handler program: writes one line per event to a file of its own, then answers.
+//! The demo's handler program: writes one line per event to a file of its own, then answers. It fails where the
+//! story wants that.
 
 use std::{
     fs::OpenOptions,
     io::{self, BufRead, Write},
-    path::Path,
+    path::{Path, PathBuf},
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use serde::Deserialize;
 
 use super::records::Handled;
+use crate::harness::NODE_VARIABLE;
 
 #[derive(Deserialize)]
 struct Delivery {
@@ -31,6 +33,14 @@ struct Event {
 #[derive(Deserialize)]
 struct Data {
     number: u64,
+    /// The number of attempts that fail.
+    #[serde(default)]
+    fails: u32,
+}
+
+/// Returns the file whose existence makes every call on a node fail. `folder` is that of the handlers' records.
+pub(super) fn broken_file(folder: &Path, node: &str) -> PathBuf {
+    folder.with_file_name(format!("{node}.broken"))
 }
 
 /// Handles events from standard input until it ends.
@@ -41,10 +51,21 @@ struct Data {
 pub(crate) fn run(folder: &Path) -> io::Result<()> {
     let path = folder.join(format!("{}.ndjson", std::process::id()));
     let mut file = OpenOptions::new().create(true).append(true).open(path)?;
-    let mut out = io::stdout().lock();
+    let (mut out, node) = (io::stdout().lock(), std::env::var(NODE_VARIABLE).unwrap_or_default());
+    let broken = broken_file(folder, &node);
     for line in io::stdin().lock().lines() {
         let Delivery { delivery, segment, epoch, attempt, event } = serde_json::from_str(&line?)?;
-        let Event { position, subject: stream, data: Data { number } } = event;
+        let Event { position, subject: stream, data: Data { number, fails } } = event;
+        let error = if broken.exists() {
+            Some(format!("cannot reach the database from {node}"))
+        } else {
+            (attempt <= fails).then(|| format!("{stream} is locked by another transaction"))
+        };
+        if let Some(error) = error {
+            writeln!(out, "{}", serde_json::json!({"delivery": delivery, "error": error}))?;
+            out.flush()?;
+            continue;
+        }
         let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let at_us = u64::try_from(at.as_micros()).unwrap_or(u64::MAX);
         let handled = Handled { position, stream, number, segment, epoch, attempt, at_us };

@@ -1,7 +1,13 @@
 //! The load: writers that each append events to streams of their own, one after the other, and record the
 //! acknowledgements.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use evener_core::{
     append,
@@ -29,20 +35,27 @@ const APPEND_INTERVAL: Duration = Duration::from_millis(16);
 pub(super) struct Load {
     started: Instant,
     end: watch::Sender<bool>,
-    acked: Arc<Mutex<Vec<Acked>>>,
+    shared: Arc<Shared>,
     writers: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Shared {
+    acked: Mutex<Vec<Acked>>,
+    /// The number of attempts at the next event that are to fail.
+    fails: AtomicU32,
 }
 
 impl Load {
     /// Starts the load. Times are measured from `start`.
     pub(super) fn start(client: &Client, start: Instant) -> Self {
         let (end, ended) = watch::channel(false);
-        let acked = Arc::<Mutex<Vec<Acked>>>::default();
+        let shared = Arc::<Shared>::default();
         let mut writers = JoinSet::new();
         for writer in 0..WRITERS {
-            writers.spawn(write(client.clone(), writer, start, acked.clone(), ended.clone()));
+            writers.spawn(write(client.clone(), writer, start, shared.clone(), ended.clone()));
         }
-        Self { started: Instant::now(), end, acked, writers }
+        Self { started: Instant::now(), end, shared, writers }
     }
 
     /// Returns when the load was started.
@@ -50,58 +63,58 @@ impl Load {
         self.started
     }
 
-    /// Returns the number of acknowledged events so far, and the time of the last acknowledgement.
-    pub(super) fn so_far(&self) -> (usize, u64) {
-        let acked = self.acked.lock();
-        (acked.len(), acked.last().map_or(0, |acked| acked.at_ms))
+    /// Returns the number of acknowledged events so far.
+    pub(super) fn acked(&self) -> u64 {
+        self.shared.acked.lock().len() as u64
     }
 
-    /// Ends the load, and returns the acknowledgements in order.
+    /// Makes the handler fail this many times at the next event.
+    pub(super) fn fail_next(&self, attempts: u32) {
+        self.shared.fails.store(attempts, Relaxed);
+    }
+
+    /// Ends the load, and returns the acknowledgements in order. Each append is repeated until it has one: with an
+    /// unknown outcome, it might be stored while the logs are compared.
     pub(super) async fn end(mut self) -> Vec<Acked> {
         self.end.send_replace(true);
         while self.writers.join_next().await.is_some() {}
-        std::mem::take(&mut self.acked.lock())
+        std::mem::take(&mut self.shared.acked.lock())
     }
 }
 
-async fn write(
-    client: Client,
-    writer: usize,
-    start: Instant,
-    acked: Arc<Mutex<Vec<Acked>>>,
-    mut ended: watch::Receiver<bool>,
-) {
+async fn write(client: Client, writer: usize, start: Instant, shared: Arc<Shared>, mut ended: watch::Receiver<bool>) {
     let mut interval = tokio::time::interval(APPEND_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for nth_append in 0_u64.. {
         tokio::select! {
-            _ = interval.tick() => {}
+            biased;
             _ = ended.changed() => return,
+            _ = interval.tick() => {}
         }
         let (nth, number) = (nth_append as usize % STREAMS, nth_append / STREAMS as u64);
         let stream = format!("account-{writer}-{nth}");
-        let event = event(&stream, number);
+        let event = event(&stream, number, shared.fails.swap(0, Relaxed));
         let id = event.id;
         let request = append::Request { request: Uuid::new_v4(), events: vec![event], ..append::Request::default() };
         // The same append is repeated until it is acknowledged: only then is the next event of the stream sent.
         let position = loop {
             match client.append(&request).await {
                 Ok(appended) => break appended.first.0,
-                Err(error) if *ended.borrow() => {
-                    tracing::info!(%error, "the load ended with an append whose outcome is unknown");
-                    return;
-                }
                 Err(error) => tracing::warn!(%error, "append failed; retrying"),
             }
+            tokio::time::sleep(APPEND_INTERVAL).await;
         };
         let at_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
-        acked.lock().push(Acked { id, stream, number, position, at_ms });
+        shared.acked.lock().push(Acked { id, stream, number, position, at_ms });
     }
 }
 
-fn event(stream: &str, number: u64) -> Event {
-    let data =
+fn event(stream: &str, number: u64, fails: u32) -> Event {
+    let mut data =
         serde_json::json!({ "number": number, "account": stream, "cents": number * 100, "memo": "a demo's deposit" });
+    if fails > 0 {
+        data["fails"] = fails.into();
+    }
     Event {
         id: Uuid::new_v4(),
         source: "evener/demo".into(),

@@ -13,7 +13,6 @@ use super::PROCESSOR;
 use evener::{
     client::Client,
     engine::{Cluster, Processor, ask},
-    error::ApiError,
 };
 
 /// How often the cluster is polled.
@@ -24,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) struct Snapshot {
     /// The leader.
     pub leader: Option<String>,
-    /// The members, each with the index up to which it is known to have the log.
-    pub members: Vec<(String, Option<u64>)>,
+    /// The names of the members.
+    pub members: Vec<String>,
     /// The position of the next event.
     pub head: u64,
     /// Each segment's owner and token.
@@ -39,12 +38,14 @@ pub(super) struct Snapshot {
 pub(crate) struct Observed {
     /// Changes of owner.
     pub moves: u64,
-    /// The greatest difference between two nodes' numbers of segments, sampled after pauses without kills.
+    /// The greatest difference between two nodes' numbers of segments, sampled before kills and at the end.
     pub spread_max: u64,
     /// The time from each kill until every segment had a running owner, in milliseconds.
     pub takeovers_ms: Vec<u64>,
     /// When nodes were killed, in milliseconds after the start.
     pub kills_ms: Vec<u64>,
+    /// The steps of the story that were completed.
+    pub steps: Vec<&'static str>,
 }
 
 /// A running observer.
@@ -61,13 +62,12 @@ struct State {
     owners: BTreeMap<u32, String>,
     /// The node killed last, and when, until all its segments have another owner.
     killed: Option<(String, Instant)>,
-    down: Option<String>,
 }
 
 impl Snapshot {
     /// Returns the number of segments of each member.
     pub(super) fn counts(&self) -> BTreeMap<&str, u64> {
-        let mut counts: BTreeMap<&str, u64> = self.members.iter().map(|(name, _)| (name.as_str(), 0)).collect();
+        let mut counts: BTreeMap<&str, u64> = self.members.iter().map(|name| (name.as_str(), 0)).collect();
         for owner in self.segments.values().filter_map(|(owner, _)| owner.as_deref()) {
             *counts.entry(owner).or_default() += 1;
         }
@@ -79,30 +79,30 @@ impl Snapshot {
         self.counts().into_iter().max_by_key(|(_, count)| *count).map(|(name, _)| name.to_owned())
     }
 
-    /// Returns the difference between the most and the fewest segments of a running node; `None` if a segment has no
-    /// owner.
-    fn spread(&self, down: Option<&str>) -> Option<u64> {
-        if self.segments.is_empty() || self.segments.values().any(|(owner, _)| owner.is_none()) {
-            return None;
-        }
+    /// Returns the difference between the most and the fewest segments of a member.
+    fn spread(&self) -> u64 {
         let counts = self.counts();
-        let running = counts.iter().filter(|(name, _)| Some(**name) != down).map(|(_, count)| *count);
-        Some(running.clone().max()? - running.min()?)
+        counts.values().max().zip(counts.values().min()).map_or(0, |(most, fewest)| most - fewest)
+    }
+
+    /// Returns whether every segment has an owner, and the members' numbers differ by at most one.
+    pub(super) fn is_even(&self) -> bool {
+        !self.segments.is_empty() && self.segments.values().all(|(owner, _)| owner.is_some()) && self.spread() <= 1
+    }
+
+    /// Returns a number that grows while events are handled.
+    fn progress(&self) -> u64 {
+        self.segments.values().map(|(_, token)| token).sum::<u64>().saturating_sub(self.letters)
     }
 }
 
 impl Observer {
     /// Starts polling. Times are measured from `start`.
-    ///
-    /// # Errors
-    ///
-    /// If a URL is malformed.
-    pub(super) fn start(client: Client, nodes: &[(String, String)], start: Instant) -> Result<Self, String> {
+    pub(super) fn start(client: Client, start: Instant) -> Self {
         let state = Arc::<Mutex<State>>::default();
         let (sender, seen) = watch::channel(Snapshot::default());
-        let clients = Clients::of(client, nodes).map_err(|error| error.to_string())?;
-        let task = tokio::spawn(poll(clients, state.clone(), sender));
-        Ok(Self { start, seen, state, task })
+        let task = tokio::spawn(poll(client.with_retry_time(Duration::from_secs(2)), state.clone(), sender));
+        Self { start, seen, state, task }
     }
 
     /// The state of the cluster at the last poll.
@@ -115,47 +115,39 @@ impl Observer {
         let mut state = self.state.lock();
         state.observed.kills_ms.push(millis(self.start.elapsed()));
         state.killed = Some((name.into(), Instant::now()));
-        state.down = Some(name.into());
     }
 
-    /// Records that the killed node runs again.
-    pub(super) fn restarted(&self, _name: &str) {
-        self.state.lock().down = None;
+    /// Records that a step of the story was completed.
+    pub(super) fn completed(&self, step: &'static str) {
+        self.state.lock().observed.steps.push(step);
     }
 
-    /// Records the current spread, after a pause without kills.
+    /// Records the current spread. How fast the segments even out depends on the machine, and is not a promise.
     pub(super) fn sample_spread(&self) {
-        let mut state = self.state.lock();
-        // A segment without an owner counts as the worst spread.
-        let spread = self.seen.borrow().spread(state.down.as_deref()).unwrap_or(u64::MAX);
-        state.observed.spread_max = state.observed.spread_max.max(spread);
+        let spread_max = &mut self.state.lock().observed.spread_max;
+        *spread_max = self.seen.borrow().spread().max(*spread_max);
     }
 
-    /// Waits until every segment has an owner and the numbers differ by at most one.
-    pub(super) async fn wait_even(&self, wait: Duration) -> Result<(), String> {
-        self.wait(wait, "the segments were not evenly distributed", |seen| {
-            seen.spread(None).is_some_and(|spread| spread <= 1)
-        })
-        .await
+    /// Waits until the segments are evenly distributed, but no longer than this.
+    pub(super) async fn wait_even(&self, wait: Duration) {
+        drop(timeout(wait, self.seen.clone().wait_for(Snapshot::is_even)).await);
     }
 
-    /// Waits until all stored events are handled. `stored` is the least number of events that the log has now: a
-    /// status from before the last append does not count.
+    /// Waits until all stored events are handled, and fails after `wait` without progress. `stored` is the least number
+    /// of events that the log has now: a status from before the last append does not count.
     pub(super) async fn wait_caught_up(&self, wait: Duration, stored: u64) -> Result<(), String> {
-        self.wait(wait, "not everything was handled", |seen| {
-            seen.head >= stored
-                && !seen.segments.is_empty()
-                && seen.letters == 0
-                && seen.segments.values().all(|(_, token)| *token == seen.head)
-        })
-        .await
-    }
-
-    async fn wait(&self, wait: Duration, what: &str, is: impl FnMut(&Snapshot) -> bool) -> Result<(), String> {
+        let is_done = |seen: &Snapshot| {
+            let has_passed = seen.segments.values().all(|(_, token)| *token == seen.head);
+            seen.head >= stored && !seen.segments.is_empty() && seen.letters == 0 && has_passed
+        };
         let mut seen = self.seen.clone();
-        match timeout(wait, seen.wait_for(is)).await {
-            Ok(_) => Ok(()),
-            Err(_) => Err(format!("{what} within {} s; last seen: {:?}", wait.as_secs(), self.now())),
+        loop {
+            let before = self.now().progress();
+            if timeout(wait, seen.wait_for(is_done)).await.is_ok() {
+                return Ok(());
+            } else if self.now().progress() == before {
+                return Err(format!("no event was handled for {} s; last seen: {:?}", wait.as_secs(), self.now()));
+            }
         }
     }
 
@@ -169,43 +161,10 @@ impl Observer {
     }
 }
 
-/// The observer's clients.
-struct Clients {
-    any: Client,
-    each: BTreeMap<String, Client>,
-    leader: Option<String>,
-}
-
-impl Clients {
-    fn of(any: Client, nodes: &[(String, String)]) -> Result<Self, ApiError> {
-        let alone =
-            |(name, url): &(String, String)| Ok((name.clone(), Client::connect(url)?.with_retry_time(Duration::ZERO)));
-        let each = nodes.iter().map(alone).collect::<Result<_, ApiError>>()?;
-        Ok(Self { any: any.with_retry_time(Duration::from_secs(2)), each, leader: None })
-    }
-
-    /// Returns the cluster's status from the leader, which alone knows the progress of the others; if it does not
-    /// answer, from any node.
-    async fn cluster(&mut self) -> Option<Cluster> {
-        let leader = self.leader.as_ref().and_then(|leader| self.each.get(leader));
-        let reply = match leader {
-            Some(leader) => leader.get(ask::ClusterStatus).await.ok(),
-            None => None,
-        };
-        let reply = match reply {
-            Some(reply) => Some(reply),
-            None => self.any.get(ask::ClusterStatus).await.ok(),
-        };
-        let cluster = reply?;
-        self.leader.clone_from(&cluster.leader);
-        Some(*cluster)
-    }
-}
-
-async fn poll(mut clients: Clients, state: Arc<Mutex<State>>, sender: watch::Sender<Snapshot>) {
+async fn poll(client: Client, state: Arc<Mutex<State>>, sender: watch::Sender<Snapshot>) {
     loop {
-        if let Ok(processor) = clients.any.get(ask::Processor(PROCESSOR.into())).await
-            && let Some(cluster) = clients.cluster().await
+        if let Ok(processor) = client.get(ask::Processor(PROCESSOR.into())).await
+            && let Ok(cluster) = client.get(ask::ClusterStatus).await
         {
             let seen = seen(&processor, &cluster);
             record(&mut state.lock(), &seen);
@@ -221,7 +180,7 @@ fn seen(processor: &Processor, cluster: &Cluster) -> Snapshot {
     let segments = processor.segments.iter().map(|segment| (segment.id, (segment.owner.clone(), segment.token)));
     Snapshot {
         leader: cluster.leader.clone(),
-        members: cluster.members.iter().map(|member| (member.name.clone(), member.applied)).collect(),
+        members: cluster.members.iter().map(|member| member.name.clone()).collect(),
         head: processor.head,
         segments: segments.collect(),
         letters: processor.set_aside.letters,

@@ -27,6 +27,8 @@ pub(crate) struct Report {
     #[serde(flatten)]
     pub(crate) machine: TimeShares,
     pub(crate) kills: usize,
+    /// The steps of the story that were completed.
+    pub(crate) steps: Vec<&'static str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) broken: Vec<String>,
 }
@@ -51,13 +53,7 @@ impl Report {
     pub(crate) fn of(records: &Records, observed: &Observed, seconds: f64, machine: TimeShares) -> Self {
         let result = check(records);
         let gaps = gaps(records, observed);
-        let CheckResult { acked, stored, handled, lost, stored_twice, redelivered, out_of_order, mut broken } = result;
-        if observed.spread_max > 1 {
-            broken.push(format!(
-                "the segments were not evenly distributed after a pause: spread {}",
-                observed.spread_max
-            ));
-        }
+        let CheckResult { acked, stored, handled, lost, stored_twice, redelivered, out_of_order, broken } = result;
         Self {
             acked,
             stored,
@@ -73,6 +69,7 @@ impl Report {
             events_per_s: (acked as f64 / seconds.max(0.001)).round(),
             machine,
             kills: observed.kills_ms.len(),
+            steps: observed.steps.clone(),
             broken,
         }
     }
@@ -100,4 +97,17 @@ fn gaps(records: &Records, observed: &Observed) -> Vec<u64> {
         pairs.map(|pair| pair[1] - pair[0]).max().unwrap_or(0)
     });
     after.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_that_are_slow_to_even_out_break_no_promise() {
+        let (observed, machine) =
+            (Observed { spread_max: 6, ..Observed::default() }, TimeShares { idle_share: 0.0, steal_share: 0.0 });
+        let report = Report::of(&Records::default(), &observed, 1.0, machine);
+        assert!(report.holds() && report.spread_max == 6, "{report:?}");
+    }
 }

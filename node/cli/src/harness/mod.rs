@@ -11,5 +11,5 @@ mod port;
 pub(crate) use interrupt::Interrupt;
 pub(crate) use keyboard::Keyboard;
 pub(crate) use machine::{MachineTime, TimeShares, cpu_seconds};
-pub(crate) use nodes::Nodes;
+pub(crate) use nodes::{NODE_VARIABLE, Nodes};
 pub use port::ReservedPort;

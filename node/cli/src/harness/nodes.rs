@@ -29,6 +29,9 @@ const STOP_MAX: Duration = Duration::from_secs(15);
 const CA: &str = "n1/tls/ca.pem";
 const ADMIN_TOKEN: &str = "n1/admin.token";
 
+/// The variable that tells the handler programs of a node its name.
+pub(crate) const NODE_VARIABLE: &str = "HARNESS_NODE";
+
 /// The nodes of one cluster.
 pub(crate) struct Nodes {
     program: PathBuf,
@@ -37,7 +40,6 @@ pub(crate) struct Nodes {
     folder: PathBuf,
     nodes: Vec<Node>,
     is_secure: bool,
-    _ports: Vec<ReservedPort>,
     relays: JoinSet<()>,
 }
 
@@ -45,6 +47,7 @@ struct Node {
     name: String,
     http: String,
     peer: String,
+    _ports: [ReservedPort; 2],
     /// The address at which the others reach it, if that is not `peer`.
     relay: Option<String>,
     child: Option<Child>,
@@ -75,26 +78,20 @@ impl Nodes {
         count: usize,
         command: Vec<OsString>,
     ) -> Result<Self, String> {
-        let ports: Result<Vec<_>, _> = (0..2 * count).map(|_| ReservedPort::new()).collect();
-        let ports = ports.map_err(|error| format!("no free port: {error}"))?;
-        let nodes = (0..count).map(|nth| Node {
-            name: format!("n{}", nth + 1),
-            http: ports[nth].address(),
-            peer: ports[nth + count].address(),
-            relay: None,
-            child: None,
-            exiting: None,
-            stdin: None,
-        });
-        Ok(Self {
-            program: program.into(),
-            command,
-            folder: folder.into(),
-            nodes: nodes.collect(),
-            is_secure: false,
-            _ports: ports,
-            relays: JoinSet::new(),
-        })
+        let (program, folder, relays) = (program.into(), folder.into(), JoinSet::new());
+        let mut all = Self { program, command, folder, nodes: Vec::new(), is_secure: false, relays };
+        (0..count).try_for_each(|_| all.add().map(drop))?;
+        Ok(all)
+    }
+
+    /// Allocates ports for one more node, and returns its name. Does not start it.
+    pub(crate) fn add(&mut self) -> Result<String, String> {
+        let port = || ReservedPort::new().map_err(|error| format!("no free port: {error}"));
+        let (name, ports) = (format!("n{}", self.nodes.len() + 1), [port()?, port()?]);
+        let (http, peer) = (ports[0].address(), ports[1].address());
+        let (relay, child, exiting, stdin) = Default::default();
+        self.nodes.push(Node { name: name.clone(), http, peer, _ports: ports, relay, child, exiting, stdin });
+        Ok(name)
     }
 
     /// Sets whether the nodes use TLS and tokens.
@@ -271,6 +268,7 @@ impl Nodes {
             .arg("--data")
             .arg(folder.join(&node.name))
             .args(["--name", &node.name]);
+        command.env(NODE_VARIABLE, &node.name);
         command.args(["--listen", &node.http, "--peer-listen", &node.peer]);
         command.args(node.relay.iter().flat_map(|relay| ["--peer-advertise", relay]));
         match nth {

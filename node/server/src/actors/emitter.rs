@@ -38,7 +38,10 @@ use crate::{
     cloudevent,
     event::LogEvent,
     handler::{Delivery, Runner, Verdict},
-    metrics::HandlerMetrics,
+    metrics::{
+        HandlerMetrics,
+        activity::{Failure, Tally, quote},
+    },
     text::describe,
     trace::{self, TraceContext},
 };
@@ -57,9 +60,13 @@ pub(super) struct HandlingNode {
     pub first_mark: u64,
     /// The name of the component, if the processor has several.
     pub component: String,
+    pub component_id: evener_core::id::ComponentId,
     pub context: ContextId,
     pub runner: Arc<dyn Runner>,
     pub metrics: HandlerMetrics,
+    pub tally: Arc<Tally>,
+    /// The latest round of erasures before the calls.
+    pub round: evener_core::id::LogIndex,
     /// The session in which the events were assigned to this node.
     pub session: Option<SessionId>,
     /// Collects the events that fail in a run, which the worker's status may quote.
@@ -89,14 +96,7 @@ impl Host for HandlingNode {
             self.services.board.handled().add(self.first_mark.wrapping_add(event.position.0));
         }
         let verdict = self.emit(event, replaying, verdict, emitted);
-        match &verdict {
-            Verdict::Handled | Verdict::Emitted { .. } => self.metrics.handled(),
-            Verdict::Retry { .. } => self.metrics.failed("retry"),
-            Verdict::SetAside { .. } => self.metrics.failed("set-aside"),
-            Verdict::Skip { .. } => self.metrics.failed("skip"),
-            Verdict::Unable { .. } | Verdict::NoHandler { .. } => self.metrics.failed("unable"),
-            Verdict::Left { .. } => {}
-        }
+        self.count(event, &verdict);
         let fault = fault_of(verdict, self.random())?;
         if let Some(failed) = self.failed.as_ref().filter(|_| !event.is_erased()) {
             failed.lock().push(event.clone());
@@ -145,6 +145,7 @@ impl Host for HandlingNode {
 
     fn observe(&self, took: Duration) {
         self.metrics.observe(took);
+        self.tally.observe(took);
     }
 }
 
@@ -163,6 +164,29 @@ impl LetterHost for HandlingNode {
 }
 
 impl HandlingNode {
+    /// Counts the result of an attempt, for the metrics and the status.
+    fn count(&self, event: &LogEvent, verdict: &Verdict) {
+        let (label, cause) = match verdict {
+            Verdict::Handled | Verdict::Emitted { .. } => {
+                self.metrics.handled();
+                return self.tally.handled();
+            }
+            Verdict::Retry { cause, .. } => ("retry", cause),
+            Verdict::SetAside { cause } => ("set-aside", cause),
+            Verdict::Skip { cause } => ("skip", cause),
+            Verdict::Unable { cause, .. } | Verdict::NoHandler { cause } => ("unable", cause),
+            Verdict::Left { .. } => return,
+        };
+        self.metrics.failed(label);
+        let key = self.services.look(|state, _| {
+            let sequencing = &state.processors.get(&self.processor_id)?.definition.sequencing;
+            let policy = sequencing.of_component(self.component_id);
+            Some(quote(&evener_core::worker::EventNames::sequence(event, policy))).filter(|key| !key.is_empty())
+        });
+        let (at, position) = (tokio::time::Instant::now(), event.position);
+        self.tally.failed(Failure { at, position, key, text: quote(cause), round: self.round });
+    }
+
     /// Returns the context of what its handlers emit.
     fn emits_to(&self) -> ContextId {
         self.services.look(|state, _| state.emits_to(self.processor_id))

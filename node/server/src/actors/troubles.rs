@@ -209,7 +209,7 @@ impl Review {
                 self.suspect(id, kind, shared.error(Some(place)));
             }
         }
-        let reviewed = evidence.suspects_next_worker().then(|| workers.into_keys().collect());
+        let reviewed = evidence.suspects_next_worker().then(|| workers.keys().copied().collect());
         remote.eject(name, Ejected { places: excluded, reviewed });
         // Below that level, a node cannot tell an outage from its own failure.
         if let Some(is_outage) = evidence.sees_outage(now).filter(|_| state.level >= FeatureLevel::BLAME) {
@@ -217,7 +217,11 @@ impl Review {
             self.outages.extend(is_outage.then(|| name.clone()));
             self.suspect(id, kind, shared.error(None));
         }
-        evidence.trouble(now)
+        let mut trouble = evidence.trouble(now);
+        let named = workers.into_iter().filter_map(|(place, name)| Some((place.instance()?, name)));
+        trouble.names =
+            named.filter(|(instance, _)| trouble.ejected_workers.contains(instance)).take(ANNOUNCED_MAX).collect();
+        trouble
     }
 
     /// Returns the calls of an embedded processor that no deadline ends.

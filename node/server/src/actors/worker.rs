@@ -35,7 +35,12 @@ use super::{
     status_row::StatusRow,
     timer::Timer,
 };
-use crate::{event::LogEvent, handler::Runner, metrics::HandlerMetrics, status::Standstill};
+use crate::{
+    event::LogEvent,
+    handler::Runner,
+    metrics::{HandlerMetrics, activity::Tally},
+    status::Standstill,
+};
 
 /// See the [module](self).
 pub(super) struct WorkerActor;
@@ -73,6 +78,7 @@ pub(super) struct State {
     handling: Handling,
     arguments: Arguments,
     handler_metrics: HandlerMetrics,
+    tally: Arc<Tally>,
     tasks: JoinSet<()>,
     /// The checkpoints of the sequences tried last: each asks the database about all letters of the segment, once for a
     /// claim.
@@ -99,6 +105,7 @@ impl Actor for WorkerActor {
     async fn pre_start(&self, me: ActorRef<Self::Msg>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
         let Arguments { services, processor, sequencing, settings, reset, .. } = &arguments;
         let handler_metrics = services.metrics.handler_metrics(processor);
+        let tally = services.metrics.activity.tally(arguments.processor_id, arguments.id.segment);
         let row = StatusRow::new(&services.board, &arguments.name, "worker", Some(processor), services.wall());
         let (segment, epoch) = settings.claim.unwrap_or_default();
         let (handlers, checkpoint) = (services.handlers.clone(), arguments.checkpoint(segment, settings.mask, epoch));
@@ -119,6 +126,7 @@ impl Actor for WorkerActor {
             handling,
             arguments,
             handler_metrics,
+            tally,
             tasks,
             letter_checkpoints: BTreeMap::new(),
             lent: BTreeSet::new(),
@@ -291,6 +299,7 @@ impl State {
     /// Returns what runs the handlers of a component: for its segment, or for the letters of a sequence.
     fn host(&self, component: ComponentId, sequence: Option<&str>) -> (Arc<dyn Runner>, HandlingNode) {
         let Arguments { services, processor, version, runner, sequencing, .. } = &self.arguments;
+        let component_id = component;
         let (policy, component) = (sequencing.of_component(component), sequencing.component_name(component));
         let runner = match component {
             None => runner.clone(),
@@ -314,6 +323,9 @@ impl State {
             context: self.arguments.context,
             runner,
             metrics: self.handler_metrics.clone(),
+            tally: self.tally.clone(),
+            round: services.look(|state, _| state.storage.round),
+            component_id,
             session: *services.session().borrow(),
             failed: None,
             timers: evener_api::internal::TimerSink::open(),

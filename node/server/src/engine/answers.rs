@@ -32,6 +32,8 @@ impl Engine {
                 let engine = engine.upgrade()?;
                 if question.is_empty() {
                     Some(peers::write(node_status::report(&engine)))
+                } else if let Some(answer) = super::actors::answer_member(&engine, &question) {
+                    Some(answer)
                 } else if let Some(answer) = super::handled::answer_member(&engine, &question).await {
                     Some(answer)
                 } else {

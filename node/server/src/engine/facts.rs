@@ -10,7 +10,7 @@ use evener_core::{
     health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
     id::{FeatureLevel, Position, SegmentId},
     letter::SetAside,
-    processor::{Handler, OnError, Share},
+    processor::{self, Handler, OnError, Share},
     time::Timestamp,
     version::Role,
 };
@@ -119,14 +119,9 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     };
     let dead = if known.role.is_released() { 0 } else { facts.dead };
     let retried = || known.set_aside.values().filter(|aside| aside.due().is_some() && !known.role.is_released());
-    // The attempts cover the time before this node has started.
-    let failing = |aside: &SetAside| {
-        let since_attempt = aside.attempts.first().map(|attempt| now.since(attempt.recorded));
-        time_at(Front::Letter, aside.first().position).max(since_attempt.unwrap_or_default())
-    };
     ProcessorFacts {
         retrying: (retried().count() as u64, retried().map(|aside| aside.letters.len() as u64).sum()),
-        retrying_time: retried().map(failing).max().unwrap_or_default(),
+        retrying_time: retried().map(|aside| failing_time(engine, known, aside, now)).max().unwrap_or_default(),
         segments: shown.segments.iter().map(segment).collect(),
         is_commit_bound: shown.segments.iter().any(|it| reported.blockers.get(&it.epoch) == Some(&Blocker::Commits)),
         is_throttled: known.rate.is_some(),
@@ -134,6 +129,14 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
         dead,
         ..facts
     }
+}
+
+/// Returns for how long a sequence has been set aside.
+pub(super) fn failing_time(engine: &Engine, of: &processor::Processor, aside: &SetAside, now: Timestamp) -> Duration {
+    // The attempts cover the time before this node has started.
+    let since_attempt = aside.attempts.first().map(|attempt| now.since(attempt.recorded));
+    let stood = engine.monitor().standstills.time_at((of.id, of.generation, Front::Letter, aside.first().position));
+    stood.max(since_attempt.unwrap_or_default())
 }
 
 fn seconds(seconds: f64) -> Duration {

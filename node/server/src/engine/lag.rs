@@ -41,6 +41,7 @@ pub async fn measure_paces(engine: Engine) {
         tokio::time::sleep(pace::INTERVAL).await;
         engine.paces().measure(tokio::time::Instant::now(), &engine.cluster().state());
         engine.monitor().standstills.measure(tokio::time::Instant::now(), &engine.cluster().state());
+        engine.metrics().activity.measure(tokio::time::Instant::now(), &engine.cluster().state());
         engine.lag_counter().forget_unused();
         engine.cluster().with_state(|state, _| engine.board().retain_databases(|id| state.processors.contains_key(id)));
     }
@@ -143,6 +144,8 @@ pub(super) async fn processor(
         segment.display_state = display_state(&segment.state, segment.set_aside.sequences);
     }
     let overall = overall(&segments, known.paused);
+    // Under a steady load, the latest events are always on their way.
+    let has_backlog = segments.iter().any(|segment| segment.lag_seconds >= pace::INTERVAL.as_secs_f64());
     Ok(Box::new(Processor {
         name: address,
         version: version::split(name).1,
@@ -156,7 +159,7 @@ pub(super) async fn processor(
         skipped: known.skipped,
         replay: replay::status(&known, now, pace),
         lag_is_estimated: lags.is_estimated,
-        eta_seconds: pace.filter(|_| overall != "stalled").and_then(|pace| eta(&known, head, pace)),
+        eta_seconds: pace.filter(|_| has_backlog && overall != "stalled").and_then(|pace| eta(&known, head, pace)),
         room,
         segments_wanted: wanted_by(name, reported),
         history: Vec::new(),
@@ -238,10 +241,10 @@ fn without_leader(segment: &mut Segment) {
 }
 
 /// A sequence that is set aside.
-type Sequence<'p> = (&'p SequenceKey, &'p letter::SetAside);
+pub(super) type Sequence<'p> = (&'p SequenceKey, &'p letter::SetAside);
 
 /// Returns the set-aside sequences of each segment, in one pass: no entry of the log is applied meanwhile.
-fn set_aside_by_segment(processor: &processor::Processor) -> BTreeMap<SegmentId, Vec<Sequence<'_>>> {
+pub(super) fn set_aside_by_segment(processor: &processor::Processor) -> BTreeMap<SegmentId, Vec<Sequence<'_>>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for (key, aside) in &processor.set_aside {
         if let Some((id, _)) = processor.share_of(key.hash()) {
@@ -249,6 +252,10 @@ fn set_aside_by_segment(processor: &processor::Processor) -> BTreeMap<SegmentId,
         }
     }
     all
+}
+
+pub(super) const fn add_set_aside(sum: &mut SetAside, SetAside { sequences, letters, dead }: SetAside) {
+    *sum = SetAside { sequences: sum.sequences + sequences, letters: sum.letters + letters, dead: sum.dead + dead };
 }
 
 /// Returns a segment without its lag; its state is left empty if the lag decides it.

@@ -7,6 +7,8 @@ pub mod gateway;
 mod lag_counter;
 pub(crate) mod local;
 
+mod actor_rows;
+mod actors;
 mod answers;
 pub(crate) mod appends;
 mod applications;
@@ -55,6 +57,7 @@ mod standstills;
 mod system_events;
 mod test_time;
 mod time;
+mod timeline;
 mod timer_verbs;
 mod tokens;
 mod tree;
@@ -78,8 +81,10 @@ pub(crate) use lag::measure_paces;
 pub(crate) use local::Permissions;
 pub(crate) use monitor::Monitor;
 pub(crate) use node_status::segments_wanted;
+pub(crate) use quotes::hide_quotes;
 pub(crate) use sampler::take_samples;
 pub(crate) use system_events::report as report_system_events;
+pub(crate) use timeline::log_moves;
 
 // Released programs name these paths.
 #[doc(hidden)]

@@ -6,13 +6,16 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{health::Thresholds, time::Timestamp};
+use evener_core::{health::Thresholds, id::ProcessorId, time::Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{bridge_reports::Bridges, last_backup::LastBackup, older_clients::OlderClients, standstills::Standstills};
 use crate::{
-    api::{NodeStorage, Sample},
+    api::{ActivitySample, NodeStorage, Sample},
+    handler::HandlerWatch,
+    literal::Literal,
+    metrics::activity::Counts,
     runners::remote::RemotePrograms,
     settings::{OperatingSettings, SecuritySettings, Settings, values},
 };
@@ -33,6 +36,7 @@ pub(crate) struct Monitor {
     pub(super) data: String,
     pub(super) values: BTreeMap<String, String>,
     pub(super) remote: RemotePrograms,
+    pub(super) handlers: HandlerWatch,
     pub(super) last_backup: LastBackup,
     pub(super) older_clients: OlderClients,
     /// What tells this node from a copy of its disk: `EVENER_SITE`.
@@ -50,6 +54,8 @@ pub(super) struct Reading {
     pub sample: Sample,
     pub storage: NodeStorage,
     pub restarts: u64,
+    /// The time that it covers, and what the handlers of each busy processor have done in it.
+    pub activity: (Duration, Vec<(ProcessorId, Counts)>),
 }
 
 impl Monitor {
@@ -74,6 +80,11 @@ impl Monitor {
         }
     }
 
+    /// Shows the calls of these handlers.
+    pub(crate) fn watching(self, handlers: HandlerWatch) -> Self {
+        Self { handlers, ..self }
+    }
+
     pub(super) fn thresholds(&self) -> Thresholds {
         let OperatingSettings { lag_max, fsync_max, disk_time_min, certificate_time_min, backup_age_max, .. } =
             self.settings;
@@ -96,6 +107,17 @@ impl Monitor {
 
     pub(super) fn samples(&self) -> Vec<Sample> {
         self.readings.lock().iter().map(|reading| reading.sample.clone()).collect()
+    }
+
+    /// Returns the latest samples of what the handlers of one processor have done, or those of all.
+    pub(super) fn activity(&self, only: Option<ProcessorId>, most: u64) -> Vec<ActivitySample> {
+        let readings = self.readings.lock();
+        let sample = |Reading { sample, activity: (time, all), .. }: &Reading| {
+            let counts = all.iter().filter(|(id, _)| only.is_none_or(|only| only == *id)).map(|(_, counts)| *counts);
+            Literal::<ActivitySample> { time: sample.time, rates: counts.sum::<Counts>().over(*time) }.build()
+        };
+        let skipped = readings.len().saturating_sub(usize::try_from(most).unwrap_or(usize::MAX));
+        readings.iter().skip(skipped).map(sample).collect()
     }
 
     /// Returns the days in which this node's files grow by so many bytes at their recent rates.
@@ -130,7 +152,6 @@ impl Monitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::literal::Literal;
 
     #[test]
     fn only_the_index_fills_a_disk_while_the_archive_keeps_up() {
@@ -140,7 +161,13 @@ mod tests {
             let storage =
                 Literal::<NodeStorage> { log_bytes, local_bytes, index_bytes, ..NodeStorage::default().into() }.build();
             let at = begun + Duration::from_secs(day * 86_400);
-            monitor.record(Reading { at, sample: Sample::default(), storage, restarts: 0 });
+            monitor.record(Reading {
+                at,
+                sample: Sample::default(),
+                storage,
+                restarts: 0,
+                activity: Default::default(),
+            });
         }
         let days = |local_gib: u64, archive_failure| {
             let (archive, local_bytes) = (Some("s3://b".into()), local_gib << 30);
@@ -159,7 +186,13 @@ mod tests {
             let at = begun + monitor.interval() * nth as u32;
             let storage =
                 Literal::<NodeStorage> { local_bytes: 10 * nth as u64, ..NodeStorage::default().into() }.build();
-            monitor.record(Reading { at, sample: Sample::default(), storage: storage.clone(), restarts: 2 });
+            monitor.record(Reading {
+                at,
+                sample: Sample::default(),
+                storage: storage.clone(),
+                restarts: 2,
+                activity: Default::default(),
+            });
             assert_eq!(
                 monitor.days_left(3 * 86_400, &storage).map(f64::round),
                 (nth >= FORECAST_READINGS_MIN).then_some(3.0)

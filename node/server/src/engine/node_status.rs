@@ -30,8 +30,6 @@ use crate::{
     text::describe::time_text,
 };
 
-/// The most actors that a node reports to the others.
-const ACTORS_MAX: usize = 256;
 /// Why a segment has no owner, if nothing prevents it from having one.
 const BEING_ASSIGNED: &str = "the balancer will assign it with its next plan";
 
@@ -58,7 +56,7 @@ pub(super) fn report(engine: &Engine) -> Report {
     let (mut status, monitor) = (status(engine), engine.monitor());
     let mut actors = std::mem::take(&mut status.actors);
     actors.sort_by_key(|actor| (actor.kind == "worker", actor.last_error.is_none(), Reverse(actor.queue)));
-    let omitted = actors.drain(actors.len().min(ACTORS_MAX)..).len() as u64;
+    let omitted = actors.drain(actors.len().min(super::actor_rows::ACTORS_MAX)..).len() as u64;
     actors.sort_by(|a, b| a.name.cmp(&b.name));
     let storage = storage(engine);
     let vitals = Literal::<Vitals> {
@@ -91,7 +89,14 @@ pub(super) fn report(engine: &Engine) -> Report {
         shares: worker_shares::own(engine),
         bridges: monitor.bridges.heard(),
         gateway: engine.gateway().report(),
-        actors: Literal::<NodeActors> { node: status.node.clone(), actors: Some(actors), omitted }.build(),
+        actors: Literal::<NodeActors> {
+            node: status.node.clone(),
+            actors: Some(actors),
+            omitted,
+            ..NodeActors::default().into()
+        }
+        .build(),
+        rates: super::actor_rows::rates(engine),
         blockers: Some(engine.board().blockers()),
         suspicions: engine.board().suspicions(),
         settings: monitor.values.clone(),
@@ -147,7 +152,7 @@ pub(super) fn status(engine: &Engine) -> Status {
             appends_refused: status.append_refusal,
         },
         state_hash: StateHash { index: index.0, hash: format!("{chain:016x}") },
-        actors: engine.board().list(),
+        actors: super::actor_rows::rows(engine, &state),
         standstills: engine.board().standstills(),
         segments_wanted: segments_wanted(&state, engine.board()),
     }

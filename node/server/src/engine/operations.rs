@@ -46,8 +46,9 @@ pub(super) fn list(engine: &Engine, filter: &OperationFilter) -> Result<Vec<Oper
 /// Returns the latest operations on a processor, newest first.
 pub(super) fn history(engine: &Engine, processor: &str) -> Vec<Operation> {
     let state = engine.cluster().state();
-    let of =
-        |known: &&state::Operation| !is_of_context(known.kind) && known.subject.processor.as_deref() == Some(processor);
+    let of = |known: &&state::Operation| {
+        !known.kind.is_of_context() && known.subject.processor.as_deref() == Some(processor)
+    };
     let wanted = state.operations.iter().rev().filter(of).take(HISTORY_OPERATIONS_MAX);
     wanted.map(|known| shown(engine, &state, known)).collect()
 }
@@ -82,7 +83,7 @@ fn matches(state: &State, known: &state::Operation, filter: &OperationFilter) ->
         let called = subject.member.as_ref() == Some(name) || subject.address.as_ref() == Some(name);
         called || subject.node.is_some_and(|node| state.name_of(node) == *name)
     };
-    let processor = |name| !is_of_context(known.kind) && subject.processor.as_ref() == Some(name);
+    let processor = |name| !known.kind.is_of_context() && subject.processor.as_ref() == Some(name);
     filter.processor.as_ref().is_none_or(processor)
         && filter.kind.as_ref().is_none_or(|kind| kind_word(known.kind) == kind)
         && filter.node.as_ref().is_none_or(node)
@@ -115,13 +116,8 @@ fn shown(engine: &Engine, state: &State, known: &state::Operation) -> Operation 
     Operation { operation, state: reached, why, changed, events: None, dry_run: false, note: Some(note) }
 }
 
-/// Returns whether a change of this kind is made to a context.
-const fn is_of_context(kind: ChangeKind) -> bool {
-    matches!(kind, ChangeKind::CreateContext | ChangeKind::DeleteContext | ChangeKind::MergeContexts)
-}
-
 fn subject(state: &State, kind: ChangeKind, of: &state::Subject) -> Subject {
-    let (context, processor) = if is_of_context(kind) { (&of.processor, &None) } else { (&None, &of.processor) };
+    let (context, processor) = if kind.is_of_context() { (&of.processor, &None) } else { (&None, &of.processor) };
     let component = of.sequence.as_ref().map(|sequence| sequence.component.0);
     Subject {
         processor: processor.clone(),

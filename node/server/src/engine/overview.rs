@@ -23,11 +23,12 @@ use super::{
 };
 use crate::{
     api::{
-        ClusterReport, Finding, GetHealth, GetOverview, Health, ListActors, ListSettings, Member, NodeActors,
-        NodeSettings, NodeSummary, Overview, Processor, ProcessorSummary,
+        ClusterReport, Finding, GetHealth, GetOverview, Health, ListSettings, Member, NodeSettings, NodeSummary,
+        Overview, Processor, ProcessorSummary,
     },
     error::ApiError,
     literal::Literal,
+    metrics::activity::total,
 };
 
 /// Returns the status of the cluster as this node sees it.
@@ -47,19 +48,6 @@ impl Answer<GetHealth> for Engine {
 impl Answer<GetOverview> for Engine {
     async fn answer(&self, _: &GetOverview) -> Result<Overview, ApiError> {
         Ok(overview(self).await)
-    }
-}
-
-impl Answer<ListActors> for Engine {
-    async fn answer(&self, _: &ListActors) -> Result<Vec<NodeActors>, ApiError> {
-        let (reports, state) = (reports(self).await, self.cluster().state());
-        let actors = |node| Some(reports.get(node)?.details.as_ref()?.actors.clone());
-        let members = state.members.iter();
-        Ok(members
-            .map(|(node, it)| {
-                Literal::<NodeActors> { node: it.name.clone(), ..actors(node).unwrap_or_default().into() }.build()
-            })
-            .collect())
     }
 }
 
@@ -87,8 +75,17 @@ async fn overview(engine: &Engine) -> Overview {
         let (votes, node) = (role != "learner", report.map(|report| facts::of_node(report, now)));
         // Sessions neither begin nor end without a leader.
         let is_alive = if status.trouble.is_some() { node.is_some() } else { alive };
-        let member =
-            MemberFacts { name: name.clone(), http: http.clone(), peer, zone: zone.clone(), votes, is_alive, node };
+        let is_embedded = engine.cluster().state().embeds_handlers(NodeId(id));
+        let member = MemberFacts {
+            name: name.clone(),
+            http: http.clone(),
+            peer,
+            zone: zone.clone(),
+            votes,
+            is_alive,
+            is_embedded,
+            node,
+        };
         let vitals =
             report.map(|it| it.details.as_ref().map_or_else(|| basic_vitals(&it.status), |it| it.vitals.clone()));
         let (alive, drained) = (member.is_up(), drained.contains(&name));
@@ -131,7 +128,7 @@ async fn overview(engine: &Engine) -> Overview {
         head: status.head,
         voters: status.voters,
         may_lose: status.may_lose.min(may_lose(status.voters, up)),
-        processors: summaries(processors, &assessment),
+        processors: summaries(engine, &reports, processors, &assessment),
         health: shown(assessment),
         last_backup,
         nodes,
@@ -216,22 +213,39 @@ fn shown(Assessment { verdict, summary, findings }: Assessment) -> Health {
 }
 
 /// Returns one row for each processor, the worst first.
-fn summaries(mut processors: Vec<Processor>, assessment: &Assessment) -> Vec<ProcessorSummary> {
+fn summaries(
+    engine: &Engine,
+    reports: &BTreeMap<NodeId, Arc<Report>>,
+    mut processors: Vec<Processor>,
+    assessment: &Assessment,
+) -> Vec<ProcessorSummary> {
     let verdict = |processor: &Processor| {
         let subject = format!("processor/{}", processor.name);
         let worst = assessment.findings.iter().find(|it| it.code == Code::NoLeader || it.subjects.contains(&subject));
         worst.map_or(Severity::Ok, |finding| finding.code.severity())
     };
     processors.sort_by_cached_key(|processor| Reverse((verdict(processor), processor.set_aside.sequences)));
+    let (now, state) = (engine.cluster().log_time(), engine.cluster().state());
+    let all_rates = || reports.values().filter_map(|it| it.details.as_ref()).flat_map(|it| &it.rates);
     let summary = |processor: Processor| {
+        let known = state.processor(&processor.name);
+        let rates = all_rates().filter(|(id, _)| known.is_some_and(|it| it.id.0 == *id)).map(|(_, rates)| *rates);
+        let set_aside = known.into_iter().flat_map(|known| known.set_aside.values().map(move |it| (known, it)));
+        let failing =
+            set_aside.map(|(known, it)| facts::failing_time(engine, known, it, now)).max().unwrap_or_default();
         let (segments, mut owners) = (&processor.segments, BTreeMap::new());
         segments.iter().filter_map(|it| it.owner.clone()).for_each(|owner| *owners.entry(owner).or_default() += 1);
+        let lag_events = segments.iter().map(|segment| segment.lag_events).sum();
+        let lag_seconds = segments.iter().map(|segment| segment.lag_seconds).fold(0.0, f64::max);
         Literal::<ProcessorSummary> {
             verdict: verdict(&processor).name().into(),
             segments: segments.len() as u64,
             owners,
-            lag_events: segments.iter().map(|segment| segment.lag_events).sum(),
-            lag_seconds: segments.iter().map(|segment| segment.lag_seconds).fold(0.0, f64::max),
+            lag_events,
+            lag_seconds,
+            unhandled_events: lag_events + processor.set_aside.letters,
+            unhandled_seconds: lag_seconds.max(failing.as_secs_f64()),
+            rates: total(rates),
             name: processor.name,
             state: processor.state,
             display_state: processor.display_state,

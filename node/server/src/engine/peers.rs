@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{bridge_reports::Heard, gateway::GatewayReport};
-use crate::api::{NodeActors, Status, Vitals, Worker};
+use crate::api::{NodeActors, Rates, Status, Vitals, Worker};
 
 /// Time for which a status is cached: the page's refresh interval.
 const REMEMBERED: Duration = Duration::from_secs(1);
@@ -71,6 +71,8 @@ pub(crate) struct Details {
     pub bridges: Vec<Heard>,
     pub gateway: GatewayReport,
     pub actors: NodeActors,
+    /// What its handlers have just done, by the number of their processor.
+    pub rates: Vec<(u32, Rates)>,
     pub blockers: Option<Vec<(u64, Blocker)>>,
     pub suspicions: Vec<Suspicion>,
     pub settings: BTreeMap<String, String>,

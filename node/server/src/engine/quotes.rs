@@ -5,13 +5,16 @@ use evener_api::internal::AnyReply;
 
 use super::local::Engine;
 use crate::{
-    api::{DeadLetter, Health, Operation, Processor, Role, Verb},
+    api::{DeadLetter, Health, NodeActors, Operation, Processor, Role, Verb},
     text::masking::MASK,
 };
 
 /// Replaces a text that may quote events.
 pub(super) const HIDDEN: &str =
     "the cause is not shown while this node has no majority, because it may quote erased events";
+
+/// Replaces such a text of another node.
+pub(super) const LAGGING: &str = "the cause is not shown until its node has applied the latest erasure";
 
 impl Engine {
     /// Returns whether an erasure can finish without this node: it has no leader, and none waits for its session.
@@ -36,6 +39,7 @@ pub(super) fn hide(reply: &mut AnyReply) {
             report.status.actors.iter_mut().for_each(|it| actor(&it.kind, &mut it.last_error));
         }
         AnyReply::Actors(nodes) => {
+            nodes.iter_mut().for_each(|node| hide_quotes(node, |_| true, HIDDEN));
             let actors = nodes.iter_mut().flat_map(|node| &mut node.actors).flatten();
             actors.for_each(|it| actor(&it.kind, &mut it.last_error));
         }
@@ -46,6 +50,18 @@ pub(super) fn hide(reply: &mut AnyReply) {
         // `why` is made from the status of the processor.
         _ => {}
     }
+}
+
+/// Removes the keys from the coordinators and workers of some processors, and replaces their errors.
+pub(crate) fn hide_quotes(node: &mut NodeActors, is_hidden: impl Fn(&str) -> bool, instead: &str) {
+    let mut errors = Vec::new();
+    for worker in node.workers.iter_mut().filter(|it| is_hidden(&it.processor)) {
+        worker.current.iter_mut().for_each(|call| call.key = None);
+        worker.failing.iter_mut().for_each(|event| event.key = None);
+        errors.extend(&mut worker.last_error);
+    }
+    errors.extend(node.coordinators.iter_mut().filter(|it| is_hidden(&it.processor)).flat_map(|it| &mut it.last_error));
+    errors.into_iter().for_each(|error| error.text = instead.into());
 }
 
 /// Removes those texts from a set-aside sequence, and the payloads that operators have edited.

@@ -1,4 +1,4 @@
-//! Measures the append rate, the lag and the size of the log at regular intervals.
+//! Measures the append rate, the work of handlers, the lag and the size of the log at regular intervals.
 
 use evener_core::{id::ContextId, processor::Processor, state::State};
 use tokio::time::{Instant, sleep};
@@ -11,17 +11,20 @@ pub(crate) async fn take_samples(engine: Engine) {
     let (cluster, monitor) = (engine.cluster(), engine.monitor());
     loop {
         let (begun, is_catching_up) = (Instant::now(), cluster.entries_behind() > 0);
-        let before = events(&cluster.state());
+        let (before, totals) = (events(&cluster.state()), engine.metrics().activity.totals());
         sleep(monitor.interval()).await;
         // What a node copies from the others was not appended just now.
         if is_catching_up {
             continue;
         }
         let append_rate = events(&cluster.state()).saturating_sub(before) as f64 / begun.elapsed().as_secs_f64();
+        let grown = engine.metrics().activity.totals().into_iter();
+        let grown = grown.map(|(id, now)| (id, now - totals.get(&id).copied().unwrap_or_default()));
+        let activity = (begun.elapsed(), grown.filter(|(_, counts)| *counts != Default::default()).collect());
         let sample =
             Literal::<Sample> { time: cluster.wall_time().0, append_rate, ..lag(&engine).await.into() }.build();
         let (storage, restarts) = (storage(&engine), engine.board().restarts());
-        monitor.record(Reading { at: Instant::now(), sample, storage, restarts });
+        monitor.record(Reading { at: Instant::now(), sample, storage, restarts, activity });
     }
 }
 
@@ -41,6 +44,9 @@ async fn lag(engine: &Engine) -> Sample {
         behind.map(|processor| (processor.without_letters(), head(processor))).collect()
     });
     let (mut sample, now) = (Sample::default(), engine.cluster().log_time());
+    sample.set_aside_events = engine.cluster().with_state(|state, _| {
+        state.processors.values().filter(|it| !it.role.is_released()).map(|it| it.letters).sum()
+    });
     for (processor, head) in behind {
         let lags = engine.lag_counter().count(engine.cluster(), &processor, head).await;
         for lag in processor.segments.values().map(|share| lags.of(share)) {

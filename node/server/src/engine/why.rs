@@ -3,7 +3,7 @@
 use evener_api::internal::Answer;
 use evener_core::health::{Explained, SegmentFacts, Wait};
 
-use super::{applications, change::added, facts, local::Engine};
+use super::{applications, change::added, facts, lag, local::Engine};
 use crate::{
     api::{Ask, Explain, Explanation, Segment, ask},
     codes,
@@ -35,7 +35,9 @@ impl Answer<Explain> for Engine {
                     .build(),
                 );
             }
-            let Explanation { segments, owners, lag_events, .. } = &mut all[at];
+            let Explanation { segments, owners, lag_events, set_aside, state, display_state, .. } = &mut all[at];
+            lag::add_set_aside(set_aside, segment.set_aside);
+            *display_state = lag::display_state(state, set_aside.sequences);
             segments.push(segment.id);
             owners.extend(segment.owner.filter(|owner| !owners.contains(owner)));
             owners.sort();

@@ -17,7 +17,7 @@ use crate::{
     api::Security,
     codes,
     engine::{
-        Engine, EngineCell, Monitor, Permissions, audit_erasures, measure_paces, report_older_backups,
+        Engine, EngineCell, Monitor, Permissions, audit_erasures, log_moves, measure_paces, report_older_backups,
         report_system_events, segments_wanted, take_samples, watch_unowned,
     },
     error::ApiError,
@@ -125,7 +125,8 @@ async fn assemble(
     let board = StatusBoard::default();
     let permissions = Permissions { exec: settings.allow_exec, webhook_hosts: settings.webhook_hosts.clone() };
     let engine = Engine::new(cluster.clone(), board.clone(), metrics.clone(), permissions);
-    engine.set_monitor(Monitor::new((&settings, &security, &operating), owns_threads, remote.clone()));
+    let monitor = Monitor::new((&settings, &security, &operating), owns_threads, remote.clone());
+    engine.set_monitor(monitor.watching(handlers.watch().clone()));
     engine.answer_members(node_threads.handle());
     let securing = start_security(&engine, duties, &settings, &security, node_threads).await?;
     cell.set(engine.clone());
@@ -137,6 +138,7 @@ async fn assemble(
         node_threads.spawn(audit_erasures(engine.clone())),
         node_threads.spawn(report_older_backups(engine.clone(), questions)),
         node_threads.spawn(measure_paces(engine.clone())),
+        node_threads.spawn(log_moves(engine.clone())),
     ];
     watching.extend(securing.into_iter().chain([node_threads.spawn(take_samples(engine.clone()))]));
     let progress = progress.map(|progress| cluster_threads.spawn(progress.watch(cluster.clone())));
@@ -149,10 +151,7 @@ async fn assemble(
         board.set_segments_wanted(&definition.name, definition.segments);
     }
     watching.push(node_threads.spawn(definitions.keep_criteria()));
-    let differing = segments_wanted(&cluster.state(), &board);
-    for differs in differing {
-        crate::log::warn!(node = settings.name, processor = differs.processor, "{}", differs.text());
-    }
+    warn_of_segments(&settings.name, &cluster, &board);
     let services = NodeServices::new(cluster.clone(), environment.clock, handlers, board, metrics, environment.seed)
         .with_disk(&environment.disk)
         .with_progress_wait(operating.progress_wait);
@@ -174,6 +173,14 @@ async fn assemble(
     };
     running.wait_and_warn().await;
     Ok(running)
+}
+
+/// Logs each processor for which the program requests another number of segments than it has.
+fn warn_of_segments(node: &str, cluster: &Cluster, board: &StatusBoard) {
+    let differing = segments_wanted(&cluster.state(), board);
+    for differs in differing {
+        crate::log::warn!(node, processor = differs.processor, "{}", differs.text());
+    }
 }
 
 /// Makes the node a member of its cluster. A secure one gets its certificate first.

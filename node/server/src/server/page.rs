@@ -51,7 +51,7 @@ const FILES: &[(&str, &str, &str)] = embed! {
         "actors.js" "api.js" "change.js" "chart.js" "cluster.js" "dom.js" "event.js" "events.js" "findings.js"
         "format.js" "history.js" "icons.js" "letter.js" "letters.js" "login.js" "overview.js" "page.js" "parts.js"
         "processor.js" "route.js" "segments.js" "session.js" "sidebar.js" "table.js" "verbs.js" "erasures.js"
-        "timers.js" "names.js" "tree.js" "find.js";
+        "timers.js" "names.js" "tree.js" "find.js" "supervision.js" "timeline.js" "workers.js";
     "text/css; charset=utf-8": "page.css" "views.css";
     "image/svg+xml": "icon.svg";
 };

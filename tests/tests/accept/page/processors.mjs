@@ -89,7 +89,25 @@ async function promoteSkipAndDelete() {
 }
 
 async function actorsAndCluster() {
+  evener('processor pause totals');
+  create('mails', '--segments 3 --start head');
+  evener('append <i>ada</i> --type t --data {"error":"<b>bounced</b>"}');
   await control('Actors').click();
+  await row('mails/', 'dead', '<i>ada</i>', 'needs an operator', '<b>bounced</b>').waitFor();
+  assert.match(await card('Segment workers').locator('tbody tr').first().innerText(), /dead/);
+  await until(async () => await page.locator('.node .cell.warning').count() === 1);
+  await card('Failed attempts/s').getByRole('img').waitFor();
+  await checkLayout();
+  evener('cluster drain n3 --reason rebooting');
+  await sees('drained', card('n3'));
+  await sees(/moved from n3 to n[12]: n3 is drained/, card('Timeline'));
+  evener('cluster undrain n3');
+  await control('Show all').click();
+  await sees('rebooting');
+  await checkLayout();
+  evener('processor delete mails --yes');
+  await control('Actors').click();
+  await control('Supervision tree').click();
   for (const node of ['n1', 'n2', 'n3']) await sees('progress-sender', card(node));
   await checkLayout();
   await card('n1').getByRole('button', { expanded: true }).first().click();

@@ -121,7 +121,7 @@ pub(super) fn text(name: &str, aside: &DeadLetter, events: &[Option<String>]) ->
         &aside.letters[0],
         match aside.state.as_str() {
             "dead" => "dead: waiting for an operator".to_owned(),
-            state => format!("{state}, retry {}", maybe(aside.retry_at.as_deref().map(due))),
+            _ => format!("retrying, next attempt {}", maybe(aside.retry_at.as_deref().map(due))),
         },
     );
     let lent = aside.lent_to.as_ref().map(|node| format!(", now by {node}")).unwrap_or_default();

@@ -15,15 +15,19 @@ use ratatui::{
     widgets::{Block, Paragraph, RenderDirection, Sparkline, Wrap},
 };
 
+use crate::activity::{Activity, style, words::rate};
 use crate::commands::output::{count, maybe, span, table_within, wrapped_within};
 
 pub(super) const NODE_HEADS: [&str; 8] = ["node", "state", "zone", "segments", "free", "fsync", "memory", "version"];
-pub(super) const PROCESSOR_HEADS: [&str; 8] =
-    ["processor", "health", "state", "segments", "workers", "lag", "oldest", "dead"];
+pub(super) const PROCESSOR_HEADS: [&str; 10] =
+    ["processor", "health", "state", "segments", "workers", "ok/s", "fail/s", "lag", "oldest", "dead"];
 
 /// What the screen shows.
 pub(super) struct View {
     pub overview: Overview,
+    /// The actors and the timeline, or why there are none.
+    pub activity: Result<Activity, String>,
+    pub shows_actors: bool,
     /// Why the overview is out of date.
     pub error: Option<String>,
     /// The first line of the list that is shown.
@@ -35,7 +39,8 @@ impl View {
         let Overview { health, samples, node, .. } = &self.overview;
         let mut lines = lines(&self.overview, frame.area().width.max(20));
         // On a small screen, the tables come before the charts.
-        let is_tight = frame.area().height < 30 && lines.len() + 7 > usize::from(frame.area().height);
+        let is_tight =
+            self.shows_actors || (frame.area().height < 30 && lines.len() + 7 > usize::from(frame.area().height));
         let [head, charts, list, foot] =
             Layout::vertical([Length(2), Length(if is_tight { 0 } else { 4 }), Fill(1), Length(1)]).areas(frame.area());
         let (verdict, summary) =
@@ -46,6 +51,14 @@ impl View {
             Paragraph::new(Line::from(vec![badge, " ".into(), printable(summary).into()])).wrap(Wrap { trim: false }),
             head,
         );
+        if self.shows_actors {
+            match &self.activity {
+                Ok(activity) => self.scroll = activity.draw(self.scroll, list, frame.buffer_mut()),
+                Err(why) => frame.render_widget(Paragraph::new(printable(why)).wrap(Wrap { trim: false }), list),
+            }
+            let keys = format!("q quit  a overview  ↑↓ scroll the failures  as seen from {}", printable(node));
+            return frame.render_widget(Line::from(keys).dim(), foot);
+        }
         let chart = |title: &str, value: fn(&Sample) -> u64| {
             let title = format!(" {title}: {} ", maybe(samples.last().map(|last| count(value(last)))));
             let chart = Sparkline::default().direction(RenderDirection::RightToLeft);
@@ -55,22 +68,15 @@ impl View {
         };
         let [left, right] = Layout::horizontal([Fill(1); 2]).areas(charts);
         frame.render_widget(chart("events/s", |sample| sample.append_rate.ceil() as u64), left);
-        frame.render_widget(chart("lag in events", |sample| sample.lag_events), right);
+        frame.render_widget(chart("unhandled events", |it| it.lag_events + it.set_aside_events), right);
         let hidden = lines.len().saturating_sub(list.height.into());
         self.scroll = self.scroll.min(hidden);
         let shown = Paragraph::new(lines.split_off(self.scroll));
         frame.render_widget(if self.error.is_some() { shown.dim() } else { shown }, list);
         let more =
             if hidden > 0 { format!("  ↑↓ scroll ({} more lines)", hidden - self.scroll) } else { String::new() };
-        frame.render_widget(Line::from(format!("q quit{more}  as seen from {}", printable(node))).dim(), foot);
-    }
-}
-
-fn style(verdict: &str) -> Style {
-    match verdict {
-        "ok" => Style::new().green(),
-        "warning" => Style::new().yellow(),
-        _ => Style::new().red(),
+        frame
+            .render_widget(Line::from(format!("q quit  a actors{more}  as seen from {}", printable(node))).dim(), foot);
     }
 }
 
@@ -123,7 +129,7 @@ pub(super) fn node_row(node: &NodeSummary) -> [String; 8] {
     ]
 }
 
-pub(super) fn processor_rows(overview: &Overview) -> impl Iterator<Item = [String; 8]> {
+pub(super) fn processor_rows(overview: &Overview) -> impl Iterator<Item = [String; 10]> {
     overview.processors.iter().map(|processor| {
         let workers = evener::engine::Worker::count(&overview.workers, &processor.name);
         [
@@ -132,8 +138,10 @@ pub(super) fn processor_rows(overview: &Overview) -> impl Iterator<Item = [Strin
             processor.display_state.clone(),
             count(processor.segments),
             maybe((workers > 0).then_some(workers)),
-            count(processor.lag_events),
-            span(processor.lag_seconds as u64),
+            rate(processor.rates.handled),
+            rate(processor.rates.failed),
+            count(processor.lag_events + processor.set_aside.letters),
+            span(processor.lag_seconds.max(processor.unhandled_seconds) as u64),
             count(processor.set_aside.dead),
         ]
     })

@@ -25,7 +25,7 @@ impl HandlingNode {
         level: FeatureLevel,
     ) -> Result<Vec<Event>, ReadError> {
         let (reader, target) = (self.services.cluster().events(), self.emits_to());
-        let has_moved = |state: &State| state.read_before(self.processor_id).is_some();
+        let has_moved = |state: &State| !state.read_before(self.processor_id).is_empty();
         let feed =
             self.services.look(|state, _| has_moved(state).then(|| Feed::of(state, self.processor_id, self.context)));
         if level < FeatureLevel::BLAME || (target == self.context && feed.is_none()) {

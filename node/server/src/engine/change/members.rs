@@ -19,8 +19,10 @@ use crate::{
 /// Describes how to start a node so that it joins. It must do so itself, since it has to prove its identity.
 pub(super) fn how_to_join(engine: &Engine, peer: &str) -> String {
     let (there, here, cluster) = (quoted(peer), quoted(engine.cluster().peer_addr()), engine.cluster().id());
+    let is_embedded = engine.cluster().with_state(|state, _| state.members.keys().any(|it| state.embeds_handlers(*it)));
+    let program = evener_core::health::node_program(is_embedded);
     format!(
-        "the node at {peer} joins once it is started with: evener serve --peer-listen {there} --join {here} --cluster \
+        "the node at {peer} joins once it is started with: {program} --peer-listen {there} --join {here} --cluster \
          {cluster}"
     )
 }

@@ -126,6 +126,12 @@ impl RemotePrograms {
         }
     }
 
+    /// Returns the name of the program that has each segment of a processor.
+    pub(crate) fn holders(&self, processor: &str) -> BTreeMap<SegmentId, String> {
+        let Some(pool) = self.pools.lock().get(processor).cloned() else { return BTreeMap::new() };
+        pool.holders.lock().iter().map(|(segment, program)| (*segment, program.name.clone())).collect()
+    }
+
     /// Lists the programs of this node.
     pub(crate) fn list(&self, node: &str) -> Vec<Worker> {
         let mut workers = Vec::new();

@@ -7,7 +7,7 @@ use super::needs::Rights;
 use crate::{
     api::{EventTree, Health, Operation, Processor, Status},
     codes,
-    engine::{gateway::context_of, roles_of},
+    engine::{gateway::context_of, hide_quotes, roles_of},
     error::ApiError,
     model::reset::time,
     text::masking::MASK,
@@ -56,6 +56,7 @@ pub(super) fn filter(
             }
         }
         AnyReply::Actors(nodes) => {
+            nodes.iter_mut().for_each(|node| hide_quotes(node, |processor| !view.reads(processor), HIDDEN));
             let actors = nodes.iter_mut().flat_map(|node| &mut node.actors).flatten();
             actors.filter(|it| !view.reads(processor_of(&it.kind, &it.name))).for_each(|it| hide(&mut it.last_error));
         }
@@ -87,6 +88,7 @@ pub(super) fn filter(
         | AnyReply::ResetTime(_)
         | AnyReply::DrainNode(_)
         | AnyReply::UndrainNode(_)
+        | AnyReply::Timeline(_)
         | AnyReply::Settings(_)
         | AnyReply::Tokens(_)
         | AnyReply::CreateToken(_)

@@ -1,80 +1,120 @@
-// The supervision tree of every node.
+// What every node is doing: its coordinators and their segment workers side by side, and what has just happened.
 
-/** @import { Actor, NodeActors } from './types.js' */
+/** @import { Content } from './dom.js' */
+/** @import { Page, View } from './session.js' */
+/** @import { Coordinator, NodeActors, SegmentWorker, TimelineEntry } from './types.js' */
 import { get } from './api.js';
-import { h, redraw } from './dom.js';
-import { byName, duration, joined, matches, number, plural } from './format.js';
-import { badge, card, empty, heading, muted, searchBox } from './parts.js';
+import { activityCharts, CHART_SAMPLES } from './chart.js';
+import { h } from './dom.js';
+import { byName, joined, matches, millis, number, plural, rate } from './format.js';
+import { icon } from './icons.js';
+import { badge, glossary, heading, link, muted, notice, ownerClass, processorLink, searchBox, tabs } from './parts.js';
+import { here, href } from './route.js';
 import { seesCluster } from './session.js';
-import { PAGE_ROWS, paged, table } from './table.js';
+import { supervisionTrees } from './supervision.js';
+import { timelineCard } from './timeline.js';
+import { errorText, STATES, stateTone, workerBadge, workersCard } from './workers.js';
 
-/** @typedef {{actor: Actor, depth: number, children: number, isOpen: boolean}} Row */
+/** The most coordinators of a node, and the most segments of a coordinator, that are drawn. */
+const COORDINATORS_MAX = 4;
+const CELLS_MAX = 24;
+const TIMELINE_ROWS = 10;
+const CELLS = 'Each cell is a segment, with its number. A bar below it is what is left of a back-off.';
+const SEARCH = 'Search processor, node or error';
 
-/**
- * The branches that the user has opened or closed, by node and actor.
- * @type {Map<string, boolean>}
- */
-const opened = new Map();
-
-/** @type {import('./session.js').View} */
-export async function actorsView({ caller }) {
-  /** @type {NodeActors[]} */
-  const nodes = seesCluster(caller) ? await get('/actors') : [await get('/status')];
-  return ({ params }) => [
-    heading('Actors', null, searchBox('Search name, phase or error')),
-    nodes.map((node) => nodeCard(node, params.search)),
+/** @type {View} */
+export async function actorsView({ caller, params: { processor, tab } }) {
+  if (!seesCluster(caller)) {
+    /** @type {NodeActors} */
+    const own = await get('/status');
+    return ({ params }) => [heading('Actors', null, searchBox(SEARCH)), supervisionTrees([own], params.search)];
+  }
+  /** @type {[NodeActors[], TimelineEntry[]]} */
+  const [nodes, timeline] = await Promise.all([
+    get('/actors', { processor, samples: tab ? null : CHART_SAMPLES }),
+    get('/timeline', { processor, limit: TIMELINE_ROWS }),
+  ]);
+  nodes.sort((a, b) => byName({ name: a.node }, { name: b.node }));
+  return (page) => [
+    heading('Actors', tabs([
+      ['Live', here({ tab: null }), !page.params.tab],
+      ['Supervision tree', here({ tab: 'tree', processor: null }), Boolean(page.params.tab)],
+    ]), [
+      processor && muted(['Only ', processorLink(processor), ' · ', link(here({ processor: null }), 'show all')]),
+      searchBox(SEARCH),
+    ]),
+    page.params.tab ? supervisionTrees(nodes, page.params.search) : live(page, nodes, timeline),
   ];
 }
 
-/** @param {Actor} actor */
-const hasFailed = (actor) => actor.restarts > 0 || actor.last_error != null;
+/** @type {(page: Page, nodes: NodeActors[], timeline: TimelineEntry[]) => Content} */
+const live = (page, nodes, timeline) => [
+  nodes.some((it) => Object.keys(it.unowned).length) && notice('critical', 'Segments without an owner: ',
+    nodes.flatMap((it) => Object.entries(it.unowned))
+      .map(([name, count], at) => [at > 0 && ', ', `${number(count)} of `, processorLink(name)])),
+  h('div.nodes', {}, nodes.map((node) => nodePanel(page, node))),
+  h('div.beside', {}, workersCard(page, nodes), timelineCard(page.overview, timeline, page.params.processor)),
+  activityCharts(page.overview, nodes),
+  glossary('What the states mean', [['cells', CELLS], ...Object.entries(STATES)]),
+];
 
-/**
- * Returns the visible rows. By default, the root and the branches with failures are open.
- * @type {(node: string, actors: Actor[], search?: string) => Row[]}
- */
-function tree(node, actors, search) {
-  const sorted = actors.toSorted((a, b) => +hasFailed(b) - +hasFailed(a) || byName(a, b));
-  /** @type {Map<string | null, Actor[]>} */
-  const childrenOf = new Map(actors.map((it) => [it.name, []]));
-  /** @type {Actor[]} */
-  const roots = [];
-  for (const actor of sorted) (childrenOf.get(actor.parent) ?? roots).push(actor);
-  /** @type {(actor: Actor, depth: number) => Row[]} */
-  const rows = (actor, depth) => {
-    const children = childrenOf.get(actor.name) ?? [];
-    // A processor may have the name of its supervisor.
-    childrenOf.delete(actor.name);
-    const below = children.flatMap((child) => rows(child, depth + 1));
-    if (!below.length && !matches(search, actor.name, actor.kind, actor.phase, actor.last_error)) return [];
-    const isOpen = Boolean(search) || (opened.get(`${node}/${actor.name}`) ?? (!depth || children.some(hasFailed)));
-    return [{ actor, depth, children: children.length, isOpen }, ...isOpen ? below : []];
-  };
-  return roots.flatMap((root) => rows(root, 0));
+/** @type {(page: Page, node: NodeActors) => Content} */
+function nodePanel(page, node) {
+  const { state, leader, segments, rates } = node;
+  const isGone = state === 'down' || state === 'unreachable';
+  const { search } = page.params;
+  const all = node.coordinators.filter((it) => matches(search, it.processor, node.node, it.last_error?.text));
+  const shown = all.length > COORDINATORS_MAX + 1 ? COORDINATORS_MAX : all.length;
+  const rest = all.slice(shown);
+  const props = { key: node.node, 'aria-label': node.node, class: `${ownerClass(page.overview, node.node)} ${state}` };
+  return h('section.card.node', props,
+    h('header', {}, h('h2', {}, node.node), leader && h('span.role', {}, 'leader'),
+      h('div.actions', {}, state === 'up' ? muted(plural(segments, 'segment'))
+        : h('span', { title: STATES[state] }, badge(isGone ? 'critical' : 'warning', state)))),
+    isGone ? h('p.rates', {}, STATES[state]) : h('p.rates', {},
+      h('span', {}, h('strong', {}, rate(rates.handled)), ' handled/s'),
+      h('span', { class: rates.failed > 0 && 'warning' }, h('strong', {}, rate(rates.failed)), ' failed/s'),
+      search && h('span', {}, 'in all processors')),
+    all.slice(0, shown).map((it) => coordinator(node, it)),
+    rest.length > 0 && h('details.glossary', {}, h('summary', {}, plural(rest.length, 'more processor')),
+      rest.map((it) => h('div.coordinator', { key: it.processor }, title(it)))));
 }
 
-/** @type {(node: NodeActors, search?: string) => import('./dom.js').Content} */
-function nodeCard({ node, actors, omitted }, search) {
-  if (!actors) return card(node, badge('critical', 'does not answer'));
-  /** @param {Row} row */
-  const branch = ({ actor: { name }, depth, children, isOpen }) => {
-    const onclick = () => {
-      opened.set(`${node}/${name}`, !isOpen);
-      redraw();
-    };
-    const style = `--depth: ${depth}`;
-    if (!children) return h('span.branch', { style }, name);
-    return h('button.branch', { style, onclick, 'aria-expanded': `${isOpen}` }, name, muted(number(children)));
-  };
-  const rows = tree(node, actors, search);
-  return card(node, muted(joined(plural(actors.length, 'actor'), omitted && `${number(omitted)} more are not listed`)),
-    !rows.length ? empty('No actor matches.') : paged(rows, (shown) => table(shown, (it) => it.actor.name, [
-      ['Actor', branch, 'name tree'],
-      ['Kind', ({ actor }) => muted(actor.kind)],
-      ['Phase', ({ actor }) => actor.phase],
-      ['For', ({ actor }) => duration((Date.now() - actor.since) / 1_000), 'number'],
-      ['Queue', ({ actor }) => number(actor.queue), 'number'],
-      ['Restarts', ({ actor }) => actor.restarts && badge('warning', number(actor.restarts)), 'number'],
-      ['Last error', ({ actor }) => actor.last_error, 'text'],
-    ]), PAGE_ROWS, `page-${node}`));
+/**
+ * Returns the name of a coordinator, which narrows the page to its processor, with its speed and its state.
+ * @param {Coordinator} it
+ */
+function title(it) {
+  const call = it.rates.duration_ms != null && `${millis(it.rates.duration_ms)} a call`;
+  return h('div.line', {}, link(here({ processor: it.processor }), it.processor),
+    call && (it.slow ? badge('warning', `slow: ${call}`) : muted(call)), workerBadge(it));
+}
+
+/** @type {(node: NodeActors, coordinator: Coordinator) => Content} */
+function coordinator(node, it) {
+  const { processor, segments, severity, last_error, failing_workers, set_aside: { letters } } = it;
+  // The server lists those first that need attention.
+  const workers = node.workers.filter((worker) => worker.processor === processor).slice(0, CELLS_MAX);
+  const counts = Object.entries(segments);
+  const isCut = counts.reduce((sum, [, count]) => sum + count, 0) > workers.length;
+  const isPlace = ['ejected', 'on-trial', 'outage'].includes(it.state);
+  return h('div.coordinator', { key: processor },
+    title(it),
+    workers.length > 0 && h('div.cells', {}, workers.toSorted((a, b) => a.segment - b.segment).map(cell)),
+    isCut && muted(joined(...counts.map(([state, count]) => `${number(count)} ${state}`))),
+    isPlace && h('p', {}, STATES[it.state]),
+    failing_workers.length > 0 && h('p', {}, `Hung or ejected: worker ${failing_workers.join(', ')}`),
+    letters > 0 && link(href('letters', { name: processor }), `${plural(letters, 'event')} set aside`),
+    severity !== 'ok' && last_error && h('p.error.clamp', {}, errorText(last_error)));
+}
+
+/** @param {SegmentWorker} worker */
+function cell(worker) {
+  const { processor, segment, state, failing } = worker;
+  const [tone, label] = [stateTone(worker), `Segment ${segment} of ${processor}: ${state}`];
+  const url = href('processor', { name: processor, segments: segment });
+  // The bar is what is left of the back-off.
+  const left = failing?.backoff_ms ? (failing.retry_in_ms ?? 0) / failing.backoff_ms : 0;
+  const props = { key: segment, href: url, title: label, 'aria-label': label, style: `--left: ${left}` };
+  return h('a.cell', { ...props, class: tone }, !['ok', 'idle'].includes(tone) && icon(tone), segment);
 }

@@ -39,9 +39,10 @@ export const findingList = (findings) => h('ul.findings', {}, findings.map((it) 
 
 /** @param {Health} health */
 export function verdictCard({ verdict, summary, findings }) {
-  const rest = findings.slice(FINDINGS_SHOWN);
+  const shown = findings.length > FINDINGS_SHOWN + 1 ? FINDINGS_SHOWN : findings.length;
+  const rest = findings.slice(shown);
   return h('section.card.verdict', { key: 'verdict', 'aria-label': 'Verdict' },
     h('header', { class: verdict }, icon(verdict), h('div', {}, h('h1', {}, VERDICTS[verdict]), h('p', {}, summary))),
-    findingList(findings.slice(0, FINDINGS_SHOWN)),
+    findingList(findings.slice(0, shown)),
     rest.length > 0 && h('details', {}, h('summary', {}, plural(rest.length, 'more finding')), findingList(rest)));
 }

@@ -34,6 +34,12 @@ export function duration(seconds) {
   return seconds < 172_800 ? `${number(seconds / 3_600)} h` : `${number(seconds / 86_400)} days`;
 }
 
+/** @param {number} perSecond */
+export const rate = (perSecond) => (perSecond < 10 ? compact : number)(perSecond);
+
+/** @param {number} ms */
+export const millis = (ms) => (ms >= 1_000 ? duration(ms / 1_000) : `${ms && ms < 1 ? ms.toFixed(2) : number(ms)} ms`);
+
 /** @param {number} count */
 export function bytes(count) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, count)) / 10));
@@ -42,9 +48,13 @@ export function bytes(count) {
 }
 
 /** @param {import('./types.js').Lag & { set_aside?: import('./types.js').SetAside }} of */
-export function lag(of) {
-  if (of.lag_events) return `${plural(of.lag_events, 'event')} · ${duration(of.lag_seconds)}`;
-  return of.set_aside?.letters ? `${number(of.set_aside.letters)} set aside` : 'none';
+export function lag({ lag_events, lag_seconds, unhandled_seconds = lag_seconds, set_aside, set_aside_events = 0 }) {
+  const aside = set_aside?.letters ?? set_aside_events;
+  const events = [lag_events && plural(lag_events, 'event'), aside && `${plural(aside, 'event')} set aside`]
+    .filter(Boolean);
+  // A sample does not know the age of what is set aside.
+  const age = !set_aside_events && (lag_events || unhandled_seconds) && duration(unhandled_seconds);
+  return events.length ? joined(events.join(' + '), age) : 'none';
 }
 
 /** @type {(a: {name: string}, b: {name: string}) => number} */

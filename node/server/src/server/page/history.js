@@ -9,10 +9,12 @@ const HISTORY_ROWS = 8;
 const TONES = /** @type {const} */ ({ done: 'ok', waiting: 'busy', refused: 'critical' });
 
 /**
- * @param {Operation[]} operations
+ * @param {Operation[]} all
  * @param {string} [implied] The part of each subject that the view names already.
  */
-export function historyCard(operations, implied) {
+export function historyCard(all, implied) {
+  // A program creates its processors again at every start.
+  const operations = all.filter((it) => it.kind !== 'create' || it.changed !== 0);
   /** @param {Operation} it */
   const subject = (it) => Object.entries(it.subject).filter(([name]) => name !== implied && name !== 'node_id');
   if (!operations.length) return card('History', null, empty('No recent changes.'));

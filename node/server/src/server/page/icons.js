@@ -17,6 +17,7 @@ const PATHS = {
   timers: 'M2.5 9a5.5 5.5 0 1 0 11 0a5.5 5.5 0 1 0-11 0M8 6v3h2.2M6 1.2h4',
   erasures: 'M9.5 2l5 5-7 7h-3l-3-3.5zM5.5 6.5l5 4.5M7.5 14h7',
   actors: 'M6 1.5h4V5H6zM1.5 11h4v3.5h-4zM10.5 11h4v3.5h-4zM8 5v3M3.5 11V8h9v3',
+  timeline: 'M4 1.5v13M2.5 4.5h3M2.5 11.5h3M8 4.5h6M8 11.5h4',
   cluster: 'M2 2h12v5H2zM2 9h12v5H2zM4.5 4.5h.1M4.5 11.5h.1',
 };
 

@@ -5,7 +5,7 @@
 import { chart } from './chart.js';
 import { h } from './dom.js';
 import { verdictCard } from './findings.js';
-import { bytes, compact, duration, joined, lag, matches, number, plural } from './format.js';
+import { bytes, compact, duration, joined, lag, matches, number, plural, rate } from './format.js';
 import {
   badge, card, empty, heading, link, muted, notice, owner, ownerClass, processorLink, prose, searchBox, stateBadge,
 } from './parts.js';
@@ -28,7 +28,7 @@ export const overviewView = async () => (page) => {
     nodesCard(page.overview),
     health && h('div.columns', {},
       chart('Append rate', samples, (it) => it.append_rate, (it) => `${compact(it.append_rate)} events/s`),
-      chart('Lag', samples, (it) => it.lag_events, lag)),
+      chart('Lag', samples, (it) => it.lag_events + (it.set_aside_events ?? 0), lag)),
     card('Processors', muted('worst first'), processorTable(page, OVERVIEW_ROWS)),
   ];
 };
@@ -100,8 +100,11 @@ function processorTable({ overview, caller, params }, size) {
     ['Processor', (it) => processorLink(it.name), 'name'],
     ['State', rowBadge],
     ['Segments by owner', (it) => ownerBar(overview, it), 'full'],
-    ['Lag', (it) => (it.lag_events ? joined(lag(it), it.eta_seconds && `${duration(it.eta_seconds)} left`)
-      : muted(lag(it))), 'number lag'],
+    Boolean(overview.health) && ['Handled/s', ({ name, rates }) => rates && link(href('actors', { processor: name }),
+      rate(rates.handled)), 'number'],
+    Boolean(overview.health) && ['Failed/s', ({ rates }) => rates && rate(rates.failed), 'number'],
+    ['Lag', (it) => (it.lag_events || it.set_aside.letters
+      ? joined(lag(it), it.eta_seconds && `${duration(it.eta_seconds)} left`) : muted(lag(it))), 'number lag'],
     ['Dead letters', ({ name, set_aside: { sequences, dead } }) => {
       const text = joined(dead && `${number(dead)} dead`, sequences > dead && `${number(sequences - dead)} retrying`);
       if (!text) return muted('none');

@@ -20,10 +20,12 @@ import { processorView } from './processor.js';
 import { route } from './route.js';
 import { loadSession } from './session.js';
 import { sidebar } from './sidebar.js';
+import { timelineView } from './timeline.js';
 import { timersView } from './timers.js';
 
 const VIEWS = new Map(Object.entries({
   erasures: erasuresView, timers: timersView, streams: namesView('streams'), types: namesView('types'),
+  timeline: timelineView,
   overview: overviewView, processors: processorsView, processor: processorView, letters: lettersView,
   letter: letterView, events: eventsView, event: eventView, actors: actorsView, cluster: clusterView, find: findView,
 }));

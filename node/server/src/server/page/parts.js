@@ -48,6 +48,10 @@ export const card = (title, tools, ...content) => h('section.card', { key: title
 export const terms = (kind, pairs) =>
   h('dl', { class: kind }, pairs.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));
 
+/** @type {(title: string, meanings: [string, string][]) => Tag} */
+export const glossary = (title, meanings) =>
+  h('details.card.glossary', { key: title }, h('summary', {}, title), terms('facts', meanings));
+
 /** @type {(label: string, control: Tag) => Tag} */
 export const field = (label, control) => h('label.field', { key: label }, h('span', {}, label), control);
 

@@ -1,9 +1,10 @@
-// One processor: its state, what it waits for, its replay, segments, definition and history.
+// One processor: its state, what it waits for, its replay, segments, charts, timeline, definition and history.
 
 /** @import { Content } from './dom.js' */
 /** @import { Page, View } from './session.js' */
-/** @import { BusySequence, Operation, Processor, Replay, Why } from './types.js' */
+/** @import { BusySequence, NodeActors, Operation, Processor, Replay, TimelineEntry, Why } from './types.js' */
 import { get, messageOf, processorPath } from './api.js';
+import { activityCharts, CHART_SAMPLES } from './chart.js';
 import { workersCard } from './cluster.js';
 import { h, redraw } from './dom.js';
 import { findingList, lastResort } from './findings.js';
@@ -12,27 +13,39 @@ import { historyCard } from './history.js';
 import { button, card, command, empty, heading, link, muted, notice, prose, stateBadge, tabs, terms } from './parts.js';
 import { href } from './route.js';
 import { segmentsCard } from './segments.js';
-import { may, summary } from './session.js';
+import { may, seesCluster, summary } from './session.js';
 import { paged, table } from './table.js';
+import { timelineCard } from './timeline.js';
 import { processorVerbs } from './verbs.js';
 
 const BUSIEST_ROWS = 5;
+const TIMELINE_ROWS = 6;
+
+/** @typedef {[NodeActors[], TimelineEntry[]]} Activity */
 
 /** @type {View} */
-export async function processorView({ params: { name = '', segments = '' } }) {
+export async function processorView({ caller, params: { name = '', segments = '' } }) {
   const asksWhy = /^\d+$/.test(segments);
-  /** @type {[Processor, Operation[], Why[]]} */
-  const [processor, operations, [why]] = await Promise.all([
+  /** @type {[Processor, Operation[], Why[], Activity | undefined]} */
+  const [processor, operations, [why], activity] = await Promise.all([
     get(processorPath(name)),
     get('/operations', { processor: name }).catch(() => []),
     // A merge may have removed the segment.
     asksWhy ? get(`${processorPath(name)}/why`, { segment: segments }).catch(() => []) : [],
+    // The processor of an Axon application has no actors.
+    seesCluster(caller) ? loadActivity(name).catch(() => undefined) : undefined,
   ]);
-  return (page) => draw(page, processor, operations, why);
+  return (page) => draw(page, processor, operations, why, activity);
 }
 
-/** @type {(page: Page, processor: Processor, operations: Operation[], why?: Why) => Content} */
-function draw(page, processor, operations, why) {
+/** @type {(processor: string) => Promise<Activity>} */
+const loadActivity = (processor) => Promise.all([
+  get('/actors', { processor, samples: CHART_SAMPLES }),
+  get('/timeline', { processor, limit: TIMELINE_ROWS }),
+]);
+
+/** @type {(page: Page, processor: Processor, operations: Operation[], why?: Why, activity?: Activity) => Content} */
+function draw(page, processor, operations, why, activity) {
   const { caller, overview } = page;
   const { name, note, replay, definition } = processor;
   const findings = overview.health?.findings.filter((it) => it.subject.split(', ').includes(`processor/${name}`)) ?? [];
@@ -50,6 +63,7 @@ function draw(page, processor, operations, why) {
       h('div.body', {}, h('p', {}, prose(why.waits_for)), why.remedy && command(why.remedy),
         lastResort(why.last_resort))),
     workersCard(overview, overview.workers.filter((it) => it.processor === name)),
+    activity && [activityCharts(overview, activity[0]), timelineCard(overview, activity[1], name)],
     historyCard(operations, 'processor'),
     h('div.columns', {},
       card('Definition', null, terms('facts', fields.map(([field, value]) => [field, plain(value)]))),
@@ -58,15 +72,16 @@ function draw(page, processor, operations, why) {
 }
 
 /** @type {(page: Page, processor: Processor) => Content} */
-function figures({ caller }, processor) {
-  const { name, set_aside: { sequences }, lag_is_estimated, eta_seconds, skipped } = processor;
+function figures({ caller, overview }, processor) {
+  const { name, set_aside: { sequences, letters }, lag_is_estimated, eta_seconds, skipped } = processor;
   const { lag_events, lag_seconds } = summary(processor);
+  const oldest = Math.max(lag_seconds, overview.processors.find((it) => it.name === name)?.unhandled_seconds ?? 0);
   const aside = plural(sequences, 'sequence');
   const { instances } = processor.definition;
   /** @type {[string, Content][]} */
   const lag = [
-    ['Lag', `${lag_is_estimated ? '≈ ' : ''}${plural(lag_events, 'event')}`],
-    ['Oldest waiting', lag_events ? duration(lag_seconds) : '–'],
+    ['Lag', `${lag_is_estimated ? '≈ ' : ''}${plural(lag_events + letters, 'event')}`],
+    ['Oldest waiting', lag_events || oldest ? duration(oldest) : '–'],
   ];
   return terms('figures', instances ? [...lag, ['Instances', number(instances.length)]] : [
     ...lag,

@@ -8,17 +8,18 @@ import { icon } from './icons.js';
 import { logOut } from './login.js';
 import { badge, button, muted } from './parts.js';
 import { href, route } from './route.js';
-import { isAdmin, readableContexts } from './session.js';
+import { isAdmin, readableContexts, seesCluster } from './session.js';
 
 /** @type {[view: import('./icons.js').Icon, label: string, needsRead?: boolean][]} */
 const SECTIONS = [
   ['overview', 'Overview'],
   ['processors', 'Processors'],
+  ['actors', 'Actors'],
+  ['timeline', 'Timeline'],
   ['letters', 'Dead letters', true],
   ['events', 'Events', true],
   ['timers', 'Timers', true],
   ['erasures', 'Erasures'],
-  ['actors', 'Actors'],
   ['cluster', 'Cluster'],
 ];
 const THEMES = ['system', 'light', 'dark'];
@@ -45,7 +46,8 @@ export function sidebar(session, isStale) {
   const { caller, overview } = session ?? {};
   const verdict = overview?.health?.verdict;
   const mayRead = caller && readableContexts(caller).length > 0;
-  const sections = SECTIONS.filter(([view]) => view !== 'erasures' || (caller && isAdmin(caller)));
+  const sections = SECTIONS.filter(([view]) => view !== 'erasures' || (caller && isAdmin(caller)))
+    .filter(([view]) => view !== 'timeline' || (caller && seesCluster(caller)));
   const aside = overview?.processors.reduce((sum, it) => sum + it.set_aside.sequences, 0) ?? 0;
   const nextTheme = THEMES[(THEMES.indexOf(dataset.theme ?? '') + 1) % THEMES.length];
   const current = ['streams', 'types', 'find'].includes(route().view) ? 'events' : route().view;

@@ -10,7 +10,10 @@ export interface Finding {
 
 export interface Health { verdict: Verdict; summary: string; findings: Finding[] }
 export interface SetAside { sequences: number; letters: number; dead: number }
-export interface Lag { lag_events: number; lag_seconds: number }
+export interface Lag {
+  lag_events: number; lag_seconds: number; unhandled_seconds?: number; set_aside_events?: number;
+}
+export interface Rates { handled: number; failed: number; duration_ms: number | null }
 export interface State { state: string; display_state: string; set_aside: SetAside }
 export interface Sample extends Lag { time: number; append_rate: number }
 export interface Worker {
@@ -29,6 +32,7 @@ export interface NodeRow {
 
 export interface ProcessorRow extends Lag, State {
   name: string; verdict?: Verdict; segments: number; owners: Record<string, number>; eta_seconds?: number | null;
+  rates?: Rates;
 }
 
 /** It has no `health` if the caller is limited to contexts. */
@@ -146,4 +150,32 @@ export interface Actor {
   last_error: string | null; since: number;
 }
 
-export interface NodeActors { node: string; actors: Actor[] | null; omitted?: number }
+export interface NodeActors {
+  node: string; actors: Actor[] | null; omitted?: number; state: string; leader: boolean; segments: number;
+  rates: Rates; coordinators: Coordinator[]; workers: SegmentWorker[]; samples: { time: number; rates: Rates }[];
+  unowned: Record<string, number>;
+}
+
+export interface LastError { text: string; age_ms: number | null }
+
+interface Activity {
+  processor: string; state: string; severity: Verdict; rates: Rates; set_aside: SetAside; last_error: LastError | null;
+}
+
+export interface Coordinator extends Activity {
+  segments: Record<string, number>; failing_workers: string[]; slow: boolean;
+}
+
+export interface SegmentWorker extends Activity {
+  segment: number; remote_worker: string | null; moving_to: string | null;
+  current: { position: number; key: string | null; attempt: number; elapsed_ms: number } | null;
+  failing: {
+    position: number; key: string | null; attempts: number; backoff_ms: number | null; retry_in_ms: number | null;
+    lent_to: string | null;
+  } | null;
+}
+
+export interface TimelineEntry {
+  number: number; time: string; kind: string; severity: Verdict; text: string; processor: string | null;
+  node: string | null; from: string | null; reason: string | null;
+}

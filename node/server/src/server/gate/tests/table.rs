@@ -60,6 +60,7 @@ GET /health                                 | observe operate
 GET /overview                               | observe operate
 GET /processors/{name}/why                  | observe operate
 GET /actors                                 | observe operate
+GET /timeline                               | observe operate
 GET /settings                               | operate
 POST /archive/abandon                       |                 | "chunk":1
 POST /archive/adopt                         |

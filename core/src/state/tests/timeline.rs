@@ -1,0 +1,166 @@
+//! The timeline has every move with its cause, and nothing that has changed nothing.
+
+use std::{format, string::String, vec, vec::Vec};
+
+use super::{
+    Log, OnError, definition,
+    letters::{failure, send},
+};
+use crate::{
+    balance::plan,
+    blame::Trouble,
+    claim::Motion,
+    command::{Assign, Change, Command, HandOver, LetterMove, Outcome, WorkerChange},
+    id::{FeatureLevel, NodeId, Position, SegmentId, Term},
+    timeline::{Happening, Timeline},
+};
+
+/// Returns two nodes with two segments each, whose start is long past.
+fn shared() -> Log {
+    let mut log = Log::of(2);
+    log.create(OnError::Stop);
+    settle(&mut log);
+    log.index += 60_000;
+    news(&mut log);
+    log
+}
+
+/// Acts for the balancer and the owners until nothing moves.
+fn settle(log: &mut Log) {
+    for _ in 0..2 {
+        let (generation, moves) = (log.state.generation, plan(&log.state.balance_view(log.state.recorded)));
+        log.apply(Command::Assign(Assign { generation, moves }));
+        let known = log.processor().clone();
+        for (segment, share) in &known.segments {
+            let to = match share.claim.motion {
+                Motion::To(node) => Some(node),
+                Motion::Stay if !known.must_leave(share) => continue,
+                _ => None,
+            };
+            let Some(node) = share.claim.owner else { continue };
+            let (session, epoch, next) = (log.session(node.0).unwrap(), share.claim.epoch, share.token.low());
+            let (processor, segment, letters) = (known.id, *segment, vec![]);
+            log.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters }));
+        }
+    }
+}
+
+/// Takes the records so far.
+fn news(log: &mut Log) -> Vec<String> {
+    let text = |what| match what {
+        Happening::Moved(route, all) => {
+            format!("{} {}>{} {:?}", all.len(), route.from.unwrap_or_default(), route.to, route.cause)
+        }
+        Happening::Changed(change, _) => format!("{:?}", change.kind),
+        other => format!("{other:?}").replace('"', ""),
+    };
+    log.state.timeline.records.drain(..).map(|record| text(record.what)).collect()
+}
+
+fn of_node(log: &Log, node: u64) -> SegmentId {
+    *log.processor().segments.iter().find(|(_, share)| share.claim.owner == Some(NodeId(node))).unwrap().0
+}
+
+#[test]
+fn segments_leave_a_lost_node_and_return_when_it_starts() {
+    let mut log = shared();
+    log.apply(Command::Expire(NodeId(2), log.session(2).unwrap()));
+    settle(&mut log);
+    let session = log.begin(2);
+    settle(&mut log);
+    log.apply(Command::Drain(NodeId(2), session));
+    settle(&mut log);
+    log.apply(Command::Expire(NodeId(2), session));
+    log.change(Change::Leave(NodeId(2)));
+    let lost = ["Member(n2, Lost)", "2 n2>n1 Lost", "Member(n2, Started)", "2 n1>n2 Newcomer"];
+    assert_eq!(
+        news(&mut log),
+        [lost, ["2 n2>n1 Stopping", "Member(n2, Stopped)", "Member(n2, Left)", "Leave"]].concat()
+    );
+    assert!(log.state.timeline.vacant.is_empty());
+}
+
+#[test]
+fn a_bad_place_is_ejected_tried_and_ejected_again() {
+    let mut log = shared();
+    for is_ejected in [true, false, true] {
+        let trouble = Trouble { is_ejected, ..Trouble::default() };
+        log.apply(Command::Workers(WorkerChange::Trouble(
+            NodeId(2),
+            log.session(2).unwrap(),
+            log.processor().id,
+            trouble,
+        )));
+        settle(&mut log);
+    }
+    let trial = ["Ejected(Node(n2), false)", "2 n2>n1 Ejected", "Trial(Node(n2))", "2 n1>n2 Trial"];
+    assert_eq!(news(&mut log), [&trial[..], &["Ejected(Node(n2), true)", "2 n2>n1 Ejected"]].concat());
+}
+
+#[test]
+fn a_worker_that_two_nodes_eject_has_one_record() {
+    let mut log = shared();
+    for (node, ejected_workers) in [(1, vec![7]), (2, vec![7]), (1, vec![]), (2, vec![])] {
+        let names = [(7, "w".into())].into();
+        let (trouble, session) = (Trouble { ejected_workers, names, ..Trouble::default() }, log.session(node).unwrap());
+        log.apply(Command::Workers(WorkerChange::Trouble(NodeId(node), session, log.processor().id, trouble)));
+    }
+    assert_eq!(news(&mut log), ["Ejected(Worker(7, w), false)"], "a worker that has disconnected has no trial");
+    let announced = crate::command::Announcement { workers: 1, ..Default::default() };
+    let change =
+        WorkerChange::AnnounceInstances(NodeId(1), log.session(1).unwrap(), log.processor().id, announced, vec![7]);
+    log.apply(Command::Workers(change));
+    assert_eq!(log.state.timeline.ejected_workers(&log.processor().definition.name).len(), 0);
+}
+
+#[test]
+fn the_moves_that_operators_and_failures_cause_say_so() {
+    let first_after = |change: fn(&Log) -> Change| {
+        let mut log = shared();
+        log.change(change(&log));
+        settle(&mut log);
+        news(&mut log)[..2].join(", ")
+    };
+    assert_eq!(first_after(|log| Change::Move("p".into(), of_node(log, 1), NodeId(2))), "Move, 1 n1>n2 Pinned");
+    assert_eq!(first_after(|log| Change::Release("p".into(), of_node(log, 1))), "Release, 1 n1>n2 Released");
+    assert_eq!(first_after(|_| Change::Drain(NodeId(1), true)), "Drain, 2 n1>n2 Drained");
+    assert_eq!(
+        first_after(|_| Change::Split("p".into(), Some(SegmentId(1)))),
+        "Split, Split(SegmentId(1), SegmentId(5))"
+    );
+    // The balancer moves a third segment meanwhile.
+    let mut log = shared();
+    log.change(Change::Merge("p".into(), Some(SegmentId(3))));
+    settle(&mut log);
+    assert_eq!(news(&mut log)[..3], ["Merge", "1 n1>n2 Balance", "Merged(SegmentId(1), SegmentId(3))"]);
+    for (unable, cause) in [(false, "Failed"), (true, "Unable")] {
+        let mut log = shared();
+        super::claims::events(&mut log, 1);
+        let (segment, position, failure) = (of_node(&log, 1), Position(0), failure(3, false));
+        let epoch = log.processor().segments[&segment].claim.epoch;
+        send(&mut log, 1, vec![LetterMove::Stall { segment, epoch, position, failure, unable }], vec![]);
+        assert_eq!(news(&mut log), [format!("1 n1>n2 {cause}")]);
+    }
+}
+
+#[test]
+fn what_has_changed_nothing_is_left_out() {
+    let mut log = shared();
+    assert_eq!(log.change(Change::Create(definition(OnError::Stop).into())), Outcome::Changed(0));
+    log.change(Change::Pause("other".into(), true));
+    log.drain();
+    for (node, term) in [(1, 2), (2, 3), (2, 3), (1, 2), (2, 4), (9, 5)] {
+        log.apply(Command::Elected(NodeId(node), Term(term)));
+    }
+    assert_eq!(news(&mut log), ["Elected(n2, Term(3))"]);
+}
+
+#[test]
+fn nothing_is_recorded_while_a_member_may_have_no_timeline() {
+    let mut log = shared();
+    (log.state.level, log.state.timeline) = (FeatureLevel::PROCESSES, Timeline::default());
+    log.apply(Command::Expire(NodeId(2), log.session(2).unwrap()));
+    log.change(Change::Split("p".into(), None));
+    settle(&mut log);
+    assert_eq!(log.state.timeline, Timeline::default());
+}

@@ -1,0 +1,185 @@
+//! The request and the reply for the actors of all nodes.
+
+use std::collections::BTreeMap;
+
+use evener_derive::HasLiteral;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::{SetAside, timers::named_number};
+use crate::status::ActorStatus;
+
+/// A request for the actors of all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ListActors {
+    /// Only the coordinators, segment workers and samples of this processor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub processor: Option<String>,
+    /// The most samples of each node, the latest ones; by default none. A node keeps 360.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "samples")]
+    pub samples: Option<u64>,
+}
+
+fn samples<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    named_number("samples", from)
+}
+
+/// The actors of one node. Each list has at most 256 rows (`actors_max`).
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct NodeActors {
+    /// Its name.
+    pub node: String,
+    /// Its supervision tree, by name; absent if it does not answer, or is older than 0.2.0.
+    pub actors: Option<Vec<ActorStatus>>,
+    /// The number of actors that are left out; those without errors and queues go first.
+    pub omitted: u64,
+    /// `up`, `drained`, `stopping`, `unreachable` (it has a session, but does not answer) or `down`.
+    #[serde(default)]
+    pub state: String,
+    /// Whether it is the leader.
+    #[serde(default)]
+    pub leader: bool,
+    /// The number of segments that it owns.
+    #[serde(default)]
+    pub segments: u64,
+    /// What its handlers have just done.
+    #[serde(default)]
+    pub rates: Rates,
+    /// The coordinator of each processor that it runs or could run, those that need attention first.
+    #[serde(default)]
+    pub coordinators: Vec<CoordinatorStatus>,
+    /// The worker of each segment that it owns, those that need attention first.
+    #[serde(default)]
+    pub workers: Vec<SegmentWorker>,
+    /// On the node that has answered: the number of segments that no node owns, by processor.
+    #[serde(default)]
+    pub unowned: BTreeMap<String, u64>,
+    /// What its handlers have done during `health.window`, the oldest first, if that was requested.
+    #[serde(default)]
+    pub samples: Vec<ActivitySample>,
+}
+
+/// One processor on one node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct CoordinatorStatus {
+    /// The name that commands take.
+    pub processor: String,
+    /// `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again),
+    /// `outage` (no call succeeds on any node), `no-segments`, or the most urgent state of its segment workers.
+    pub state: String,
+    /// `ok`, `warning` or `critical`.
+    pub severity: String,
+    /// The number of its segment workers in each state, including those that `workers` leaves out.
+    pub segments: BTreeMap<String, u64>,
+    /// What its handlers have just done.
+    pub rates: Rates,
+    /// What its segments have set aside.
+    pub set_aside: SetAside,
+    /// Whether its calls take at least 100 ms, and ten times as long as those on another node.
+    pub slow: bool,
+    /// The error of its most urgent segment worker, or else the latest failure of a handler on this node.
+    pub last_error: Option<LastError>,
+    /// The names of the remote workers on this node that are hung or ejected.
+    pub failing_workers: Vec<String>,
+}
+
+/// The actor that handles the events of one segment.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct SegmentWorker {
+    /// The name that commands take.
+    pub processor: String,
+    /// The id of the segment.
+    pub segment: u32,
+    /// The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`,
+    /// `preparing`, `handling` and `idle`; `unknown` on a node before 0.5.0.
+    pub state: String,
+    /// `critical` if the whole segment stands still, `warning` if some sequences do, else `ok`.
+    pub severity: String,
+    /// The call that has run the longest.
+    pub current: Option<CurrentCall>,
+    /// The event that blocks the segment, or else the set-aside one that needs attention first.
+    pub failing: Option<FailingEvent>,
+    /// The latest failure, or what blocks the segment.
+    pub last_error: Option<LastError>,
+    /// What its handlers have just done.
+    pub rates: Rates,
+    /// What it has set aside.
+    pub set_aside: SetAside,
+    /// The events in its queue.
+    pub queue: u64,
+    /// The name of the remote worker that gets its events now.
+    pub remote_worker: Option<String>,
+    /// The node to which it hands its segment over.
+    pub moving_to: Option<String>,
+}
+
+/// A call of a handler that has not returned yet.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct CurrentCall {
+    /// The position of its event, or of the first one of a batch.
+    pub position: u64,
+    /// The type of that event.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The name of its sequence. Only callers that may read the processor's events get it.
+    pub key: Option<String>,
+    /// The number of the attempt, from 1.
+    pub attempt: u32,
+    /// For how long it has run.
+    pub elapsed_ms: u64,
+}
+
+/// An event whose handler has failed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct FailingEvent {
+    /// Its position.
+    pub position: u64,
+    /// The name of its sequence. Only callers that may read the processor's events get it.
+    pub key: Option<String>,
+    /// The number of its failed attempts.
+    pub attempts: u32,
+    /// The back-off after the last attempt; absent if it waits for an operator.
+    pub backoff_ms: Option<u64>,
+    /// What is left of that time.
+    pub retry_in_ms: Option<u64>,
+    /// The node that makes the next attempt, if it is another one.
+    pub lent_to: Option<String>,
+}
+
+/// A failure.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct LastError {
+    /// The beginning of its first line. Only callers that may read the processor's events get it.
+    pub text: String,
+    /// The time since then, if it is known.
+    pub age_ms: Option<u64>,
+}
+
+/// What handlers have done in a few seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct Rates {
+    /// The handled events per second.
+    pub handled: f64,
+    /// The failed attempts per second.
+    pub failed: f64,
+    /// The mean duration of a call; absent if there was none.
+    pub duration_ms: Option<f64>,
+}
+
+/// What the handlers of a node have done since the previous sample.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema, HasLiteral)]
+#[non_exhaustive]
+pub struct ActivitySample {
+    /// When it was taken, in milliseconds since the Unix epoch.
+    pub time: u64,
+    /// The rates.
+    pub rates: Rates,
+}

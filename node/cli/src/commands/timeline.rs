@@ -1,0 +1,57 @@
+//! `evener timeline`
+
+use evener::{
+    codes,
+    engine::{ShowTimeline, TimelineEntry},
+    error::{ApiError, Class},
+};
+
+use super::{
+    Server,
+    args::{name, number_from_1},
+    output::{ago, wrapped},
+};
+use crate::activity::words::happened;
+
+/// List what has happened to the members and the segments, newest first
+///
+/// It has joins, crashes, elections, moves of segments with their reasons, trials of failing nodes and workers, splits,
+/// merges, and operators' changes. The cluster stores the latest 1,024 entries (`timeline_max`).
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Only the entries of this processor, and those of the members
+    #[arg(value_name = "PROCESSOR", value_parser = name())]
+    processor: Option<String>,
+    /// Maximum number of entries [default: 100]
+    #[arg(long, value_name = "N", value_parser = number_from_1::<u64>)]
+    limit: Option<u64>,
+    #[command(flatten)]
+    server: Server,
+}
+
+impl Args {
+    /// Shows the timeline.
+    pub(super) fn run(self) -> Result<(), ApiError> {
+        let mut request = ShowTimeline::default();
+        (request.processor, request.limit) = (self.processor, self.limit);
+        let entries = self.server.get("failed to read the timeline", request).map_err(hint_at_age)?;
+        self.server.format().show(&entries, || text(&entries))
+    }
+}
+
+fn text(entries: &[TimelineEntry]) -> String {
+    if entries.is_empty() {
+        return "the timeline is empty; it begins once all members run 0.5.0 or later\n".into();
+    }
+    let line = |it: &TimelineEntry| {
+        let processor = it.processor.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
+        format!("{:<11} {processor}{}\n", ago(&it.time), happened(it))
+    };
+    wrapped(&entries.iter().map(line).collect::<String>())
+}
+
+/// Explains why a server may not understand a request for the timeline, or for the actors of one processor.
+pub(super) fn hint_at_age(error: ApiError) -> ApiError {
+    let is_unknown = error.class == Class::Invalid && !error.is(&codes::UNKNOWN_PROCESSOR) && !error.is(&codes::USAGE);
+    if is_unknown { error.hint("this needs a server of release 0.5.0 or later") } else { error }
+}
