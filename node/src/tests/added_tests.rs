@@ -15,9 +15,11 @@ use crate::{
 };
 
 type Seen = Arc<Mutex<Vec<String>>>;
+/// The stream whose events fail, and their error.
+type Failing = (&'static str, fn() -> Error);
 
 /// Returns a version that selects these types, notes the new events of the type `b`, and may fail at a stream.
-fn version(number: u32, kinds: &[&str], seen: &Seen, failing: Option<(&'static str, fn() -> Error)>) -> Processor {
+fn version(number: u32, kinds: &[&str], seen: &Seen, failing: Option<Failing>) -> Processor {
     let note = move |event: Raw, meta: Meta, Replaying(is_replay): Replaying, State(seen): State<Seen>| async move {
         match failing {
             Some((stream, error)) if meta.stream() == Some(stream) && !is_replay => return Err(error()),
