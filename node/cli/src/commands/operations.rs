@@ -157,7 +157,7 @@ pub(super) fn history(name: &str, operations: &[Operation]) -> String {
         return String::new();
     }
     let rows = table(["when", "verb", "subject", "outcome", "reason"], rows);
-    format!("\nlast operations (all: evener operations --processor {name}; moves: evener timeline {name}):\n{rows}")
+    format!("\nlast operations (all: evener operations --processor {name}):\n{rows}")
 }
 
 fn cells(operation: &Operation) -> [String; 5] {

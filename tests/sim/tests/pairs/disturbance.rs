@@ -294,18 +294,14 @@ impl Run<'_> {
     }
 
     async fn release(&self) -> Fallible {
-        let managers = self.running(MANAGER).filter(|_| self.paused_since.is_none());
-        for name in managers.chain(self.running(PUBLISHER)).chain([TENANTS.into()]) {
+        // The timers do not resume before the manager has come to the imported events.
+        for name in self.running(MANAGER).chain(self.running(PUBLISHER)).chain([TENANTS.into()]) {
             self.site.node.processor(name).resume().await?;
         }
-        let resumed = self.site.node.get(ResumeTimers::default()).await;
-        if self.paused_since.is_none() || !resumed.as_ref().is_err_and(|error| error.hint.starts_with("resume it")) {
-            return Ok(resumed.map(drop)?);
-        }
-        // The remedy for a paused manager that has yet to handle imported events.
-        self.set_paused(false).await?;
         self.site.node.get(ResumeTimers::default()).await?;
-        self.set_paused(true).await?;
+        for name in self.running(MANAGER).filter(|_| self.paused_since.is_some()) {
+            self.site.node.processor(name).pause().await?;
+        }
         Ok(())
     }
 
