@@ -32,6 +32,8 @@ mod broker;
 mod inbox;
 mod publisher;
 
+mod batches;
+
 mod source;
 
 mod amqp;

@@ -1,6 +1,6 @@
 //! Publishes the messages of all handler calls in batches, and holds them during an outage.
 //!
-//! A processor handles one event of a sequence at a time, so the order of the messages here does not matter.
+//! Only one message of a sequence is unconfirmed at a time, so the order of the messages here does not matter.
 
 use std::{collections::VecDeque, fmt::Display};
 

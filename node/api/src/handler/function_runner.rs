@@ -51,8 +51,8 @@ pub(super) struct BoundHandler<S> {
 
 /// A handler of batches and its events.
 pub(super) struct BoundBatch<S> {
-    /// The event types it handles.
-    pub names: &'static [&'static str],
+    /// The event types it handles; `None` for all.
+    pub names: Option<&'static [&'static str]>,
     pub call: BatchCall<S>,
     /// Whether replayed events are left out of its batches.
     pub no_replay: bool,
@@ -320,7 +320,7 @@ impl Runner for FunctionRunner {
             return true;
         }
         match &self.batch {
-            Some(batch) => batch.names.contains(&kind),
+            Some(batch) => batch.names.is_none_or(|names| names.contains(&kind)),
             None => !self.others.is_empty() || self.by_type.contains_key(kind),
         }
     }

@@ -160,7 +160,7 @@ impl Processor {
 
     /// Returns the event types of each of its handlers.
     fn names(&self) -> impl Iterator<Item = Option<&'static [&'static str]>> {
-        let batch = self.batch.iter().map(|batch| Some(batch.names));
+        let batch = self.batch.iter().map(|batch| batch.names);
         self.handlers.iter().map(|handler| handler.names).chain(batch)
     }
 
