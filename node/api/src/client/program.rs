@@ -106,6 +106,8 @@ impl Work {
             own_streams: self.runner.has_own_streams(),
             own_ranges: true,
             own_records: true,
+            own_states: BTreeMap::new(),
+            passes_cancelled: false,
             shares_transactions: self.runner.shares_transactions(),
             types: self.identity.types.clone(),
             takes_other_types: false,
@@ -321,6 +323,8 @@ impl Program {
                         let _ = requests.send(request(Request::Names(names))).await;
                     });
                 }
+                // Its offer asks for no states.
+                Some(Some(Response::DropStates(_))) => {}
                 // It is a heartbeat. A proxy also ends a call whose requests pause.
                 Some(None) => {
                     silence_max = SILENCE_MAX;

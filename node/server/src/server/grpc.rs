@@ -10,6 +10,7 @@ mod events;
 mod health;
 pub(super) mod messages;
 mod oversized;
+mod own_states;
 mod read_pages;
 mod reflection;
 mod work;

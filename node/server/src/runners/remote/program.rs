@@ -150,7 +150,7 @@ impl Program {
     /// Returns whether a handler that has missed its deadline keeps it from handling these events.
     pub(super) fn is_stuck_at(&self, tasks: &[Task]) -> bool {
         // Only a program that expects it runs an event beside a cancelled one of its segment.
-        let takes_segment = self.abilities.cancels && !self.abilities.in_order;
+        let takes_segment = self.abilities.cancels && (!self.abilities.in_order || self.abilities.passes_cancelled);
         let blocks = |debt: &Debt, task: &Task| {
             (!takes_segment && debt.segment.is_some() && debt.segment == task.waiting_segment())
                 || task.sequences().any(|sequence| debt.sequences.contains(&sequence))

@@ -53,6 +53,8 @@ pub(crate) struct Abilities {
     pub shares_transactions: bool,
     /// It can be told that a task is cancelled.
     pub cancels: bool,
+    /// Although it keeps the order, it handles other sequences beside a cancelled handler of their segment.
+    pub passes_cancelled: bool,
     /// It has a process manager.
     pub own_streams: bool,
     /// Its process managers read only the part of a stream that a delivery names.

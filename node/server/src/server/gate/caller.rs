@@ -238,6 +238,24 @@ impl Caller {
         self.pass().map(|pass| pass.token.name.as_str())
     }
 
+    /// Returns the latest round of erasures.
+    pub(crate) fn erasure_round(&self) -> Option<evener_core::id::LogIndex> {
+        Some(self.engine()?.cluster().with_state(|state, _| state.storage.round))
+    }
+
+    /// Waits until that is another one.
+    pub(crate) fn next_erasure(&self, round: Option<evener_core::id::LogIndex>) -> impl Future<Output = ()> + use<> {
+        let (caller, changes) = (self.clone(), self.engine().map(|engine| engine.cluster().changes()));
+        async move {
+            let Some(mut changes) = changes else { return std::future::pending().await };
+            while caller.erasure_round() == round {
+                if changes.changed().await.is_err() {
+                    std::future::pending::<()>().await;
+                }
+            }
+        }
+    }
+
     /// Returns whether this node may have missed an erasure.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.engine().is_some_and(Engine::is_cut_off)

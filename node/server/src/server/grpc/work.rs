@@ -9,7 +9,7 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream, stream::BoxStream
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{caller, declaration, messages::Received};
+use super::{caller, declaration, messages::Received, own_states::OwnStates};
 use crate::server::body::StreamKind;
 use crate::{
     api::{AwaitHandled, Role},
@@ -70,7 +70,9 @@ impl Processing for Service {
         let is_typescript = request.metadata().get("user-agent").is_some_and(|it| is_grpc_js(it.as_bytes()));
         let mut requests = request.into_inner();
         let mut offer = requests.message().await?.and_then(|first| first.request);
+        let mut snapshots = std::collections::BTreeMap::new();
         if let Some(work_request::Request::Offer(offer)) = &mut offer {
+            snapshots = std::mem::take(&mut offer.own_states);
             // The TypeScript client of 0.3.0 sends no `types`, and passes every event to its handler.
             offer.takes_other_types |= is_typescript && offer.types.is_empty();
         }
@@ -94,6 +96,7 @@ impl Processing for Service {
         let mut heartbeats = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let working = Working {
+            own_states: OwnStates::new(caller.clone(), snapshots),
             caller,
             processor,
             ended,
@@ -143,6 +146,7 @@ async fn connect(
         checks_after,
         batches,
         cancels,
+        passes_cancelled: offer.passes_cancelled,
         own_streams: offer.own_streams,
         own_ranges: offer.own_ranges,
         own_records: offer.own_records,
@@ -165,6 +169,7 @@ struct Working {
     /// Completes when the caller's token is no longer accepted.
     ended: BoxFuture<'static, ApiError>,
     connection: remote::Connection,
+    own_states: OwnStates,
     requests: Streaming<WorkRequest>,
     received: Received,
     /// Whether the program has asked for heartbeats. One that has not may take every message for a delivery.
@@ -193,9 +198,13 @@ impl Working {
                         return Ok(None);
                     }
                 }
-                delivery = self.connection.next() => {
+                message = self.own_states.next() => return Ok(Some(message)),
+                delivery = self.connection.next(), if self.own_states.has_room() => {
                     self.caller.may_work(&self.processor).map_err(|error| status(&error))?;
-                    return Ok(delivery.map(response));
+                    let Some(delivery) = delivery else { return Ok(None) };
+                    if let Some(message) = self.own_states.pass(response(delivery)) {
+                        return Ok(Some(message));
+                    }
                 }
             }
         }
@@ -376,6 +385,7 @@ fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Deli
         own_from: as_of.map(|it| it.from.0),
         own_to: as_of.and_then(|it| it.to).map(|to| to.0),
         own_context,
+        own_state: None,
     }
 }
 

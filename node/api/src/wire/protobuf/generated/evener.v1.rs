@@ -886,6 +886,16 @@ pub struct Offer {
     /// With `own_ranges`: its process managers also get their own records if the processor does not name their types.
     #[prost(bool, tag = "20")]
     pub own_records: bool,
+    /// With `own_ranges`: the components, or "", whose deliveries are to have an `own_state`, each with the name of the
+    /// snapshot that its process manager reads, or "". The program takes `DropStates`.
+    #[prost(btree_map = "string, string", tag = "21")]
+    pub own_states: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// With `in_order` and `cancels`: a cancelled handler that goes on holds up only its own sequence, not its segment.
+    #[prost(bool, tag = "22")]
+    pub passes_cancelled: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -987,7 +997,7 @@ pub mod answer {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkResponse {
-    #[prost(oneof = "work_response::Response", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "work_response::Response", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub response: ::core::option::Option<work_response::Response>,
 }
 /// Nested message and enum types in `WorkResponse`.
@@ -1011,8 +1021,14 @@ pub mod work_response {
         /// Only if the offer has `cancels`.
         #[prost(message, tag = "6")]
         Cancel(super::Cancel),
+        /// Only if the offer has `own_states`.
+        #[prost(message, tag = "7")]
+        DropStates(super::DropStates),
     }
 }
+/// Events were erased. The program must not use the `own_state` of an earlier delivery whose handler has not begun.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DropStates {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Accepted {
     /// The maximum number of unanswered events.
@@ -1105,6 +1121,10 @@ pub struct Delivery {
     pub own_from: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "21")]
     pub own_to: ::core::option::Option<u64>,
+    /// The whole answer to a read of that range, with the snapshot of the offer's `own_states`. It is absent if the state is
+    /// long or cannot be read at once: then the program reads it.
+    #[prost(message, optional, tag = "22")]
+    pub own_state: ::core::option::Option<ReadResponse>,
 }
 /// A hook of a replay to run. It is answered like an event, with `VERDICT_HANDLED` or `VERDICT_RETRY`.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,0 +1,104 @@
+//! Attaches the state of a process manager to its deliveries, so that a program need not read it. It is read as the
+//! program would read it, with its token's rights and rate.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use evener_core::id::LogIndex;
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
+use prost::Message;
+use tokio::time::timeout;
+
+use super::read_pages;
+use crate::{
+    server::Caller,
+    wire::protobuf::generated::evener::{
+        Consistency, Delivery, DropStates, ReadRequest, ReadResponse, WorkResponse, work_response::Response,
+    },
+};
+
+/// The most bytes of an attached state: `own_state_bytes_max`.
+const STATE_BYTES_MAX: usize = 128 << 10;
+/// The most messages that wait for their states, or for those of earlier messages.
+const WAITING_MAX: usize = 64;
+/// The longest time by which a read delays the messages behind it.
+const READ_WAIT: Duration = Duration::from_millis(500);
+
+/// The messages for one program, in order.
+pub(super) struct OwnStates {
+    caller: Caller,
+    /// The name of the snapshot of each component that wants states.
+    snapshots: BTreeMap<String, String>,
+    waiting: FuturesOrdered<BoxFuture<'static, (Option<LogIndex>, WorkResponse)>>,
+    /// The latest round of erasures that the program knows of.
+    round: Option<LogIndex>,
+    erased: BoxFuture<'static, ()>,
+}
+
+impl OwnStates {
+    pub(super) fn new(caller: Caller, snapshots: BTreeMap<String, String>) -> Self {
+        let round = caller.erasure_round();
+        let erased =
+            if snapshots.is_empty() { std::future::pending().boxed() } else { caller.next_erasure(round).boxed() };
+        Self { caller, snapshots, waiting: FuturesOrdered::new(), round, erased }
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.waiting.len() < WAITING_MAX
+    }
+
+    /// Takes a message, and returns it if it need not wait.
+    pub(super) fn pass(&mut self, mut message: WorkResponse) -> Option<WorkResponse> {
+        let request =
+            if let Some(Response::Delivery(delivery)) = &message.response { self.request(delivery) } else { None };
+        if request.is_none() && self.waiting.is_empty() {
+            return Some(message);
+        }
+        let (caller, round) = (self.caller.clone(), self.round);
+        self.waiting.push_back(Box::pin(async move {
+            if let (Some(request), Some(Response::Delivery(delivery))) = (request, &mut message.response) {
+                delivery.own_state = read(&caller, request).await;
+            }
+            (round, message)
+        }));
+        None
+    }
+
+    /// Returns the next message that has waited, or that tells of an erasure. It can be cancelled.
+    pub(super) async fn next(&mut self) -> WorkResponse {
+        tokio::select! {
+            biased;
+            () = &mut self.erased => {
+                self.round = self.caller.erasure_round();
+                self.erased = self.caller.next_erasure(self.round).boxed();
+                WorkResponse { response: Some(Response::DropStates(DropStates {})) }
+            }
+            Some((round, mut message)) = self.waiting.next() => {
+                if let Some(Response::Delivery(delivery)) = &mut message.response {
+                    delivery.own_state.take_if(|_| round != self.round);
+                }
+                message
+            }
+        }
+    }
+
+    fn request(&self, delivery: &Delivery) -> Option<ReadRequest> {
+        let snapshot = self.snapshots.get(&delivery.component).filter(|_| !delivery.replaying)?;
+        Some(ReadRequest {
+            from: delivery.own_from?,
+            to: delivery.own_to,
+            stream: Some(delivery.own_stream.clone()),
+            context: delivery.own_context.clone(),
+            snapshot: Some(snapshot.clone()).filter(|name| !name.is_empty()),
+            // This node has applied all that was emitted for the earlier events of the sequence.
+            consistency: Consistency::Local.into(),
+            ..ReadRequest::default()
+        })
+    }
+}
+
+/// Returns a whole state. After a failure the program reads for itself, and gets the error.
+async fn read(caller: &Caller, request: ReadRequest) -> Option<ReadResponse> {
+    caller.charge(1).ok()?;
+    let page = timeout(READ_WAIT, read_pages::first(caller, request)).await.ok()?.ok()?;
+    Some(page.page).filter(|it| page.last && it.encoded_len() <= STATE_BYTES_MAX)
+}
