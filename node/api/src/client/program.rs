@@ -323,10 +323,8 @@ impl Program {
                         let _ = requests.send(request(Request::Names(names))).await;
                     });
                 }
-                // Its offer asks for no states.
-                Some(Some(Response::DropStates(_))) => {}
-                // It is a heartbeat. A proxy also ends a call whose requests pause.
-                Some(None) => {
+                // It is a heartbeat, since the offer asks for no states. A proxy also ends a call whose requests pause.
+                Some(None | Some(Response::DropStates(_))) => {
                     silence_max = SILENCE_MAX;
                     let _ = requests.clone().try_send(WorkRequest::default());
                 }

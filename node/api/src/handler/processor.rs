@@ -2,6 +2,7 @@
 
 mod assembly;
 mod component;
+mod raw_batch;
 mod state;
 
 use std::{fmt, sync::Arc, time::Duration};
@@ -263,27 +264,6 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         self.event_types.push(EventType::of::<E>());
         self.has_other_batch |= self.batch.is_some();
         self.batch = Some(BoundBatch { names: Some(E::READS), call, no_replay: false });
-        self
-    }
-
-    /// Sets a batch handler for events of every type, each with the hash of its sequence. The bridges use it.
-    #[doc(hidden)]
-    pub fn on_raw_batch(
-        mut self,
-        handler: impl Fn(Vec<(u64, Raw)>, super::Claim, super::Deadline) -> BoxFuture<'static, Result>
-        + Send
-        + Sync
-        + 'static,
-    ) -> Self {
-        let call: BatchCall<S> = Arc::new(move |deliveries, _| {
-            let events = deliveries.iter().map(|it| (it.guard.sequence(), Raw::new(it.stored.clone()))).collect();
-            match super::Claim::from_delivery(&deliveries[0], &()) {
-                Ok(claim) => handler(events, claim, deliveries[0].timing.deadline.clone()),
-                Err(error) => Box::pin(std::future::ready(Err(error))),
-            }
-        });
-        self.has_other_batch |= self.batch.is_some();
-        self.batch = Some(BoundBatch { names: None, call, no_replay: false });
         self
     }
 
