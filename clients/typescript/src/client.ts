@@ -2,8 +2,6 @@
 
 import { randomUUID } from "node:crypto";
 
-import type * as grpc from "@grpc/grpc-js";
-
 import { aggregateOn, type Aggregates, type Managers } from "./aggregate.js";
 import { Admin, type Processor } from "./api.js";
 import type { Appended, AppendOptions } from "./append.js";
@@ -14,7 +12,7 @@ import { CONDITION_OPTIONS, conditionFields } from "./conditions.js";
 import { Creation, ON_ACCEPTED } from "./creation.js";
 import { type Credentials } from "./credentials.js";
 import { CONFIRMING, type Confirming, type Decide } from "./decide.js";
-import { appendError, EvenerError, isUnencodable, needing } from "./error.js";
+import { appendError, EvenerError, isUnencodable, needing, ownError } from "./error.js";
 import { identified, message, payload, timeText, type NewEvent, type StoredEvent } from "./event.js";
 import type { Aggregate, Basis } from "./fold.js";
 import { handled, type HandledOptions } from "./handled.js";
@@ -24,9 +22,10 @@ import { listed, type ListedStream, type ListedType, type ListOptions } from "./
 import type * as pb from "./messages.js";
 import { refuseUnknown, warnOfUnknown, type CallOptions, type Check } from "./options.js";
 import { pages } from "./pages.js";
-import { reachable, unary, type Server } from "./proto.js";
+import { EVENTS, type Method } from "./proto.js";
 import { type Options, READ_ONLY, type TailOptions } from "./read-options.js";
 import { EMPTY_HISTORY, Reading } from "./reading.js";
+import type { Limits, Stub } from "./server.js";
 import { ANSWER_TIMEOUT, Attempts, Servers } from "./servers.js";
 import { isEvent, isTimer, type Timer, timerMessage } from "./timer.js";
 import type { EventType, TypedCalls } from "./typed.js";
@@ -104,9 +103,9 @@ export class Client {
     const request: pb.AppendRequest = { events, ...conditions, tracking, context, basis: confirming?.basis };
     if (key?.condition) request.conditions!.push(key.condition);
     const changes = timers.map(timerMessage);
-    const append: Call<pb.AppendResponse> = (service, ...rest) => {
-      if (timers.length === 0) service.append(request, ...rest);
-      else service.appendWithTimers({ append: request, timers: changes, requestId }, ...rest);
+    const append: Call<pb.AppendResponse> = async (stub, limits) => {
+      if (timers.length === 0) return appendEvents(stub, request, limits);
+      return stub.unary(EVENTS.AppendWithTimers, { append: request, timers: changes, requestId }, limits);
     };
     const attempts = new Attempts(this.servers, timeout);
     try {
@@ -145,8 +144,7 @@ export class Client {
   aggregate<State>(aggregate: Aggregate<State>): Aggregates<State, NewEvent | Timer> & Managers<State> {
     const load = (request: pb.ReadRequest, signal?: AbortSignal) => pages(this.servers, "load", request, { signal });
     const findDecision = (request: pb.FindDecisionRequest) => {
-      const find: Call<pb.FindDecisionResponse> = (service, ...rest) => service.findDecision(request, ...rest);
-      return this.call(find).catch(needing("`idempotencyKey`"));
+      return this.call(EVENTS.FindDecision, request).catch(needing("`idempotencyKey`"));
     };
     return aggregateOn({ client: this, load, findDecision, codec: this.codec }, aggregate);
   }
@@ -156,30 +154,25 @@ export class Client {
     refuseUnknown("an option of saveSnapshot", options, ["position", ...CALL_OPTIONS]);
     if (typeof options.position !== "number") throw new TypeError("a snapshot needs the `position` of its last event");
     const request = { stream, name, position: options.position, context: options.context, ...payload(data) };
-    const save: Call<{ revision?: number }> = (service, ...rest) => service.saveSnapshot(request, ...rest);
-    return (await this.call(save, options.timeout, [request])).revision ?? 0;
+    return (await this.call(EVENTS.SaveSnapshot, request, options.timeout, [request])).revision ?? 0;
   }
 
   /** Returns the position of the next event. */
   async head(options: CallOptions = {}): Promise<number> {
     refuseUnknown("an option of head", options, CALL_OPTIONS);
-    const head: Call<{ head?: number }> = (service, ...rest) => service.head({ context: options.context }, ...rest);
-    return (await this.call(head, options.timeout)).head ?? 0;
+    return (await this.call(EVENTS.Head, { context: options.context }, options.timeout)).head ?? 0;
   }
 
   /** Returns the last position that appends have recorded for a source with `tracking`. */
   async tracked(source: string, options: CallOptions = {}): Promise<number | undefined> {
     refuseUnknown("an option of tracked", options, CALL_OPTIONS);
     const { context, timeout } = options;
-    const tracked: Call<{ position?: number }> = (service, ...rest) => service.tracked({ source, context }, ...rest);
-    return (await this.call(tracked, timeout)).position;
+    return (await this.call(EVENTS.Tracked, { source, context }, timeout)).position;
   }
 
   /** Lists the streams with their revisions, in the order of the UTF-8 bytes of their names. */
   async *streams(options: ListOptions = {}): AsyncGenerator<ListedStream> {
-    const pages = listed<pb.ListStreamsResponse>("streams", options, (request) => {
-      return this.call((service, ...rest) => service.listStreams(request, ...rest), options.timeout);
-    });
+    const pages = listed("streams", options, (request) => this.call(EVENTS.ListStreams, request, options.timeout));
     for await (const page of pages) {
       yield* page.streams.map(({ stream = "", revision = 0 }) => ({ stream, revision }));
     }
@@ -187,9 +180,7 @@ export class Client {
 
   /** Lists the event types with their counts, in the order of their UTF-8 bytes. */
   async *types(options: ListOptions = {}): AsyncGenerator<ListedType> {
-    const pages = listed<pb.ListTypesResponse>("types", options, (request) => {
-      return this.call((service, ...rest) => service.listTypes(request, ...rest), options.timeout);
-    });
+    const pages = listed("types", options, (request) => this.call(EVENTS.ListTypes, request, options.timeout));
     for await (const page of pages) {
       yield* page.types.map(({ type = "", count = 0 }) => ({ type, count }));
     }
@@ -241,8 +232,8 @@ export class Client {
     return new Reading(read, method === "tail", history, codec.parse, codec.decoder(options), codec.hidden(options));
   }
 
-  private call<Answer>(call: Call<Answer>, timeout?: number, payloads: pb.Event[] = []): Promise<Answer> {
-    return send(call, new Attempts(this.servers, timeout), payloads);
+  private call<Asked, Answer>(method: Method<Asked, Answer>, asked: Asked, timeout?: number, payloads?: pb.Event[]) {
+    return send((stub, limits) => stub.unary(method, asked, limits), new Attempts(this.servers, timeout), payloads);
   }
 }
 
@@ -250,14 +241,21 @@ export class Client {
 export interface TypedClient<Events extends EventType>
   extends Omit<Client, keyof TypedCalls<EventType>>, TypedCalls<Events> {}
 
-function send<Answer>(call: Call<Answer>, attempts: Attempts, payloads: pb.Event[]): Promise<Answer> {
+function send<Answer>(call: Call<Answer>, attempts: Attempts, payloads: pb.Event[] = []): Promise<Answer> {
   const bytes = payloads.reduce((sum, { json, binary }) => sum + (json ?? binary ?? "").length, 0);
   return attempts.run(async (server) => {
-    await reachable(server, attempts.left());
-    const left = attempts.left(ANSWER_TIMEOUT + bytes / BYTES_PER_MS_MIN);
-    return unary<Answer>(left, (options, done) => call(server.events, options, done));
+    const stub = await server.reach(attempts.left());
+    return call(stub, { timeout: attempts.left(ANSWER_TIMEOUT + bytes / BYTES_PER_MS_MIN) });
   });
 }
 
+async function appendEvents(stub: Stub, request: pb.AppendRequest, limits: Limits): Promise<pb.AppendResponse> {
+  const answer = await stub.preferStream(EVENTS.AppendStream, EVENTS.Append, request, limits);
+  // On a stream, a refusal is an answer.
+  const { error, appended = answer as pb.AppendResponse } = answer as pb.AppendStreamResponse;
+  if (error) throw ownError(error);
+  return appended;
+}
+
 /** A call with one answer. */
-type Call<Answer> = (service: Server["events"], options: grpc.CallOptions, done: grpc.requestCallback<Answer>) => void;
+type Call<Answer> = (stub: Stub, limits: Limits) => Promise<Answer>;

@@ -5,7 +5,7 @@ import { namedTypes } from "./criteria.js";
 import { hasCode } from "./error.js";
 import type * as pb from "./messages.js";
 import { warnOfUnknown } from "./options.js";
-import type { Server } from "./proto.js";
+import type { Server } from "./server.js";
 import type { Upcasters } from "./upcast.js";
 
 const [UNKNOWN_PROCESSOR, EXISTS] = ["EV0300", "EV0301"];

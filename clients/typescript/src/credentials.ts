@@ -1,11 +1,7 @@
 /** The certificate authority (CA) that a client trusts, and its token. */
 
 import { readFileSync, statSync } from "node:fs";
-import { isIP } from "node:net";
 import { resolve } from "node:path";
-import { checkServerIdentity } from "node:tls";
-
-import { type ChannelCredentials, type ChannelOptions, credentials, Metadata } from "@grpc/grpc-js";
 
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----/g;
 /** The start of a token that a node has created, or less than the shortest token that a node accepts. */
@@ -70,20 +66,6 @@ export class Tls {
   headers(): Record<string, string> {
     const { token } = this.current();
     return token === undefined ? {} : { authorization: `Bearer ${token}` };
-  }
-
-  /** Returns the settings of a gRPC channel to `host:port` that trusts these CAs. */
-  channel(address: string, ca?: string): [ChannelCredentials, ChannelOptions] {
-    const host = address.replace(/:\d+$|[[\]]/g, "");
-    const tls = credentials.createSsl(ca === undefined ? null : Buffer.from(ca), null, null, {
-      checkServerIdentity: (_, certificate) => checkServerIdentity(host, certificate),
-    });
-    const bearer = credentials.createFromMetadataGenerator((_, done) => {
-      done(null, Metadata.fromHttp2Headers(this.headers()));
-    });
-    // gRPC always sends a server name, and TLS allows no IP address there. The check above uses the real host.
-    const unnamed = { "grpc.ssl_target_name_override": "evener.invalid", "grpc.default_authority": address };
-    return [credentials.combineChannelCredentials(tls, bearer), isIP(host) === 0 ? {} : unnamed];
   }
 }
 

@@ -1,17 +1,17 @@
 /** The errors of the servers. */
 
-import { status, type ServiceError } from "@grpc/grpc-js";
-
 import { type Access, handshakeFailure } from "./credentials.js";
 import { type Event } from "./event.js";
+import { CallError, hasStatus, Status } from "./grpc/status.js";
 import type * as pb from "./messages.js";
-import { decodeError, type Server } from "./proto.js";
+import { decodeError } from "./proto.js";
+import type { Server } from "./server.js";
 import type { Timer } from "./timer.js";
 
-/** How the details of a failed call begin if there was no connection to send it on. */
-const UNSENT = /^(No connection established|Name resolution failed|No connection was accepted)/;
+/** How the details of a failed call begin if no server has taken it. */
+const UNSENT = /^(No connection established|No connection was accepted|Stream refused by server)/;
 /** The statuses of a call whose connection has failed. */
-const BROKEN = [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED, status.INTERNAL, status.UNKNOWN];
+const BROKEN = [Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, Status.CANCELLED, Status.INTERNAL, Status.UNKNOWN];
 /** What a node without recurring timers says about one, since it sees a timer that is never due. */
 const NOT_DUE = "it needs an `event` and either `in_ms` or `at_ms`";
 export const PORT_HINT = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751";
@@ -53,20 +53,25 @@ export class ErasedError extends EvenerError {
 }
 
 /** Returns the error of a failed call to this server: the server's own one, if it has answered. */
-export function converted(error: ServiceError, server: Server): Error {
-  const [details] = error.metadata?.get("evener-error-bin") ?? [];
+export function converted(error: unknown, server: Server): Error {
+  if (!(error instanceof CallError)) return error as Error;
+  const [details] = error.metadata.get("evener-error-bin");
   if (Buffer.isBuffer(details)) {
     server.wasReached = true;
-    const own = decodeError(details);
-    return own.code === "EV0111" || own.code === "EV0112" ? new ErasedError(own) : new EvenerError(own);
+    return ownError(decodeError(details));
   }
   if (!BROKEN.includes(error.code) || isUnencodable(error)) return error;
-  return unanswered(server, error.details.replace(/\.? Resolution note:.*/, ""), !UNSENT.test(error.details));
+  return unanswered(server, error.details, !UNSENT.test(error.details));
+}
+
+/** Returns the error that a server has sent. */
+export function ownError(own: pb.Error): EvenerError {
+  return own.code === "EV0111" || own.code === "EV0112" ? new ErasedError(own) : new EvenerError(own);
 }
 
 /** Returns whether a call has failed because its request could not be encoded. */
 export function isUnencodable(error: unknown): boolean {
-  return (error as Partial<ServiceError>).details?.startsWith("Request message serialization") ?? false;
+  return error instanceof CallError && error.details.startsWith("Request message serialization");
 }
 
 /** Returns the error of a call that got no answer. If it was sent, it may have taken effect. */
@@ -92,13 +97,13 @@ export function tooOldFor(feature: string, hint = "upgrade all nodes of the clus
 /** Returns a function that throws the error of a call, and names the feature if the node does not know the call. */
 export function needing(feature: string): (failed: unknown) => never {
   return (failed) => {
-    throw (failed as ServiceError).code === status.UNIMPLEMENTED ? tooOldFor(feature) : failed;
+    throw hasStatus(failed, Status.UNIMPLEMENTED) ? tooOldFor(feature) : failed;
   };
 }
 
 /** Returns the error of an append of these timers: one that asks for an upgrade, if the node is too old for them. */
 export function appendError(failed: unknown, timers: Timer[]): unknown {
-  if (timers.length > 0 && (failed as ServiceError).code === status.UNIMPLEMENTED) return tooOldFor("timers");
+  if (timers.length > 0 && hasStatus(failed, Status.UNIMPLEMENTED)) return tooOldFor("timers");
   const isUnknown = failed instanceof EvenerError && failed.message.includes(NOT_DUE);
   return isUnknown && timers.some(({ recurring }) => recurring) ? tooOldFor("recurring timers") : failed;
 }

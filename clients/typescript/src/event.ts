@@ -2,6 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 
+import { attachment } from "./attached.js";
 import { rewrite, type Parse } from "./json.js";
 import type * as pb from "./messages.js";
 import type { Check } from "./options.js";
@@ -12,12 +13,12 @@ const PAYLOAD = ["data", "dataContentType", "dataSchema", "json", "binary", "era
 const ASSIGNED = ["position", "revision", "recordedMs"];
 
 /** The JSON texts from which objects and arrays were read. */
-const texts = new WeakMap<object, string>();
+const texts = attachment<string>();
 /**
  * The JSON texts of events that were read, for values that cannot be keys of `texts`. The key is the event's
  * `extensions`, which a copy such as `{ ...event }` shares.
  */
-const originals = new WeakMap<object, { data?: string; extensions?: Map<string, string> }>();
+const originals = attachment<{ data?: string; extensions?: Map<string, string> }>();
 
 /** Data whose type the program has not declared. */
 export type Untyped = any;
@@ -89,7 +90,7 @@ export function message(event: Event, checkKnown: Check): pb.Event {
 export function payload(data: unknown, original?: string): Pick<pb.Event, "json" | "binary"> {
   if (data === undefined) return {};
   if (data instanceof Uint8Array) return { binary: data };
-  return { json: Buffer.from(rewrite(data, texts.get(data as object) ?? original)) };
+  return { json: Buffer.from(rewrite(data, texts.get(data) ?? original)) };
 }
 
 /** Returns the data of a JSON text. `payload` writes the same text while the data is unchanged. */
@@ -102,15 +103,25 @@ export function dataOf(text: string, parse: Parse): any {
 /** Returns the event of a message. */
 export function stored({ event, position = 0, revision, recordedMs = 0 }: pb.StoredEvent = {}, parse: Parse) {
   if (!event) throw new Error(`the server sent no event for position ${position}`);
-  const { json, binary, extensions = {}, ...rest } = event;
-  const { id = "", source = "", type = "" } = rest;
-  const result: StoredEvent = Object.assign(rest, { id, source, type, position, recordedMs });
+  const { tags, id = "", source = "", type = "" } = event;
+  // A field that the message lacks is no property of the event.
+  const result = { tags, id, source, type } as StoredEvent;
+  if (event.subject !== undefined) result.subject = event.subject;
+  if (event.key !== undefined) result.key = event.key;
+  if (event.time !== undefined) result.time = event.time;
+  if (event.dataContentType !== undefined) result.dataContentType = event.dataContentType;
+  if (event.dataSchema !== undefined) result.dataSchema = event.dataSchema;
+  if (event.erased !== undefined) result.erased = event.erased;
+  result.position = position;
+  result.recordedMs = recordedMs;
   if (revision !== undefined) result.revision = revision;
-  const [text, entries] = [json?.toString(), Object.entries(extensions)];
-  if (text !== undefined || binary !== undefined) result.data = text === undefined ? binary : dataOf(text, parse);
-  result.extensions = Object.fromEntries(entries.map(([name, value]) => [name, parse(value)]));
-  if (entries.length > 0 || typeof result.data !== "object") {
-    originals.set(result.extensions, { data: text, extensions: entries.length > 0 ? new Map(entries) : undefined });
+  const text = event.json?.toString();
+  if (text !== undefined) result.data = dataOf(text, parse);
+  else if (event.binary !== undefined) result.data = event.binary;
+  const entries = event.extensions && Object.entries(event.extensions);
+  result.extensions = entries ? Object.fromEntries(entries.map(([name, value]) => [name, parse(value)])) : {};
+  if (entries || typeof result.data !== "object") {
+    originals.set(result.extensions, { data: text, extensions: entries && new Map(entries) });
   }
   return result;
 }

@@ -2,9 +2,9 @@
 
 import type { Appended } from "./append.js";
 import { EvenerError, needing } from "./error.js";
-import type * as pb from "./messages.js";
 import { refuseUnknown } from "./options.js";
-import { reachable, type Server, unary } from "./proto.js";
+import { PROCESSING } from "./proto.js";
+import type { Server } from "./server.js";
 import { Attempts, type Servers } from "./servers.js";
 import { checkMilliseconds } from "./worker/verdict.js";
 
@@ -32,10 +32,9 @@ export async function handled(servers: Servers, processor: string, appended: App
   const left = () => Math.max(Math.ceil(deadline - performance.now()), 0);
   const attempts = new Attempts(servers, timeout + ANSWER_MARGIN);
   const ask = async (server: Server) => {
-    await reachable(server, left() + ANSWER_MARGIN);
+    const stub = await server.reach(left() + ANSWER_MARGIN);
     const request = { processor, context, first, next, waitMs: Math.min(left(), CALL_WAIT_MAX) };
-    const limit = request.waitMs + ANSWER_MARGIN;
-    return unary<pb.AwaitHandledResponse>(limit, (...rest) => server.processing.awaitHandled(request, ...rest));
+    return stub.unary(PROCESSING.AwaitHandled, request, { timeout: request.waitMs + ANSWER_MARGIN });
   };
   for (;;) {
     const answer = await attempts.run(ask).catch(needing("`handled`"));

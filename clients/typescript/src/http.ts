@@ -9,7 +9,7 @@ import { EvenerError, hasCode, PORT_HINT, tooOldFor, unanswered } from "./error.
 import { stringify } from "./json.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown } from "./options.js";
-import type { Server } from "./proto.js";
+import type { Server } from "./server.js";
 import { ANSWER_TIMEOUT, Attempts, type Servers } from "./servers.js";
 
 /** How long a server may take to show that it runs, in milliseconds. */

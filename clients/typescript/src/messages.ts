@@ -1,12 +1,21 @@
 /** The generated types of the messages: of those that are sent, and of those that are received (`__Output`). */
 
+import type { Event__Output } from "./generated/evener/v1/Event.js";
+import type { ReadResponse__Output } from "./generated/evener/v1/ReadResponse.js";
+import type { StoredEvent__Output } from "./generated/evener/v1/StoredEvent.js";
+
+/** The events of a page have their JSON as a string. */
+export type ReceivedEvent = Omit<Event__Output, "json"> & { json?: Buffer | string };
+export type StoredEvent = Omit<StoredEvent__Output, "event"> & { event?: ReceivedEvent };
+export type ReadResponse = Omit<ReadResponse__Output, "events"> & { events: StoredEvent[] };
+
 export type { Accepted__Output as Accepted } from "./generated/evener/v1/Accepted.js";
 export type { Answer } from "./generated/evener/v1/Answer.js";
 export type { AppendRequest } from "./generated/evener/v1/AppendRequest.js";
 export type { AppendResponse__Output as AppendResponse } from "./generated/evener/v1/AppendResponse.js";
 export type {
-  AwaitHandledResponse__Output as AwaitHandledResponse,
-} from "./generated/evener/v1/AwaitHandledResponse.js";
+  AppendStreamResponse__Output as AppendStreamResponse,
+} from "./generated/evener/v1/AppendStreamResponse.js";
 export type { CheckpointChanges__Output as CheckpointChanges } from "./generated/evener/v1/CheckpointChanges.js";
 export type { CheckpointRecord__Output as CheckpointRecord } from "./generated/evener/v1/CheckpointRecord.js";
 export type { CheckpointSave__Output as CheckpointSave } from "./generated/evener/v1/CheckpointSave.js";
@@ -22,14 +31,10 @@ export type {
 } from "./generated/evener/v1/FindDecisionResponse.js";
 export type { Hook__Output as Hook } from "./generated/evener/v1/Hook.js";
 export type { ListRequest } from "./generated/evener/v1/ListRequest.js";
-export type { ListStreamsResponse__Output as ListStreamsResponse } from "./generated/evener/v1/ListStreamsResponse.js";
-export type { ListTypesResponse__Output as ListTypesResponse } from "./generated/evener/v1/ListTypesResponse.js";
 export type { NameSequences__Output as NameSequences } from "./generated/evener/v1/NameSequences.js";
 export type { Offer } from "./generated/evener/v1/Offer.js";
 export type { ReadRequest } from "./generated/evener/v1/ReadRequest.js";
-export type { ReadResponse__Output as ReadResponse } from "./generated/evener/v1/ReadResponse.js";
 export type { SequenceNames } from "./generated/evener/v1/SequenceNames.js";
-export type { StoredEvent__Output as StoredEvent } from "./generated/evener/v1/StoredEvent.js";
 export type { TimerChange } from "./generated/evener/v1/TimerChange.js";
 export type { WorkRequest } from "./generated/evener/v1/WorkRequest.js";
 export type { WorkResponse__Output as WorkResponse } from "./generated/evener/v1/WorkResponse.js";

@@ -1,10 +1,10 @@
 /** The pages of a read or a tail, which continues on the next server if one fails. */
 
-import { type ServiceError, status } from "@grpc/grpc-js";
-
 import { EvenerError, unanswered } from "./error.js";
+import { hasStatus, Status } from "./grpc/status.js";
 import type * as pb from "./messages.js";
-import { reachable, received, type Server, unary } from "./proto.js";
+import { EVENTS } from "./proto.js";
+import type { Server } from "./server.js";
 import { ANSWER_TIMEOUT, Attempts, type Servers } from "./servers.js";
 
 /** The longest that a tail waits for a page, in milliseconds. */
@@ -22,7 +22,7 @@ export interface Waits {
 
 /**
  * Yields the pages of a request. The messages of a tail have some of the fields of those of a read. A load is a read
- * that usually has one page, and so begins with a unary call.
+ * that usually has one page, and so begins with a request for that page.
  */
 export async function* pages(
   servers: Servers,
@@ -40,19 +40,14 @@ export async function* pages(
     const server = attempts.server();
     const { access } = attempts;
     const isUnary = method === "load" && isFirst && performance.now() >= server.lacksPagesUntil;
-    let call: { cancel(): void } | undefined;
-    const cancel = () => call?.cancel();
     try {
-      await reachable(server, attempts.left());
+      const stub = await server.reach(attempts.left());
       signal?.throwIfAborted();
-      signal?.addEventListener("abort", cancel);
       // Pings end at a proxy. A tail has a page every few seconds, so a call that expires without one has failed.
-      const left = attempts.left(method === "tail" ? pageTimeout : Infinity);
-      const { events } = server;
+      const limits = { timeout: attempts.left(method === "tail" ? pageTimeout : Infinity), signal };
       const answers: Iterable<pb.ReadResponse> | AsyncIterable<pb.ReadResponse> = isUnary
-        ? [await unary<pb.ReadResponse>(left, (...rest) => (call = events.readPage(request, ...rest)))]
-        : received((call = events[method === "tail" ? "tail" : "read"](request, { deadline: Date.now() + left })));
-      if (isUnary) call = undefined;
+        ? [await stub.preferStream(EVENTS.ReadPages, EVENTS.ReadPage, request, limits)]
+        : stub.stream(method === "tail" ? EVENTS.Tail : EVENTS.Read, request, limits);
       for await (const page of answers) {
         // The rest may come from a node that is further behind, and lacks an erasure that this basis includes.
         if (isFirst && request.forDecision) Object.assign(request, { forDecision: !!page.basis, basis: page.basis });
@@ -71,11 +66,11 @@ export async function* pages(
       if (!isUnary) throw unanswered(server, "the call ended early", true);
     } catch (failed) {
       signal?.throwIfAborted();
-      if (isUnary && (failed as ServiceError).code === status.UNIMPLEMENTED) {
+      if (isUnary && hasStatus(failed, Status.UNIMPLEMENTED)) {
         server.lacksPagesUntil = performance.now() + FALLBACK_TIME;
         continue;
       }
-      const isExpired = (failed as ServiceError).code === status.DEADLINE_EXCEEDED;
+      const isExpired = hasStatus(failed, Status.DEADLINE_EXCEEDED);
       // The timeout is for waiting, so a call that has delivered pages is renewed.
       if (isExpired && !attempts) continue;
       // The page may be large, and the link slow.
@@ -83,9 +78,6 @@ export async function* pages(
       attempts ??= new Attempts(servers, timeout);
       attempts.access = access;
       await attempts.failed(server, failed);
-    } finally {
-      signal?.removeEventListener("abort", cancel);
-      cancel();
     }
   }
 }

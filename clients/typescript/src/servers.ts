@@ -2,11 +2,9 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { ServiceError } from "@grpc/grpc-js";
-
 import { type Access, areGiven, type Credentials, Tls } from "./credentials.js";
 import { converted, hasCode, isMisconfigured, isRepeatable, isReplaced } from "./error.js";
-import { Server } from "./proto.js";
+import { Server } from "./server.js";
 
 /** How often a call is repeated if a server cannot answer for now, unless it has a timeout. */
 const ATTEMPTS = 20;
@@ -88,7 +86,7 @@ export class Attempts {
 
   /** Pauses before the next attempt, or throws the error of the call. */
   async failed(server: Server, failed: unknown): Promise<void> {
-    const [{ all, current }, error] = [this.servers, converted(failed as ServiceError, server)];
+    const [{ all, current }, error] = [this.servers, converted(failed, server)];
     if (isReplaced(server, this.access, error)) return;
     if (!isRepeatable(error)) throw error;
     // After an attempt that may have taken effect, no later one proves that the call had none.

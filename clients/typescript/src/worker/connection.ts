@@ -2,17 +2,15 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { ServiceError } from "@grpc/grpc-js";
-
 import type { Creation } from "../creation.js";
 import type { Access } from "../credentials.js";
 import { converted, EvenerError, hasCode, isMisconfigured, isRepeatable, isReplaced } from "../error.js";
 import { PORT_HINT, unanswered } from "../error.js";
 import type * as pb from "../messages.js";
-import { reachable, type Server } from "../proto.js";
+import type { Server } from "../server.js";
 import type { Servers } from "../servers.js";
 import type { Program } from "./program.js";
-import { type Arrival, openWork, type WorkCall } from "./relay.js";
+import { WorkCall } from "./relay.js";
 import { type Send, Task } from "./task.js";
 import { Unable, verdictOf } from "./verdict.js";
 
@@ -48,10 +46,10 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
       logged.clear();
     };
     try {
-      await reachable(server);
-      if (!stop.aborted) await new Connection(server, worker, await openWork(server)).serve(access, onAccepted);
+      await server.reach();
+      if (!stop.aborted) await new Connection(server, worker, onAccepted).serve(access);
     } catch (failed) {
-      const error = await creation.resolve(server, converted(failed as ServiceError, server));
+      const error = await creation.resolve(server, converted(failed, server));
       if (!error || isReplaced(server, access, error)) continue;
       const waitsForToken = hasCode(error, "EV0700") && server.tls?.hasTokenFile && creation.hasExisted;
       const isFinal = error instanceof EvenerError && !isRepeatable(error) && !waitsForToken;
@@ -75,42 +73,38 @@ class Connection {
   private processor: string;
   private isStopping = false;
   private accepted?: pb.Accepted;
+  private readonly call: WorkCall;
+  /** Silence is measured in checks instead of time: while a handler blocks the event loop, nothing is received. */
+  private checksLeft = SILENCE_MAX;
+  private hasHeartbeats = false;
+  private isOffered = false;
 
   constructor(
     private readonly server: Server,
     private readonly worker: Worker,
-    private readonly call: WorkCall,
+    private readonly onAccepted: () => void,
   ) {
     this.processor = worker.creation.offered;
+    this.call = new WorkCall(server, { connected: this.offer, received: this.receive });
   }
 
   /** Returns when the node has ended the call. After `Stop` it does so once it has all answers. */
-  async serve(access: Access | undefined, onAccepted: () => void): Promise<void> {
-    const [{ server, call }, { offer, creation, stop }] = [this, this.worker];
-    if (stop.aborted) return call.on("error", () => {}).cancel();
-    this.send({ offer: { ...offer, declaration: creation.declaration } });
+  async serve(access: Access | undefined): Promise<void> {
+    const [{ server, call }, { stop }] = [this, this.worker];
     stop.addEventListener("abort", this.stop);
-    // Silence is measured in checks instead of time: while a handler blocks the event loop, nothing is received.
-    let [checksLeft, hasHeartbeats] = [SILENCE_MAX, false];
     const watching = setInterval(() => {
       // A stream with replaced credentials ends in order, so that their revocation fails no event.
       if (server.tls?.current() !== access) this.stop();
-      if (--checksLeft === 0) call.cancel();
+      if (--this.checksLeft === 0) call.cancel();
     }, 1000);
     try {
-      for await (const response of call) {
-        if (response.accepted) onAccepted();
-        // A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
-        hasHeartbeats ||= Object.keys(response).length === 0;
-        checksLeft = hasHeartbeats ? SILENCE_MAX : Infinity;
-        this.receive(response);
-      }
+      await call.ended;
     } catch (failed) {
-      throw checksLeft > 0 ? failed : unanswered(server, `it was silent for ${SILENCE_MAX} s`, true);
+      if (this.isStopping && !this.isOffered) return;
+      throw this.checksLeft > 0 ? failed : unanswered(server, `it was silent for ${SILENCE_MAX} s`, true);
     } finally {
       clearInterval(watching);
       stop.removeEventListener("abort", this.stop);
-      call.end();
       for (const task of this.tasks.values()) {
         task.isLost = true;
         task.cancel(`the connection to ${server.address} was lost`);
@@ -118,9 +112,19 @@ class Connection {
     }
   }
 
-  private receive({ accepted, delivery, hook, cancel, claim, name, waited }: Arrival): void {
-    const { processor, worker: { program } } = this;
+  private readonly offer = (): void => {
+    const { offer, creation } = this.worker;
+    this.isOffered = true;
+    this.send({ offer: { ...offer, declaration: creation.declaration } });
+  };
+
+  private readonly receive = (response: pb.WorkResponse, waited: number): void => {
+    const [{ accepted, delivery, hook, cancel, claim, name }, { processor, worker: { program } }] = [response, this];
+    // A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
+    this.hasHeartbeats ||= Object.keys(response).length === 0;
+    this.checksLeft = this.hasHeartbeats ? SILENCE_MAX : Infinity;
     if (accepted) {
+      this.onAccepted();
       this.accept(accepted);
     } else if (delivery) {
       const task = new Task(delivery.delivery ?? 0, this.send, delivery.deadlineMs, waited);
@@ -137,7 +141,7 @@ class Connection {
     } else {
       this.send({});
     }
-  }
+  };
 
   private accept(accepted: pb.Accepted): void {
     const { offer, creation } = this.worker;
@@ -173,13 +177,10 @@ class Connection {
   }
 
   private readonly stop = (): void => {
-    if (!this.isStopping) this.send({ stop: {} });
+    if (!this.isOffered) this.call.cancel();
+    else if (!this.isStopping) this.send({ stop: {} });
     this.isStopping = true;
   };
 
-  /** After a lost connection nobody waits for a message. */
-  private readonly send: Send = (request, sent) => {
-    if (this.call.writableEnded) sent?.();
-    else this.call.write(request, () => sent?.());
-  };
+  private readonly send: Send = (request, sent) => this.call.send(request, sent);
 }

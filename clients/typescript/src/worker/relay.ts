@@ -3,31 +3,27 @@
  * heartbeats only while a task is within its deadline, so a node still notices a program that is stuck or frozen.
  */
 
-import type { IncomingHttpHeaders } from "node:http2";
-import { unescape } from "node:querystring";
-import { Duplex, type Writable } from "node:stream";
-import { MessageChannel, type MessagePort, Worker } from "node:worker_threads";
+import { MessageChannel, Worker } from "node:worker_threads";
 
-import { Metadata, status } from "@grpc/grpc-js";
-
+import type { Listener } from "../grpc/call.js";
+import { Deframer } from "../grpc/framing.js";
+import { CallError, Status } from "../grpc/status.js";
 import type * as pb from "../messages.js";
 import { warnOnce } from "../options.js";
-import { type Server, WORK } from "../proto.js";
+import { decode, encode, PROCESSING } from "../proto.js";
+import type { Server } from "../server.js";
+import { Carrier, type Destination } from "./carrier.js";
 import { causeOf } from "./cause.js";
-import { RELAY_THREAD } from "./relay-thread.js";
-
-/** A stream that takes `WorkRequest`s and yields `Arrival`s. */
-export type WorkCall = Writable & AsyncIterable<Arrival> & { cancel(): void };
-/** A message of the node. A delivery says how many milliseconds it has waited for the event loop. */
-export type Arrival = pb.WorkResponse & { waited?: number };
-
-type Posted = "connected" | { bytes: Uint8Array; at: bigint } | { details: string; trailers: IncomingHttpHeaders };
+import { RELAY_SOURCE } from "./relay-source.js";
+import type { Posted } from "./relay-thread.js";
 
 const NEVER = 2n ** 63n - 1n;
 
 /** The `hrtime` until which the thread answers heartbeats. */
 const busyUntil = new BigInt64Array(new SharedArrayBuffer(8));
 let thread: Worker | undefined;
+/** Whether threads are forbidden, or the thread could not run its program. */
+let lacksThread = false;
 
 /** Makes the thread answer heartbeats until this time of `performance.now()`. */
 export function setBusyUntil(time: number): void {
@@ -35,89 +31,102 @@ export function setBusyUntil(time: number): void {
   Atomics.store(busyUntil, 0, left === Infinity ? NEVER : process.hrtime.bigint() + BigInt(left));
 }
 
-/** Opens a call. It is direct if threads are forbidden, or if only gRPC finds the server, as through `grpc_proxy`. */
-export async function openWork(server: Server): Promise<WorkCall> {
-  try {
-    const call = new RelayedCall(connect(server));
-    return await new Promise((resolve, reject) => call.on("connect", () => resolve(call)).on("error", reject));
-  } catch (error) {
-    const why = `failed to connect to ${server.address} from a thread (${causeOf(error)})`;
-    const warn = () => warnOnce(`${why}, so a handler must not block the event loop for more than 10 s`);
-    return server.processing.work().once("metadata", warn);
+export interface WorkListener {
+  /** The call takes messages from now on. */
+  connected(): void;
+  /** Takes a message that has waited so many milliseconds for the event loop. An error that it throws ends the call. */
+  received(response: pb.WorkResponse, waited: number): void;
+}
+
+export class WorkCall {
+  /** Resolves when the node has ended the call in order, and is rejected after any other end. */
+  readonly ended: Promise<void>;
+  /** Whether messages are sent even while the event loop is blocked. */
+  readonly isRelayed: boolean;
+  private readonly carrier: Pick<Carrier, "send" | "cancel">;
+  private settle?: (failure?: unknown) => void;
+
+  constructor(
+    server: Server,
+    private readonly listener: WorkListener,
+  ) {
+    const destination = { route: server.channel().route, headers: server.headers(PROCESSING.Work) };
+    this.ended = new Promise((resolve, reject) => (this.settle = (failure) => (failure ? reject(failure) : resolve())));
+    const relay = runningThread();
+    const direct: Listener = { received: (messages) => this.receive(messages, 0), ended: this.finish };
+    this.isRelayed = relay !== undefined;
+    this.carrier = relay ? this.relayed(relay, destination) : new Carrier(destination, listener.connected, direct);
   }
-}
 
-function connect({ address, path, tls }: Server): MessagePort {
-  const url = new URL(`${tls ? "https" : "http"}://${address}`).origin;
-  const request = { ":method": "POST", ":path": path + WORK.path, "content-type": "application/grpc", te: "trailers" };
-  thread ??= startThread();
-  const { port1: port, port2 } = new MessageChannel();
-  thread.postMessage({ port, url, ca: tls?.current().ca, headers: { ...request, ...tls?.headers() } }, [port]);
-  return port2;
-}
-
-function startThread(): Worker {
-  // Without flags and NODE_OPTIONS, the thread does not run the program's loaders and agents.
-  const started = new Worker(RELAY_THREAD, { eval: true, workerData: busyUntil, execArgv: [], env: {} });
-  started.on("error", (error) => console.warn(`the thread of the workers' connections failed: ${causeOf(error)}`));
-  started.on("exit", () => (thread = undefined)).unref();
-  return started;
-}
-
-class RelayedCall extends Duplex {
-  private hasEnded = false;
-
-  constructor(private readonly port: MessagePort) {
-    super({ objectMode: true });
-    port.on("close", () => this.finish(status.UNAVAILABLE, "the thread of the connection has ended"));
-    port.on("message", (posted: Posted) => {
-      try {
-        this.receive(posted);
-      } catch (error) {
-        this.finish(status.INTERNAL, `a message cannot be decoded: ${causeOf(error)}`);
-      }
-    });
+  /** Sends a message, and calls the function when it has left this thread. After the end, nobody waits for it. */
+  send(request: pb.WorkRequest, sent?: () => void, mayWait = false): void {
+    try {
+      if (this.settle) return this.carrier.send(encode(PROCESSING.Work, request), mayWait, sent);
+    } catch (error) {
+      this.finish(error);
+    }
+    sent?.();
   }
 
   cancel(): void {
-    this.finish(status.CANCELLED, "the call was cancelled");
+    this.finish(new CallError(Status.CANCELLED, "the call was cancelled"));
   }
 
-  override _read(): void {}
+  private relayed(relay: Worker, destination: Destination): WorkCall["carrier"] {
+    const [{ port1: port, port2 }, deframer] = [new MessageChannel(), new Deframer()];
+    relay.postMessage({ port: port2, destination }, [port2]);
+    port.on("close", () => this.finish(new CallError(Status.UNAVAILABLE, "the thread of the connection has ended")));
+    port.on("message", (posted: Posted) => {
+      if (posted === "connected") return this.listener.connected();
+      if ("bytes" in posted) {
+        const waited = Number(process.hrtime.bigint() - posted.at) / 1e6;
+        return this.receive(deframer.push(Buffer.from(posted.bytes.buffer)), waited);
+      }
+      const { failure } = posted;
+      this.finish(failure && new CallError(failure.code, failure.details, failure.trailers));
+    });
+    const send = ({ buffer, byteOffset, length }: Uint8Array, mayWait = false, sent?: () => void) => {
+      port.postMessage(Number(mayWait) + Buffer.from(buffer, byteOffset, length).toString("latin1"));
+      sent?.();
+    };
+    return { send, cancel: () => port.close() };
+  }
 
-  override _write(request: pb.WorkRequest, _: string, done: () => void): void {
+  private receive(messages: Buffer[], waited: number): void {
     try {
-      const bytes = new Uint8Array(WORK.requestSerialize(request));
-      this.port.postMessage(bytes, [bytes.buffer]);
+      for (const bytes of messages) if (this.settle) this.listener.received(decode(PROCESSING.Work, bytes), waited);
     } catch (error) {
-      this.finish(status.INTERNAL, `Request message serialization failure: ${causeOf(error)}`);
-    }
-    done();
-  }
-
-  override _destroy(error: Error | null, done: (error: Error | null) => void): void {
-    this.port.close();
-    done(error);
-  }
-
-  private receive(posted: Posted): void {
-    if (posted === "connected") {
-      this.emit("connect");
-    } else if ("bytes" in posted) {
-      const arrival: Arrival = WORK.responseDeserialize(Buffer.from(posted.bytes.buffer));
-      if (arrival.delivery) arrival.waited = Number(process.hrtime.bigint() - posted.at) / 1e6;
-      this.push(arrival);
-    } else {
-      const { "grpc-status": code = status.UNAVAILABLE, "grpc-message": details = posted.details } = posted.trailers;
-      this.finish(Number(code), unescape(String(details)), Metadata.fromHttp2Headers(posted.trailers));
+      this.finish(error);
     }
   }
 
-  /** Ends the call as gRPC's own client does. */
-  private finish(code: status, details: string, metadata?: Metadata): void {
-    if (this.hasEnded) return;
-    this.hasEnded = true;
-    if (code === status.OK) this.push(null);
-    else this.destroy(Object.assign(new Error(details), { code, details, metadata }));
+  private readonly finish = (failure?: unknown): void => {
+    const { settle } = this;
+    if (!settle) return;
+    this.settle = undefined;
+    this.carrier.cancel();
+    settle(failure);
+  };
+}
+
+function runningThread(): Worker | undefined {
+  if (thread || lacksThread) return thread;
+  const giveUp = (error: unknown) => {
+    lacksThread = true;
+    const why = `failed to start a thread for the workers' connections (${causeOf(error)})`;
+    warnOnce(`${why}, so a handler must not block the event loop for more than 10 s`);
+  };
+  try {
+    // Without flags and NODE_OPTIONS, the thread does not run the program's loaders and agents.
+    thread = new Worker(new URL(RELAY_SOURCE), { workerData: busyUntil, execArgv: [], env: {} });
+  } catch (error) {
+    return void giveUp(error);
   }
+  let onError = giveUp;
+  thread.once("message", () => {
+    onError = (error) => console.warn(`the thread of the workers' connections failed: ${causeOf(error)}`);
+  });
+  thread.on("error", (error) => onError(error));
+  thread.on("exit", () => (thread = undefined)).unref();
+  return thread;
 }
