@@ -1,6 +1,6 @@
 /** A worker's connection to one server. */
 
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 
 import type { Creation } from "../creation.js";
 import type { Access } from "../credentials.js";
@@ -11,6 +11,7 @@ import type { Server } from "../server.js";
 import type { Servers } from "../servers.js";
 import type { Program } from "./program.js";
 import { WorkCall } from "./relay.js";
+import { type Host, ROW_CREDITS, Rows } from "./rows.js";
 import { type Send, Task } from "./task.js";
 import { Unable, verdictOf } from "./verdict.js";
 
@@ -18,6 +19,8 @@ import { Unable, verdictOf } from "./verdict.js";
 const RECONNECT_WAIT = 1000;
 /** How long a node may be silent, in seconds. It sends a heartbeat every five. */
 const SILENCE_MAX = 15;
+/** How long a handler may be overdue before the worker connects again without rows, in milliseconds. */
+const STUCK_WAIT = 20_000;
 const LOSS_HINT = "check the node and the network, and that nothing blocks the event loop beyond a handler's deadline";
 
 /** What the connections of a worker share. */
@@ -26,6 +29,8 @@ export interface Worker {
   creation: Creation;
   program: Program;
   offer: pb.Offer;
+  /** Whether the options allow rows. */
+  takesRows: boolean;
   stop: AbortSignal;
 }
 
@@ -38,6 +43,7 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
   // Each loss of the connection is logged once, and so are a server that does not answer from the beginning, and a
   // refused token.
   const logged = new Set<string>();
+  let wasStuck = false;
   while (!stop.aborted && !servers.isClosed) {
     const access = server.tls?.current();
     let wasAccepted = false;
@@ -47,7 +53,12 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
     };
     try {
       await server.reach();
-      if (!stop.aborted) await new Connection(server, worker, onAccepted).serve(access);
+      if (stop.aborted) return;
+      const connection: Connection = new Connection(server, worker, worker.takesRows && !wasStuck, onAccepted);
+      const serving = connection.serve(access);
+      wasStuck = false;
+      wasStuck = await Promise.race([serving.then(() => false), connection.stuck]);
+      if (wasStuck) worker.program.track(serving.catch(() => {}));
     } catch (failed) {
       const error = await creation.resolve(server, converted(failed, server));
       if (!error || isReplaced(server, access, error)) continue;
@@ -66,7 +77,12 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
 }
 
 /** One call of `Work`. */
-class Connection {
+class Connection implements Host {
+  /**
+   * Resolves if the call stops because of a handler that does not end. A node sends a call with rows nothing of that
+   * handler's segment, whereas a call without rows gets the other sequences.
+   */
+  readonly stuck: Promise<true>;
   /** The unanswered deliveries and hooks, by their numbers. */
   private readonly tasks = new Map<number, Task>();
   /** The key of the processor's rows in the tables of checkpoints. */
@@ -78,14 +94,20 @@ class Connection {
   private checksLeft = SILENCE_MAX;
   private hasHeartbeats = false;
   private isOffered = false;
+  private readonly rows?: Rows;
+  private onStuck!: (isStuck: true) => void;
 
   constructor(
     private readonly server: Server,
     private readonly worker: Worker,
+    takesRows: boolean,
     private readonly onAccepted: () => void,
   ) {
     this.processor = worker.creation.offered;
     this.call = new WorkCall(server, { connected: this.offer, received: this.receive });
+    this.stuck = new Promise((resolve) => (this.onStuck = resolve));
+    // Without the thread, a blocking handler would hold back the answers before it.
+    if (takesRows && this.call.isRelayed) this.rows = new Rows(this, worker.offer.credits!);
   }
 
   /** Returns when the node has ended the call. After `Stop` it does so once it has all answers. */
@@ -96,6 +118,9 @@ class Connection {
       // A stream with replaced credentials ends in order, so that their revocation fails no event.
       if (server.tls?.current() !== access) this.stop();
       if (--this.checksLeft === 0) call.cancel();
+      if (!this.rows || ![...this.tasks.values()].some((task) => task.overdue() > STUCK_WAIT)) return;
+      this.stop();
+      this.onStuck(true);
     }, 1000);
     try {
       await call.ended;
@@ -112,10 +137,31 @@ class Connection {
     }
   }
 
+  begin({ delivery = 0, deadlineMs }: Pick<pb.Delivery, "delivery" | "deadlineMs">, waited: number): Task {
+    const task = new Task(delivery, this.send, deadlineMs, waited);
+    this.tasks.set(delivery, task);
+    return task;
+  }
+
+  handle(task: Task, delivery: pb.Delivery): Promise<pb.Answer> {
+    return this.worker.program.handle(task, delivery, this.processor).then((answer) => this.supported(answer));
+  }
+
+  answer(delivery: number, answer: pb.Answer, mayWait = false): void {
+    this.tasks.get(delivery)?.end();
+    this.tasks.delete(delivery);
+    this.call.send({ answer: { ...answer, delivery } }, undefined, mayWait);
+  }
+
+  track(request: Promise<unknown>): void {
+    this.worker.program.track(request);
+  }
+
   private readonly offer = (): void => {
     const { offer, creation } = this.worker;
     this.isOffered = true;
-    this.send({ offer: { ...offer, declaration: creation.declaration } });
+    const rows = this.rows && { inOrder: true, credits: ROW_CREDITS };
+    this.send({ offer: { ...offer, ...rows, declaration: creation.declaration } });
   };
 
   private readonly receive = (response: pb.WorkResponse, waited: number): void => {
@@ -126,11 +172,14 @@ class Connection {
     if (accepted) {
       this.onAccepted();
       this.accept(accepted);
+    } else if (delivery && this.rows) {
+      this.rows.add(delivery, waited);
     } else if (delivery) {
-      const task = new Task(delivery.delivery ?? 0, this.send, delivery.deadlineMs, waited);
-      this.start(task, program.handle(task, delivery, processor));
+      const task = this.begin(delivery, waited);
+      // After a pause of this process, the delivery's `Cancel` may have arrived with it.
+      this.start(task, nextTurn().then(() => this.handle(task, delivery)));
     } else if (hook) {
-      const task = new Task(hook.number ?? 0, this.send);
+      const task = this.begin({ delivery: hook.number }, 0);
       this.start(task, program.runHook(task, hook, processor));
     } else if (cancel) {
       this.tasks.get(cancel.delivery ?? 0)?.cancel(cancel.reason || "the node has cancelled the delivery");
@@ -157,13 +206,7 @@ class Connection {
   }
 
   private start(task: Task, answering: Promise<pb.Answer>): void {
-    this.tasks.set(task.number, task);
-    const answered = answering.then((answer) => {
-      this.tasks.delete(task.number);
-      task.end();
-      this.send({ answer: { ...this.supported(answer), delivery: task.number } });
-    });
-    this.worker.program.track(answered);
+    this.track(answering.then((answer) => this.answer(task.number, answer)));
   }
 
   /** Replaces an answer with timers if the node lacks them: it would end the call, or fail the event. */
@@ -180,6 +223,7 @@ class Connection {
     if (!this.isOffered) this.call.cancel();
     else if (!this.isStopping) this.send({ stop: {} });
     this.isStopping = true;
+    this.rows?.stop();
   };
 
   private readonly send: Send = (request, sent) => this.call.send(request, sent);

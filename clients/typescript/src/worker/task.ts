@@ -68,6 +68,11 @@ export class Task {
     return Math.min(limit, this.timeLeft() / 2);
   }
 
+  /** Returns how many milliseconds ago its deadline has passed, or 0. */
+  overdue(): number {
+    return Math.max(performance.now() - this.deadline, 0);
+  }
+
   /** Gives the handler its whole time. The other tasks get a turn to do the same before this handler can block them. */
   async renew(): Promise<void> {
     for (let seen; seen !== begun && this.isDelayed(); await nextTurn()) {
