@@ -7,7 +7,7 @@ class Host {
   }
 }
 
-/** Returns something like a `WeakMap` whose keys are each set once. It uses a private field, which costs much less. */
+/** Returns the equivalent of a `WeakMap`. It uses a private field, which costs much less. */
 export function attachment<Value>(): { get(key: unknown): Value | undefined; set(key: object, value: Value): void } {
   return class Attached extends Host {
     #value?: Value;
@@ -17,7 +17,7 @@ export function attachment<Value>(): { get(key: unknown): Value | undefined; set
     }
 
     static set(key: object, value: Value): void {
-      new Attached(key).#value = value;
+      (#value in key ? key : new Attached(key)).#value = value;
     }
   };
 }

@@ -90,7 +90,7 @@ export type Wrapper<Stored = StoredEvent, Db = Untyped> = (
 export interface WorkOptions {
   /** What the program declares of the processor, and how it is created if it is missing; false: it must exist. */
   create?: ProcessorCreateOptions | boolean;
-  /** How many events or batches of each server are handled at a time: by default 16. */
+  /** How many events or batches of each server are handled at a time: by default 16. With fewer, none is sent ahead. */
   credits?: number;
   /** How many of them may be of one segment: by default one. Those of one sequence are handled one after the other. */
   concurrency?: number;

@@ -92,7 +92,7 @@ export class Call {
   private begin(headers: IncomingHttpHeaders, status = 0): void {
     this.connection.hear();
     // A call that fails at once has only trailers.
-    if ("grpc-status" in headers) this.finish(failureIn(headers));
+    if ("grpc-status" in headers) this.finish(failureIn((this.trailers = headers)));
     else if (status !== 200) this.finish(httpFailure(status));
     else if (headers["content-type"]?.startsWith("application/grpc")) this.listener.accepted?.();
     else this.finish(new CallError(Status.UNKNOWN, `Received the content type ${headers["content-type"]}`));
@@ -117,7 +117,8 @@ export class Call {
     if (failure || (hasStatus && !deframer.isPartial && stream.readableLength === 0)) return failure;
     const isRefused = stream.rstCode === constants.NGHTTP2_REFUSED_STREAM;
     if (isDisconnected && !isRefused) return new CallError(Status.UNAVAILABLE, connection.loss ?? "Connection dropped");
-    return hasStatus ? new CallError(Status.INTERNAL, "Call ended within a message") : resetFailure(stream.rstCode ?? 0);
+    if (hasStatus) return new CallError(Status.INTERNAL, "Call ended within a message");
+    return resetFailure(stream.rstCode ?? 0);
   }
 
   private finish(failure?: Error): void {
@@ -125,9 +126,8 @@ export class Call {
     this.hasEnded = true;
     this.unwatch?.();
     this.connection.forget(this);
-    // Node.js is about to close a stream that both sides have ended.
-    const { localClose, remoteClose } = this.stream.state;
-    if (!localClose || !remoteClose) this.stream.close(constants.NGHTTP2_CANCEL);
+    // A stream that both sides have ended closes by itself.
+    if (!this.trailers || !this.stream.writableFinished) this.stream.close(constants.NGHTTP2_CANCEL);
     this.stream.resume();
     this.listener.ended(failure);
   }

@@ -42,8 +42,10 @@ export class Channel {
     if (this.connection?.isUsable) return this.connection;
     if (!this.dialing) {
       const controller = new AbortController();
-      const done = dial(this.route, controller).then((session) => (this.connection = new Connection(session, PING_WAIT)));
-      this.dialing = { done: done.finally(() => (this.dialing = undefined)), controller };
+      const done = dial(this.route, controller)
+        .then((session) => (this.connection = new Connection(session, PING_WAIT)))
+        .finally(() => (this.dialing = undefined));
+      this.dialing = { done, controller };
     }
     return within(this.dialing.done, wait).catch((error) => {
       if (!(error instanceof TimedOut)) throw error;

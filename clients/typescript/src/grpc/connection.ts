@@ -1,4 +1,4 @@
-/** An HTTP/2 connection and its calls. It pings a silent server, and keeps the process alive only while a call waits. */
+/** An HTTP/2 connection. It pings a silent server, and keeps the process alive only while a call waits. */
 
 import type { ClientHttp2Session, ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
 

@@ -31,11 +31,10 @@ export async function dial(route: Route, controller: AbortController): Promise<h
   const { signal } = controller;
   const timer = setTimeout(() => controller.abort(new Error("the server does not answer")), DIAL_TIMEOUT).unref();
   const opened: { destroy(): void }[] = [];
-  const ready = async <Step extends NodeJS.EventEmitter & { destroy(): void }>(step: Step, event: string) => {
-    const fail = () => controller.abort(new Error("the connection was closed"));
-    // After the attempt, a failure shows in the session's `close`.
-    opened.push(step.on("error", () => {}).on("close", fail));
-    return once(step, event, { signal }).finally(() => step.off("close", fail));
+  const ready = (step: NodeJS.EventEmitter & { destroy(): void }, event: string) => {
+    // After the attempt, a failure shows in the calls.
+    opened.push(step.on("error", () => {}));
+    return once(step, event, { signal });
   };
   try {
     const { host, port } = route.proxy ?? route;
@@ -52,6 +51,7 @@ export async function dial(route: Route, controller: AbortController): Promise<h
       settings: { enablePush: false, initialWindowSize: STREAM_WINDOW },
       maxSessionMemory: Number.MAX_SAFE_INTEGER,
     });
+    session.once("close", () => controller.abort(new Error("the connection was closed")));
     await ready(session, "remoteSettings");
     session.setLocalWindowSize(SESSION_WINDOW);
     return session;

@@ -14,7 +14,7 @@ import { MESSAGE_BYTES_MAX, type Request } from "./requests.js";
 const STREAMS_MAX = 64;
 /** The load of a connection from which on no stream is opened, so that other calls find room. */
 const LOAD_MAX = 0.5;
-/** A stream is opened for requests that are at most this far apart, in milliseconds. Otherwise it would expire unused. */
+/** The longest interval between requests for which a stream is opened, in milliseconds. It would expire unused. */
 const INTERVAL_MAX = 3000;
 /** How long no stream is opened after one has ended without being accepted, in milliseconds. */
 const REFUSAL_PAUSE = 10_000;
@@ -45,6 +45,7 @@ class Pool {
   private idle: Stream[] = [];
   private count = 0;
   private requestedAt = -Infinity;
+  /** The `performance.now()` before which no stream is opened. One is opened at a time. */
   private pausedUntil = 0;
 
   send(request: Request): Promise<Buffer | undefined> | undefined {
@@ -74,8 +75,9 @@ class Pool {
 
   private open({ connection, headers }: Request): void {
     let wasAccepted = false;
+    this.pausedUntil = Infinity;
     const accepted = () => {
-      wasAccepted = true;
+      [wasAccepted, this.pausedUntil] = [true, 0];
       this.idle.push(stream);
     };
     const received = ([answer, surplus]: Buffer[]) => {

@@ -1,4 +1,4 @@
-/** A call of `Work` on a connection of its own. It carries messages without decoding them, usually in the relay's thread. */
+/** A call of `Work` on its own connection, usually in the relay's thread. It does not decode messages. */
 
 import type { OutgoingHttpHeaders } from "node:http2";
 

@@ -1,7 +1,7 @@
 /**
- * Rows: the events of different sequences that a node sends ahead to a worker that offers `in_order`. The worker handles
- * those of a segment one after the other, and sends their answers together. Each event has its own task and verdict,
- * and its deadline begins when the previous event is answered.
+ * Rows: the events of different sequences that a node sends ahead to a worker that offers `in_order`. The worker
+ * handles those of a segment one after the other, and sends their answers together. Each event has its own task and
+ * verdict, and its deadline begins when the previous event is answered.
  */
 
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -22,6 +22,8 @@ const STOP_WAIT = 1000;
 const ARRIVAL_WAIT = 1000;
 /** How often a row that waits for another one checks whether that is overdue, in milliseconds. */
 const CHECK_INTERVAL = 100;
+/** The longest interval at which a waiting row extends its deadline, in milliseconds. */
+const EXTEND_INTERVAL_MAX = 1000;
 
 /** What rows need of their connection. */
 export interface Host {
@@ -106,7 +108,7 @@ export class Rows {
       if (areHung) task.cancel("all handlers of the worker are hung");
       else void task.extend(allowed);
     };
-    const timer = setInterval(keepWaiting, Math.min(allowed / 10, STOP_WAIT));
+    const timer = setInterval(keepWaiting, Math.min(allowed / 10, EXTEND_INTERVAL_MAX));
     try {
       while (previous?.task?.overdue() === 0 && !signal.aborted) {
         await within(previous.task.ended, CHECK_INTERVAL, signal).catch(() => {});
@@ -141,7 +143,8 @@ function isUnderWay({ task, interruption }: Row): boolean {
 /** Returns whether a delivery continues the row of another. A retry goes back, and a new claim has a new epoch. */
 function follows(next: pb.Delivery, last: pb.Delivery): boolean {
   const isLater = (next.event?.position ?? 0) > (last.event?.position ?? 0);
-  return isLater && next.delivery === last.delivery! + 1 && next.epoch === last.epoch && next.component === last.component;
+  const isNext = next.delivery === last.delivery! + 1;
+  return isLater && isNext && next.epoch === last.epoch && next.component === last.component;
 }
 
 function unable(cause: string): pb.Answer {
