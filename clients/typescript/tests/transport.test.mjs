@@ -87,6 +87,13 @@ test("a reset after the trailers does not fail a call", async ({ t }) => {
   assert.equal(calls.length, 1);
 });
 
+test("a tail waits longer after a call that expired without a page", async ({ t }) => {
+  const Tail = (call) => (calls.length < 3 ? call.refuse(4) : call.send(page(0)));
+  const { client, calls } = await rawNode(t, { Tail });
+  await client.tail({ limit: 1 }).all();
+  assert.deepEqual(calls.map(({ headers }) => headers["grpc-timeout"]), ["15000m", "30000m", "60000m"]);
+});
+
 test("after GOAWAY, a call goes on, and new ones use another connection", async ({ t }) => {
   const { client, named, sessions } = await rawNode(t, { Tracked: () => {}, Head: unary({ head: 1 }) });
   const tracking = client.tracked("s");
