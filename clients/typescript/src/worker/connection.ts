@@ -19,8 +19,8 @@ import { Unable, verdictOf } from "./verdict.js";
 const RECONNECT_WAIT = 1000;
 /** How long a node may be silent, in seconds. It sends a heartbeat every five. */
 const SILENCE_MAX = 15;
-/** How long a handler may be overdue before the worker connects again without rows, in milliseconds. */
-const STUCK_WAIT = 20_000;
+/** How long a handler may be overdue before the worker connects again without rows, in seconds. */
+const OVERDUE_MAX = 20;
 const LOSS_HINT = "check the node and the network, and that nothing blocks the event loop beyond a handler's deadline";
 
 /** What the connections of a worker share. */
@@ -114,11 +114,13 @@ class Connection implements Host {
   async serve(access: Access | undefined): Promise<void> {
     const [{ server, call }, { stop }] = [this, this.worker];
     stop.addEventListener("abort", this.stop);
+    let overdueChecks = 0;
     const watching = setInterval(() => {
       // A stream with replaced credentials ends in order, so that their revocation fails no event.
       if (server.tls?.current() !== access) this.stop();
       if (--this.checksLeft === 0) call.cancel();
-      if (!this.rows || ![...this.tasks.values()].some((task) => task.overdue() > STUCK_WAIT)) return;
+      overdueChecks = this.rows && [...this.tasks.values()].some((task) => task.isOverdue) ? overdueChecks + 1 : 0;
+      if (overdueChecks < OVERDUE_MAX) return;
       this.stop();
       this.onStuck(true);
     }, 1000);

@@ -104,13 +104,13 @@ export class Rows {
     if (!previous?.task && this.slots.tryAcquire()) return true;
     const { allowed = Infinity, signal } = task;
     const keepWaiting = () => {
-      const areHung = this.running.size >= this.handlersMax && [...this.running].every((it) => it.task!.overdue() > 0);
+      const areHung = this.running.size >= this.handlersMax && [...this.running].every((it) => it.task!.isOverdue);
       if (areHung) task.cancel("all handlers of the worker are hung");
       else void task.extend(allowed);
     };
     const timer = setInterval(keepWaiting, Math.min(allowed / 10, EXTEND_INTERVAL_MAX));
     try {
-      while (previous?.task?.overdue() === 0 && !signal.aborted) {
+      while (previous?.task && !previous.task.isOverdue && !signal.aborted) {
         await within(previous.task.ended, CHECK_INTERVAL, signal).catch(() => {});
       }
       return await this.slots.acquire(Infinity, signal).then(() => true, () => false);

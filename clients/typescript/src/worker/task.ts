@@ -51,6 +51,11 @@ export class Task {
     return this.controller.signal;
   }
 
+  /** Whether its deadline has passed. It may have been cancelled before that. */
+  get isOverdue(): boolean {
+    return performance.now() > this.deadline;
+  }
+
   readonly timeLeft = (): number => (this.signal.aborted ? 0 : Math.max(this.deadline - performance.now(), 0));
 
   readonly extend = (milliseconds: number): Promise<void> => {
@@ -66,11 +71,6 @@ export class Task {
   /** Returns how long the worker may wait before the handler begins, so that giving up still meets the deadline. */
   patience(limit: number): number {
     return Math.min(limit, this.timeLeft() / 2);
-  }
-
-  /** Returns how many milliseconds ago its deadline has passed, or 0. */
-  overdue(): number {
-    return Math.max(performance.now() - this.deadline, 0);
   }
 
   /** Gives the handler its whole time. The other tasks get a turn to do the same before this handler can block them. */
