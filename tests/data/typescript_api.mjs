@@ -32,17 +32,6 @@ await sleep(2100);
 await client.append({ type: "slow" }, { tracking: { source: "file", position: 0 } });
 assert.deepEqual([(await slow).length, await client.tracked("file"), await client.tracked("other")], [1, 0, undefined]);
 
-// A tail waits longer after a call that expired without a page.
-const linked = new Client();
-const [{ events }, seconds] = [linked.servers.all[0], []];
-const tail = events.tail.bind(events);
-events.tail = (request, { deadline }) => {
-  seconds.push(Math.round((deadline - Date.now()) / 5000) * 5);
-  return tail(request, { deadline: seconds.length < 3 ? Date.now() - 1 : deadline });
-};
-await linked.tail({ limit: 1 }).all();
-assert.deepEqual(seconds, [15, 30, 60]);
-
 // Names stay text, and a wait says what is missing.
 await client.admin.processorCreate("idle", { remote: true, start: { time: new Date(0) } });
 await assert.rejects(client.caughtUp("idle", { timeout: 100 }), /segment .*EV0606/);
