@@ -58,7 +58,7 @@ export function aggregateOn<State>(
     manager(manager) {
       const foldOf = (basis: BasisInRange, signal: AbortSignal) => new Fold(owner, aggregate, basis, signal);
       // The types of the events are checked at compile time only.
-      return handlerOf(manager as never, foldOf) as never;
+      return handlerOf(manager as never, foldOf, aggregate.snapshots?.name) as never;
     },
   };
 }

@@ -67,7 +67,12 @@ export interface Basis extends Selection {
 }
 
 /** A basis that may be limited to the positions from `from` (inclusive) to `to` (exclusive). */
-export type BasisInRange = Basis & { from?: number; to?: number };
+export type BasisInRange = Basis & {
+  from?: number;
+  to?: number;
+  /** Returns the whole answer to the first read, if a node has sent it already. */
+  given?: () => pb.ReadResponse | undefined;
+};
 
 /** A client and its settings. */
 export interface Owner {
@@ -179,11 +184,12 @@ export class Fold<State> {
   }
 
   private async readNew(): Promise<void> {
-    if (!(await this.read(this.loaded.marker === 0 ? this.snapshots?.name : undefined))) await this.read();
+    const isRead = this.loaded.marker === 0 ? this.read(this.snapshots?.name, this.basis.given?.()) : this.read();
+    if (!(await isRead)) await this.read();
   }
 
   /** Reads from the marker on, or from the newest snapshot with this name. Returns false if that cannot be decoded. */
-  private async read(snapshot?: string): Promise<boolean> {
+  private async read(snapshot?: string, given?: pb.ReadResponse): Promise<boolean> {
     const { basis, loaded, history, signal, owner: { codec, load } } = this;
     const { stream, context } = basis;
     // The revision of a stream counts erased events, too.
@@ -193,7 +199,7 @@ export class Fold<State> {
     const request: pb.ReadRequest = { stream, criteria, context, erased, snapshot, history, from, to: basis.to };
     [request.forDecision, request.basis] = [this.allowsStale, this.unconfirmed];
     let first: pb.ReadResponse | undefined;
-    for await (const page of load(request, signal)) {
+    for await (const page of given ? [given] : load(request, signal)) {
       first ??= page;
       this.allowsStale = first.basis !== undefined;
       if (!this.restore(snapshotOf(page, codec.parse))) return false;

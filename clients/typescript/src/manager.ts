@@ -2,7 +2,7 @@
  * Process managers: handlers whose state is an aggregate of the events in their sequence's own stream.
  *
  * A node delivers an event only once everything is stored that was emitted for the earlier ones of its sequence. So
- * each delivery loads the state as any aggregate is loaded, and nothing is cached.
+ * each delivery brings its state, or loads it as any aggregate is loaded, and nothing is cached.
  */
 
 import { hasCode } from "./error.js";
@@ -23,7 +23,8 @@ const READ_WAIT = 1000;
 
 /** The key under which the delivery of a manager has its own stream. */
 const OWN_STREAM = Symbol("own stream");
-const managers = new WeakSet<object>();
+/** The name of each manager's snapshots, or the empty text. */
+const managers = new WeakMap<object, string>();
 
 /** The durable state of a sequence. What is recorded is stored together with the handler's progress, or not at all. */
 export interface Process<State, New = NewEvent> {
@@ -60,6 +61,7 @@ type Delivered = Parameters<Handler>[0] & { [OWN_STREAM]?: BasisInRange };
 export function handlerOf<State>(
   manager: EndingManager<State>,
   foldOf: (basis: BasisInRange, signal: AbortSignal) => Fold<State>,
+  snapshot = "",
 ): Handler {
   if (typeof manager !== "function") throw new TypeError(`a process manager must be a function, not ${shown(manager)}`);
   refuseGenerator("the process manager", manager);
@@ -81,7 +83,7 @@ export function handlerOf<State>(
     ran("the process manager", await manager(delivery, live));
     if (isEnding && own.from === undefined) throw new Unable("the node is too old to end a process; upgrade it");
   };
-  managers.add(handler);
+  managers.set(handler, snapshot);
   return handler;
 }
 
@@ -89,10 +91,16 @@ export function isManager(handler: object): boolean {
   return managers.has(handler);
 }
 
+/** Returns the offer's `ownStates` for these handlers, by component. */
+export function ownStatesOf(handlers: Map<string, object>): Record<string, string> {
+  const own = [...handlers].filter(([, handler]) => isManager(handler));
+  return Object.fromEntries(own.map(([component, handler]) => [component, managers.get(handler)!]));
+}
+
 /** Tells a manager's delivery which part of which stream has its state. */
 export function setOwnStream(delivery: object, message: pb.Delivery): void {
   const { ownStream: stream, ownContext: context, ownFrom: from, ownTo: to } = message;
-  Object.defineProperty(delivery, OWN_STREAM, { value: { stream, context, from, to } });
+  Object.defineProperty(delivery, OWN_STREAM, { value: { stream, context, from, to, given: () => message.ownState } });
 }
 
 async function load<State>(fold: Fold<State>, signal: AbortSignal): Promise<void> {

@@ -79,12 +79,14 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
 /** One call of `Work`. */
 class Connection implements Host {
   /**
-   * Resolves if the call stops because of a handler that does not end. A node sends a call with rows nothing of that
-   * handler's segment, whereas a call without rows gets the other sequences.
+   * Resolves if the call stops because of a handler that does not end. A node before 0.5.0 sends a call with rows nothing
+   * of that handler's segment, whereas a call without rows gets the other sequences.
    */
   readonly stuck: Promise<true>;
   /** The unanswered deliveries and hooks, by their numbers. */
   private readonly tasks = new Map<number, Task>();
+  /** The unanswered deliveries that have brought a state, which an erasure makes invalid. */
+  private readonly withState = new Map<number, pb.Delivery>();
   /** The key of the processor's rows in the tables of checkpoints. */
   private processor: string;
   private isStopping = false;
@@ -152,6 +154,7 @@ class Connection implements Host {
   answer(delivery: number, answer: pb.Answer, mayWait = false): void {
     this.tasks.get(delivery)?.end();
     this.tasks.delete(delivery);
+    this.withState.delete(delivery);
     this.call.send({ answer: { ...answer, delivery } }, undefined, mayWait);
   }
 
@@ -162,7 +165,7 @@ class Connection implements Host {
   private readonly offer = (): void => {
     const { offer, creation } = this.worker;
     this.isOffered = true;
-    const rows = this.rows && { inOrder: true, credits: ROW_CREDITS };
+    const rows = this.rows && { inOrder: true, passesCancelled: true, credits: ROW_CREDITS };
     this.send({ offer: { ...offer, ...rows, declaration: creation.declaration } });
   };
 
@@ -171,6 +174,8 @@ class Connection implements Host {
     // A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
     this.hasHeartbeats ||= Object.keys(response).length === 0;
     this.checksLeft = this.hasHeartbeats ? SILENCE_MAX : Infinity;
+    if (delivery?.ownState) this.withState.set(delivery.delivery ?? 0, delivery);
+    if (response.dropStates) this.withState.forEach((waiting) => (waiting.ownState = undefined));
     if (accepted) {
       this.onAccepted();
       this.accept(accepted);

@@ -6,7 +6,7 @@ import { Checkpoints } from "../checkpoint/checkpoints.js";
 import type { Database } from "../checkpoint/database.js";
 import type { Codec, Decode } from "../codec.js";
 import { dataOf, type NewEvent, type StoredEvent } from "../event.js";
-import { isManager, setOwnStream } from "../manager.js";
+import { isManager, ownStatesOf, setOwnStream } from "../manager.js";
 import type * as pb from "../messages.js";
 import { refuseUnknown } from "../options.js";
 import type { Timer } from "../timer.js";
@@ -60,7 +60,8 @@ export class Program {
     const sharesTransactions = checkpoint && mayShare && batches.length < this.handlers.size;
     const takesOtherTypes = !(options.onlyDeclaredTypes ?? codec.knowsTypes);
     const modes = { ownStreams, ownRanges: ownStreams, ownRecords: ownStreams, sharesTransactions, takesOtherTypes };
-    this.abilities = { hooks, checkpoint, functions, ...modes, batches: Object.fromEntries(batches) };
+    const ownStates = ownStatesOf(this.handlers);
+    this.abilities = { hooks, checkpoint, functions, ...modes, ownStates, batches: Object.fromEntries(batches) };
   }
 
   /** Handles an event or a batch, and returns the answer. */
