@@ -10,8 +10,6 @@ from functools import partial
 from typing import Any
 from uuid import UUID
 
-import grpc
-import grpc.aio
 from typing_extensions import Self
 
 from . import calls, http, listing
@@ -29,6 +27,8 @@ from .listing import Entry, ListedStream, ListedType, Listing
 from .reading import AsyncReading, Cursor, Erased, Reader
 from .runtime import Loop, resolved
 from .servers import Attempts, Channels, answer_timeout
+from .transport.aio import AsyncChannel
+from .transport.status import Failure
 from .typed import Types
 from .work import Handler, Reset, Sequencing, Wrap
 from .worker.declaration import Declaration
@@ -53,8 +53,7 @@ class AsyncClient(Reader[AsyncReading]):
         self._blocking = Client(*servers, ca=ca, token=token, token_file=token_file, timeout=timeout)
         self._servers = self._blocking._servers
         self._running = Running()
-        # A channel belongs to the loop that runs when it is first used.
-        self._channels = Channels(grpc.aio)
+        self._channels = Channels(AsyncChannel)
         #: The operator verbs.
         self.admin = AsyncAdmin(lambda *verb: asyncio.to_thread(http.send, self._servers, *verb))
 
@@ -231,8 +230,9 @@ class AsyncClient(Reader[AsyncReading]):
                 await asyncio.sleep(POLL_INTERVAL)
         finally:
             self._blocking.close()
-            for channel in self._channels.all:
-                await channel.close(None)
+            self._channels.close()
+            # The loop closes the sockets in its next round.
+            await asyncio.sleep(0)
 
     async def __aenter__(self) -> Self:
         return self
@@ -259,7 +259,7 @@ class AsyncClient(Reader[AsyncReading]):
         if (call := basis.snapshot()) is not None:
             try:
                 await self._call(call, SNAPSHOT_TIMEOUT)
-            except (EvenerError, grpc.RpcError) as error:
+            except (EvenerError, Failure) as error:
                 basis.not_saved(error)
 
     async def _list(self, pages: Listing[Entry], timeout: float | None) -> AsyncIterator[Entry]:
@@ -273,30 +273,27 @@ class AsyncClient(Reader[AsyncReading]):
     async def _pages(self, cursor: Cursor) -> AsyncGenerator[Any, None]:
         while not cursor.is_finished:
             server, timeout = cursor.begin()
-            method, call = self._channels.method(server, cursor.access, cursor.method), None
+            channel, metadata = self._channels.to(server, cursor.access)
             try:
                 if cursor.method == "ReadPage":
-                    yield cursor.advance(server, await method(cursor.request, timeout=timeout))
+                    yield cursor.advance(server, await channel.call(cursor.method, cursor.request, metadata, timeout))
                     continue
-                call = method(cursor.request, timeout=timeout)
-                async for page in call:
-                    yield cursor.advance(server, page)
+                with channel.stream(cursor.method, cursor.request, metadata, timeout) as call:
+                    while (page := await call.next()) is not None:
+                        yield cursor.advance(server, page)
                 pause = cursor.ended(server)
-            except grpc.RpcError as failed:
+            except Failure as failed:
                 pause = cursor.ended(server, failed)
-            finally:
-                if call is not None:
-                    call.cancel()
             await asyncio.sleep(pause)
 
     async def _call(self, call: calls.Call[T], timeout: float | None) -> T:
         attempts, limit = Attempts(self._servers, timeout), answer_timeout(call.request)
         while True:
             server = attempts.server()
-            method = self._channels.method(server, attempts.access, call.method)
+            channel, metadata = self._channels.to(server, attempts.access)
             try:
-                answer = await method(call.request, timeout=attempts.left(limit))
+                answer = await channel.call(call.method, call.request, metadata, attempts.left(limit))
                 server.was_reached = True
                 return call.result(answer)
-            except grpc.RpcError as failed:
+            except Failure as failed:
                 await asyncio.sleep(attempts.failed(server, call.error(server.address, failed)))

@@ -10,7 +10,6 @@ from functools import partial
 from typing import Any
 from uuid import UUID
 
-import grpc
 from typing_extensions import Self
 
 from . import calls, http, listing
@@ -28,6 +27,8 @@ from .listing import Entry, ListedStream, ListedType, Listing
 from .reading import Cursor, Erased, Reader, Reading
 from .runtime import Threads
 from .servers import Attempts, Servers, answer_timeout
+from .transport.blocking import run
+from .transport.status import Failure
 from .typed import Types
 from .work import Handler, Reset, Sequencing, Wrap
 from .worker.declaration import Declaration
@@ -303,7 +304,7 @@ class Client(Reader[Reading]):
         if (call := basis.snapshot()) is not None:
             try:
                 self._call(call, SNAPSHOT_TIMEOUT)
-            except (EvenerError, grpc.RpcError) as error:
+            except (EvenerError, Failure) as error:
                 basis.not_saved(error)
 
     def _list(self, pages: Listing[Entry], timeout: float | None) -> Iterator[Entry]:
@@ -317,30 +318,27 @@ class Client(Reader[Reading]):
         """Yields the pages of a read. It begins when the first one is wanted, at the first server that answers."""
         while not cursor.is_finished:
             server, timeout = cursor.begin()
-            method, call = self._servers.channels.method(server, cursor.access, cursor.method), None
+            channel, metadata = self._servers.channels.to(server, cursor.access)
             try:
                 if cursor.method == "ReadPage":
-                    yield cursor.advance(server, method(cursor.request, timeout=timeout))
+                    yield cursor.advance(server, run(channel.call(cursor.method, cursor.request, metadata, timeout)))
                     continue
-                call = method(cursor.request, timeout=timeout)
-                for page in call:
-                    yield cursor.advance(server, page)
+                with channel.stream(cursor.method, cursor.request, metadata, timeout) as call:
+                    while (page := run(call.next())) is not None:
+                        yield cursor.advance(server, page)
                 pause = cursor.ended(server)
-            except grpc.RpcError as failed:
+            except Failure as failed:
                 pause = cursor.ended(server, failed)
-            finally:
-                if call is not None:
-                    call.cancel()
             time.sleep(pause)
 
     def _call(self, call: calls.Call[calls.T], timeout: float | None) -> calls.T:
         attempts, limit = Attempts(self._servers, timeout), answer_timeout(call.request)
         while True:
             server = attempts.server()
-            method = self._servers.channels.method(server, attempts.access, call.method)
+            channel, metadata = self._servers.channels.to(server, attempts.access)
             try:
-                answer = method(call.request, timeout=attempts.left(limit))
+                answer = run(channel.call(call.method, call.request, metadata, attempts.left(limit)))
                 server.was_reached = True
                 return call.result(answer)
-            except grpc.RpcError as failed:
+            except Failure as failed:
                 time.sleep(attempts.failed(server, call.error(server.address, failed)))

@@ -123,10 +123,10 @@ def _token(name: str, content: bytes, may_be_partial: bool) -> str:
 
 
 def handshake_failure(details: str) -> tuple[str, str] | None:
-    """Returns the error code and the hint if gRPC could not connect because of TLS."""
-    if "WRONG_VERSION_NUMBER" in details:
+    """Returns the error code and the hint if a connection has failed because of TLS."""
+    if re.search("WRONG_VERSION_NUMBER|RECORD_LAYER_FAILURE", details):
         return "EV0741", "it does not speak TLS: start the node with --secure, or use http://"
-    if re.search("CERTIFICATE_VERIFY_FAILED|is not in peer certificate|Hostname Verification", details):
+    if "CERTIFICATE_VERIFY_FAILED" in details:
         return "EV0740", f"the certificate must be current and name this host, and {_CA_HINT}"
     return None
 

@@ -3,33 +3,21 @@
 from __future__ import annotations
 
 import os
-import re
-import threading
 import time
-from functools import partial
-from typing import Any
-
-import grpc
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
 
 from .credentials import Access, Credentials, File, are_given, handshake_failure
 from .error import EvenerError, error_of, failure
+from .transport.blocking import BlockingChannel
+from .transport.channel import Channel
+from .transport.dial import Target
+from .transport.session import Headers
+from .transport.status import BROKEN, Failure, Unsent
 from .v1 import evener_pb2 as pb
-from .v1.evener_pb2_grpc import EventsStub, ProcessingStub
 
-OPTIONS = [
-    # Events may have a megabyte, and a batch has up to 256.
-    ("grpc.max_receive_message_length", -1),
-    # The longest pause between attempts to connect, so that a restarted node is soon used again.
-    ("grpc.max_reconnect_backoff_ms", 1000),
-    # A server that no longer answers is noticed, even if the client only waits for events.
-    ("grpc.keepalive_time_ms", 2000),
-    ("grpc.keepalive_timeout_ms", 4000),
-    # Some versions of gRPC wait this long for the answer to a keepalive instead.
-    ("grpc.http2.ping_timeout_ms", 4000),
-    ("grpc.http2.max_pings_without_data", 0),
-    # Despite its name, this is how long an attempt to connect may take.
-    ("grpc.min_reconnect_backoff_ms", 2000),
-]
+C = TypeVar("C", bound=Channel)
+
 #: How often a call is repeated if a server cannot answer for now, unless it has a timeout.
 ATTEMPTS = 20
 #: If no server was ever reached, a call fails after this time, in seconds: usually the address is wrong.
@@ -38,53 +26,32 @@ FIRST_ANSWER_TIMEOUT = 3.0
 ANSWER_TIMEOUT = 15.0
 #: The slowest upload that an append waits for, in bytes per second: half of what the server accepts.
 BYTES_PER_SECOND_MIN = 32 << 10
-#: How the details of a failed call begin if there was no connection to send it on.
-UNSENT = ("failed to connect", "DNS resolution failed")
 #: The codes of a failed TLS handshake, which may concern only one of the servers.
 HANDSHAKE_CODES = ("EV0740", "EV0741")
 #: The code of a token that is unknown, expired or revoked.
 UNAUTHORIZED = "EV0700"
-#: The statuses of a call whose connection has failed.
-BROKEN = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "INTERNAL", "UNKNOWN")
 PORT_HINT = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751"
 UNANSWERED_HINT = "the node may be down or busy, or its cluster may have no majority; run `evener doctor`"
 
 
-class Channels:
-    """The channels of `grpc` or `grpc.aio`: one for each server and CA, since calls may outlast a CA."""
+class Channels(Generic[C]):
+    """The channels of one kind: one for each server and CA, since calls may outlast a CA."""
 
-    def __init__(self, module: Any):
-        self._module, self._lock = module, threading.Lock()
-        self._methods: dict[tuple[Server, bytes | None], dict[str, Any]] = {}
-        self.all: list[Any] = []
+    def __init__(self, kind: Callable[[Target], C]):
+        self._kind = kind
+        self._all: dict[tuple[Server, bytes | None], C] = {}
 
-    def method(self, server: Server, access: Access, name: str) -> Any:
-        """Returns a method of the services, which sends the token unless that would be in plaintext."""
-        with self._lock:
-            if (server, access.ca) not in self._methods:
-                channel = _UnderPath(self._connect(server, access), server.path)
-                self._methods[server, access.ca] = vars(EventsStub(channel)) | vars(ProcessingStub(channel))
-            return partial(self._methods[server, access.ca][name], metadata=tuple(server.headers(access).items()))
+    def to(self, server: Server, access: Access) -> tuple[C, Headers]:
+        """Returns the channel to a server, and the metadata of its calls."""
+        if (channel := self._all.get((server, access.ca))) is None:
+            target = Target(server.address, server.path, server.is_tls, access.ca)
+            channel = self._all.setdefault((server, access.ca), self._kind(target))
+        return channel, tuple(server.headers(access).items())
 
-    def _connect(self, server: Server, access: Access) -> Any:
-        if server.is_tls:
-            channel = self._module.secure_channel(server.address, grpc.ssl_channel_credentials(access.ca), OPTIONS)
-        else:
-            # The default port of gRPC is 443, even without TLS.
-            port = "" if re.search(r":\d+$", server.address) else ":80"
-            channel = self._module.insecure_channel(server.address + port, OPTIONS)
-        self.all.append(channel)
-        return channel
-
-
-class _UnderPath:
-    """A channel whose methods are under a path."""
-
-    def __init__(self, channel: Any, path: str):
-        self._channel, self._path = channel, path
-
-    def __getattr__(self, kind: str) -> Any:
-        return lambda method, **options: getattr(self._channel, kind)(self._path + method, **options)
+    def close(self) -> None:
+        """Ends all calls, and closes the connections."""
+        for channel in self._all.copy().values():
+            channel.close()
 
 
 class Server:
@@ -105,17 +72,14 @@ class Server:
         """Returns the header with the token, unless it would be sent in plaintext."""
         return {"authorization": f"Bearer {access.token}"} if self.is_tls and access.token is not None else {}
 
-    def error(self, failed: grpc.RpcError) -> Exception:
+    def error(self, failed: Failure) -> Exception:
         """Returns the error of a failed call: the server's own one, if it has answered."""
-        metadata: Any = failed.trailing_metadata()
-        for name, value in metadata or ():
-            if name == "evener-error-bin":
-                self.was_reached = True
-                return error_of(pb.Error.FromString(value))
+        if (encoded := failed.encoded_error()) is not None:
+            self.was_reached = True
+            return error_of(pb.Error.FromString(encoded))
         if failed.code().name not in BROKEN:
             return failed
-        details = failed.details() or ""
-        return self.unanswered(details.rpartition("last error: ")[2], was_sent=not details.startswith(UNSENT))
+        return self.unanswered(failed.details() or "", was_sent=not isinstance(failed, Unsent))
 
     def unanswered(self, details: str, *, was_sent: bool) -> EvenerError:
         """Returns the error of a call that got no answer. If it was sent, it may have taken effect."""
@@ -148,7 +112,7 @@ class Servers:
             addresses = [address if "://" in address else f"https://{address}" for address in addresses]
         self.all = [Server(address) for address in addresses]
         self.credentials = Credentials(ca, token, token_file) if any(server.is_tls for server in self.all) else None
-        self.channels = Channels(grpc)
+        self.channels = Channels(BlockingChannel)
         self.current = self.all[0]
         self.timeout = timeout
         self.is_closed = False
@@ -167,8 +131,7 @@ class Servers:
     def close(self) -> None:
         """Closes the connections."""
         self.is_closed = True
-        for channel in self.channels.all:
-            channel.close()
+        self.channels.close()
 
 
 class Attempts:
@@ -197,7 +160,7 @@ class Attempts:
 
     def failed(self, server: Server, failed: Exception) -> float:
         """Returns the pause before the next attempt, or raises the error of the call."""
-        error = server.error(failed) if isinstance(failed, grpc.RpcError) else failed
+        error = server.error(failed) if isinstance(failed, Failure) else failed
         if self._servers.has_replaced(self.access, error):
             return 0
         if isinstance(error, EvenerError):

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import logging
-import queue
 import threading
 from typing import Any
-
-import grpc
 
 from ..credentials import Access
 from ..error import EvenerError
 from ..servers import HANDSHAKE_CODES, UNAUTHORIZED, Server, Servers, is_misconfigured
+from ..transport.session import TICK
+from ..transport.status import Failure
 from ..v1 import evener_pb2 as pb
+from .call import SILENCE_MAX, Call
 from .declaration import Declaration
 from .handling import Handling, Stream
 
@@ -20,10 +20,6 @@ log = logging.getLogger("evener")
 
 #: The wait before a broken connection is opened again, in seconds.
 RECONNECT_WAIT = 1.0
-#: How long a node may be silent, in seconds. It sends a heartbeat every five.
-SILENCE_MAX = 15
-#: The interval at which `Connection.check` is called, in seconds.
-CHECK_INTERVAL = 0.1
 
 
 class Connection:
@@ -32,7 +28,7 @@ class Connection:
     def __init__(self, server: Server, servers: Servers, offer: Any, declaration: Declaration, handling: Handling):
         self._server, self._servers, self._offer = server, servers, offer
         self._declaration, self._handling = declaration, handling
-        self._call: _Call | None = None
+        self._call: Call | None = None
         # Each loss of the connection is logged once, and so are a server that never answers and a refused token.
         self._logged: set[str] = set()
 
@@ -42,8 +38,8 @@ class Connection:
             access = self._servers.access()
             try:
                 self._serve(access)
-            except (grpc.RpcError, EvenerError) as failed:
-                error = self._server.error(failed) if isinstance(failed, grpc.RpcError) else failed
+            except (Failure, EvenerError) as failed:
+                error = self._server.error(failed) if isinstance(failed, Failure) else failed
                 remaining = self._declaration.resolve(self._server, error)
                 if remaining is not None and not self._servers.has_replaced(access, remaining):
                     self._report(remaining)
@@ -75,19 +71,21 @@ class Connection:
     def _serve(self, access: Access) -> None:
         first = pb.WorkRequest(offer=self._offer)
         first.offer.declaration = self._declaration.encoded()
-        self._call = call = _Call(self._servers.channels.method(self._server, access, "Work"), first, access)
-        stream = Stream(call.requests.put, self._offer.processor, self._server.address)
+        self._call = call = Call(*self._servers.channels.to(self._server, access), first, access)
+        stream = Stream(call.send, self._offer.processor, self._server.address)
         try:
-            for response in call.responses:
-                self._server.was_reached = self._declaration.has_existed = True
-                self._logged.clear()
-                kind = response.WhichOneof("response")
-                call.heard(is_heartbeat=kind is None)
-                if kind == "accepted":
-                    self._accept(stream, response.accepted, first.offer)
-                else:
-                    self._dispatch(stream, kind, response)
-        except grpc.RpcError as failed:
+            call.open()
+            while (responses := call.receive(TICK)) is not None:
+                for response in responses:
+                    self._server.was_reached = self._declaration.has_existed = True
+                    self._logged.clear()
+                    kind = response.WhichOneof("response")
+                    call.heard(is_heartbeat=kind is None)
+                    if kind == "accepted":
+                        self._accept(stream, response.accepted, first.offer)
+                    else:
+                        self._dispatch(stream, kind, response)
+        except Failure as failed:
             if call.is_silent:
                 raise self._server.unanswered(f"it was silent for {SILENCE_MAX} s", was_sent=True) from failed
             raise
@@ -119,35 +117,3 @@ class Connection:
                 self._handling.cancel(stream, response.cancel.delivery, response.cancel.reason)
             case None:
                 stream.send(pb.WorkRequest())
-
-
-class _Call:
-    """One call. Its node's silence is counted in checks, not in time: a blocked process receives nothing."""
-
-    def __init__(self, method: Any, first: Any, access: Access):
-        self.requests: queue.SimpleQueue[Any] = queue.SimpleQueue()
-        self.requests.put(first)
-        self.responses, self.access = method(iter(self.requests.get, None)), access
-        self._is_stopping = self._has_heartbeats = self.is_silent = False
-        self._checks, self._expects_message = 0, True
-
-    def heard(self, *, is_heartbeat: bool) -> None:
-        # A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
-        self._has_heartbeats |= is_heartbeat
-        self._checks, self._expects_message = 0, self._has_heartbeats
-
-    def check_silence(self) -> None:
-        self._checks += 1
-        if self._expects_message and self._checks * CHECK_INTERVAL > SILENCE_MAX:
-            self.is_silent = True
-            self.responses.cancel()
-
-    def stop(self) -> None:
-        # Even a call that is still being opened is not cancelled: the node may have sent events already.
-        if not self._is_stopping:
-            self._is_stopping = True
-            self.requests.put(pb.WorkRequest(stop=pb.Stop()))
-
-    def close(self) -> None:
-        self.requests.put(None)
-        self.responses.cancel()

@@ -9,14 +9,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-import grpc
-
 from ..aggregates import Loaded
 from ..basis import Basis
 from ..error import EvenerError
 from ..lease import Lease
 from ..once import warn_once
 from ..runtime import resolved
+from ..transport.status import Failure
 from ..values import optional
 from ..work import Cancelled, Retry, Unavailable
 from .cause import with_trace
@@ -42,7 +41,7 @@ async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, a
     try:
         basis = Basis(aggregate, delivery.own_stream, (), (), None, "fail", delivery.own_context, timeout, **positions)
         loaded = await resolved(load(basis))
-    except (EvenerError, grpc.RpcError) as error:
+    except (EvenerError, Failure) as error:
         code = error.code if isinstance(error, EvenerError) else None
         if code == "EV0111":
             raise Retry(f"{failed}: it has an erased event (EV0111)") from None

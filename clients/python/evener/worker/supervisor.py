@@ -19,7 +19,8 @@ from ..runtime import Runtime, in_thread, is_in_job
 from ..servers import Servers
 from ..v1 import evener_pb2 as pb
 from . import signals
-from .connection import CHECK_INTERVAL, Connection
+from .call import CHECK_INTERVAL
+from .connection import Connection
 from .declaration import Declaration
 from .handling import POLL_INTERVAL, Handling
 from .program import Program

@@ -1,0 +1,170 @@
+"""Connections for an event loop. All calls to a server share one, each with a stream of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections import deque
+from contextlib import suppress
+from functools import partial
+from typing import cast
+
+from ..runtime import in_thread
+from .channel import Channel, Connection
+from .dial import Target, dial
+from .session import TICK, Headers, Session, Stream
+from .status import Failure, expired
+
+
+class AsyncChannel(Channel):
+    """The connection to a server, and its predecessors while they still have calls."""
+
+    def __init__(self, target: Target):
+        super().__init__(target)
+        self._connections: list[AsyncConnection] = []
+        self._connecting: asyncio.Task[AsyncConnection | Failure] | None = None
+        self._is_closed = False
+
+    async def connection(self, deadline: float, *, may_be_stale: bool) -> AsyncConnection:
+        while self._connections and (connection := self._connections[-1]).is_usable():
+            if await connection.enter(deadline):
+                return connection
+        if self._connecting is None or self._connecting.done() or self._connecting.get_loop().is_closed():
+            self._connecting = asyncio.create_task(self._connect())
+        connecting = self._connecting
+        await asyncio.wait([connecting], timeout=None if deadline == math.inf else deadline - time.monotonic())
+        if not connecting.done():
+            raise expired()
+        if isinstance(result := connecting.result(), Failure):
+            raise result.of(result.code(), result.details() or "")
+        if await result.enter(deadline):
+            return result
+        raise result.refusal()
+
+    def close(self) -> None:
+        self._is_closed = True
+        for connection in self._connections:
+            connection.close()
+
+    async def _connect(self) -> AsyncConnection | Failure:
+        try:
+            sock, session = await asyncio.wrap_future(in_thread(partial(dial, self._target)))
+        except Failure as failure:
+            return failure
+        _, connection = await asyncio.get_running_loop().create_connection(lambda: AsyncConnection(session), sock=sock)
+        self._connections = [*(it for it in self._connections if not it.is_closed()), connection]
+        if self._is_closed:
+            connection.close()
+        return connection
+
+
+class AsyncConnection(Connection, asyncio.Protocol):
+    """A connection with as many calls as its server allows. Further ones wait."""
+
+    _transport: asyncio.Transport
+    _ticker: asyncio.TimerHandle
+
+    def __init__(self, session: Session):
+        self._session, self._loop = session, asyncio.get_running_loop()
+        self._calls = 0
+        self._waiting: deque[asyncio.Future[bool]] = deque()
+
+    def is_usable(self) -> bool:
+        """Returns whether it takes a request from the running loop."""
+        return self._session.is_usable and self._loop is asyncio.get_running_loop()
+
+    def is_closed(self) -> bool:
+        """Returns whether it has ended."""
+        return self._session.lost is not None
+
+    def refusal(self) -> Failure:
+        """Returns the failure of a call that it does not take."""
+        return self._session.refusal()
+
+    async def enter(self, deadline: float) -> bool:
+        """Waits until there is room for a call, and takes it. Returns False if it takes no more calls."""
+        while self._session.is_usable and self._calls >= self._session.streams_max:
+            self._waiting.append(woken := self._loop.create_future())
+            try:
+                await self._wait(woken, deadline)
+            except BaseException:
+                self._wake_waiting()
+                raise
+        self._calls += self._session.is_usable
+        self._wake_waiting()
+        return self._session.is_usable
+
+    def request(self, headers: Headers, messages: bytes, *, is_last: bool) -> Stream:
+        stream = self._session.request(headers, messages, is_last=is_last)
+        self._flush()
+        return stream
+
+    async def receive(self, stream: Stream, deadline: float) -> bytes | None:
+        if not self._session.has_news(stream):
+            woken = self._loop.create_future()
+            stream.wake = partial(_resolve, woken, True)
+            await self._wait(woken, deadline)
+        message = self._session.take(stream)
+        self._flush()
+        return message
+
+    def finish(self, stream: Stream | None, *, keep: bool) -> None:
+        self._calls -= 1
+        if stream is not None and not self._loop.is_closed():
+            (self._session.keep if keep else self._session.cancel)(stream)
+            self._flush()
+        self._wake_waiting()
+
+    def close(self) -> None:
+        """Ends all its calls."""
+        # The loop may be closed already.
+        with suppress(RuntimeError):
+            self._session.lose("the connection is closed")
+            self._flush()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._ticker = self._loop.call_later(TICK, self._tick)
+
+    def data_received(self, data: bytes) -> None:
+        self._session.receive(data)
+        self._flush()
+        self._wake_waiting()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._ticker.cancel()
+        self._session.lose(str(error or "the server has closed the connection"))
+        self._wake_waiting()
+
+    def _tick(self) -> None:
+        self._ticker = self._loop.call_later(TICK, self._tick)
+        self._session.elapse(TICK)
+        self._flush()
+
+    def _flush(self) -> None:
+        if (data := self._session.outgoing()) and not self._transport.is_closing():
+            self._transport.write(data)
+        if self._session.lost is not None and not self._transport.is_closing():
+            self._transport.abort()
+
+    def _wake_waiting(self) -> None:
+        """Wakes the first waiting call if it can go on. That call then wakes the next one."""
+        while self._waiting and (self._calls < self._session.streams_max or not self._session.is_usable):
+            if not (woken := self._waiting.popleft()).done():
+                return woken.set_result(True)
+
+    async def _wait(self, woken: asyncio.Future[bool], deadline: float) -> None:
+        left = deadline - time.monotonic()
+        timer = None if left == math.inf else self._loop.call_later(left, _resolve, woken, False)
+        try:
+            if not await woken:
+                raise expired()
+        finally:
+            if timer is not None:
+                timer.cancel()
+
+
+def _resolve(woken: asyncio.Future[bool], result: bool) -> None:
+    if not woken.done():
+        woken.set_result(result)

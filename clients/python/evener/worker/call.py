@@ -1,0 +1,82 @@
+"""One call of `Work`. One thread receives on it, and any thread may send."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from typing import Any
+
+from ..credentials import Access
+from ..transport.blocking import BlockingChannel, BlockingConnection, run
+from ..transport.channel import decoded
+from ..transport.session import Headers, Stream, framed
+from ..v1 import evener_pb2 as pb
+
+#: How long a node may be silent, in seconds. It sends a heartbeat every five.
+SILENCE_MAX = 15
+#: The interval at which a worker checks its calls, in seconds.
+CHECK_INTERVAL = 0.1
+
+
+class Call:
+    """A call with a connection of its own. Silence is counted in checks: a blocked process receives nothing."""
+
+    _connection: BlockingConnection
+
+    def __init__(self, channel: BlockingChannel, metadata: Headers, first: Any, access: Access):
+        self._channel, self._headers, self.access = channel, channel.headers("Work", metadata), access
+        self._stream: Stream | None = None
+        self._lock, self._unsent = threading.Lock(), [framed(first)]
+        self._is_stopping = self._has_heartbeats = self.is_silent = False
+        self._checks, self._expects_message = 0, True
+
+    def open(self) -> None:
+        """Connects, and sends the offer."""
+        self._connection = run(self._channel.connection(math.inf, may_be_stale=False))
+        with self._lock:
+            self._stream = self._connection.request(self._headers, b"".join(self._unsent), is_last=False)
+            self._unsent.clear()
+
+    def receive(self, seconds: float) -> list[Any] | None:
+        """Waits at most so long for messages, and returns all that have arrived, or None after the last one."""
+        assert self._stream is not None, "the call is open"
+        if not self._connection.wait(self._stream, time.monotonic() + seconds):
+            return []
+        if (first := self._connection.take(self._stream)) is None:
+            return None
+        rest = [self._connection.take(self._stream) or b"" for _ in range(len(self._stream.messages))]
+        return [decoded("Work", message) for message in (first, *rest)]
+
+    def send(self, request: Any) -> None:
+        """Sends a request without blocking."""
+        with self._lock:
+            self._unsent.append(framed(request))
+            if self._stream is not None:
+                self._connection.send(self._stream, b"".join(self._unsent))
+                self._unsent.clear()
+
+    def heard(self, *, is_heartbeat: bool) -> None:
+        """Notes a message of the node."""
+        # A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
+        self._has_heartbeats |= is_heartbeat
+        self._checks, self._expects_message = 0, self._has_heartbeats
+
+    def check_silence(self) -> None:
+        """Breaks the call if its node has been silent for too long."""
+        self._checks += 1
+        if self._expects_message and self._checks * CHECK_INTERVAL > SILENCE_MAX and self._stream is not None:
+            self.is_silent = True
+            self.close()
+
+    def stop(self) -> None:
+        """Asks for no more events."""
+        # Even a call that is still being opened is not cancelled: the node may have sent events already.
+        if not self._is_stopping:
+            self._is_stopping = True
+            self.send(pb.WorkRequest(stop=pb.Stop()))
+
+    def close(self) -> None:
+        """Ends the call at once."""
+        if self._stream is not None:
+            self._connection.close()
