@@ -39,8 +39,8 @@ class Runtime(ABC):
     def __init__(self) -> None:
         self._unfinished: set[object] = set()
 
-    def spawn(self, job: Job) -> None:
-        """Starts a job. Any thread may call it."""
+    def spawn(self, job: Job, *, follows: bool = False) -> None:
+        """Starts a job. Any thread may call it. A job that is about to end may start one that `follows` it."""
         ticket = object()
 
         async def run() -> None:
@@ -54,7 +54,7 @@ class Runtime(ABC):
 
         self._unfinished.add(ticket)
         try:
-            self._start(run)
+            self._start(run, follows)
         except BaseException:
             self._unfinished.discard(ticket)
             raise
@@ -84,7 +84,7 @@ class Runtime(ABC):
         """Frees what it holds, once it is idle."""
 
     @abstractmethod
-    def _start(self, run: Callable[[], Any]) -> None: ...
+    def _start(self, run: Callable[[], Any], follows: bool) -> None: ...
 
 
 class Threads(Runtime):
@@ -99,6 +99,8 @@ class Threads(Runtime):
         super().__init__()
         self._jobs: queue.SimpleQueue[Callable[[], Any] | None] = queue.SimpleQueue()
         self._idle = threading.Semaphore(0)
+        #: The next job of each thread that has one.
+        self._following: dict[int, Callable[[], Any]] = {}
         #: Runs the result of an `async` function to its end.
         self.wait_for: Callable[[Any], Any] = lambda result: asyncio.run(resolved(result))
 
@@ -118,16 +120,20 @@ class Threads(Runtime):
     def close(self) -> None:
         self._jobs.put(None)
 
-    def _start(self, run: Callable[[], Any]) -> None:
+    def _start(self, run: Callable[[], Any], follows: bool) -> None:
+        if follows:
+            self._following[threading.get_ident()] = run
+            return
         if not self._idle.acquire(blocking=False):
             threading.Thread(target=self._serve, name="evener-handler", daemon=True).start()
         self._jobs.put(run)
 
     def _serve(self) -> None:
         while (run := self._jobs.get()) is not None:
-            with suppress(StopIteration):
-                run().send(None)
-            del run
+            while run is not None:
+                with suppress(StopIteration):
+                    run().send(None)
+                run = self._following.pop(threading.get_ident(), None)
             self._idle.release()
         # The next thread ends, too.
         self._jobs.put(None)
@@ -162,7 +168,7 @@ class Loop(Runtime):
     def close(self) -> None:
         pass
 
-    def _start(self, run: Callable[[], Any]) -> None:
+    def _start(self, run: Callable[[], Any], follows: bool) -> None:
         has_begun = False
 
         async def begin() -> None:
@@ -181,7 +187,10 @@ class Loop(Runtime):
             if not has_begun:
                 create()
 
-        self._loop.call_soon_threadsafe(create, context=self._context)
+        if follows:
+            self._context.copy().run(create)
+        else:
+            self._loop.call_soon_threadsafe(create, context=self._context)
 
 
 async def resolved(result: Any) -> Any:

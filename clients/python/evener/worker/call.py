@@ -10,13 +10,15 @@ from typing import Any
 from ..credentials import Access
 from ..transport.blocking import BlockingChannel, BlockingConnection, run
 from ..transport.channel import decoded
-from ..transport.session import Headers, Stream, framed
+from ..transport.session import TICK, Headers, Stream, framed
 from ..v1 import evener_pb2 as pb
 
 #: How long a node may be silent, in seconds. It sends a heartbeat every five.
 SILENCE_MAX = 15
 #: The interval at which a worker checks its calls, in seconds.
 CHECK_INTERVAL = 0.1
+#: How long a request may wait to be written with others, in seconds. A node makes rows that take about as long.
+HOLD_TIME = 0.005
 
 
 class Call:
@@ -28,8 +30,10 @@ class Call:
         self._channel, self._headers, self.access = channel, channel.headers("Work", metadata), access
         self._stream: Stream | None = None
         self._lock, self._unsent = threading.Lock(), [framed(first)]
-        self._is_stopping = self._has_heartbeats = self.is_silent = False
+        self.is_stopping = self._has_heartbeats = self.is_silent = False
         self._checks, self._expects_message = 0, True
+        #: The monotonic time at which the requests that are held must be written.
+        self._due = math.inf
 
     def open(self) -> None:
         """Connects, and sends the offer."""
@@ -38,10 +42,15 @@ class Call:
             self._stream = self._connection.request(self._headers, b"".join(self._unsent), is_last=False)
             self._unsent.clear()
 
-    def receive(self, seconds: float) -> list[Any] | None:
-        """Waits at most so long for messages, and returns all that have arrived, or None after the last one."""
+    def receive(self, *, may_hold: bool) -> list[Any] | None:
+        """Waits briefly, and returns the messages that have arrived, or None after the last one.
+
+        It also writes what has been held for too long. With `may_hold`, it returns in time for what is held meanwhile.
+        """
         assert self._stream is not None, "the call is open"
-        if not self._connection.wait(self._stream, time.monotonic() + seconds):
+        if (now := time.monotonic()) >= self._due:
+            self.flush()
+        if not self._connection.wait(self._stream, min(now + (HOLD_TIME if may_hold else TICK), self._due)):
             return []
         if (first := self._connection.take(self._stream)) is None:
             return None
@@ -49,12 +58,23 @@ class Call:
         return [decoded("Work", message) for message in (first, *rest)]
 
     def send(self, request: Any) -> None:
-        """Sends a request without blocking."""
+        """Sends a request without blocking, after those that are held."""
+        self.hold(request)
+        self.flush()
+
+    def hold(self, request: Any) -> None:
+        """Keeps a request for the next write."""
+        message = framed(request)
         with self._lock:
-            self._unsent.append(framed(request))
+            self._unsent.append(message)
+            self._due = min(self._due, time.monotonic() + HOLD_TIME)
+
+    def flush(self) -> None:
+        """Writes the requests that are held."""
+        with self._lock:
             if self._stream is not None:
-                self._connection.send(self._stream, b"".join(self._unsent))
-                self._unsent.clear()
+                messages, self._unsent, self._due = b"".join(self._unsent), [], math.inf
+                self._connection.send(self._stream, messages)
 
     def heard(self, *, is_heartbeat: bool) -> None:
         """Notes a message of the node."""
@@ -72,8 +92,8 @@ class Call:
     def stop(self) -> None:
         """Asks for no more events."""
         # Even a call that is still being opened is not cancelled: the node may have sent events already.
-        if not self._is_stopping:
-            self._is_stopping = True
+        if not self.is_stopping:
+            self.is_stopping = True
             self.send(pb.WorkRequest(stop=pb.Stop()))
 
     def close(self) -> None:

@@ -9,12 +9,13 @@ from typing import Any
 from ..credentials import Access
 from ..error import EvenerError
 from ..servers import HANDSHAKE_CODES, UNAUTHORIZED, Server, Servers, is_misconfigured
-from ..transport.session import TICK
 from ..transport.status import Failure
 from ..v1 import evener_pb2 as pb
 from .call import SILENCE_MAX, Call
 from .declaration import Declaration
 from .handling import Handling, Stream
+from .rows import ROW_CREDITS, Rows
+from .stuck import StuckWatch
 
 log = logging.getLogger("evener")
 
@@ -28,7 +29,8 @@ class Connection:
     def __init__(self, server: Server, servers: Servers, offer: Any, declaration: Declaration, handling: Handling):
         self._server, self._servers, self._offer = server, servers, offer
         self._declaration, self._handling = declaration, handling
-        self._call: Call | None = None
+        self._current: tuple[Call, Stream, Rows | None] | None = None
+        self._takes_rows, self._stuck = offer.in_order, StuckWatch(declaration.admin, offer.instance)
         # Each loss of the connection is logged once, and so are a server that never answers and a refused token.
         self._logged: set[str] = set()
 
@@ -47,13 +49,27 @@ class Connection:
 
     def check(self, *, is_stopping: bool) -> None:
         """Ends the call: in order if it should stop, and at once if its node is silent."""
-        if (call := self._call) is None:
+        if (current := self._current) is None:
             return
+        call, stream, rows = current
         # A call with replaced credentials ends in order, so that their revocation fails no event.
         credentials = self._servers.credentials
         if is_stopping or (credentials is not None and credentials.current() != call.access):
             call.stop()
         call.check_silence()
+        if rows is not None:
+            self._check_rows(call, stream, rows)
+
+    def _check_rows(self, call: Call, stream: Stream, rows: Rows) -> None:
+        rows.check()
+        if not self._takes_rows:
+            # The node would end the call only after the stuck handler.
+            if not rows.is_busy():
+                call.flush()
+                call.close()
+        elif not call.is_stopping and self._stuck.check(stream.processor, is_stuck=rows.is_stuck()):
+            self._takes_rows = False
+            call.stop()
 
     def _report(self, error: Exception) -> None:
         """Logs why the connection has failed, or raises the error if another attempt cannot succeed."""
@@ -70,12 +86,16 @@ class Connection:
 
     def _serve(self, access: Access) -> None:
         first = pb.WorkRequest(offer=self._offer)
-        first.offer.declaration = self._declaration.encoded()
-        self._call = call = Call(*self._servers.channels.to(self._server, access), first, access)
+        first.offer.declaration, first.offer.in_order = self._declaration.encoded(), self._takes_rows
+        if self._takes_rows:
+            first.offer.credits = ROW_CREDITS
+        call = Call(*self._servers.channels.to(self._server, access), first, access)
         stream = Stream(call.send, self._offer.processor, self._server.address)
+        rows = Rows(call, stream, self._handling, self._offer.credits) if self._takes_rows else None
+        self._current = call, stream, rows
         try:
             call.open()
-            while (responses := call.receive(TICK)) is not None:
+            while (responses := call.receive(may_hold=rows is not None and rows.may_hold_answers())) is not None:
                 for response in responses:
                     self._server.was_reached = self._declaration.has_existed = True
                     self._logged.clear()
@@ -84,14 +104,19 @@ class Connection:
                     if kind == "accepted":
                         self._accept(stream, response.accepted, first.offer)
                     else:
-                        self._dispatch(stream, kind, response)
+                        self._dispatch(stream, rows, kind, response)
+                if rows is not None and responses:
+                    rows.start()
         except Failure as failed:
             if call.is_silent:
                 raise self._server.unanswered(f"it was silent for {SILENCE_MAX} s", was_sent=True) from failed
-            raise
+            if rows is None or self._takes_rows:
+                raise
         finally:
             # The connection is opened again at once, however long a handler takes.
-            self._call = None
+            self._current = None
+            if rows is not None:
+                rows.close()
             self._handling.cancel(stream, None, f"the connection to {self._server.address} is lost")
             call.close()
 
@@ -103,8 +128,10 @@ class Connection:
         stream.has_timers, stream.has_recurring_timers = accepted.timers, accepted.recurring_timers
         self._declaration.accepted(accepted, was_sent=bool(offer.declaration))
 
-    def _dispatch(self, stream: Stream, kind: str | None, response: Any) -> None:
+    def _dispatch(self, stream: Stream, rows: Rows | None, kind: str | None, response: Any) -> None:
         match kind:
+            case "delivery" if rows is not None:
+                rows.add(response.delivery)
             case "delivery":
                 self._handling.deliver(stream, response.delivery)
             case "hook":
@@ -114,6 +141,8 @@ class Connection:
             case "name":
                 self._handling.name_sequences(stream, response.name)
             case "cancel":
+                if rows is not None:
+                    rows.cancel(response.cancel.delivery, response.cancel.reason)
                 self._handling.cancel(stream, response.cancel.delivery, response.cancel.reason)
             case None:
                 stream.send(pb.WorkRequest())

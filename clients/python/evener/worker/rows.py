@@ -1,0 +1,173 @@
+"""The deliveries of a call that has offered `in_order`: the node sends several events of a segment ahead.
+
+Each event still has its own task, deadline and verdict. Only the handover between threads and the write are shared.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from ..lease import Lease
+from ..v1 import evener_pb2 as pb
+from .call import CHECK_INTERVAL, Call
+from .handling import Handling, Stream
+
+#: The credits of an offer with rows, which is the most that a node allows.
+ROW_CREDITS = 1024
+#: How long waiting events may still begin after the call was asked to stop, in seconds.
+STOP_WAIT = 0.5
+#: The interval at which the deadline of a row that waits for room is moved, in seconds.
+EXTEND_INTERVAL = 0.5
+
+
+@dataclass(eq=False)
+class _Row:
+    """Events of one segment that are handled one after the other."""
+
+    segment: int
+    #: Whether each answer is sent before the next handler begins.
+    is_prompt: bool
+    queued: deque[Any] = field(default_factory=deque)
+    #: The lease of the handler that runs.
+    lease: Lease = field(default_factory=Lease)
+    is_extended: bool = False
+    is_set_aside: bool = False
+
+
+class Rows:
+    """The rows of one call, of which at most `credits` run at a time."""
+
+    def __init__(self, call: Call, stream: Stream, handling: Handling, credits: int):
+        self._call, self._stream, self._handling, self._credits = call, stream, handling, credits
+        self._lock = threading.Lock()
+        self._running: list[_Row] = []
+        self._waiting: deque[_Row] = deque()
+        #: The row that further events of each segment join. It is None once that has ended.
+        self._open: dict[int, _Row | None] = {}
+        self._checks = self._stopping_checks = 0
+
+    def add(self, delivery: Any) -> None:
+        """Queues a delivery until `start`."""
+        with self._lock:
+            row = None if delivery.set_aside else self._open.get(delivery.segment)
+            # A cancelled handler may never end.
+            if row is None or row.lease.reason is not None:
+                # If a handler ends the process, the node blames the first event without an answer. After the restart,
+                # a row with prompt answers shows it the right one.
+                row = _Row(delivery.segment, delivery.segment not in self._open, is_set_aside=delivery.set_aside)
+                self._waiting.append(row)
+                if not delivery.set_aside:
+                    self._open[delivery.segment] = row
+            row.queued.append(delivery)
+
+    def start(self) -> None:
+        """Starts the rows that have room."""
+        with self._lock:
+            self._start_waiting()
+            for row in self._waiting:
+                if not row.is_extended:
+                    self._extend(row)
+
+    def may_hold_answers(self) -> bool:
+        """Returns whether a handler could end while another one of its row is still to come."""
+        with self._lock:
+            return any(row.queued for row in self._running) or any(len(row.queued) > 1 for row in self._waiting)
+
+    def is_stuck(self) -> bool:
+        """Returns whether a handler that its segment has waited for still runs after its deadline."""
+        with self._lock:
+            return any(row.lease.remaining() == 0 and not row.is_set_aside for row in self._running)
+
+    def is_busy(self) -> bool:
+        """Returns whether the node still waits for an answer."""
+        with self._lock:
+            return bool(self._waiting) or any(row.queued or row.lease.reason is None for row in self._running)
+
+    def cancel(self, number: int, reason: str) -> None:
+        """Answers a delivery at once if its handler has not begun."""
+        with self._lock:
+            for row in (*self._running, *self._waiting):
+                for delivery in [it for it in row.queued if it.delivery == number]:
+                    row.queued.remove(delivery)
+                    self._send(_unable(f"cancelled before the handler began: {reason}"), number)
+            self._start_waiting()
+
+    def check(self) -> None:
+        """Keeps the deadlines of waiting rows from passing, and returns the events that should not wait any longer."""
+        with self._lock:
+            self._checks += 1
+            self._stopping_checks += self._call.is_stopping
+            if self._stopping_checks * CHECK_INTERVAL >= STOP_WAIT:
+                for row in (*self._running, *self._waiting):
+                    self._refuse(row, _unable("the worker is stopping"))
+            elif len(self._running) >= self._credits and all(row.lease.reason for row in self._running):
+                for row in self._waiting:
+                    self._refuse(row, _unable("all handlers of this worker were cancelled, but still run"))
+            self._start_waiting()
+            if self._checks % round(EXTEND_INTERVAL / CHECK_INTERVAL) == 0:
+                for row in self._waiting:
+                    self._extend(row)
+
+    def close(self) -> None:
+        """Drops the events that have not begun."""
+        with self._lock:
+            for row in (*self._running, *self._waiting):
+                row.queued.clear()
+
+    def _start_waiting(self) -> None:
+        for row in [row for row in self._waiting if not row.queued]:
+            self._waiting.remove(row)
+            self._forget(row)
+        while self._waiting and len(self._running) < self._credits:
+            self._running.append(row := self._waiting.popleft())
+            self._begin_next(row, follows=False)
+
+    def _begin_next(self, row: _Row, *, follows: bool) -> None:
+        answered = partial(self._answered, row)
+        row.lease = self._handling.deliver(self._stream, row.queued.popleft(), answered, follows=follows)
+
+    def _answered(self, row: _Row, answer: Any) -> None:
+        with self._lock:
+            self._call.hold(pb.WorkRequest(answer=answer))
+            # The segment stalls or moves, so no later event may overtake this one.
+            if answer.verdict == pb.Answer.VERDICT_UNABLE:
+                self._refuse(row, answer)
+            elif row.lease.reason is not None:
+                self._refuse(row, _unable(f"cancelled before the handler began: {row.lease.reason}"))
+            is_due = row.is_prompt or not row.queued
+            if row.queued:
+                self._begin_next(row, follows=True)
+            else:
+                self._running.remove(row)
+                self._forget(row)
+                self._start_waiting()
+        if is_due:
+            self._call.flush()
+
+    def _forget(self, row: _Row) -> None:
+        if self._open.get(row.segment) is row:
+            self._open[row.segment] = None
+
+    def _refuse(self, row: _Row, answer: Any) -> None:
+        while row.queued:
+            self._send(answer, row.queued.popleft().delivery)
+
+    def _send(self, answer: Any, number: int) -> None:
+        request = pb.WorkRequest(answer=answer)
+        request.answer.delivery = number
+        self._call.send(request)
+
+    def _extend(self, row: _Row) -> None:
+        """Leaves the first event its whole time, which the node counts from when it has sent the row."""
+        row.is_extended = True
+        if self._stream.has_deadlines and row.queued:
+            deadline_ms = row.queued[0].deadline_ms + round(2000 * EXTEND_INTERVAL)
+            self._call.send(pb.WorkRequest(extend=pb.Extend(delivery=row.queued[0].delivery, deadline_ms=deadline_ms)))
+
+
+def _unable(cause: str) -> Any:
+    return pb.Answer(verdict=pb.Answer.VERDICT_UNABLE, cause=cause)
