@@ -10,15 +10,13 @@ from typing import Any
 from ..credentials import Access
 from ..transport.blocking import BlockingChannel, BlockingConnection, run
 from ..transport.channel import decoded
-from ..transport.session import TICK, Headers, Stream, framed
+from ..transport.session import Headers, Stream, framed
 from ..v1 import evener_pb2 as pb
 
 #: How long a node may be silent, in seconds. It sends a heartbeat every five.
 SILENCE_MAX = 15
 #: The interval at which a worker checks its calls, in seconds.
 CHECK_INTERVAL = 0.1
-#: How long a request may wait to be written with others, in seconds. A node makes rows that take about as long.
-HOLD_TIME = 0.005
 
 
 class Call:
@@ -32,8 +30,6 @@ class Call:
         self._lock, self._unsent = threading.Lock(), [framed(first)]
         self.is_stopping = self._has_heartbeats = self.is_silent = False
         self._checks, self._expects_message = 0, True
-        #: The monotonic time at which the requests that are held must be written.
-        self._due = math.inf
 
     def open(self) -> None:
         """Connects, and sends the offer."""
@@ -42,38 +38,22 @@ class Call:
             self._stream = self._connection.request(self._headers, b"".join(self._unsent), is_last=False)
             self._unsent.clear()
 
-    def receive(self, *, may_hold: bool) -> list[Any] | None:
-        """Waits briefly, and returns the messages that have arrived, or None after the last one.
-
-        It also writes what has been held for too long. With `may_hold`, it returns in time for what is held meanwhile.
-        """
+    def receive(self, seconds: float) -> list[Any] | None:
+        """Waits at most so long for messages, and returns all that have arrived, or None after the last one."""
         assert self._stream is not None, "the call is open"
-        if (now := time.monotonic()) >= self._due:
-            self.flush()
-        if not self._connection.wait(self._stream, min(now + (HOLD_TIME if may_hold else TICK), self._due)):
+        if not self._connection.wait(self._stream, time.monotonic() + seconds):
             return []
         if (first := self._connection.take(self._stream)) is None:
             return None
         rest = [self._connection.take(self._stream) or b"" for _ in range(len(self._stream.messages))]
         return [decoded("Work", message) for message in (first, *rest)]
 
-    def send(self, request: Any) -> None:
-        """Sends a request without blocking, after those that are held."""
-        self.hold(request)
-        self.flush()
-
-    def hold(self, request: Any) -> None:
-        """Keeps a request for the next write."""
-        message = framed(request)
+    def send(self, *requests: Any) -> None:
+        """Sends requests in one write, without blocking."""
         with self._lock:
-            self._unsent.append(message)
-            self._due = min(self._due, time.monotonic() + HOLD_TIME)
-
-    def flush(self) -> None:
-        """Writes the requests that are held."""
-        with self._lock:
+            self._unsent += map(framed, requests)
             if self._stream is not None:
-                messages, self._unsent, self._due = b"".join(self._unsent), [], math.inf
+                messages, self._unsent = b"".join(self._unsent), []
                 self._connection.send(self._stream, messages)
 
     def heard(self, *, is_heartbeat: bool) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 from ..credentials import Access
 from ..error import EvenerError
 from ..servers import HANDSHAKE_CODES, UNAUTHORIZED, Server, Servers, is_misconfigured
+from ..transport.session import TICK
 from ..transport.status import Failure
 from ..v1 import evener_pb2 as pb
 from .call import SILENCE_MAX, Call
@@ -65,7 +66,6 @@ class Connection:
         if not self._takes_rows:
             # The node would end the call only after the stuck handler.
             if not rows.is_busy():
-                call.flush()
                 call.close()
         elif not call.is_stopping and self._stuck.check(stream.processor, is_stuck=rows.is_stuck()):
             self._takes_rows = False
@@ -92,10 +92,12 @@ class Connection:
         call = Call(*self._servers.channels.to(self._server, access), first, access)
         stream = Stream(call.send, self._offer.processor, self._server.address)
         rows = Rows(call, stream, self._handling, self._offer.credits) if self._takes_rows else None
+        if rows is not None:
+            stream.send = rows.send
         self._current = call, stream, rows
         try:
             call.open()
-            while (responses := call.receive(may_hold=rows is not None and rows.may_hold_answers())) is not None:
+            while (responses := call.receive(TICK if rows is None else rows.write_due())) is not None:
                 for response in responses:
                     self._server.was_reached = self._declaration.has_existed = True
                     self._logged.clear()

@@ -6,18 +6,24 @@ Each event still has its own task, deadline and verdict. Only the handover betwe
 from __future__ import annotations
 
 import threading
+import time
 from collections import deque
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
 from ..lease import Lease
+from ..transport.session import TICK
 from ..v1 import evener_pb2 as pb
 from .call import CHECK_INTERVAL, Call
 from .handling import Handling, Stream
 
 #: The credits of an offer with rows, which is the most that a node allows.
 ROW_CREDITS = 1024
+#: How long an answer may wait for the others of its row, in seconds. A node makes rows that take about as long.
+HOLD_TIME = 0.005
+#: Rows that run side by side share the interpreter, so that time is multiplied by their number, up to this one.
+HOLD_TIMES_MAX = 10
 #: How long waiting events may still begin after the call was asked to stop, in seconds.
 STOP_WAIT = 0.5
 #: The interval at which the deadline of a row that waits for room is moved, in seconds.
@@ -34,6 +40,9 @@ class _Row:
     queued: deque[Any] = field(default_factory=deque)
     #: The lease of the handler that runs.
     lease: Lease = field(default_factory=Lease)
+    #: The answers that are not written yet, and the monotonic time at which they must be.
+    held: list[Any] = field(default_factory=list)
+    due: float = 0.0
     is_extended: bool = False
     is_set_aside: bool = False
 
@@ -72,10 +81,22 @@ class Rows:
                 if not row.is_extended:
                     self._extend(row)
 
-    def may_hold_answers(self) -> bool:
-        """Returns whether a handler could end while another one of its row is still to come."""
+    def send(self, request: Any) -> None:
+        """Sends a request after the answers that are held, since an answer would undo a later event's `Extend`."""
         with self._lock:
-            return any(row.queued for row in self._running) or any(len(row.queued) > 1 for row in self._waiting)
+            for row in self._running:
+                self._write(row)
+            self._call.send(request)
+
+    def write_due(self) -> float:
+        """Writes the answers that a slow handler holds up. Returns how soon to do that again, in seconds."""
+        with self._lock:
+            now = time.monotonic()
+            for row in self._running:
+                if now >= row.due:
+                    self._write(row)
+            may_hold = any(row.queued or row.held for row in self._running)
+            return HOLD_TIME if may_hold or any(len(row.queued) > 1 for row in self._waiting) else TICK
 
     def is_stuck(self) -> bool:
         """Returns whether a handler that its segment has waited for still runs after its deadline."""
@@ -93,7 +114,8 @@ class Rows:
             for row in (*self._running, *self._waiting):
                 for delivery in [it for it in row.queued if it.delivery == number]:
                     row.queued.remove(delivery)
-                    self._send(_unable(f"cancelled before the handler began: {reason}"), number)
+                    row.held.append(_numbered(_unable(f"cancelled before the handler began: {reason}"), delivery))
+                    self._write(row)
             self._start_waiting()
 
     def check(self) -> None:
@@ -127,39 +149,44 @@ class Rows:
             self._begin_next(row, follows=False)
 
     def _begin_next(self, row: _Row, *, follows: bool) -> None:
-        answered = partial(self._answered, row)
-        row.lease = self._handling.deliver(self._stream, row.queued.popleft(), answered, follows=follows)
+        delivery, answered = row.queued.popleft(), partial(self._answered, row)
+        if not row.held and not row.is_prompt:
+            # The node's deadline for this event runs until the answer is written.
+            patience = HOLD_TIME * min(len(self._running), HOLD_TIMES_MAX)
+            row.due = time.monotonic() + min(patience, delivery.deadline_ms / 4000 or patience)
+        row.lease = self._handling.deliver(self._stream, delivery, answered, follows=follows)
 
     def _answered(self, row: _Row, answer: Any) -> None:
         with self._lock:
-            self._call.hold(pb.WorkRequest(answer=answer))
+            row.held.append(pb.WorkRequest(answer=answer))
             # The segment stalls or moves, so no later event may overtake this one.
             if answer.verdict == pb.Answer.VERDICT_UNABLE:
                 self._refuse(row, answer)
             elif row.lease.reason is not None:
                 self._refuse(row, _unable(f"cancelled before the handler began: {row.lease.reason}"))
-            is_due = row.is_prompt or not row.queued
+            if not row.queued or time.monotonic() >= row.due:
+                self._write(row)
             if row.queued:
                 self._begin_next(row, follows=True)
             else:
                 self._running.remove(row)
                 self._forget(row)
                 self._start_waiting()
-        if is_due:
-            self._call.flush()
 
     def _forget(self, row: _Row) -> None:
         if self._open.get(row.segment) is row:
             self._open[row.segment] = None
 
     def _refuse(self, row: _Row, answer: Any) -> None:
-        while row.queued:
-            self._send(answer, row.queued.popleft().delivery)
+        if row.queued:
+            row.held += [_numbered(answer, delivery) for delivery in row.queued]
+            row.queued.clear()
+            self._write(row)
 
-    def _send(self, answer: Any, number: int) -> None:
-        request = pb.WorkRequest(answer=answer)
-        request.answer.delivery = number
-        self._call.send(request)
+    def _write(self, row: _Row) -> None:
+        if row.held:
+            self._call.send(*row.held)
+            row.held.clear()
 
     def _extend(self, row: _Row) -> None:
         """Leaves the first event its whole time, which the node counts from when it has sent the row."""
@@ -167,6 +194,12 @@ class Rows:
         if self._stream.has_deadlines and row.queued:
             deadline_ms = row.queued[0].deadline_ms + round(2000 * EXTEND_INTERVAL)
             self._call.send(pb.WorkRequest(extend=pb.Extend(delivery=row.queued[0].delivery, deadline_ms=deadline_ms)))
+
+
+def _numbered(answer: Any, delivery: Any) -> Any:
+    request = pb.WorkRequest(answer=answer)
+    request.answer.delivery = delivery.delivery
+    return request
 
 
 def _unable(cause: str) -> Any:

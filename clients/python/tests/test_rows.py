@@ -1,0 +1,231 @@
+"""Workers that get several events of a segment ahead."""
+
+import asyncio
+import contextvars
+import subprocess
+import sys
+import threading
+import time
+
+import pytest
+from http2 import Server
+from support import QUICK, TIMEOUT, Working, causes, until, with_deadline
+from test_protocol import Unlisted
+
+from evener import Component, Event, Unavailable
+from evener.transport.session import framed
+from evener.v1 import evener_pb2 as pb
+
+HANDLED, UNABLE = pb.Answer.VERDICT_HANDLED, pb.Answer.VERDICT_UNABLE
+
+
+class Node(Server):
+    """A node that sends the deliveries of a test in one frame."""
+
+    def __init__(self):
+        super().__init__()
+        self.messages, self.script = [], [self.take] * 1000
+
+    def take(self, request):
+        self.messages.append(message := pb.WorkRequest.FromString(request.body))
+        if message.HasField("offer"):
+            request.send(framed(pb.WorkResponse(accepted=pb.Accepted(deadlines=True))))
+
+    def send(self, *responses):
+        request = until(lambda: self.messages and self.requests)[0]
+        with request.peer.lock:
+            request.send(b"".join(map(framed, responses)))
+            request.peer.flush()
+
+    def begin(self):
+        """Passes the first row of the segment 0, whose answers are never held."""
+        self.send(delivery(100))
+        until(self.answers)
+        del self.messages[1:]
+
+    def answers(self):
+        return [(it.answer.delivery, it.answer.verdict) for it in self.messages if it.HasField("answer")]
+
+
+def delivery(number, segment=0, deadline_ms=60_000, **fields):
+    event = pb.StoredEvent(position=number, event=pb.Event(id="1", source="/s", type="t"))
+    fields |= {"segment": segment, "sequence": [number], "deadline_ms": deadline_ms}
+    return pb.WorkResponse(delivery=pb.Delivery(delivery=number, event=event, **fields))
+
+
+class Mocked(Unlisted):
+    def __init__(self, kind, handler, **options):
+        self.node = Node()
+        super().__init__(kind, self.node.url, handler, **options)
+
+    def __enter__(self):
+        return super().__enter__().node
+
+    def __exit__(self, *_):
+        self._stop.set()
+        self.node.close()
+        super().__exit__()
+
+
+class Blocking:
+    """A handler that waits at some positions until it is released."""
+
+    def __init__(self, *positions):
+        self.positions, self.calls, self.release = positions, [], threading.Event()
+
+    def __call__(self, delivery):
+        self.calls.append((delivery.event.position, delivery.remaining))
+        if delivery.event.position in self.positions:
+            self.release.wait(TIMEOUT)
+
+
+@pytest.mark.parametrize(
+    ("handler", "options", "offer"),
+    [
+        (id, {}, (True, 1024)),
+        (id, {"credits": 15}, (False, 15)),
+        (id, {"concurrency": 2}, (False, 16)),
+        (id, {"batch": 2}, (False, 16)),
+        ([Component("x", id), Component("y", id)], {}, (False, 16)),
+    ],
+)
+def test_only_a_plain_worker_offers_rows(handler, options, offer):
+    with Mocked("sync", handler, **options) as node:
+        sent = until(lambda: node.messages)[0].offer
+    assert (sent.in_order, sent.credits) == offer and not sent.checks_after
+
+
+def test_a_blocking_handler_holds_back_no_answer_and_takes_no_time_from_the_next(kind):
+    handler = Blocking(2)
+    with Mocked(kind, handler) as node:
+        node.begin()
+        node.send(delivery(1), delivery(2), delivery(3, deadline_ms=1000))
+        until(lambda: node.answers() == [(1, HANDLED)])
+        time.sleep(1.1)
+        handler.release.set()
+        until(lambda: node.answers() == [(1, HANDLED), (2, HANDLED), (3, HANDLED)])
+    assert handler.calls[-1][1] > 0
+
+
+def test_an_extension_follows_the_earlier_answers_of_its_row(kind):
+    with Mocked(kind, lambda it: it.event.position == 2 and it.extend(100)) as node:
+        node.begin()
+        node.send(delivery(1), delivery(2))
+        until(lambda: len(node.answers()) == 2)
+    assert [it.WhichOneof("request") for it in node.messages[1:4]] == ["answer", "extend", "answer"]
+
+
+def test_credits_limit_the_handlers_and_waiting_rows_keep_their_time():
+    handler = Blocking(*range(20))
+    with Mocked("sync", handler) as node:
+        node.send(*(delivery(number, segment=number) for number in range(20)))
+        until(lambda: len(handler.calls) == 16 and len(node.messages) > 8)
+        extended = {it.extend.delivery for it in node.messages[1:] if it.extend.deadline_ms >= 60_000}
+        assert (len(handler.calls), extended) == (16, {16, 17, 18, 19})
+        handler.release.set()
+        until(lambda: sorted(node.answers()) == [(number, HANDLED) for number in range(20)])
+
+
+def test_no_row_waits_for_handlers_that_are_all_overdue():
+    handler = Blocking(*range(16))
+    with Mocked("sync", handler) as node:
+        node.send(*(delivery(number, segment=number, deadline_ms=500) for number in range(17)))
+        assert until(node.answers) == [(16, UNABLE)]
+        handler.release.set()
+
+
+def test_a_retry_does_not_wait_for_its_segment():
+    handler = Blocking(1)
+    with Mocked("sync", handler) as node:
+        node.send(delivery(1), delivery(2), delivery(3, set_aside=True))
+        assert until(node.answers) == [(3, HANDLED)]
+        handler.release.set()
+
+
+def test_a_stopping_worker_returns_the_events_that_wait():
+    handler = Blocking(1)
+    working = Mocked("sync", handler)
+    with working as node:
+        node.send(delivery(1), delivery(2))
+        until(lambda: handler.calls)
+        working._stop.set()
+        assert until(node.answers) == [(2, UNABLE)]
+        handler.release.set()
+
+
+def test_the_row_of_a_lost_connection_ends():
+    handler = Blocking(1)
+    with Mocked("sync", handler) as node:
+        node.send(delivery(1), delivery(2))
+        until(lambda: handler.calls)
+        node.peers[0].close()
+        until(lambda: len(node.peers) == 2)
+        handler.release.set()
+    assert len(handler.calls) == 1
+
+
+def test_each_event_has_its_own_task_and_context():
+    variable, seen = contextvars.ContextVar("position", default=None), []
+
+    def handle(delivery):
+        seen.append((asyncio.current_task(), variable.get()))
+        variable.set(delivery.event.position)
+
+    with Mocked("asyncio", handle) as node:
+        node.send(*map(delivery, range(3)))
+        until(lambda: len(node.answers()) == 3)
+    assert len({task for task, _ in seen}) == 3 and {value for _, value in seen} == {None}
+
+
+def backlog(client, count):
+    client.append([Event("t", subject=f"s{n}") for n in range(count)])
+
+
+def test_no_event_overtakes_one_whose_segment_stalls(kind, evener_node, evener_client):
+    calls = []
+
+    def handle(delivery):
+        calls.append((delivery.event.position, delivery.attempt))
+        if len(calls) == 150:
+            raise Unavailable(after=0.01)
+
+    backlog(evener_client, 300)
+    with Working(kind, evener_node.url, handle):
+        evener_client.caught_up("p")
+    assert calls == [(position, 1) for position in (*range(150), *range(149, 300))]
+
+
+def test_a_stuck_handler_within_a_row_stops_only_its_sequence(evener_node, evener_client):
+    handler = Blocking(150)
+    backlog(evener_client, 300)
+    with Working("sync", evener_node.url, handler, create=with_deadline("500ms")):
+        until(lambda: {position for position, _ in handler.calls} == set(range(300)))
+        assert [position for position, _ in handler.calls].count(150) == 1
+        handler.release.set()
+        evener_client.caught_up("p")
+
+
+CRASHING = """
+import os, sys, evener
+evener.Client(sys.argv[1]).work("p", lambda it: it.event.position == 140 and os._exit(9), create=False)
+"""
+
+
+def test_an_event_that_ends_the_process_is_found_within_a_few_restarts(evener_node, evener_client):
+    backlog(evener_client, 300)
+    evener_client.admin.processor_create("p", remote=True, **QUICK)
+    crashes, worker = -1, None
+
+    def supervise():
+        nonlocal crashes, worker
+        if worker is None or worker.poll() is not None:
+            crashes, worker = crashes + 1, subprocess.Popen([sys.executable, "-c", CRASHING, evener_node.url])
+        shown = evener_client.admin.dead_letter_list("p")
+        return [letter["sequence"] for letter in shown if letter["state"] == "dead"]
+
+    try:
+        assert until(supervise) == ["s140"], causes(evener_client)
+    finally:
+        worker.kill()
+        worker.wait()
+    assert crashes <= 6
