@@ -62,6 +62,12 @@ class BlockingChannel(Channel):
         """Takes a connection back."""
         self._idle.append(connection)
 
+    def close_idle(self) -> None:
+        """Closes the connections without a call."""
+        with suppress(IndexError):
+            while True:
+                self._idle.pop().close()
+
     def close(self) -> None:
         self._is_closed = True
         for connection in _caretaker.connections():
@@ -136,6 +142,9 @@ class BlockingConnection(Connection):
             return self._session.take(stream)
 
     def finish(self, stream: Stream | None, *, keep: bool) -> None:
+        # If the server is frozen, each of the other connections would delay a call as long.
+        if self._session.lost is not None and (channel := self.channel()) is not None:
+            channel.close_idle()
         # The garbage collector may end a reading in the thread that holds the lock.
         if self.is_closed or not self._lock.acquire(timeout=TICK):
             return self.close()
@@ -146,10 +155,9 @@ class BlockingConnection(Connection):
                 self._write()
         finally:
             self._lock.release()
-        if self._session.is_usable and (channel := self.channel()) is not None:
-            channel.put(self)
-        else:
-            self.close()
+        if (channel := self.channel()) is not None and self._session.is_usable:
+            return channel.put(self)
+        self.close()
 
     def maintain(self) -> None:
         """Does what a waiting caller would: answers pings, and notices the end of the connection."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 import math
 import time
 from abc import ABC, abstractmethod
-from contextlib import suppress
 from typing import Any
 
 from google.protobuf.message import DecodeError
@@ -16,7 +15,7 @@ from grpc import StatusCode
 
 from ..v1 import evener_pb2 as pb
 from .dial import Target
-from .session import Headers, Stream, framed
+from .session import PING_TIMEOUT, Headers, Stream, framed
 from .status import BROKEN, ERROR_TRAILER, Failure, Lost, Unsent, expired
 
 #: The methods whose requests go on a stream that stays open, and the methods of those streams.
@@ -164,10 +163,17 @@ class Call:
         self._connection = connection = await self._channel.connection(self._deadline, may_be_stale=may_be_stale)
         may_be_stale, connection.was_used = may_be_stale and connection.was_used, True
         headers = self._headers if self._stays_open else self._headers + _timeout_header(self._deadline)
-        repeated = (Unsent, Lost) if may_be_stale else (Unsent,) if may_repeat else ()
-        with suppress(*repeated):
+        begun = time.monotonic()
+        try:
             self._stream = connection.request(headers, self._message, is_last=not self._stays_open)
             return await connection.receive(self._stream, self._deadline)
+        except Unsent:
+            if not may_repeat:
+                raise
+        except Lost:
+            # A server that has left a ping unanswered is not tried again.
+            if not may_be_stale or time.monotonic() - begun >= PING_TIMEOUT:
+                raise
         self.__exit__()
         return await self._begin(may_repeat=False)
 
