@@ -141,6 +141,14 @@ def test_each_address_of_a_name_is_tried(kind, server, monkeypatch):
     silent.close()
 
 
+def test_a_server_that_never_completes_a_handshake_has_got_no_request(kind, monkeypatch):
+    silent = Listener([].append)
+    monkeypatch.setattr(dial, "CONNECT_TIMEOUT", 0.5)
+    with connected(kind, silent.url) as client, pytest.raises(EvenerError, match="EV0601"):
+        client.append(Event("t"), timeout=1.5)
+    silent.close()
+
+
 def test_a_slow_resolver_does_not_delay_a_timeout(kind, server, monkeypatch):
     def slow(*_, type, flags=0):
         time.sleep(0 if flags else 5)

@@ -26,7 +26,7 @@ class AsyncChannel(Channel):
         self._connecting: asyncio.Task[AsyncConnection | Failure] | None = None
         self._is_closed = False
 
-    async def connection(self, deadline: float, *, may_be_stale: bool) -> AsyncConnection:
+    async def acquire(self, deadline: float, *, may_be_stale: bool) -> AsyncConnection:
         while self._connections and (connection := self._connections[-1]).is_usable():
             if await connection.enter(deadline):
                 return connection

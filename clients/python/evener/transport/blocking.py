@@ -46,7 +46,7 @@ class BlockingChannel(Channel):
         self._idle: deque[BlockingConnection] = deque()
         self._is_closed = False
 
-    async def connection(self, deadline: float, *, may_be_stale: bool) -> BlockingConnection:
+    async def acquire(self, deadline: float, *, may_be_stale: bool) -> BlockingConnection:
         with suppress(IndexError):
             while True:
                 if (connection := self._idle.pop()).is_usable(may_be_stale=may_be_stale):

@@ -56,6 +56,8 @@ class Channel(ABC):
         self._target = target
         #: The monotonic time until which each method uses no open stream.
         self._unary_until: dict[str, float] = {}
+        #: Why the last attempt to connect has failed, if it has.
+        self._unreachable: str | None = None
 
     async def call(self, method: str, request: Any, metadata: Headers, timeout: float | None) -> Any:
         """Returns the answer to a request."""
@@ -88,9 +90,21 @@ class Channel(ABC):
             *metadata,
         )
 
-    @abstractmethod
     async def connection(self, deadline: float, *, may_be_stale: bool) -> Connection:
         """Returns a connection for one call. With `may_be_stale`, the server may have closed it unnoticed."""
+        try:
+            connection = await self.acquire(deadline, may_be_stale=may_be_stale)
+        except Failure as failure:
+            if isinstance(failure, Unsent):
+                self._unreachable = failure.details()
+            # A deadline that cuts a further attempt short does not hide why the server cannot be reached.
+            raise (Unsent.of(StatusCode.UNAVAILABLE, self._unreachable) if self._unreachable else failure) from None
+        self._unreachable = None
+        return connection
+
+    @abstractmethod
+    async def acquire(self, deadline: float, *, may_be_stale: bool) -> Connection:
+        """Finds or opens the connection that `connection` returns."""
 
     @abstractmethod
     def close(self) -> None:

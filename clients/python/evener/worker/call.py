@@ -33,7 +33,7 @@ class Call:
 
     def open(self) -> None:
         """Connects, and sends the offer."""
-        self._connection = run(self._channel.connection(math.inf, may_be_stale=False))
+        self._connection = run(self._channel.acquire(math.inf, may_be_stale=False))
         with self._lock:
             self._stream = self._connection.request(self._headers, b"".join(self._unsent), is_last=False)
             self._unsent.clear()
