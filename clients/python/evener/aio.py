@@ -231,7 +231,7 @@ class AsyncClient(Reader[AsyncReading]):
         finally:
             self._blocking.close()
             self._channels.close()
-            # The loop closes the sockets in its next round.
+            # The loop closes the sockets, and ends an attempt to connect, in its next round.
             await asyncio.sleep(0)
 
     async def __aenter__(self) -> Self:

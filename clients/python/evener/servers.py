@@ -7,13 +7,15 @@ import time
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
+from grpc.aio import AioRpcError
+
 from .credentials import Access, Credentials, File, are_given, handshake_failure
 from .error import EvenerError, error_of, failure
 from .transport.blocking import BlockingChannel
 from .transport.channel import Channel
 from .transport.dial import Target
 from .transport.session import Headers
-from .transport.status import BROKEN, Failure, Unsent
+from .transport.status import BROKEN, Unsent, encoded_error
 from .v1 import evener_pb2 as pb
 
 C = TypeVar("C", bound=Channel)
@@ -72,9 +74,9 @@ class Server:
         """Returns the header with the token, unless it would be sent in plaintext."""
         return {"authorization": f"Bearer {access.token}"} if self.is_tls and access.token is not None else {}
 
-    def error(self, failed: Failure) -> Exception:
+    def error(self, failed: AioRpcError) -> Exception:
         """Returns the error of a failed call: the server's own one, if it has answered."""
-        if (encoded := failed.encoded_error()) is not None:
+        if (encoded := encoded_error(failed)) is not None:
             self.was_reached = True
             return error_of(pb.Error.FromString(encoded))
         if failed.code().name not in BROKEN:
@@ -160,7 +162,7 @@ class Attempts:
 
     def failed(self, server: Server, failed: Exception) -> float:
         """Returns the pause before the next attempt, or raises the error of the call."""
-        error = server.error(failed) if isinstance(failed, Failure) else failed
+        error = server.error(failed) if isinstance(failed, AioRpcError) else failed
         if self._servers.has_replaced(self.access, error):
             return 0
         if isinstance(error, EvenerError):

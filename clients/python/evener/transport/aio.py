@@ -10,11 +10,13 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
+from grpc import StatusCode
+
 from ..runtime import in_thread
 from .channel import Channel, Connection
 from .dial import Target, dial
 from .session import TICK, Headers, Session, Stream
-from .status import Failure, expired
+from .status import Failure, Unsent, expired
 
 
 class AsyncChannel(Channel):
@@ -24,7 +26,6 @@ class AsyncChannel(Channel):
         super().__init__(target)
         self._connections: list[AsyncConnection] = []
         self._connecting: asyncio.Task[AsyncConnection | Failure] | None = None
-        self._is_closed = False
 
     async def acquire(self, deadline: float, *, may_be_stale: bool) -> AsyncConnection:
         while self._connections and (connection := self._connections[-1]).is_usable():
@@ -36,6 +37,8 @@ class AsyncChannel(Channel):
         await asyncio.wait([connecting], timeout=None if deadline == math.inf else deadline - time.monotonic())
         if not connecting.done():
             raise expired()
+        if connecting.cancelled():
+            raise Unsent.of(StatusCode.UNAVAILABLE, "the attempt to connect was cancelled")
         if isinstance(result := connecting.result(), Failure):
             raise result.of(result.code(), result.details() or "")
         if await result.enter(deadline):
@@ -43,19 +46,22 @@ class AsyncChannel(Channel):
         raise result.refusal()
 
     def close(self) -> None:
-        self._is_closed = True
+        if self._connecting is not None and not self._connecting.get_loop().is_closed():
+            self._connecting.cancel()
         for connection in self._connections:
             connection.close()
 
     async def _connect(self) -> AsyncConnection | Failure:
+        dialing = in_thread(partial(dial, self._target))
         try:
-            sock, session = await asyncio.wrap_future(in_thread(partial(dial, self._target)))
+            sock, session = await asyncio.wrap_future(dialing)
         except Failure as failure:
             return failure
+        except asyncio.CancelledError:
+            dialing.add_done_callback(lambda ended: ended.exception() or ended.result()[0].close())
+            raise
         _, connection = await asyncio.get_running_loop().create_connection(lambda: AsyncConnection(session), sock=sock)
         self._connections = [*(it for it in self._connections if not it.is_closed()), connection]
-        if self._is_closed:
-            connection.close()
         return connection
 
 

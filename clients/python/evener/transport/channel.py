@@ -16,7 +16,7 @@ from grpc import StatusCode
 from ..v1 import evener_pb2 as pb
 from .dial import Target
 from .session import PING_TIMEOUT, Headers, Stream, framed
-from .status import BROKEN, ERROR_TRAILER, Failure, Lost, Unsent, expired
+from .status import BROKEN, ERROR_TRAILER, Failure, Lost, Unsent, encoded_error, expired
 
 #: The methods whose requests go on a stream that stays open, and the methods of those streams.
 OPEN_STREAMS = {"ReadPage": "ReadPages", "Append": "AppendStream"}
@@ -116,7 +116,7 @@ class Channel(ABC):
             try:
                 answer = await call.next()
             except Failure as failure:
-                is_refusal = failure.code().name not in BROKEN or failure.encoded_error() is not None
+                is_refusal = failure.code().name not in BROKEN or encoded_error(failure) is not None
                 if call.is_accepted or not is_refusal:
                     raise
                 self._unary_until[method] = time.monotonic() + UNARY_TIME

@@ -41,11 +41,6 @@ class Failure(AioRpcError):
         """Returns a failure with this status."""
         return cls(code, Metadata(), Metadata(*(trailers or {}).items()), details)
 
-    def encoded_error(self) -> bytes | None:
-        """Returns the `Error` of a node, if the failure has one."""
-        found = self.trailing_metadata().get(ERROR_TRAILER)
-        return found if isinstance(found, bytes) else None
-
 
 class Unsent(Failure):
     """A call without any effect: there was no connection, or the server did not take its stream."""
@@ -53,6 +48,12 @@ class Unsent(Failure):
 
 class Lost(Failure):
     """A call whose connection has ended before its answer."""
+
+
+def encoded_error(failure: AioRpcError) -> bytes | None:
+    """Returns the `Error` of a node, if a failure has one."""
+    found = (failure.trailing_metadata() or Metadata()).get(ERROR_TRAILER)
+    return found if isinstance(found, bytes) else None
 
 
 def expired() -> Failure:
