@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import math
+import socket
 import time
 from collections import deque
+from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from typing import cast
@@ -58,7 +60,7 @@ class AsyncChannel(Channel):
         except Failure as failure:
             return failure
         except asyncio.CancelledError:
-            dialing.add_done_callback(lambda ended: ended.exception() or ended.result()[0].close())
+            dialing.add_done_callback(_close_unused)
             raise
         _, connection = await asyncio.get_running_loop().create_connection(lambda: AsyncConnection(session), sock=sock)
         self._connections = [*(it for it in self._connections if not it.is_closed()), connection]
@@ -169,6 +171,11 @@ class AsyncConnection(Connection, asyncio.Protocol):
         finally:
             if timer is not None:
                 timer.cancel()
+
+
+def _close_unused(dialed: Future[tuple[socket.socket, Session]]) -> None:
+    if dialed.exception() is None:
+        dialed.result()[0].close()
 
 
 def _resolve(woken: asyncio.Future[bool], result: bool) -> None:
