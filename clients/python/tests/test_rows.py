@@ -195,6 +195,21 @@ def test_no_event_overtakes_one_whose_segment_stalls(kind, evener_node, evener_c
     assert calls == [(position, 1) for position in (*range(150), *range(149, 300))]
 
 
+def test_a_missed_deadline_within_a_row_brings_a_higher_epoch(evener_node, evener_client):
+    epochs = []
+
+    def handle(delivery):
+        if delivery.event.position == 150:
+            epochs.append(delivery.epoch)
+            while len(epochs) == 1 and not delivery.cancelled:
+                time.sleep(0.001)
+
+    backlog(evener_client, 300)
+    with Working("sync", evener_node.url, handle, create=with_deadline("500ms")):
+        until(lambda: len(epochs) == 2)
+    assert epochs[1] > epochs[0]
+
+
 def test_a_stuck_handler_within_a_row_stops_only_its_sequence(evener_node, evener_client):
     handler = Blocking(150)
     backlog(evener_client, 300)

@@ -28,6 +28,8 @@ HOLD_TIMES_MAX = 10
 STOP_WAIT = 0.5
 #: The interval at which the deadline of a row that waits for room is moved, in seconds.
 EXTEND_INTERVAL = 0.5
+#: How much later than this worker's a node's deadline can be, after a held answer or such a move, in seconds.
+SKEW_MAX = 3 * EXTEND_INTERVAL
 
 
 @dataclass(eq=False)
@@ -38,7 +40,8 @@ class _Row:
     #: Whether each answer is sent before the next handler begins.
     is_prompt: bool
     queued: deque[Any] = field(default_factory=deque)
-    #: The lease of the handler that runs.
+    #: The number and the lease of the delivery whose handler runs. The number is None once the node has cancelled it.
+    number: int | None = None
     lease: Lease = field(default_factory=Lease)
     #: The answers that are not written yet, and the monotonic time at which they must be.
     held: list[Any] = field(default_factory=list)
@@ -57,6 +60,8 @@ class Rows:
         self._waiting: deque[_Row] = deque()
         #: The row that further events of each segment join. It is None once that has ended.
         self._open: dict[int, _Row | None] = {}
+        #: The rows that have ended at a deadline which has not passed for the node yet.
+        self._overdue: list[_Row] = []
         self._checks = self._stopping_checks = 0
 
     def add(self, delivery: Any) -> None:
@@ -111,7 +116,10 @@ class Rows:
     def cancel(self, number: int, reason: str) -> None:
         """Answers a delivery at once if its handler has not begun."""
         with self._lock:
+            self._write_overdue([row for row in self._overdue if row.number == number])
             for row in (*self._running, *self._waiting):
+                if row.number == number:
+                    row.number = None
                 for delivery in [it for it in row.queued if it.delivery == number]:
                     row.queued.remove(delivery)
                     row.held.append(_numbered(_unable(f"cancelled before the handler began: {reason}"), delivery))
@@ -121,14 +129,17 @@ class Rows:
     def check(self) -> None:
         """Keeps the deadlines of waiting rows from passing, and returns the events that should not wait any longer."""
         with self._lock:
+            self._write_overdue([row for row in self._overdue if time.monotonic() >= row.due])
             self._checks += 1
             self._stopping_checks += self._call.is_stopping
             if self._stopping_checks * CHECK_INTERVAL >= STOP_WAIT:
                 for row in (*self._running, *self._waiting):
                     self._refuse(row, _unable("the worker is stopping"))
+                    self._write(row)
             elif len(self._running) >= self._credits and all(row.lease.reason for row in self._running):
                 for row in self._waiting:
                     self._refuse(row, _unable("all handlers of this worker were cancelled, but still run"))
+                    self._write(row)
             self._start_waiting()
             if self._checks % round(EXTEND_INTERVAL / CHECK_INTERVAL) == 0:
                 for row in self._waiting:
@@ -154,6 +165,7 @@ class Rows:
             # The node's deadline for this event runs until the answer is written.
             patience = HOLD_TIME * min(len(self._running), HOLD_TIMES_MAX)
             row.due = time.monotonic() + min(patience, delivery.deadline_ms / 4000 or patience)
+        row.number = delivery.delivery
         row.lease = self._handling.deliver(self._stream, delivery, answered, follows=follows)
 
     def _answered(self, row: _Row, answer: Any) -> None:
@@ -164,7 +176,11 @@ class Rows:
                 self._refuse(row, answer)
             elif row.lease.reason is not None:
                 self._refuse(row, _unable(f"cancelled before the handler began: {row.lease.reason}"))
-            if not row.queued or time.monotonic() >= row.due:
+            if row.number is not None and row.lease.reason is not None and row.lease.remaining() == 0:
+                # The next attempt gets a higher epoch only if the node sees the deadline pass without an answer.
+                row.due = time.monotonic() + SKEW_MAX
+                self._overdue.append(row)
+            elif not row.queued or time.monotonic() >= row.due:
                 self._write(row)
             if row.queued:
                 self._begin_next(row, follows=True)
@@ -178,9 +194,12 @@ class Rows:
             self._open[row.segment] = None
 
     def _refuse(self, row: _Row, answer: Any) -> None:
-        if row.queued:
-            row.held += [_numbered(answer, delivery) for delivery in row.queued]
-            row.queued.clear()
+        row.held += [_numbered(answer, delivery) for delivery in row.queued]
+        row.queued.clear()
+
+    def _write_overdue(self, rows: list[_Row]) -> None:
+        for row in rows:
+            self._overdue.remove(row)
             self._write(row)
 
     def _write(self, row: _Row) -> None:
