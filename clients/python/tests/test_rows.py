@@ -143,14 +143,16 @@ def test_a_retry_does_not_wait_for_its_segment():
 
 
 def test_a_stopping_worker_returns_the_events_that_wait():
-    handler = Blocking(1)
+    handler = Blocking(*range(16))
     working = Mocked("sync", handler)
     with working as node:
-        node.send(delivery(1), delivery(2))
-        until(lambda: handler.calls)
+        node.send(*(delivery(number, segment=number) for number in range(17)), delivery(17))
+        until(lambda: len(handler.calls) == 16)
         working._stop.set()
-        assert until(node.answers) == [(2, UNABLE)]
+        assert until(node.answers) == [(16, UNABLE)]
         handler.release.set()
+        until(lambda: len(node.answers()) == 18)
+    assert (17, UNABLE) in node.answers() and len(handler.calls) == 16
 
 
 def test_the_row_of_a_lost_connection_ends():
@@ -193,6 +195,20 @@ def test_no_event_overtakes_one_whose_segment_stalls(kind, evener_node, evener_c
     with Working(kind, evener_node.url, handle):
         evener_client.caught_up("p")
     assert calls == [(position, 1) for position in (*range(150), *range(149, 300))]
+
+
+def test_a_segment_that_waits_for_credits_misses_no_deadline(evener_node, evener_client):
+    calls = []
+
+    def handle(delivery):
+        calls.append(delivery.attempt)
+        delivery.extend(TIMEOUT)
+        time.sleep(3 if len(calls) <= 16 else 0)
+
+    backlog(evener_client, 300)
+    with Working("sync", evener_node.url, handle, create=with_deadline("2s") | {"segments": 64}):
+        evener_client.caught_up("p")
+    assert calls == [1] * 300
 
 
 def test_a_missed_deadline_within_a_row_brings_a_higher_epoch(evener_node, evener_client):

@@ -30,6 +30,8 @@ STOP_WAIT = 0.5
 EXTEND_INTERVAL = 0.5
 #: How much later than this worker's a node's deadline can be, after a held answer or such a move, in seconds.
 SKEW_MAX = 3 * EXTEND_INTERVAL
+STOPPING = "the worker is stopping"
+BLOCKED = "all handlers of this worker were cancelled, but still run"
 
 
 @dataclass(eq=False)
@@ -132,14 +134,10 @@ class Rows:
             self._write_overdue([row for row in self._overdue if time.monotonic() >= row.due])
             self._checks += 1
             self._stopping_checks += self._call.is_stopping
-            if self._stopping_checks * CHECK_INTERVAL >= STOP_WAIT:
-                for row in (*self._running, *self._waiting):
-                    self._refuse(row, _unable("the worker is stopping"))
-                    self._write(row)
-            elif len(self._running) >= self._credits and all(row.lease.reason for row in self._running):
-                for row in self._waiting:
-                    self._refuse(row, _unable("all handlers of this worker were cancelled, but still run"))
-                    self._write(row)
+            is_blocked = len(self._running) >= self._credits and all(row.lease.reason for row in self._running)
+            for row in self._waiting if is_blocked or self._is_stopping() else ():
+                self._refuse(row, _unable(BLOCKED if is_blocked else STOPPING))
+                self._write(row)
             self._start_waiting()
             if self._checks % round(EXTEND_INTERVAL / CHECK_INTERVAL) == 0:
                 for row in self._waiting:
@@ -150,6 +148,9 @@ class Rows:
         with self._lock:
             for row in (*self._running, *self._waiting):
                 row.queued.clear()
+
+    def _is_stopping(self) -> bool:
+        return self._stopping_checks * CHECK_INTERVAL >= STOP_WAIT
 
     def _start_waiting(self) -> None:
         for row in [row for row in self._waiting if not row.queued]:
@@ -176,6 +177,9 @@ class Rows:
                 self._refuse(row, answer)
             elif row.lease.reason is not None:
                 self._refuse(row, _unable(f"cancelled before the handler began: {row.lease.reason}"))
+            elif self._is_stopping():
+                # Not while a handler of the row runs: each answer sets that handler's deadline anew.
+                self._refuse(row, _unable(STOPPING))
             if row.number is not None and row.lease.reason is not None and row.lease.remaining() == 0:
                 # The next attempt gets a higher epoch only if the node sees the deadline pass without an answer.
                 row.due = time.monotonic() + SKEW_MAX
