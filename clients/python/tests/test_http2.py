@@ -4,6 +4,7 @@ import asyncio
 import base64
 import os
 import signal
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -353,6 +354,20 @@ def test_a_signal_handler_may_use_the_client_and_interrupt_its_call(server, erro
     finally:
         signal.signal(signal.SIGUSR1, before)
     assert server.calls()[0] != server.calls()[2]
+
+
+def test_an_interrupted_write_is_not_repeated(server, monkeypatch):
+    def interrupted(sock, data):
+        writes.append(send(sock, data))
+        raise KeyboardInterrupt
+
+    writes, send = [], socket.socket.send
+    with Client(server.url) as client:
+        client.append(Event("t"))
+        monkeypatch.setattr(socket.socket, "send", interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            client.append(Event("t"))
+    assert len(writes) == 1
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")

@@ -208,6 +208,9 @@ class BlockingConnection(Connection):
 
     def _write(self) -> None:
         self._unwritten += self._session.outgoing()
+        # After an interruption, these bytes may have been written already.
+        if self._session.lost is not None:
+            self._unwritten.clear()
         if self._unwritten:
             try:
                 del self._unwritten[: self._socket.send(self._unwritten)]
