@@ -43,8 +43,15 @@ class Runtime(ABC):
     def __init__(self) -> None:
         self._unfinished: set[object] = set()
 
-    def spawn(self, job: Job, *, follows: bool = False) -> None:
-        """Starts a job. Any thread may call it. A job that is about to end may start one that `follows` it."""
+    def spawn(self, job: Job) -> None:
+        """Starts a job. Any thread may call it."""
+        self._add(job, follows=False)
+
+    def follow(self, job: Job) -> None:
+        """Starts a job after the calling one, which must be about to end, and may call this once."""
+        self._add(job, follows=True)
+
+    def _add(self, job: Job, *, follows: bool) -> None:
         ticket = object()
 
         async def run() -> None:

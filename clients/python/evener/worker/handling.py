@@ -190,7 +190,8 @@ class Handling:
         with self._lock:
             earlier = [other for other in self._tasks if task.follows(other)]
             self._tasks.append(task)
-        self._runtime.spawn(partial(self._answer, task, earlier, run), follows=follows)
+        start = self._runtime.follow if follows else self._runtime.spawn
+        start(partial(self._answer, task, earlier, run))
 
     async def _answer(self, task: _Task, earlier: list[_Task], run: Callable[[], Awaitable[Delivery | None]]) -> None:
         answer = pb.Answer(verdict=pb.Answer.VERDICT_RETRY, cause="the handler failed")
