@@ -11,6 +11,7 @@ import pytest
 from support import TIMEOUT, Working, until
 
 from evener import Event
+from evener.worker import rows
 
 COMMANDS = """
 import os, sys, evener
@@ -51,6 +52,12 @@ def writes(monkeypatch):
     return writes
 
 
+@pytest.fixture
+def patient(monkeypatch):
+    """Keeps a worker from taking the pauses of an overloaded machine for slow handlers."""
+    monkeypatch.setattr(rows, "HOLD_TIME", 0.5)
+
+
 def test_a_warm_command_writes_twice(evener_client, writes):
     for n in range(101):
         if n == 1:
@@ -59,7 +66,7 @@ def test_a_warm_command_writes_twice(evener_client, writes):
     assert len(writes) == 200
 
 
-def test_a_worker_with_a_backlog_writes_at_most_once_for_eight_events(kind, evener_node, evener_client, writes):
+def test_a_worker_writes_at_most_once_for_eight_events_of_a_backlog(kind, evener_node, evener_client, writes, patient):
     for batch in range(10):
         evener_client.append([Event("t", subject=f"s{batch}-{n}") for n in range(1000)])
     handled = []

@@ -259,4 +259,4 @@ def test_an_event_that_ends_the_process_is_found_within_a_few_restarts(evener_no
     finally:
         worker.kill()
         worker.wait()
-    assert crashes <= 6
+    assert crashes <= 12

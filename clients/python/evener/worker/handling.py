@@ -109,7 +109,7 @@ class Handling:
         self._django = DjangoConnections(runtime)
 
     def deliver(
-        self, stream: Stream, delivery: Any, answered: Callable[[Any], None] | None = None, *, follows: bool = False
+        self, stream: Stream, delivery: Any, answered: Callable[[Any], None] | None = None, follows: bool = False
     ) -> Lease:
         """Starts the handler of an event or a batch.
 

@@ -167,7 +167,7 @@ class Rows:
             patience = HOLD_TIME * min(len(self._running), HOLD_TIMES_MAX)
             row.due = time.monotonic() + min(patience, delivery.deadline_ms / 4000 or patience)
         row.number = delivery.delivery
-        row.lease = self._handling.deliver(self._stream, delivery, answered, follows=follows)
+        row.lease = self._handling.deliver(self._stream, delivery, answered, follows)
 
     def _answered(self, row: _Row, answer: Any) -> None:
         with self._lock:
