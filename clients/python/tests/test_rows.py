@@ -37,12 +37,6 @@ class Node(Server):
             request.send(b"".join(map(framed, responses)))
             request.peer.flush()
 
-    def begin(self):
-        """Passes the first row of the segment 0, whose answers are never held."""
-        self.send(delivery(100))
-        until(self.answers)
-        del self.messages[1:]
-
     def answers(self):
         return [(it.answer.delivery, it.answer.verdict) for it in self.messages if it.HasField("answer")]
 
@@ -98,7 +92,6 @@ def test_only_a_plain_worker_offers_rows(handler, options, offer):
 def test_a_blocking_handler_holds_back_no_answer_and_takes_no_time_from_the_next(kind):
     handler = Blocking(2)
     with Mocked(kind, handler) as node:
-        node.begin()
         node.send(delivery(1), delivery(2), delivery(3, deadline_ms=1000))
         until(lambda: node.answers() == [(1, HANDLED)])
         time.sleep(1.1)
@@ -109,7 +102,6 @@ def test_a_blocking_handler_holds_back_no_answer_and_takes_no_time_from_the_next
 
 def test_an_extension_follows_the_earlier_answers_of_its_row(kind):
     with Mocked(kind, lambda it: it.event.position == 2 and it.extend(100)) as node:
-        node.begin()
         node.send(delivery(1), delivery(2))
         until(lambda: len(node.answers()) == 2)
     assert [it.WhichOneof("request") for it in node.messages[1:4]] == ["answer", "extend", "answer"]

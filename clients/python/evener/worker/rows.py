@@ -39,8 +39,6 @@ class _Row:
     """Events of one segment that are handled one after the other."""
 
     segment: int
-    #: Whether each answer is sent before the next handler begins.
-    is_prompt: bool
     queued: deque[Any] = field(default_factory=deque)
     #: The number and the lease of the delivery whose handler runs. The number is None once the node has cancelled it.
     number: int | None = None
@@ -60,8 +58,8 @@ class Rows:
         self._lock = threading.Lock()
         self._running: list[_Row] = []
         self._waiting: deque[_Row] = deque()
-        #: The row that further events of each segment join. It is None once that has ended.
-        self._open: dict[int, _Row | None] = {}
+        #: The row that further events of each segment join.
+        self._open: dict[int, _Row] = {}
         #: The rows that have ended at a deadline which has not passed for the node yet.
         self._overdue: list[_Row] = []
         self._checks = self._stopping_checks = 0
@@ -72,9 +70,7 @@ class Rows:
             row = None if delivery.set_aside else self._open.get(delivery.segment)
             # A cancelled handler may never end.
             if row is None or row.lease.reason is not None:
-                # If a handler ends the process, the node blames the first event without an answer. After the restart,
-                # a row with prompt answers shows it the right one.
-                row = _Row(delivery.segment, delivery.segment not in self._open, is_set_aside=delivery.set_aside)
+                row = _Row(delivery.segment, is_set_aside=delivery.set_aside)
                 self._waiting.append(row)
                 if not delivery.set_aside:
                     self._open[delivery.segment] = row
@@ -162,7 +158,7 @@ class Rows:
 
     def _begin_next(self, row: _Row, *, follows: bool) -> None:
         delivery, answered = row.queued.popleft(), partial(self._answered, row)
-        if not row.held and not row.is_prompt:
+        if not row.held:
             # The node's deadline for this event runs until the answer is written.
             patience = HOLD_TIME * min(len(self._running), HOLD_TIMES_MAX)
             row.due = time.monotonic() + min(patience, delivery.deadline_ms / 4000 or patience)
@@ -195,7 +191,7 @@ class Rows:
 
     def _forget(self, row: _Row) -> None:
         if self._open.get(row.segment) is row:
-            self._open[row.segment] = None
+            del self._open[row.segment]
 
     def _refuse(self, row: _Row, answer: Any) -> None:
         row.held += [_numbered(answer, delivery) for delivery in row.queued]
