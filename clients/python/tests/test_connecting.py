@@ -82,6 +82,15 @@ def test_the_environment_chooses_a_proxy(kind, server, proxy, monkeypatch, varia
     assert [head.split()[:2] for head in proxy.heads] == [["CONNECT", server.url]] * is_used
 
 
+@pytest.mark.parametrize(("entry", "is_used"), [("LocalHost", False), (".localhost", False), ("host", True)])
+def test_an_exception_from_the_proxy_names_whole_labels(server, proxy, monkeypatch, entry, is_used):
+    monkeypatch.setenv("http_proxy", f"http://{proxy.url}")
+    monkeypatch.setenv("no_proxy", entry)
+    with connected("sync", f"localhost:{server.port}") as client:
+        client.head()
+    assert bool(proxy.heads) == is_used
+
+
 def test_a_proxy_gets_its_password_and_carries_tls(kind, server, ca, proxy, monkeypatch):
     monkeypatch.setenv("https_proxy", f"http://me:p%40ss@{proxy.url}")
     with connected(kind, server.url, ca=ca) as client:

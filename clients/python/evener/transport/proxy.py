@@ -48,7 +48,7 @@ def _first_set(*names: str) -> str:
 
 def _is_listed(host: str, entries: str) -> bool:
     for entry in filter(None, map(str.strip, entries.lower().split(","))):
-        if host.lower().endswith(entry):
+        if f".{host.lower()}".endswith(f".{entry.removeprefix('.')}"):
             return True
         with suppress(ValueError):
             if ip_address(host) in ip_network(entry, strict=False):
