@@ -241,7 +241,8 @@ class AsyncClient(Reader[AsyncReading]):
         await self.close()
 
     async def _load(self, basis: Basis) -> Loaded[Any]:
-        await self._update(basis)
+        if not basis.take_given(self._servers):
+            await self._update(basis)
         await self._save_snapshot(basis)
         return basis.loaded()
 

@@ -63,6 +63,8 @@ class Basis:
         # A snapshot has all types of its aggregate, and belongs to a stream.
         self._snapshot = self._aggregate.snapshot if stream is not None and not self.criteria else None
         self._start, self._end = start, end
+        #: The whole answer to the first read, if a node has sent it already.
+        self.given: Any = None
         self._clear()
 
     def _clear(self) -> None:
@@ -114,6 +116,11 @@ class Basis:
         self.allows_stale, self.unconfirmed = False, cursor.unconfirmed
         self.has_changed |= bool(events)
         return True
+
+    def take_given(self, servers: Servers) -> bool:
+        """Applies the answer that a node has sent. Returns False if there is none, or its snapshot is unusable."""
+        page, self.given = self.given, None
+        return page is not None and self.update([page], self.cursor(servers))
 
     def start_over(self, error: Exception, cursor: LoadCursor) -> bool:
         """Forgets all events if a stale node may have caused the error of a read. Returns whether it did."""

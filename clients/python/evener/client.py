@@ -286,7 +286,8 @@ class Client(Reader[Reading]):
         self.close()
 
     def _load(self, basis: Basis) -> Loaded[Any]:
-        self._update(basis)
+        if not basis.take_given(self._servers):
+            self._update(basis)
         self._save_snapshot(basis)
         return basis.loaded()
 

@@ -67,7 +67,9 @@ class Connection:
             # The node would end the call only after the stuck handler.
             if not rows.is_busy():
                 call.close()
-        elif not call.is_stopping and self._stuck.check(stream.processor, is_stuck=rows.is_stuck()):
+        elif stream.passes_cancelled or call.is_stopping:
+            return
+        elif self._stuck.check(stream.processor, is_stuck=rows.is_stuck()):
             self._takes_rows = False
             call.stop()
 
@@ -88,7 +90,7 @@ class Connection:
         first = pb.WorkRequest(offer=self._offer)
         first.offer.declaration, first.offer.in_order = self._declaration.encoded(), self._takes_rows
         if self._takes_rows:
-            first.offer.credits = ROW_CREDITS
+            first.offer.credits, first.offer.passes_cancelled = ROW_CREDITS, True
         call = Call(*self._servers.channels.to(self._server, access), first, access)
         stream = Stream(call.send, self._offer.processor, self._server.address)
         rows = Rows(call, stream, self._handling, self._offer.credits) if self._takes_rows else None
@@ -128,10 +130,14 @@ class Connection:
                 raise RuntimeError(f"the node at {self._server.address} is too old to {what}; upgrade it")
         stream.processor, stream.has_deadlines = accepted.processor or offer.processor, accepted.deadlines
         stream.has_timers, stream.has_recurring_timers = accepted.timers, accepted.recurring_timers
+        stream.passes_cancelled = accepted.passes_cancelled
         self._declaration.accepted(accepted, was_sent=bool(offer.declaration))
 
     def _dispatch(self, stream: Stream, rows: Rows | None, kind: str | None, response: Any) -> None:
+        stream.last_delivery = max(stream.last_delivery, response.delivery.delivery)
         match kind:
+            case "drop_states":
+                stream.last_erased = stream.last_delivery
             case "delivery" if rows is not None:
                 rows.add(response.delivery)
             case "delivery":

@@ -22,6 +22,7 @@ from ..lease import Lease
 from ..runtime import Runtime
 from ..unrun import check_ran
 from ..v1 import evener_pb2 as pb
+from ..values import optional
 from ..work import (
     EMITS_WITH_DATABASE,
     Batch,
@@ -65,6 +66,10 @@ class Stream:
     has_deadlines: bool = False
     has_timers: bool = False
     has_recurring_timers: bool = False
+    passes_cancelled: bool = False
+    #: The numbers of the latest delivery, and of the last one whose `own_state` an erasure has made invalid.
+    last_delivery: int = 0
+    last_erased: int = 0
 
 
 @dataclass(eq=False)
@@ -262,7 +267,8 @@ class Handling:
         if part.aggregate is None:
             single = Delivery(events[0], *rest)
         else:
-            state = await load_state(self._load, part.aggregate, delivery, task.lease, task.stream.address)
+            given = optional(delivery, "own_state") if delivery.delivery > task.stream.last_erased else None
+            state = await load_state(self._load, part.aggregate, delivery, task.lease, task.stream.address, given)
             single = Process(events[0], *rest, state=state, stream=delivery.own_stream)
         await self._invoke(task, part.handler, [single], delivery)
         if isinstance(single, Process) and not delivery.HasField("own_from") and single._is_ending():

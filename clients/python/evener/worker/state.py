@@ -1,7 +1,7 @@
 """Loading the state of a process manager.
 
 A node delivers an event only once everything is stored that was emitted for the earlier ones of its sequence. So the
-state is read for each delivery, as any aggregate, and nothing is cached.
+state comes with each delivery, or is read as any aggregate, and nothing is cached.
 """
 
 from __future__ import annotations
@@ -30,8 +30,11 @@ SEQUENCE_CODES = ("EV0209", "EV0408", "EV0411")
 Load = Callable[[Basis], Loaded[Any] | Awaitable[Loaded[Any]]]
 
 
-async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, address: str) -> Any:
-    """Returns the state of a delivery's sequence as of its event, or raises the verdict on the delivery."""
+async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, address: str, given: Any) -> Any:
+    """Returns the state of a delivery's sequence as of its event, or raises the verdict on the delivery.
+
+    `given` is the delivery's `own_state`, if it has a valid one.
+    """
     if not delivery.own_stream:
         raise needs_upgrade("has an `aggregate`", address, "process managers")
     failed = f"failed to load the state in the stream {delivery.own_stream}"
@@ -40,6 +43,7 @@ async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, a
     positions = {"start": delivery.own_from, "end": optional(delivery, "own_to")}
     try:
         basis = Basis(aggregate, delivery.own_stream, (), (), None, "fail", delivery.own_context, timeout, **positions)
+        basis.given = given
         loaded = await resolved(load(basis))
     except (EvenerError, Failure) as error:
         code = error.code if isinstance(error, EvenerError) else None

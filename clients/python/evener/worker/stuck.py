@@ -1,7 +1,7 @@
 """When a worker with a stuck handler has to give up rows.
 
-A node sends a worker with rows no event of a segment in which a handler is overdue. That does no harm while another
-worker takes the segment. Otherwise one stuck sequence would stop all the others of its segment.
+A node before 0.5.0 sends a worker with rows no event of a segment in which a handler is overdue. That does no harm
+while another worker takes the segment. Otherwise one stuck sequence would stop all the others of its segment.
 """
 
 from __future__ import annotations

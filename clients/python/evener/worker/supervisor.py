@@ -13,6 +13,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from functools import partial
 
+from ..aggregates import AggregateType
 from ..checkpoint.checkpoints import Checkpoints
 from ..checkpoint.database import Database, driver_of
 from ..runtime import Runtime, in_thread, is_in_job
@@ -78,6 +79,7 @@ class Worker:
             own_streams=program.has_managers,
             own_ranges=program.has_managers,
             own_records=program.has_managers,
+            own_states={it.name: AggregateType.of(it.aggregate).snapshot or "" for it in parts if it.aggregate},
             batches={part.name: part.batch for part in parts if part.batch is not None},
             functions={part.name: part.function_name for part in parts if part.function is not None},
             worker=name or os.environ.get("EVENER_WORKER") or f"{socket.gethostname()}:{os.getpid()}",

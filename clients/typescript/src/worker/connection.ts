@@ -121,7 +121,8 @@ class Connection implements Host {
       // A stream with replaced credentials ends in order, so that their revocation fails no event.
       if (server.tls?.current() !== access) this.stop();
       if (--this.checksLeft === 0) call.cancel();
-      overdueChecks = this.rows && [...this.tasks.values()].some((task) => task.isOverdue) ? overdueChecks + 1 : 0;
+      const mayBlock = this.rows && !this.accepted?.passesCancelled;
+      overdueChecks = mayBlock && [...this.tasks.values()].some((task) => task.isOverdue) ? overdueChecks + 1 : 0;
       if (overdueChecks < OVERDUE_MAX) return;
       this.stop();
       this.onStuck(true);

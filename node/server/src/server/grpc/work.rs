@@ -89,6 +89,7 @@ impl Processing for Service {
             notes,
             timers: true,
             recurring_timers: true,
+            passes_cancelled: true,
         };
         let begin = WorkResponse { response: Some(work_response::Response::Accepted(accepted)) };
         let watched = caller.clone();

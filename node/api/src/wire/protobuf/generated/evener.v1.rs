@@ -1054,6 +1054,9 @@ pub struct Accepted {
     /// The node takes `after_event_ms` and `recurring` in those timers.
     #[prost(bool, tag = "8")]
     pub recurring_timers: bool,
+    /// The node knows the offer's `passes_cancelled`.
+    #[prost(bool, tag = "9")]
+    pub passes_cancelled: bool,
 }
 /// An event to handle. `segment`, `mask` and `epoch` are the fence to pass to a database: store the epoch of each processor,
 /// segment and mask there, and refuse an event if an overlapping row has a higher one. Rows overlap if their segments
