@@ -16,7 +16,7 @@ from grpc import StatusCode
 from ..v1 import evener_pb2 as pb
 from .dial import Target
 from .session import PING_TIMEOUT, Headers, Stream, framed
-from .status import BROKEN, ERROR_TRAILER, Failure, Lost, Unsent, encoded_error, expired
+from .status import BROKEN, RESET, ERROR_TRAILER, Failure, Lost, Unsent, encoded_error, expired
 
 #: The methods whose requests go on a stream that stays open, and the methods of those streams.
 OPEN_STREAMS = {"ReadPage": "ReadPages", "Append": "AppendStream"}
@@ -117,7 +117,7 @@ class Channel(ABC):
                 answer = await call.next()
             except Failure as failure:
                 is_refusal = failure.code().name not in BROKEN or encoded_error(failure) is not None
-                if call.is_accepted or not is_refusal:
+                if call.is_accepted or not is_refusal or RESET in (failure.details() or ""):
                     raise
                 self._unary_until[method] = time.monotonic() + UNARY_TIME
                 return None

@@ -14,6 +14,8 @@ from h2.errors import ErrorCodes
 
 #: The trailer with a node's `Error`.
 ERROR_TRAILER = "evener-error-bin"
+#: Begins the message of a reset, which does not prove that the request has had no effect.
+RESET = "Received RST_STREAM with error code"
 #: The statuses of a call whose connection has failed.
 BROKEN = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "INTERNAL", "UNKNOWN")
 
@@ -82,4 +84,4 @@ def of_reset(code: int) -> Failure:
     """Returns the failure of a call whose stream the server has reset."""
     if code == ErrorCodes.REFUSED_STREAM:
         return Unsent.of(StatusCode.UNAVAILABLE, "the server has refused the stream")
-    return Failure.of(_OF_RESET.get(code, StatusCode.INTERNAL), f"Received RST_STREAM with error code {int(code)}")
+    return Failure.of(_OF_RESET.get(code, StatusCode.INTERNAL), f"{RESET} {int(code)}")

@@ -15,8 +15,6 @@ from ..v1 import evener_pb2 as pb
 from .call import SILENCE_MAX, Call
 from .declaration import Declaration
 from .handling import Handling, Stream
-from .rows import ROW_CREDITS, Rows
-from .stuck import StuckWatch
 
 log = logging.getLogger("evener")
 
@@ -30,8 +28,7 @@ class Connection:
     def __init__(self, server: Server, servers: Servers, offer: Any, declaration: Declaration, handling: Handling):
         self._server, self._servers, self._offer = server, servers, offer
         self._declaration, self._handling = declaration, handling
-        self._current: tuple[Call, Stream, Rows | None] | None = None
-        self._takes_rows, self._stuck = offer.in_order, StuckWatch(declaration.admin, offer.instance)
+        self._call: Call | None = None
         # Each loss of the connection is logged once, and so are a server that never answers and a refused token.
         self._logged: set[str] = set()
 
@@ -50,28 +47,13 @@ class Connection:
 
     def check(self, *, is_stopping: bool) -> None:
         """Ends the call: in order if it should stop, and at once if its node is silent."""
-        if (current := self._current) is None:
+        if (call := self._call) is None:
             return
-        call, stream, rows = current
         # A call with replaced credentials ends in order, so that their revocation fails no event.
         credentials = self._servers.credentials
         if is_stopping or (credentials is not None and credentials.current() != call.access):
             call.stop()
         call.check_silence()
-        if rows is not None:
-            self._check_rows(call, stream, rows)
-
-    def _check_rows(self, call: Call, stream: Stream, rows: Rows) -> None:
-        rows.check()
-        if not self._takes_rows:
-            # The node would end the call only after the stuck handler.
-            if not rows.is_busy():
-                call.close()
-        elif stream.passes_cancelled or call.is_stopping:
-            return
-        elif self._stuck.check(stream.processor, is_stuck=rows.is_stuck()):
-            self._takes_rows = False
-            call.stop()
 
     def _report(self, error: Exception) -> None:
         """Logs why the connection has failed, or raises the error if another attempt cannot succeed."""
@@ -88,18 +70,12 @@ class Connection:
 
     def _serve(self, access: Access) -> None:
         first = pb.WorkRequest(offer=self._offer)
-        first.offer.declaration, first.offer.in_order = self._declaration.encoded(), self._takes_rows
-        if self._takes_rows:
-            first.offer.credits, first.offer.passes_cancelled = ROW_CREDITS, True
-        call = Call(*self._servers.channels.to(self._server, access), first, access)
+        first.offer.declaration = self._declaration.encoded()
+        self._call = call = Call(*self._servers.channels.to(self._server, access), first, access)
         stream = Stream(call.send, self._offer.processor, self._server.address)
-        rows = Rows(call, stream, self._handling, self._offer.credits) if self._takes_rows else None
-        if rows is not None:
-            stream.send = rows.send
-        self._current = call, stream, rows
         try:
             call.open()
-            while (responses := call.receive(TICK if rows is None else rows.write_due())) is not None:
+            while (responses := call.receive(TICK)) is not None:
                 for response in responses:
                     self._server.was_reached = self._declaration.has_existed = True
                     self._logged.clear()
@@ -108,19 +84,14 @@ class Connection:
                     if kind == "accepted":
                         self._accept(stream, response.accepted, first.offer)
                     else:
-                        self._dispatch(stream, rows, kind, response)
-                if rows is not None and responses:
-                    rows.start()
+                        self._dispatch(stream, kind, response)
         except Failure as failed:
             if call.is_silent:
                 raise self._server.unanswered(f"it was silent for {SILENCE_MAX} s", was_sent=True) from failed
-            if rows is None or self._takes_rows:
-                raise
+            raise
         finally:
             # The connection is opened again at once, however long a handler takes.
-            self._current = None
-            if rows is not None:
-                rows.close()
+            self._call = None
             self._handling.cancel(stream, None, f"the connection to {self._server.address} is lost")
             call.close()
 
@@ -130,17 +101,14 @@ class Connection:
                 raise RuntimeError(f"the node at {self._server.address} is too old to {what}; upgrade it")
         stream.processor, stream.has_deadlines = accepted.processor or offer.processor, accepted.deadlines
         stream.has_timers, stream.has_recurring_timers = accepted.timers, accepted.recurring_timers
-        stream.passes_cancelled = accepted.passes_cancelled
         self._declaration.accepted(accepted, was_sent=bool(offer.declaration))
 
-    def _dispatch(self, stream: Stream, rows: Rows | None, kind: str | None, response: Any) -> None:
-        stream.last_delivery = max(stream.last_delivery, response.delivery.delivery)
+    def _dispatch(self, stream: Stream, kind: str | None, response: Any) -> None:
         match kind:
             case "drop_states":
                 stream.last_erased = stream.last_delivery
-            case "delivery" if rows is not None:
-                rows.add(response.delivery)
             case "delivery":
+                stream.last_delivery = max(stream.last_delivery, response.delivery.delivery)
                 self._handling.deliver(stream, response.delivery)
             case "hook":
                 self._handling.run_hook(stream, response.hook)
@@ -149,8 +117,6 @@ class Connection:
             case "name":
                 self._handling.name_sequences(stream, response.name)
             case "cancel":
-                if rows is not None:
-                    rows.cancel(response.cancel.delivery, response.cancel.reason)
                 self._handling.cancel(stream, response.cancel.delivery, response.cancel.reason)
             case None:
                 stream.send(pb.WorkRequest())

@@ -33,7 +33,7 @@ class Declaration:
                 options["criteria"] = [widened(item, part.classes) for item in options["criteria"]]
         # An unknown option is refused even if the processor exists.
         inspect.signature(admin.processor_create).bind(name, **options)
-        self.admin, self._is_wanted = admin, create is not False
+        self._admin, self._is_wanted = admin, create is not False
         self._options = _merged({key: value for key, value in options.items() if value is not None}, implied)
         self._fields = {key: value for key, value in self._options.items() if key not in REQUEST_OPTIONS}
         self._encoded = to_json(self._fields) if self._fields else ""
@@ -85,12 +85,12 @@ class Declaration:
 
     def _create(self, options: dict[str, Any]) -> None:
         try:
-            self.admin.processor_create(self._plain_name, **options)
+            self._admin.processor_create(self._plain_name, **options)
         except EvenerError as refused:
             # A node of an earlier version has no deadlines, which `accepted` reports.
             if refused.code != BAD_BODY or "unknown field `deadline`" not in str(refused):
                 raise
-            self.admin.processor_create(self._plain_name, **{**options, "deadline": None})
+            self._admin.processor_create(self._plain_name, **{**options, "deadline": None})
         # A warning is shown even if logging is not configured, and a misspelled name handles all events again.
         log.warning("created the processor %s%s", self.name, self._encoded and f" with {self._encoded}")
 

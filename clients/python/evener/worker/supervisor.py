@@ -32,8 +32,6 @@ log = logging.getLogger("evener")
 
 #: How long a worker stops in silence, in seconds.
 STOP_LOG_AFTER = 5.0
-#: A program with fewer `credits` than this default wants few unanswered events, and gets no rows.
-ROW_CREDITS_MIN = 16
 
 
 class Worker:
@@ -72,7 +70,6 @@ class Worker:
             takes_other_types=not all(part.types for part in parts),
             credits=credits,
             concurrency=concurrency,
-            in_order=concurrency == 1 and database is None and credits >= ROW_CREDITS_MIN and program.takes_rows,
             checkpoint=database is not None,
             shares_transactions=database is not None and program.shares_transactions,
             hooks=program.has_hooks,

@@ -1,6 +1,6 @@
 /** A worker's connection to one server. */
 
-import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Creation } from "../creation.js";
 import type { Access } from "../credentials.js";
@@ -11,7 +11,6 @@ import type { Server } from "../server.js";
 import type { Servers } from "../servers.js";
 import type { Program } from "./program.js";
 import { WorkCall } from "./relay.js";
-import { type Host, ROW_CREDITS, Rows } from "./rows.js";
 import { type Send, Task } from "./task.js";
 import { Unable, verdictOf } from "./verdict.js";
 
@@ -19,8 +18,6 @@ import { Unable, verdictOf } from "./verdict.js";
 const RECONNECT_WAIT = 1000;
 /** How long a node may be silent, in seconds. It sends a heartbeat every five. */
 const SILENCE_MAX = 15;
-/** How long a handler may be overdue before the worker connects again without rows, in seconds. */
-const OVERDUE_MAX = 20;
 const LOSS_HINT = "check the node and the network, and that nothing blocks the event loop beyond a handler's deadline";
 
 /** What the connections of a worker share. */
@@ -29,8 +26,6 @@ export interface Worker {
   creation: Creation;
   program: Program;
   offer: pb.Offer;
-  /** Whether the options allow rows. */
-  takesRows: boolean;
   stop: AbortSignal;
 }
 
@@ -43,7 +38,6 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
   // Each loss of the connection is logged once, and so are a server that does not answer from the beginning, and a
   // refused token.
   const logged = new Set<string>();
-  let wasStuck = false;
   while (!stop.aborted && !servers.isClosed) {
     const access = server.tls?.current();
     let wasAccepted = false;
@@ -53,12 +47,7 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
     };
     try {
       await server.reach();
-      if (stop.aborted) return;
-      const connection: Connection = new Connection(server, worker, worker.takesRows && !wasStuck, onAccepted);
-      const serving = connection.serve(access);
-      wasStuck = false;
-      wasStuck = await Promise.race([serving.then(() => false), connection.stuck]);
-      if (wasStuck) worker.program.track(serving.catch(() => {}));
+      if (!stop.aborted) await new Connection(server, worker, onAccepted).serve(access);
     } catch (failed) {
       const error = await creation.resolve(server, converted(failed, server));
       if (!error || isReplaced(server, access, error)) continue;
@@ -77,12 +66,7 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
 }
 
 /** One call of `Work`. */
-class Connection implements Host {
-  /**
-   * Resolves if the call stops because of a handler that does not end. A node before 0.5.0 sends a call with rows nothing
-   * of that handler's segment, whereas a call without rows gets the other sequences.
-   */
-  readonly stuck: Promise<true>;
+class Connection {
   /** The unanswered deliveries and hooks, by their numbers. */
   private readonly tasks = new Map<number, Task>();
   /** The unanswered deliveries that have brought a state, which an erasure makes invalid. */
@@ -96,36 +80,24 @@ class Connection implements Host {
   private checksLeft = SILENCE_MAX;
   private hasHeartbeats = false;
   private isOffered = false;
-  private readonly rows?: Rows;
-  private onStuck!: (isStuck: true) => void;
 
   constructor(
     private readonly server: Server,
     private readonly worker: Worker,
-    takesRows: boolean,
     private readonly onAccepted: () => void,
   ) {
     this.processor = worker.creation.offered;
     this.call = new WorkCall(server, { connected: this.offer, received: this.receive });
-    this.stuck = new Promise((resolve) => (this.onStuck = resolve));
-    // Without the thread, a blocking handler would hold back the answers before it.
-    if (takesRows && this.call.isRelayed) this.rows = new Rows(this, worker.offer.credits!);
   }
 
   /** Returns when the node has ended the call. After `Stop` it does so once it has all answers. */
   async serve(access: Access | undefined): Promise<void> {
     const [{ server, call }, { stop }] = [this, this.worker];
     stop.addEventListener("abort", this.stop);
-    let overdueChecks = 0;
     const watching = setInterval(() => {
       // A stream with replaced credentials ends in order, so that their revocation fails no event.
       if (server.tls?.current() !== access) this.stop();
       if (--this.checksLeft === 0) call.cancel();
-      const mayBlock = this.rows && !this.accepted?.passesCancelled;
-      overdueChecks = mayBlock && [...this.tasks.values()].some((task) => task.isOverdue) ? overdueChecks + 1 : 0;
-      if (overdueChecks < OVERDUE_MAX) return;
-      this.stop();
-      this.onStuck(true);
     }, 1000);
     try {
       await call.ended;
@@ -142,32 +114,10 @@ class Connection implements Host {
     }
   }
 
-  begin({ delivery = 0, deadlineMs }: Pick<pb.Delivery, "delivery" | "deadlineMs">, waited: number): Task {
-    const task = new Task(delivery, this.send, deadlineMs, waited);
-    this.tasks.set(delivery, task);
-    return task;
-  }
-
-  handle(task: Task, delivery: pb.Delivery): Promise<pb.Answer> {
-    return this.worker.program.handle(task, delivery, this.processor).then((answer) => this.supported(answer));
-  }
-
-  answer(delivery: number, answer: pb.Answer, mayWait = false): void {
-    this.tasks.get(delivery)?.end();
-    this.tasks.delete(delivery);
-    this.withState.delete(delivery);
-    this.call.send({ answer: { ...answer, delivery } }, undefined, mayWait);
-  }
-
-  track(request: Promise<unknown>): void {
-    this.worker.program.track(request);
-  }
-
   private readonly offer = (): void => {
     const { offer, creation } = this.worker;
     this.isOffered = true;
-    const rows = this.rows && { inOrder: true, passesCancelled: true, credits: ROW_CREDITS };
-    this.send({ offer: { ...offer, ...rows, declaration: creation.declaration } });
+    this.send({ offer: { ...offer, declaration: creation.declaration } });
   };
 
   private readonly receive = (response: pb.WorkResponse, waited: number): void => {
@@ -175,19 +125,17 @@ class Connection implements Host {
     // A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
     this.hasHeartbeats ||= Object.keys(response).length === 0;
     this.checksLeft = this.hasHeartbeats ? SILENCE_MAX : Infinity;
-    if (delivery?.ownState) this.withState.set(delivery.delivery ?? 0, delivery);
-    if (response.dropStates) this.withState.forEach((waiting) => (waiting.ownState = undefined));
     if (accepted) {
       this.onAccepted();
       this.accept(accepted);
-    } else if (delivery && this.rows) {
-      this.rows.add(delivery, waited);
     } else if (delivery) {
-      const task = this.begin(delivery, waited);
-      // After a pause of this process, the delivery's `Cancel` may have arrived with it.
-      this.start(task, nextTurn().then(() => this.handle(task, delivery)));
+      const task = new Task(delivery.delivery ?? 0, this.send, delivery.deadlineMs, waited);
+      if (delivery.ownState) this.withState.set(task.number, delivery);
+      this.start(task, program.handle(task, delivery, processor));
+    } else if (response.dropStates) {
+      this.withState.forEach((waiting) => (waiting.ownState = undefined));
     } else if (hook) {
-      const task = this.begin({ delivery: hook.number }, 0);
+      const task = new Task(hook.number ?? 0, this.send);
       this.start(task, program.runHook(task, hook, processor));
     } else if (cancel) {
       this.tasks.get(cancel.delivery ?? 0)?.cancel(cancel.reason || "the node has cancelled the delivery");
@@ -214,7 +162,14 @@ class Connection implements Host {
   }
 
   private start(task: Task, answering: Promise<pb.Answer>): void {
-    this.track(answering.then((answer) => this.answer(task.number, answer)));
+    this.tasks.set(task.number, task);
+    const answered = answering.then((answer) => {
+      this.tasks.delete(task.number);
+      this.withState.delete(task.number);
+      task.end();
+      this.send({ answer: { ...this.supported(answer), delivery: task.number } });
+    });
+    this.worker.program.track(answered);
   }
 
   /** Replaces an answer with timers if the node lacks them: it would end the call, or fail the event. */
@@ -231,7 +186,6 @@ class Connection implements Host {
     if (!this.isOffered) this.call.cancel();
     else if (!this.isStopping) this.send({ stop: {} });
     this.isStopping = true;
-    this.rows?.stop();
   };
 
   private readonly send: Send = (request, sent) => this.call.send(request, sent);

@@ -15,9 +15,6 @@ import { stayConnected } from "./connection.js";
 import { Program } from "./program.js";
 import { stopAtSignal } from "./signals.js";
 
-/** How many handlers run at a time for each server, by default. */
-const CREDITS = 16;
-
 /** Connects to all servers, and returns once the work has ended. */
 export async function work(
   servers: Servers,
@@ -26,7 +23,7 @@ export async function work(
   options: WorkerOptions,
   codec: Codec,
 ): Promise<void> {
-  const { credits = CREDITS, concurrency = 1, signal } = options;
+  const { credits = 16, concurrency = 1, signal } = options;
   const program = new Program(handlers, options, codec);
   const worker = wellFormed(options.worker || process.env.EVENER_WORKER || `${hostname()}:${process.pid}`);
   const identity = { processor: creation.offered, types: creation.types, worker, instance: randomInt(1, 2 ** 32) };
@@ -42,9 +39,7 @@ export async function work(
     errors.push(error);
     stop.abort();
   };
-  // A program that lowers `credits` may block the event loop, and events that wait in the worker would be late.
-  const takesRows = concurrency === 1 && credits >= CREDITS && !offer.checkpoint && !program.hasBatches;
-  const shared = { servers, creation, program, offer, takesRows, stop: stop.signal };
+  const shared = { servers, creation, program, offer, stop: stop.signal };
   await Promise.all(servers.all.map((server) => stayConnected(server, shared).catch(fail)));
   await program.close();
   // Otherwise a loop around a worker that stops at once would starve the event loop.
