@@ -240,6 +240,13 @@ def test_a_foreign_status_is_an_error_of_grpc(kind, server, client, answer, code
     assert isinstance(raised.value, grpc.Call if kind == "sync" else grpc.aio.AioRpcError)
 
 
+def test_an_append_whose_stream_is_reset_is_not_taken_for_a_refused_one(server, client):
+    server.script = [lambda it: it.peer.h2.reset_stream(it.stream, ErrorCodes.ENHANCE_YOUR_CALM)]
+    with pytest.raises(grpc.RpcError):
+        client.append(Event("t"))
+    assert len(server.requests) == 1
+
+
 def test_an_error_may_be_in_the_only_headers_or_in_trailers(server, client):
     server.script = [refuse("EV0101"), lambda it: (it.send(b""), refuse("EV0102")(it))]
     assert [code_of(client.head), code_of(client.head)] == ["EV0101", "EV0102"]

@@ -16,7 +16,7 @@ from grpc import StatusCode
 from ..v1 import evener_pb2 as pb
 from .dial import Target
 from .session import PING_TIMEOUT, Headers, Stream, framed
-from .status import BROKEN, RESET, ERROR_TRAILER, Failure, Lost, Unsent, encoded_error, expired
+from .status import BROKEN, ERROR_TRAILER, RESET, Failure, Lost, Unsent, encoded_error, expired
 
 #: The methods whose requests go on a stream that stays open, and the methods of those streams.
 OPEN_STREAMS = {"ReadPage": "ReadPages", "Append": "AppendStream"}
