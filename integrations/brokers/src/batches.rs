@@ -58,8 +58,10 @@ impl Batches {
         deadline: Deadline,
     ) -> evener::Result {
         let (segment, epoch) = (claim.segment.0, claim.epoch.0);
-        let earlier = self.confirmed.lock().remove(&segment).filter(|(known, _)| *known == epoch);
-        let mut confirmed = earlier.unwrap_or_default().1;
+        // A retry of a set-aside event may run beside the segment's batch, so each call takes only its own positions.
+        let mut confirmed = self.with_confirmed(segment, epoch, |all| {
+            BTreeSet::from_iter(events.iter().filter_map(|(_, event)| all.take(&event.position.0)))
+        });
         // Two bridges that form a cycle would reject each other's rejections without end.
         let is_due = |event: &Raw| event.event.kind != REJECTED_TYPE && !confirmed.contains(&event.position.0);
         let waves = waves(events.iter().filter(|(_, event)| is_due(event)).map(|(sequence, event)| (*sequence, event)));
@@ -79,13 +81,19 @@ impl Batches {
                 Err(Error::unavailable(OUTAGE_WAIT, "the bridge has stopped while it waited for the broker"))
             }
         };
-        if outcome.is_ok() {
-            events.iter().for_each(|(_, event)| _ = confirmed.remove(&event.position.0));
-        }
-        if !confirmed.is_empty() {
-            self.confirmed.lock().insert(segment, (epoch, confirmed));
+        if outcome.is_err() {
+            self.with_confirmed(segment, epoch, |all| all.append(&mut confirmed));
         }
         outcome
+    }
+
+    fn with_confirmed<T>(&self, segment: u32, epoch: u64, change: impl FnOnce(&mut BTreeSet<u64>) -> T) -> T {
+        let mut all = self.confirmed.lock();
+        let (known, positions) = all.entry(segment).or_default();
+        if std::mem::replace(known, epoch) != epoch {
+            positions.clear();
+        }
+        change(positions)
     }
 
     /// Publishes events in any order, and adds those that the broker confirms.
