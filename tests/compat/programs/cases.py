@@ -284,10 +284,10 @@ def readme_projection_at_sigterm(it):
     return {**program.outcome(SIGTERM), "table": it.query(f"SELECT count(*), sum(cents) FROM {table}")}
 
 
-def terminate_in_a_handler(it, name):
+def terminate_in_a_handler(it, name, *flags):
     it.start_node()
     it.append("placed", [("order-1", 1)])
-    it.cluster.run("processor", "create", "p", "--remote", "--segments", 1)
+    it.cluster.run("processor", "create", "p", "--remote", "--segments", 1, *flags)
     program = it.start(name)
     program.wait_for("begun")
     return program.outcome(SIGTERM)
@@ -308,7 +308,7 @@ ONLY_OLD_PYTHON = {"wrong_in_0_4": LANGUAGES, "old_client": ("python",), "has_ne
 
 @case({"python": "0.3.0"}, {"status": 0, "types": ["placed", "counted", "counted"]}, **ONLY_OLD_PYTHON)
 def manager_at_sigterm(it):
-    outcome = terminate_in_a_handler(it, "slow_manager")
+    outcome = terminate_in_a_handler(it, "slow_manager", "--sequencing", "whole")
     it.cluster.run("wait", "caught-up", "p", "--position", 2, "--timeout", "10s", check=False)
     return {**outcome, "types": [event["type"] for event in it.cluster.read("")]}
 
