@@ -14,7 +14,9 @@
 //! Nodes that share a worker tell each other of its failures, so that a retry on another node is at another worker.
 //!
 //! **Lost programs.** All events in flight fail with their program. Such a failure is the last attempt only if no other
-//! suspect was in flight, so an event that was lost before runs alone when its attempts are about to end.
+//! suspect was in flight, so an event that was lost before runs alone when its attempts are about to end. A lost row
+//! does not show which of its events ran. That event becomes a suspect only when it ends the program a second time,
+//! so no earlier attempt than the third is the last one there.
 
 mod place;
 mod restart;
@@ -231,7 +233,8 @@ impl Evidence {
         let Some(id) = call.place else { return Verdict::Retry };
         let is_doubted = self.doubts(id);
         let place = self.places.entry(id).or_default();
-        let may_be_bystander = (call.is_lost && !call.is_alone) || call.began < self.recovered;
+        let is_alone = call.is_alone && (!call.takes_rows || failed.attempt >= OWN_ATTEMPTS);
+        let may_be_bystander = (call.is_lost && !is_alone) || call.began < self.recovered;
         let refusal = match call.sign(failed.position) {
             Sign::Refused(refusal) if is_doubted || !may_be_bystander => refusal,
             Sign::Answered => return Verdict::Retry,

@@ -173,6 +173,15 @@ fn a_lost_event_is_blamed_only_if_it_ran_alone() {
 }
 
 #[test]
+fn p6_an_event_that_is_lost_beside_rows_has_three_attempts() {
+    let mut calls = Calls::default();
+    calls.succeed();
+    let call = Attempted { is_lost: true, is_alone: true, takes_rows: true, ..calls.call() };
+    assert_eq!([1, 2, 3].map(|attempt| calls.fail_in(&call, 0, attempt)), [Doubted, Doubted, Retry]);
+    assert_eq!(calls.fail_in(&Attempted { takes_rows: false, ..call }, 1, 2), Retry);
+}
+
+#[test]
 fn p6_events_that_an_endpoint_refuses_among_accepted_ones_are_at_fault() {
     for (refusal, expected) in [(Refusal::NotFound, Dead), (Refusal::Invalid, Dead), (Refusal::Other, Retry)] {
         let mut calls = Calls::default();

@@ -107,7 +107,7 @@ impl Work {
             own_ranges: true,
             own_records: true,
             own_states: BTreeMap::new(),
-            passes_cancelled: false,
+            row_credits: 0,
             shares_transactions: self.runner.shares_transactions(),
             types: self.identity.types.clone(),
             takes_other_types: false,

@@ -178,6 +178,7 @@ pub struct Timing {
 struct Observed {
     is_abandoned: AtomicBool,
     is_lost: AtomicBool,
+    takes_rows: AtomicBool,
     /// The node by default, or [`NOWHERE`].
     place: AtomicU64,
     signs: Mutex<BTreeMap<Position, Sign>>,
@@ -223,6 +224,11 @@ impl Timing {
         self.observed.iter().for_each(|it| it.is_lost.store(true, Relaxed));
     }
 
+    /// Notes whether the program that has ended takes rows.
+    pub fn set_takes_rows(&self, takes_rows: bool) {
+        self.observed.iter().for_each(|it| it.takes_rows.store(takes_rows, Relaxed));
+    }
+
     /// Notes which worker has the events, or that none does.
     pub fn set_place(&self, place: Option<PlaceId>) {
         self.observed.iter().for_each(|it| it.place.store(place.map_or(NOWHERE, |place| place.0), Relaxed));
@@ -237,6 +243,7 @@ impl Timing {
     pub fn describe(&self, call: &mut Attempted) {
         let Some(observed) = &self.observed else { return };
         call.place = Some(PlaceId(observed.place.load(Relaxed))).filter(|place| place.0 != NOWHERE);
+        call.takes_rows = observed.takes_rows.load(Relaxed);
         (call.is_lost, call.signs) = (observed.is_lost.load(Relaxed), std::mem::take(&mut *observed.signs.lock()));
     }
 }

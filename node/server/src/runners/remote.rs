@@ -10,6 +10,7 @@
 //! A program may write the progress to its own database, in the transactions of its handlers. Then this node decides
 //! what is written, as for its own handlers, and the program only does it: see `checkpoint`.
 
+mod aftermath;
 mod answers;
 mod batch;
 mod checkpoint;
@@ -163,7 +164,7 @@ impl Remote {
 
     /// Gives a program events of one segment, and returns its verdicts on the first ones.
     async fn run_row(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Row {
-        let timing = deliveries[0].timing.clone();
+        let (timing, segment) = (deliveries[0].timing.clone(), deliveries[0].segment);
         let handle = |delivery| Task::Handle(delivery, component.clone(), None, 0);
         let waiting = match self.give(deliveries.into_iter().map(handle).collect(), Vec::new(), Some(&timing)).await {
             Ok(waiting) => waiting,
@@ -175,6 +176,7 @@ impl Remote {
         let (took, replies) = (waiting.answers.took(), waiting.answers.take());
         let given = replies.len();
         let mut verdicts: Vec<_> = replies.into_iter().map_while(|reply| Some(verdict(Ok(reply?)))).collect();
+        self.pool.aftermath.count(segment, &verdicts);
         if verdicts.len() < given {
             let no_answer = abandon(&waiting, Some(&timing));
             // The answers to earlier events may be lost with a program, so only the first can be what ended it.
@@ -263,7 +265,8 @@ impl Remote {
             let mut credits = None;
             if tasks[0].delivery().is_some() {
                 // Another program may take fewer than the one that was connected before.
-                tasks.truncate(program.takes(&tasks));
+                let is_suspect = tasks[0].waiting_segment().is_some_and(|it| self.pool.aftermath.has_suspects(it));
+                tasks.truncate(if is_suspect && program.answers_ahead() { 1 } else { program.takes(&tasks) });
                 let permits = program.permits() as usize;
                 let is_enough =
                     |guard: &Option<Guard>| guard.as_ref().is_some_and(|guard| guard.permits.num_permits() >= permits);
@@ -322,7 +325,10 @@ fn abandon(waiting: &Waiting, timing: Option<&Timing>) -> NoAnswer {
         Some(Late { after, is_attempt: true }) => NoAnswer::Late(missed(&worker, after)),
         Some(_) => NoAnswer::Unable(format!("{worker} is hung, and no other one answers")),
         None => {
-            timing.into_iter().for_each(Timing::lose);
+            if let Some(timing) = timing {
+                timing.lose();
+                timing.set_takes_rows(waiting.program.answers_ahead());
+            }
             NoAnswer::Lost(format!("the program was disconnected before it answered ({worker})"))
         }
     }

@@ -25,7 +25,7 @@ use tokio::{
 
 use super::{
     Abilities, CONNECT_WAIT, Connection, Needed, NeededTypes, NoAnswer, PROGRAMS_MAX, Program, Remote, RemotePrograms,
-    SEGMENT_PERMITS, Task, places::Ejected,
+    SEGMENT_PERMITS, Task, aftermath::Aftermath, places::Ejected,
 };
 use crate::{api::Worker, handler::Verdict, literal::Literal};
 
@@ -68,6 +68,7 @@ pub(super) struct Pool {
     pub sequences: SequenceLocks,
     /// Has one permit, for a hook of a replay.
     pub hook: Arc<Semaphore>,
+    pub aftermath: Aftermath,
     placement: Mutex<Placement>,
     /// The program of each segment that this node owns, if it has any that get tasks.
     holders: Mutex<BTreeMap<SegmentId, Arc<Program>>>,
@@ -199,6 +200,7 @@ impl Pool {
             segments,
             sequences,
             hook,
+            aftermath: Aftermath::default(),
             placement,
             holders,
         }

@@ -30,7 +30,7 @@ use super::{
 use crate::handler::Verdict;
 
 /// Maximum number of unanswered events of a segment if its program handles one after the other.
-const ROW_MAX: u32 = 64;
+pub(super) const ROW_MAX: u32 = 64;
 
 /// A connected program.
 pub(super) struct Program {
@@ -119,6 +119,11 @@ impl Program {
     pub(super) fn row_max(&self) -> u32 {
         let Abilities { checkpoint, in_order, .. } = self.abilities;
         if in_order && !checkpoint { ROW_MAX.min(self.credits_max) } else { 1 }
+    }
+
+    /// Returns whether it handles the next event of a row before the node has the answer to the previous one.
+    pub(super) fn answers_ahead(&self) -> bool {
+        self.row_max() > 1 && !self.abilities.hides_failures
     }
 
     /// Returns how many of these events it may have in a row, at least one.
@@ -394,6 +399,10 @@ impl Connection {
 impl Drop for Connection {
     /// Its unanswered events have failed.
     fn drop(&mut self) {
+        let has_stopped = self.program.ledger.lock().is_stopped;
+        if self.program.answers_ahead() && !(has_stopped && self.is_idle()) {
+            self.pool.aftermath.begin();
+        }
         self.stop();
         self.tasks.close();
         self.program.ledger.lock().unanswered.clear();

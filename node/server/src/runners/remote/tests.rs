@@ -244,6 +244,38 @@ async fn a_program_that_keeps_events_in_order_gets_them_in_rows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a_time() {
+    let (node, locks) = (Node::new(), SequenceLocks::default());
+    let connect = || node.programs.connect("p", 100, Abilities { in_order: true, ..Abilities::default() }).unwrap();
+    let row_length = async |program: &mut Connection, segment, verdict: Verdict| {
+        let mut row = Vec::new();
+        for sequence in 1..=3 {
+            row.push(Delivery { guard: locks.lock(0, sequence).await, ..delivery(segment, sequence) });
+        }
+        let mut handling = tokio::spawn(node.runner.run_row(row));
+        loop {
+            tokio::select! {
+                row = &mut handling => return row.unwrap().verdicts.len(),
+                (number, _) = program.event() => program.answer(number, Reply::Verdict(verdict.clone())),
+            };
+        }
+    };
+    let (mut program, stopped) = (connect(), connect());
+    stopped.stop();
+    drop(stopped);
+    assert_eq!(row_length(&mut program, 1, Verdict::Handled).await, 3);
+
+    // It may have had events on another node.
+    drop(connect());
+    assert_eq!(row_length(&mut program, 1, Verdict::unable("not now")).await, 1);
+    for _ in 0..program::ROW_MAX {
+        assert_eq!(row_length(&mut program, 1, Verdict::Handled).await, 1);
+    }
+    assert_eq!(row_length(&mut program, 1, Verdict::Handled).await, 3);
+    assert_eq!(row_length(&mut program, 2, Verdict::Handled).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_row_repeats_sequences_if_the_program_leaves_events_that_follow_a_failed_one() {
     let (node, locks) = (Node::new(), SequenceLocks::default());
     let connect = |checks_after| {
@@ -269,6 +301,7 @@ async fn a_row_repeats_sequences_if_the_program_leaves_events_that_follow_a_fail
     given.iter().for_each(|(number, _)| assert!(program.handled(*number)));
     assert_eq!(handling.await.unwrap(), vec![Verdict::Handled; 5]);
 
+    program.stop();
     drop(program);
     let mut earlier = connect(false);
     assert!(!node.runner.row_repeats());

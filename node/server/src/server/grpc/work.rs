@@ -78,7 +78,7 @@ impl Processing for Service {
         }
         let has_heartbeats = matches!(&offer, Some(work_request::Request::Offer(offer)) if offer.heartbeats);
         let (processor, notes, connection) = connect(&caller, offer).await.map_err(|error| status(&error))?;
-        let &Abilities { checkpoint, hooks, .. } = connection.abilities();
+        let &Abilities { checkpoint, hooks, passes_cancelled, .. } = connection.abilities();
         let credits = connection.credits();
         let accepted = Accepted {
             credits,
@@ -89,7 +89,7 @@ impl Processing for Service {
             notes,
             timers: true,
             recurring_timers: true,
-            passes_cancelled: true,
+            rows: passes_cancelled,
         };
         let begin = WorkResponse { response: Some(work_response::Response::Accepted(accepted)) };
         let watched = caller.clone();
@@ -143,11 +143,11 @@ async fn connect(
         hooks,
         concurrency,
         functions,
-        in_order,
+        in_order: in_order || offer.row_credits > 0,
         checks_after,
         batches,
         cancels,
-        passes_cancelled: offer.passes_cancelled,
+        passes_cancelled: offer.row_credits > 0,
         own_streams: offer.own_streams,
         own_ranges: offer.own_ranges,
         own_records: offer.own_records,
@@ -159,7 +159,8 @@ async fn connect(
         instance,
         address: None,
     };
-    let connection = caller.work(&processor, offer.credits, abilities)?;
+    let credits = if offer.row_credits > 0 { offer.row_credits } else { offer.credits };
+    let connection = caller.work(&processor, credits, abilities)?;
     Ok((processor, notes, connection))
 }
 

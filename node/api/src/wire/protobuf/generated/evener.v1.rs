@@ -893,9 +893,10 @@ pub struct Offer {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// With `in_order` and `cancels`: a cancelled handler that goes on holds up only its own sequence, not its segment.
-    #[prost(bool, tag = "22")]
-    pub passes_cancelled: bool,
+    /// If not 0, it replaces `credits` and turns `in_order` on, and a cancelled handler that goes on holds up only its own
+    /// sequence, not its segment. A node of an earlier version ignores it: see `rows` in `Accepted`.
+    #[prost(uint32, tag = "22")]
+    pub row_credits: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -1054,9 +1055,9 @@ pub struct Accepted {
     /// The node takes `after_event_ms` and `recurring` in those timers.
     #[prost(bool, tag = "8")]
     pub recurring_timers: bool,
-    /// The node knows the offer's `passes_cancelled`.
+    /// The offer's `row_credits` apply.
     #[prost(bool, tag = "9")]
-    pub passes_cancelled: bool,
+    pub rows: bool,
 }
 /// An event to handle. `segment`, `mask` and `epoch` are the fence to pass to a database: store the epoch of each processor,
 /// segment and mask there, and refuse an event if an overlapping row has a higher one. Rows overlap if their segments
