@@ -4,7 +4,7 @@
 //! All that a node decides about a process follows from the log. The id of each record names the event for which it was
 //! recorded, so the state as of any event can be found again, also in a copy.
 
-use alloc::{format, string::String, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use core::{fmt, time::Duration};
 
 use uuid::Uuid;
@@ -185,6 +185,22 @@ pub fn ends(event: &Event, stream: &str) -> bool {
     event.kind == END_TYPE && event.stream.as_deref() == Some(stream)
 }
 
+/// Returns how many of these copied events may share an append. Retention spares a live process from the log entry of
+/// its first record on, so that entry must not have the end of an earlier process in the same stream.
+pub fn append_len<'e>(events: impl IntoIterator<Item = &'e Event>) -> usize {
+    // For each stream with an end, the first event after its last end.
+    let (mut restarts, mut count) = (BTreeMap::new(), 0);
+    for event in events {
+        match event.stream.as_deref() {
+            Some(stream) if event.kind == END_TYPE => _ = restarts.insert(stream, None),
+            Some(stream) => _ = restarts.get_mut(stream).map(|first| first.get_or_insert(count)),
+            None => {}
+        }
+        count += 1;
+    }
+    restarts.into_values().flatten().min().unwrap_or(count)
+}
+
 /// Returns whether a process has replaced or cancelled a timer, with the record `change`, before it has come to that
 /// timer's event at the position `fired`.
 #[must_use]
@@ -232,6 +248,24 @@ impl AsOf {
                 let process = hash(stream);
                 timers.iter_mut().zip(0..).for_each(|(it, number)| it.setter = Some(Setter { process, cause, number }));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_append_ends_before_a_live_process_that_follows_an_end() {
+        // A letter is a record in its stream, and a capital one an end.
+        let event = |letter: char| Event {
+            kind: if letter.is_uppercase() { END_TYPE } else { "record" }.into(),
+            stream: Some(letter.to_lowercase().collect()),
+            ..Event::default()
+        };
+        for (events, expected) in [("", 0), ("aab", 3), ("aAbb", 4), ("aAbaa", 3), ("aAaAb", 5), ("AaBAba", 4)] {
+            assert_eq!(append_len(&Vec::from_iter(events.chars().map(event))), expected, "{events}");
         }
     }
 }

@@ -3,6 +3,7 @@
 use evener_core::{
     append::{Appended, Request},
     id::{ContextId, Position},
+    process,
     tracking::Tracking,
 };
 
@@ -143,20 +144,19 @@ async fn store_all(
     record: Record<'_>,
     erased: &mut u64,
 ) -> Result<u64, ApiError> {
-    let (mut new, mut batch, mut bytes, mut last) = (0, Vec::new(), 0, Position(0));
-    let request = |events: Vec<RawEvent>, last| {
-        let tracking = record.filter(|_| !events.is_empty()).map(|record| record(last));
-        Request { context, events, tracking, ..Request::default() }
-    };
-    for Stored { position, event, .. } in events {
-        if !batch.is_empty() && bytes + event.size() > BYTES_MAX {
-            new += store(to, request(std::mem::take(&mut batch), last), erased).await?;
-            bytes = 0;
-        }
-        (bytes, last) = (bytes + event.size(), position);
-        batch.push(event);
+    let (mut new, mut rest) = (0, events);
+    while !rest.is_empty() {
+        let sizes = rest.iter().scan(0, |bytes, it| {
+            *bytes += it.event.size();
+            Some(*bytes)
+        });
+        let fitting = sizes.take_while(|bytes| *bytes <= BYTES_MAX).count().max(1);
+        let count = process::append_len(rest[..fitting].iter().map(|it| &it.event));
+        let tracking = record.map(|record| record(rest[count - 1].position));
+        let events = rest.drain(..count).map(|it| it.event).collect();
+        new += store(to, Request { context, events, tracking, ..Request::default() }, erased).await?;
     }
-    Ok(new + store(to, request(batch, last), erased).await?)
+    Ok(new)
 }
 
 /// What became of an event in the destination.

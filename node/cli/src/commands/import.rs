@@ -36,6 +36,7 @@ use evener_core::{
     context,
     event::Event,
     id::{ContextId, Position},
+    process,
 };
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
@@ -399,7 +400,7 @@ impl Import {
                 continue;
             }
             let ascending = self.stream_ends.as_ref().map_or(batch.len(), |ends| ends.ascending(&batch));
-            batches.push_front(batch.split_off(ascending));
+            batches.push_front(batch.split_off(process::append_len(batch[..ascending].iter().map(|it| &it.event))));
             let objection = self.check_order(&batch).await.map_err(|error| self.at_line(error, batch[0].line))?;
             let Err(error) = self.append(&batch, objection.as_ref()).await else { continue };
             if let Some(Objection::Late { error: late, .. }) = objection.filter(|_| error.is(&codes::REVISION)) {

@@ -23,6 +23,9 @@ use script::Script;
 
 type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
+/// A copy has put an ended process and a live one into one entry; an erasure has waited for an expiry.
+const ONCE_FAILED: [u64; 3] = [286, 857, 843];
+
 #[test]
 fn no_pair_of_features_changes_a_result_silently() {
     let mut failed = Vec::new();
@@ -44,7 +47,8 @@ fn no_pair_of_features_changes_a_result_silently() {
 #[test]
 fn no_history_of_operations_changes_a_result_silently() {
     let mut failed = Vec::new();
-    for seed in seeds("1-30") {
+    let recorded = ONCE_FAILED.into_iter().filter(|_| env::var("EVENER_SEEDS").is_err());
+    for seed in seeds("1-30").chain(recorded) {
         let script = Script::new(seed);
         let History { case, operations } = History::new(&script);
         if !agrees(&script, &undisturbed(&script), &case, &operations) {

@@ -128,6 +128,20 @@ async fn nothing_is_stored_of_pages_that_are_joined_newest_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_live_process_shares_no_log_entry_with_the_ended_one_before_it() {
+    let cluster = one_node().await;
+    let events = |numbers: [u64; 3], middle: &str| {
+        let [first, second, third] = numbers.map(|number| exported("tabs/a", number));
+        lines([first, with(second, "type", json!(middle)), third])
+    };
+    for (events, entries) in [(events([0, 1, 2], "t"), 1), (events([3, 4, 5], "evener.process-ended.v1"), 2)] {
+        let before = cluster.status().await.members[0].applied.unwrap();
+        piped(&cluster, &events, &[]).await.unwrap();
+        assert_eq!(cluster.status().await.members[0].applied.unwrap() - before, entries);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_older_page_is_refused_after_a_newer_one() {
     let cluster = one_node().await;
     let options = format!("--server {}", cluster.urls());
