@@ -166,6 +166,7 @@ impl Run<'_> {
 
     /// Performs a step, and fails unless it takes effect.
     pub(super) async fn operate(&mut self, operation: Operation) -> Fallible {
+        self.await_erasure().await?;
         match operation {
             Operation::Pause => {
                 self.paused_since = Some(self.started.elapsed());
@@ -176,7 +177,7 @@ impl Run<'_> {
                 let visit = Action::Visit { customer: GUEST.into(), term: Some(3_600) };
                 visit.perform(&self.site.node, self.door(), 0, false).await?;
             }
-            Operation::EraseGuest => self.erase_guest().await?,
+            Operation::EraseGuest => self.erase_guest(),
             Operation::BackUp => {
                 let engine = self.site.node.running().unwrap().engine.clone();
                 // It may wait for an expiry to complete, while the clients go on.
@@ -226,12 +227,20 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn erase_guest(&self) -> Fallible {
+    fn erase_guest(&mut self) {
         let own = [GUEST.into(), tab_of(GUEST), till_of(GUEST)].map(|stream| ("default", stream));
         let streams = BTreeSet::from_iter(own.into_iter().chain([(self.door(), GUEST.into())]));
-        let erase = |(context, stream)| self.site.node.get(Erase::stream(stream).in_context(context).because("asked"));
-        let erasures = try_join_all(streams.into_iter().map(erase)).await?;
-        ensure(erasures.iter().any(|erasure| erasure.events > 0), "no event was erased")
+        let node = self.site.node.clone();
+        // It may wait for the round of an expiry, while the clients go on.
+        self.erasure = Some(tokio::spawn(async move {
+            let erase = |(context, stream)| node.get(Erase::stream(stream).in_context(context).because("asked"));
+            try_join_all(streams.into_iter().map(erase)).await.unwrap().iter().map(|it| it.events).sum()
+        }));
+    }
+
+    pub(super) async fn await_erasure(&mut self) -> Fallible {
+        let Some(erasure) = self.erasure.take() else { return Ok(()) };
+        ensure(erasure.await? > 0, "no event was erased")
     }
 
     async fn restore(&mut self) -> Fallible {

@@ -64,6 +64,8 @@ pub(super) struct Run<'a> {
     pub(super) backup: Option<JoinHandle<DiskImage>>,
     /// Deletes the tenant's context, and returns how many of all tenants' events were published.
     pub(super) eviction: Option<JoinHandle<usize>>,
+    /// Erases the guest, and returns the number of events.
+    pub(super) erasure: Option<JoinHandle<u64>>,
     /// The results before these positions of [`OBSERVED`] are in the outcome.
     pub(super) observed: [Position; 2],
     /// The disturbances that were seen to take effect.
@@ -112,6 +114,7 @@ impl<'a> Run<'a> {
             replaced: Vec::new(),
             latest_version: 1,
             eviction: None,
+            erasure: None,
             paused_since,
             backup,
             observed,
@@ -125,6 +128,7 @@ impl<'a> Run<'a> {
         for second in 1..=END {
             self.play(second).await.map_err(|error| format!("in second {second}: {error}"))?;
         }
+        self.await_erasure().await?;
         for timer in self.pending().await? {
             self.note(Fact::Pending(timer.key), Duration::from_secs(END));
         }
