@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use evener::engine::{Reply, Request};
 use evener_core::{
-    clocks,
+    balance, clocks,
     erasure::Stage,
     id::{FeatureLevel, LogIndex, Position, ProcessorId},
     processor::Processor,
@@ -123,6 +123,8 @@ impl Settling<'_> {
         let Some((_, process)) = members.first() else { return };
         loop {
             let slowest = members.iter().map(|(_, process)| process.cluster.log_time()).min().unwrap_or_default();
+            // A node that was behind gets its full share back only after minutes.
+            let reducing = members.iter().map(|(_, it)| &it.cluster).find(|it| it.has_reduced_shares());
             let caught_up = process.cluster.with_state(|state, _| {
                 let head = |p: &Processor| state.head(p.definition.context);
                 let all = state.processors.values().filter(|p| p.role != Role::Previous);
@@ -136,7 +138,14 @@ impl Settling<'_> {
                     || !state.promotions.is_empty()
                     || !state.resets.is_empty()
                     || !self.is_storage_settled(state, &members[0].0);
-                done.all(|done| done) && !is_pending && oracle::balanced::check(state).is_empty()
+                let is_balanced = match reducing {
+                    Some(leader) => {
+                        oracle::balanced::unowned(state).is_empty()
+                            && balance::plan(&leader.balance_view(state, slowest)).is_empty()
+                    }
+                    None => oracle::balanced::check(state).is_empty(),
+                };
+                done.all(|done| done) && !is_pending && is_balanced
             });
             if caught_up {
                 return;
