@@ -60,7 +60,7 @@ pub struct Former {
     pub until: Reached,
     /// The position from which each part has got them as new.
     pub new_from: Positions,
-    /// What it had set aside when another version replaced it.
+    /// The events that were set aside when another version replaced this one.
     pub letters: FirstLetters,
 }
 

@@ -164,7 +164,7 @@ impl<'s> View<'s> {
                 }
                 sleep(DRAW_INTERVAL).await;
             }
-            // Nobody would read the result.
+            // The terminal is closed, so the demo ends without its final check.
             stage.0.lock().ends = 2;
             std::future::pending().await
         };

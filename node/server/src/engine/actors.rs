@@ -153,3 +153,30 @@ fn own(engine: &Engine, request: &ListActors) -> Told {
     actors.samples = engine.monitor().activity(only, request.samples.unwrap_or_default());
     Told { round: state.storage.round.0, actors }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::api::CoordinatorStatus;
+
+    #[test]
+    fn a_coordinator_is_slow_beside_a_much_faster_one_of_its_processor() {
+        let node = |durations: [(&str, f64); 3]| {
+            let mut node = NodeActors::default();
+            for (processor, ms) in durations {
+                let mut it = CoordinatorStatus::default();
+                (it.processor, it.severity) = (processor.into(), "ok".into());
+                (it.rates.handled, it.rates.duration_ms) = (1.0, Some(ms));
+                node.coordinators.push(it);
+            }
+            node
+        };
+        let mut nodes = [node([("a", 1.0), ("b", 50.0), ("c", 10.0)]), node([("a", 99.0), ("b", 499.0), ("c", 100.0)])];
+        mark_slow(&mut nodes);
+        let marks = nodes.map(|node| Vec::from_iter(node.coordinators.into_iter().map(|it| (it.processor, it.slow))));
+        let expected = json!([[["a", false], ["b", false], ["c", false]], [["c", true], ["a", false], ["b", false]]]);
+        assert_eq!(json!(marks), expected);
+    }
+}

@@ -63,7 +63,7 @@ impl OwnStates {
         None
     }
 
-    /// Returns the next message that has waited, or that tells of an erasure. It can be cancelled.
+    /// Returns the next queued message, or `DropStates` after an erasure. Cancelling the future loses no message.
     pub(super) async fn next(&mut self) -> WorkResponse {
         tokio::select! {
             biased;
