@@ -16,6 +16,11 @@ const READ_LEAST: usize = 64;
 /// The number of positions from which on segments are so far apart that reads serve them by turns. Otherwise those at
 /// the head would wait for one that was blocked for long.
 const APART: u64 = 100_000;
+/// The segments among which one block is divided. With more, a read covers several blocks: to run a segment's worker
+/// costs as much as to handle about ten events.
+const SEGMENTS_PER_BLOCK: u64 = 32;
+/// The most blocks of one read.
+const READ_BLOCKS_MAX: u64 = 32;
 
 impl Coordinator {
     /// Reads for segments that have room and are behind: the lowest position first, and by turns if they are far apart.
@@ -44,7 +49,9 @@ impl Coordinator {
         }
         // The log may continue beyond the events that the processor may have yet.
         let events_max = usize::try_from(self.head.0 - from.0).unwrap_or(usize::MAX);
-        let events_max = events_max.min(self.bounds.block_events_max).min(allowed);
+        let parts = segments.iter().map(|segment| 1 << segment.mask.count_ones()).min().unwrap_or(1_u64);
+        let blocks = (parts / SEGMENTS_PER_BLOCK).clamp(1, READ_BLOCKS_MAX) as usize;
+        let events_max = events_max.min(blocks * self.bounds.block_events_max).min(allowed);
         let segments = segments.into_iter().collect();
         effects.push(Effect::Read { from, events_max, segments });
     }

@@ -65,7 +65,7 @@ pub struct Bounds {
     pub batch_events_max: usize,
     /// Bytes of the events that a segment may be ahead: a segment holds no more in memory, except for a single event.
     pub batch_bytes_max: usize,
-    /// Events covered by one read.
+    /// Events covered by one read, unless the processor has very many segments.
     pub block_events_max: usize,
     /// How long progress may wait if it passes only events that the processor does not handle.
     pub foreign_wait: Duration,
@@ -501,7 +501,9 @@ impl Coordinator {
         }
     }
 
-    fn report(&mut self, worker: WorkerId, report: Report) {
+    /// Takes an [`Input::Report`] without its effects, which the next [`step`](Self::step) has. A step visits every
+    /// segment, so many reports should share one.
+    pub fn report(&mut self, worker: WorkerId, report: Report) {
         if self.loans.worker == Some(worker) {
             self.loans.reported(report);
         } else if let Some(owned) = self.segment_of_worker(worker) {

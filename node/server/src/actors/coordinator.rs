@@ -27,7 +27,7 @@ use super::{
     handling::LatestReset,
     hook_wait::{hook_wait, pass_on_hook, replay_age},
     progress_sender::{self, PendingProgress},
-    routing::{Unrouted, route},
+    routing::{Unrouted, route_on},
     runners::Runners,
     services::{error_chain, is_archived},
     status_row::StatusRow,
@@ -91,6 +91,8 @@ pub(super) struct State {
     subscription: Subscription,
     /// The end of the events that the processor may have, as the coordinator knows it.
     head: Position,
+    /// Whether [`CoordinatorMessage::Reported`] is in the mailbox.
+    has_reports: bool,
     ticking: Tick,
     /// Whether the progress of the last tick was routine.
     is_routine: bool,
@@ -137,6 +139,7 @@ impl Actor for CoordinatorActor {
             definition: None,
             subscription,
             head: Position(0),
+            has_reports: false,
             ticking: Tick::default(),
             is_routine: false,
             tick: TICK,
@@ -164,6 +167,17 @@ impl Actor for CoordinatorActor {
             CoordinatorMessage::RetrySend => {
                 state.refresh(&me).await;
                 state.step(&me, Input::ProgressAnswered(Err(()))).await;
+            }
+            CoordinatorMessage::Input(Input::Report(worker, report)) => {
+                state.machine.report(worker, report);
+                if !std::mem::replace(&mut state.has_reports, true) {
+                    let _ = me.cast(CoordinatorMessage::Reported);
+                }
+                return Ok(());
+            }
+            CoordinatorMessage::Reported => {
+                state.has_reports = false;
+                state.step(&me, Input::Woken).await;
             }
             CoordinatorMessage::Input(input) => {
                 match &input {
@@ -387,9 +401,7 @@ impl State {
         self.tasks.spawn(async move {
             let block = services.cluster().events().block(definition.context, from, events_max, BLOCK_BYTES_MAX);
             let read = match block {
-                Ok(block) => route(&services, &definition, &*runner, &segments, from, &block)
-                    .await
-                    .map(|works| (block.next(), works)),
+                Ok(block) => route_on(&services, &definition, &*runner, &segments, (from, events_max), block).await,
                 Err(error) if is_archived(&error) => {
                     let _ = me.cast(CoordinatorMessage::Input(Input::Fetching(from)));
                     // This caches the block. The health verdict reports why it fails.

@@ -15,6 +15,8 @@ pub(super) enum CoordinatorMessage {
     ProgressAnswered(SendResult),
     /// Send unanswered progress again.
     RetrySend,
+    /// Perform the effects of the workers' reports that have arrived since this was sent.
+    Reported,
     /// An input of the state machine.
     Input(Input<Arc<LogEvent>>),
 }

@@ -6,7 +6,7 @@ use evener_api::internal::{MissingComponent, sequence_of};
 use evener_core::{
     criteria::Matcher, id::Position, processor::Definition, segment::SegmentSet, sequence::Sequencing, worker::Work,
 };
-use evener_store::events::Block;
+use evener_store::events::{BLOCK_BYTES_MAX, BLOCK_EVENTS_MAX, Block};
 
 use super::{NodeServices, services::error_chain};
 use crate::{event::LogEvent, handler::Runner};
@@ -23,6 +23,41 @@ impl From<String> for Unrouted {
     fn from(why: String) -> Self {
         Self::Unreadable(why)
     }
+}
+
+/// A read takes no further block once a segment has so many events, because a busy one may have no room for more.
+const SEGMENT_EVENTS_ENOUGH: usize = 128;
+
+/// Routes the first block of a read. If the read is for more events than a block has, it also routes the next ones,
+/// until one fails: the following read meets that failure. Returns the end of the last block too.
+pub(super) async fn route_on(
+    services: &NodeServices,
+    definition: &Definition,
+    runner: &dyn Runner,
+    segments: &SegmentSet,
+    (from, events_max): (Position, usize),
+    first: Block,
+) -> Result<(Position, Vec<Work<Arc<LogEvent>>>), Unrouted> {
+    let (mut to, mut works) = (first.next(), route(services, definition, runner, segments, from, &first).await?);
+    let (mut counts, mut counted, mut most) = (Vec::new(), 0, 0);
+    for _ in 1..events_max.div_ceil(BLOCK_EVENTS_MAX) {
+        for segment in works[counted..].iter().filter_map(|work| segments.find(work.hash)) {
+            counts.resize(counts.len().max(segment + 1), 0);
+            counts[segment] += 1;
+            most = counts[segment].max(most);
+        }
+        counted = works.len();
+        let left = events_max.saturating_sub(usize::try_from(to.0 - from.0).unwrap_or(usize::MAX));
+        if left == 0 || most >= SEGMENT_EVENTS_ENOUGH {
+            break;
+        }
+        tokio::task::yield_now().await;
+        let Ok(block) = services.cluster().events().block(definition.context, to, left, BLOCK_BYTES_MAX) else { break };
+        let Ok(more) = route(services, definition, runner, segments, to, &block).await else { break };
+        works.extend(more);
+        to = block.next();
+    }
+    Ok((to, works))
 }
 
 /// Returns the events of a block from `from` on that a processor wants and that these segments hold. An event is there

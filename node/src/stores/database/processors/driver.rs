@@ -212,6 +212,8 @@ impl Driver {
     fn perform(&mut self, effect: Effect<Arc<LogEvent>>) {
         match effect {
             Effect::Read { from, events_max, segments } => {
+                // One query holds all its events in memory.
+                let events_max = events_max.min(Bounds::default().block_events_max);
                 // The log may continue beyond the events that it may have yet.
                 let to = self.follows.then(|| Position(from.0 + events_max as u64));
                 self.tasks.spawn(read(self.program.clone(), (from, to), events_max, segments));
