@@ -90,3 +90,25 @@ async fn p5_a_handler_is_cancelled_at_its_deadline_and_tried_again_under_a_highe
     let seen = seen.lock().unwrap().clone();
     assert!(matches!(seen[..], [(first, false), (second, false), (_, true)] if first < second), "{seen:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn p4_a_backlog_in_many_segments_is_handled_once_and_in_order() {
+    type Seen = Arc<Mutex<std::collections::BTreeMap<u64, Vec<i64>>>>;
+    async fn note(event: Credited, State(seen): State<Seen>) {
+        seen.lock().unwrap().entry(event.account).or_default().push(event.cents);
+    }
+    let (seen, expected) = (Seen::default(), Seen::default());
+    let processor = Processor::new("p").on(note).with_state(seen.clone()).segments(128);
+    let node = Node::ephemeral().processor(processor).start().await.unwrap();
+    node.processor("p").pause().await.unwrap();
+    // A read covers four blocks until one account has half of the events.
+    let account = |cents: i64| if cents > 6_000 && cents % 2 == 0 { 0 } else { cents as u64 % 997 };
+    for first in (0..10_000).step_by(500) {
+        let events = (first..first + 500).map(|cents| Credited { account: account(cents), cents });
+        events.clone().for_each(|it| expected.lock().unwrap().entry(it.account).or_default().push(it.cents));
+        node.append("a", events).await.unwrap();
+    }
+    node.processor("p").resume().await.unwrap();
+    node.caught_up("p").await.unwrap();
+    assert!(*seen.lock().unwrap() == *expected.lock().unwrap());
+}
