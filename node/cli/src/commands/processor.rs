@@ -328,11 +328,17 @@ fn listed(processors: &[Processor], leaderless: Option<&LeaderlessNode>) -> Stri
         let aside = processor.set_aside;
         let oldest = processor.segments.iter().map(|segment| segment.lag_seconds).fold(0.0, f64::max);
         let owned = processor.segments.iter().filter(|segment| segment.owner.is_some()).count();
+        let shown_lag = match processor.state.as_str() {
+            // A list does not count the lag of such a version.
+            "replaced" => "-".to_owned(),
+            _ if processor.lag_is_estimated => format!("about {}", lag_text(lag, aside)),
+            _ => lag_text(lag, aside),
+        };
         [
             processor.name.clone(),
             processor.display_state.clone(),
             format!("{owned}/{}{mark}", processor.segments.len()),
-            if processor.lag_is_estimated { format!("about {}", lag_text(lag, aside)) } else { lag_text(lag, aside) },
+            shown_lag,
             age_text(lag, oldest),
             aside_text(aside).unwrap_or_else(|| "-".to_owned()),
             count(aside.dead),
@@ -511,6 +517,10 @@ mod tests {
         );
         let led = listed(&processors, None);
         assert!(led.contains(" 2/3 ") && !led.contains("majority"), "{led}");
+        let [mut replaced] = processors;
+        replaced.state = "replaced".into();
+        let shown = listed(&[replaced], None);
+        assert!(led.contains(" none ") && !shown.contains(" none "), "{led}{shown}");
     }
 
     #[test]
