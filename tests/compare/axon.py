@@ -9,6 +9,7 @@ from http.client import HTTPConnection
 from typing import Any
 
 from bench import EVENER, FSYNC, HERE, HOST, TIMEOUT, Bench, Figures, Side, found, kill, listens, run
+from node import Node
 from stores import start_postgres
 
 SAMPLE = HERE.resolve().parents[1] / "integrations/axon/sample"
@@ -22,7 +23,7 @@ def compare(bench: Bench) -> None:
     run("mvn", "--quiet", "--batch-mode", "package", cwd=SAMPLE)
     programs, port = start_postgres(bench)
     address = f"{HOST}:{bench.port()}"
-    bench.node("--axon-listen", address)
+    Node(bench, "--axon-listen", address)
 
     def side(name: str, database: str, uses_server: str) -> Side:
         run(programs / "createdb", "-h", HOST, "-p", port, "-U", "postgres", database)
@@ -40,7 +41,7 @@ def compare_processors(bench: Bench) -> None:
     run("mvn", "--quiet", "--batch-mode", "package", cwd=SAMPLE)
     programs, port = start_postgres(bench)
     address = f"{HOST}:{bench.port()}"
-    server = bench.node("--axon-listen", address)
+    server = Node(bench, "--axon-listen", address).url
 
     def side(name: str, context: str, prefix: str, *settings: str) -> Side:
         run(programs / "createdb", "-h", HOST, "-p", port, "-U", "postgres", context)

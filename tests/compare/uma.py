@@ -26,6 +26,7 @@ from bench import (
     listens,
     run,
 )
+from node import Node
 from umadb import AppendCondition, Client, Event, Query, QueryItem
 
 TAGS = ["stream=1", "account=1", "tenant=1"]
@@ -37,7 +38,7 @@ def compare(bench: Bench) -> None:
     server = bench.start(TOOLS / "python/bin/umadb", "--listen", f"{HOST}:{port}", "--page-cache-max-mb", 1000)
     bench.until(lambda: listens(port), server)
     url = f"http://{HOST}:{port}"
-    bench.interleave(side(bench, "Evener", bench.node()), side(bench, name, url))
+    bench.interleave(side(bench, "Evener", Node(bench).url), side(bench, name, url))
 
 
 def side(bench: Bench, name: str, url: str) -> Side:
