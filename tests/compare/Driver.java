@@ -43,7 +43,7 @@ class Driver {
             case "producer-perf-test" -> ProducerPerformance.main(words);
             case "consumer-perf-test" -> ConsumerPerformance.main(words);
             case "perf-test" -> PerfTest.main(words, new PerfTest.PerfTestOptions().setSystemExiter(status -> {}));
-            case "create" -> create(words[0], Short.parseShort(words[1]), words[2]);
+            case "create" -> create(words[0], Short.parseShort(words[1]), words[2], Integer.parseInt(words[3]));
             case "leader" -> leader(words[0]);
             case "writers" -> writers(words[0], Integer.parseInt(words[1]), Long.parseLong(words[2]));
             case "paced" -> paced(words[0], Integer.parseInt(words[1]), Long.parseLong(words[2]));
@@ -51,10 +51,10 @@ class Driver {
         }
     }
 
-    static void create(String name, short replicas, String flushMessages) throws Exception {
+    static void create(String name, short replicas, String flushMessages, int partitions) throws Exception {
         try (var admin = Admin.create(Map.<String, Object>of("bootstrap.servers", servers))) {
             while (admin.describeCluster().nodes().get().size() < replicas) Thread.sleep(100);
-            var topic = new NewTopic(name, 1, replicas).configs(Map.of("flush.messages", flushMessages));
+            var topic = new NewTopic(name, partitions, replicas).configs(Map.of("flush.messages", flushMessages));
             admin.createTopics(List.of(topic)).all().get();
             while (!admin.listTopics().names().get().contains(name)) Thread.sleep(10);
         }

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import select
 import signal
 import socket
 import subprocess
@@ -43,8 +44,8 @@ class Side:
     name: str
     durability: str
     measure: Callable[[], Figures]
-    # Whether its programs stay up between measurements, and so can warm up.
-    stays_up: bool = True
+    # False if its programs do not stay up between measurements, or are warm already.
+    needs_warm_up: bool = True
 
 
 class Bench(ExitStack):
@@ -91,7 +92,7 @@ class Bench(ExitStack):
         sides = [ours, *peers]
         results: list[list[Figures]] = [[] for _ in sides]
         for side in sides:
-            if side.stays_up:
+            if side.needs_warm_up:
                 warm_up(side)
         for number in range(self.rounds):
             for side, rounds in list(zip(sides, results, strict=True))[:: -1 if number % 2 else 1]:
@@ -135,18 +136,35 @@ class Bench(ExitStack):
         figure = "pure_per_s" if nodes > 1 else "commands_per_s"
         return float(evener_bench(f"commands {flags}", "--program", program)[0][figure])
 
-    def node(self, *more_flags: str) -> str:
-        """Starts a cluster of one node, and returns its URL."""
-        address = f"{HOST}:{self.port()}"
-        flags = f"--bootstrap --data node --listen {address} --peer-listen {HOST}:{self.port()}"
-        node = self.start(EVENER, "serve", *flags.split(), *more_flags)
-        self.until(lambda: run(EVENER, "tracking", "ready", "--server", f"http://{address}"), node)
-        return f"http://{address}"
+
+class Program:
+    """A program that stays up, and so stays warm. It answers each line of its input with one line."""
+
+    def __init__(self, bench: Bench, *command: object) -> None:
+        self.bench, self.process = bench, bench.start(*command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+    def ask(self, request: object) -> str:
+        return ask_all([self], request)[0]
+
+
+def ask_all(programs: list[Program], request: object) -> list[str]:
+    """Lets programs work on a request at the same time, and returns their answers."""
+    for program in programs:
+        # The missing answer reports a program that has exited.
+        with suppress(BrokenPipeError):
+            print(request, file=program.process.stdin, flush=True)
+    answers = []
+    for program in programs:
+        output = program.process.stdout
+        if not (output and select.select([output], [], [], TIMEOUT)[0] and (answer := output.readline())):
+            raise program.bench.failed(f"no answer to `{request}`")
+        answers.append(answer)
+    return answers
 
 
 def evener(nodes: int, measure: Callable[[], Figures]) -> Side:
     """Returns the side of `evener bench`, which starts new nodes for each measurement."""
-    return Side("Evener", FSYNC[nodes], measure, stays_up=False)
+    return Side("Evener", FSYNC[nodes], measure, needs_warm_up=False)
 
 
 def warm_up(side: Side) -> None:

@@ -4,7 +4,7 @@ import subprocess
 from functools import partial
 
 from bench import BULK, HOST, P50, P99, PAYLOAD, Bench, Figures, Side, appends_of, evener, evener_bench, found, run
-from jvm import JARS, Driver, java
+from jvm import JARS, driver, java
 
 NEVER = 2**63 - 1
 WRITERS = [1, 64]
@@ -41,7 +41,7 @@ class Kafka:
         self.name = "Kafka " + next(JARS.glob("kafka-clients-*")).stem.split("-")[-1]
         self.servers = ",".join(brokers)
         self.brokers = [self.start(node) for node in range(size)]
-        self.ask = Driver(bench, self.servers).ask
+        self.ask = driver(bench, self.servers).ask
 
     def start(self, node: int) -> subprocess.Popen[str]:
         return self.bench.start(*java(), "kafka.Kafka", f"{node}.properties")
@@ -75,12 +75,12 @@ class Kafka:
 def compare(bench: Bench) -> None:
     kafka = Kafka(bench, 3)
     topics = {"flushed": "fsync on 3 of 3 nodes", "cached": "3 of 3 nodes, no fsync"}
-    kafka.ask("create flushed 3 1")
-    kafka.ask(f"create cached 3 {NEVER}")
+    kafka.ask("create flushed 3 1 1")
+    kafka.ask(f"create cached 3 {NEVER} 1")
     ours = evener(3, lambda: bench.appends(3, WRITERS, batch=BATCH) | bench.latency())
     bench.interleave(ours, *(kafka.side(*topic) for topic in topics.items()))
     # Kills come last, because a restarted broker is cold.
-    killed = (Side(kafka.name, kind, partial(kafka.takeover, topic), stays_up=False) for topic, kind in topics.items())
+    killed = (Side(kafka.name, kind, partial(kafka.takeover, it), needs_warm_up=False) for it, kind in topics.items())
     bench.interleave(evener(3, takeover), *killed)
 
 

@@ -4,24 +4,46 @@ import json
 import os
 import shlex
 import shutil
-import subprocess
 import sys
+import tempfile
+import time
 from contextlib import closing
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
 from uuid import uuid4
 
-from bench import EVENER, FSYNC, HERE, PAYLOAD, STREAM_EVENTS, STREAMS, Bench, Failed, Figures, Side, evener, run
+from bench import (
+    EVENER,
+    FSYNC,
+    HERE,
+    PAYLOAD,
+    STREAM_EVENTS,
+    STREAMS,
+    Bench,
+    Failed,
+    Figures,
+    Program,
+    Side,
+    ask_all,
+    run,
+)
 from commands import LARGE_CACHE
+from node import Node
 from stores import Postgres
 
 TOP = HERE.resolve().parents[1]
-RELEASE = Path(os.environ.get("COMPARE_RELEASE") or TOP / "target/compat/d405399").resolve()
+RELEASE = Path(os.environ.get("COMPARE_RELEASE") or TOP / "target/compat/a479de98").resolve()
+KAFKAJS = "2.2.4"
 PROCESSES = [1, 8]
 #: As JSON it has the size of the payload.
 DATA = {"cents": 1, "note": PAYLOAD[21:]}
 TEXT = json.dumps(DATA, separators=(",", ":"))
+#: The eight fields that Evener returns for these events.
+TABLE = """CREATE TABLE streams (
+    position bigserial PRIMARY KEY, id uuid UNIQUE DEFAULT gen_random_uuid(), source text, type text, subject text,
+    revision int, recorded_ms bigint DEFAULT extract(epoch FROM now()) * 1000, data json, UNIQUE (subject, revision)
+)"""
 
 
 def python(bench: Bench) -> None:
@@ -29,41 +51,52 @@ def python(bench: Bench) -> None:
 
 
 def typescript(bench: Bench) -> None:
-    commands(bench, "TypeScript", "pg", typescript_of(TOP, bench.folder / "client", HERE / "decide.mjs"))
+    commands(bench, "TypeScript", "pg", typescript_of(bench, TOP, HERE / "decide.mjs"))
 
 
 def commands(bench: Bench, language: str, driver: str, program: list[str]) -> None:
-    server = Postgres(bench)
+    server, node = Postgres(bench), Node(bench, "--cache-bytes", f"{LARGE_CACHE}MiB")
+    warm_up = warm_up_count(bench, language)
+    # The warm-up appends the other events of each stream.
+    events = STREAM_EVENTS - warm_up * max(PROCESSES) // STREAMS
+    fill(node.url, events)
+    fill_table(server, events)
 
-    def rate(url: str, count: int) -> float:
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        clients = [bench.start(*program, url, STREAMS, TEXT, bench.seconds, **pipes) for _ in range(count)]
-        # Each prints a line when it is warm, and begins at the end of its input.
-        if not all(client.stdout and client.stdout.readline() for client in clients):
-            raise bench.failed("a client has failed")
-        for stdin in filter(None, (client.stdin for client in clients)):
-            stdin.close()
-        if any(client.wait() for client in clients):
-            raise bench.failed("a client has failed")
-        return sum(float(client.stdout.read()) for client in clients if client.stdout)
+    def rate(clients: list[Program]) -> float:
+        # Both sides make the same number of commands, so that their streams grow alike.
+        each, begun = int(1500 * bench.seconds / len(clients)), time.monotonic()
+        ask_all(clients, each)
+        return each * len(clients) / (time.monotonic() - begun)
 
-    def rates(url: str) -> Figures:
-        return {f"{language}, {n} process{'es' if n > 1 else ''} (commands/s)": rate(url, n) for n in PROCESSES}
+    def side(name: str, url: str) -> Side:
+        clients = [Program(bench, *program, url, STREAMS, TEXT) for _ in range(max(PROCESSES))]
+        ask_all(clients, warm_up)
+        names = {n: f"{language}, {n} process{'es' if n > 1 else ''} (commands/s)" for n in PROCESSES}
+        return Side(name, FSYNC[1], lambda: {names[n]: rate(clients[:n]) for n in PROCESSES}, needs_warm_up=False)
 
-    def ours() -> Figures:
-        with Bench(bench.rounds, bench.seconds, []) as own:
-            url = own.node("--cache-bytes", f"{LARGE_CACHE}MiB")
-            fill(url)
-            return rates(url)
-
-    def theirs() -> Figures:
-        server.fill(STREAMS, TEXT, "json")
-        return rates(server.url)
-
-    bench.interleave(evener(1, ours), Side(f"{server.name} with {driver}", FSYNC[1], theirs, stays_up=False))
+    bench.interleave(side("Evener", node.url), side(f"{server.name} with {driver}", server.url))
 
 
-def fill(url: str) -> None:
+def warm_up_count(bench: Bench, language: str) -> int:
+    """Returns the commands or events that warm up a process. Runs of under a second only check the benchmark."""
+    return 5000 if language == "TypeScript" and bench.seconds >= 1 else 200
+
+
+def fill_table(server: Postgres, events: int) -> None:
+    """Does for a table what `fill` does for a node."""
+    values = f"'/b', 'paid', 'account-' || n % {STREAMS} + 1, n / {STREAMS}, '{TEXT}'"
+    load = "SELECT count(data) FROM streams WHERE subject = 'account-' || n"
+    server.sql(
+        TABLE,
+        "INSERT INTO streams (source, type, subject, revision, data) "
+        f"SELECT {values} FROM generate_series(0, {STREAMS * events - 1}) n",
+        "VACUUM ANALYZE streams",
+        "CHECKPOINT",
+        f"SELECT sum(({load})) FROM generate_series(1, {STREAMS}) n",
+    )
+
+
+def fill(url: str, count: int) -> None:
     """Appends the events of all streams, interleaved, and reads each stream once."""
     with closing(HTTPConnection(url.removeprefix("http://"))) as connection:
 
@@ -75,7 +108,7 @@ def fill(url: str) -> None:
                 raise Failed(f"{method} {path} failed: {text.decode()}")
 
         streams, event = [f"account-{n + 1}" for n in range(STREAMS)], {"source": "/b", "type": "paid", "data": DATA}
-        for first in [*range(0, STREAMS, 500)] * STREAM_EVENTS:
+        for first in [*range(0, STREAMS, 500)] * count:
             events = [event | {"id": str(uuid4()), "subject": stream} for stream in streams[first : first + 500]]
             request("POST", "/events", json.dumps({"events": events}, separators=(",", ":")))
         for stream in streams:
@@ -83,9 +116,7 @@ def fill(url: str) -> None:
 
 
 def projections(bench: Bench) -> None:
-    if not (RELEASE / "evener").is_file():
-        raise Failed(f"{RELEASE}/evener is missing; run tests/compat/run, or set COMPARE_RELEASE")
-    server, suite = Postgres(bench), TOP / "tests/workers"
+    release, server, suite = release_binary(), Postgres(bench), TOP / "tests/workers"
 
     def measure(binary: Path, workers: dict[str, list[str]]) -> Figures:
         flags = f"--postgres {server.url} --mode single --runs 1 --seconds {bench.seconds} --json".split()
@@ -96,10 +127,16 @@ def projections(bench: Bench) -> None:
 
     def side(name: str, top: Path, binary: Path) -> Side:
         workers = {f"Python, {kind}": [*python_of(top), str(suite / "worker.py"), kind] for kind in ("sync", "asyncio")}
-        workers["TypeScript"] = typescript_of(top, bench.folder / name, suite / "worker.mjs")
-        return Side(name, "fsync in PostgreSQL", partial(measure, binary, workers), stays_up=False)
+        workers["TypeScript"] = typescript_of(bench, top, suite / "worker.mjs")
+        return Side(name, "fsync in PostgreSQL", partial(measure, binary, workers), needs_warm_up=False)
 
-    bench.interleave(side("Evener", TOP, EVENER), side(f"Evener {RELEASE.name}", RELEASE, RELEASE / "evener"))
+    bench.interleave(side("Evener", TOP, EVENER), side(f"Evener {RELEASE.name}", RELEASE, release))
+
+
+def release_binary() -> Path:
+    if not (RELEASE / "evener").is_file():
+        raise Failed(f"{RELEASE}/evener is missing; build it as tests/compare/README.md says, or set COMPARE_RELEASE")
+    return RELEASE / "evener"
 
 
 def python_of(top: Path) -> list[str]:
@@ -107,11 +144,14 @@ def python_of(top: Path) -> list[str]:
     return ["env", f"PYTHONPATH={top / 'clients/python'}", sys.executable, "-B"]
 
 
-def typescript_of(top: Path, folder: Path, program: Path) -> list[str]:
-    """Builds the client of a checkout, and returns the command of a program inside that package."""
+def typescript_of(bench: Bench, top: Path, *programs: Path) -> list[str]:
+    """Builds the client of a checkout, copies programs into that package, and returns the command of the first."""
+    folder = Path(tempfile.mkdtemp(dir=bench.folder), "client")
     built = shutil.ignore_patterns("node_modules", "dist", "generated", "tests")
     shutil.copytree(top / "clients/typescript", folder, ignore=built)
     driver = json.loads((TOP / "clients/typescript/tests/package.json").read_text())["devDependencies"]["pg"]
-    run("npm", "install", "--ignore-scripts", "--include=dev", "--no-audit", "--no-fund", f"pg@{driver}", cwd=folder)
+    flags = f"--ignore-scripts --include=dev --no-audit --no-fund pg@{driver} kafkajs@{KAFKAJS}"
+    run("npm", "install", *flags.split(), cwd=folder)
     run("npm", "run", "build", cwd=folder)
-    return ["node", str(shutil.copy(program, folder))]
+    copies = [str(shutil.copy(program, folder)) for program in programs]
+    return ["node", copies[0]]

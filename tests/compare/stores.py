@@ -136,12 +136,12 @@ class Postgres:
         self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
         self.bench.until(lambda: self.sql("SELECT sync_state FROM pg_stat_replication") == "sync")
 
-    def fill(self, streams: int, data: str, kind: str = "text") -> None:
+    def fill(self, streams: int, data: str) -> None:
         """Replaces the table `streams` with one of interleaved streams, and reads each stream once."""
         rows = f"n % {streams} + 1, n / {streams}, '{data}' FROM generate_series(0, {streams * STREAM_EVENTS - 1}) n"
         self.sql(
             "DROP TABLE IF EXISTS streams",
-            f"CREATE TABLE streams ({COLUMNS}, data {kind}, revision int, UNIQUE (stream, revision))",
+            f"CREATE TABLE streams ({COLUMNS}, data text, revision int, UNIQUE (stream, revision))",
             f"INSERT INTO streams (stream, revision, data) SELECT {rows}",
             "VACUUM ANALYZE streams",
             "CHECKPOINT",
