@@ -13,9 +13,11 @@ import bridges
 import commands
 import kafka
 import languages
+import replay
 import report
 import stores
 import uma
+import workers
 from bench import EVENER, Bench, Failed, run
 
 PEERS = {
@@ -28,11 +30,17 @@ PEERS = {
     "postgres-standby": commands.replicated,
     "psycopg": languages.python,
     "pg": languages.typescript,
-    "projections": languages.projections,
+    "managers": workers.managers,
+    "inserts": workers.against_inserts,
+    "kafka-consumer": workers.against_kafka,
+    "segments": replay.compare,
     "axon": axon.compare,
     "axon-processors": axon.compare_processors,
     "kafka-bridge": bridges.with_kafka,
     "rabbitmq-bridge": bridges.with_rabbitmq,
+    "projections": languages.projections,
+    "workers-release": workers.against_release,
+    "kafka-bridge-release": bridges.against_release,
 }
 
 
