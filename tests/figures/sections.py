@@ -92,13 +92,23 @@ BENCH = {
 
 #: The JVMs of Kafka warm up so slowly that a shorter pass would hide the rise.
 SECONDS = {"kafka": 4}
-PEERS = {
-    peer: Section(
-        tables.comparison,
-        {"compare": f"tests/compare/run {peer} --rounds {{3|1}} --seconds {{{SECONDS.get(peer, 2)}|0.5}} --json"},
-    )
-    for peer in (*CHARTED, "postgres-uncached", "postgres-standby", "psycopg", "pg", "axon", "axon-processors")
-}
+UNCHARTED = (
+    "postgres-uncached",
+    "postgres-standby",
+    "psycopg",
+    "pg",
+    "kafka-consumer",
+    "inserts",
+    "axon",
+    "axon-processors",
+)
+
+
+def compare(peer: str) -> dict[str, str]:
+    return {"compare": f"tests/compare/run {peer} --rounds {{3|1}} --seconds {{{SECONDS.get(peer, 2)}|0.5}} --json"}
+
+
+PEERS = {peer: Section(tables.comparison, compare(peer)) for peer in (*CHARTED, *UNCHARTED)}
 
 OTHERS = {
     "archive": Section(
@@ -109,6 +119,7 @@ OTHERS = {
     "erasures": Section(
         tables.erasures, {"erasures": 'tests/archive/erasures.py "$BINARY" --erasures {1000|200}'}, needs=(minio,)
     ),
+    "managers": Section(tables.managers, compare("managers")),
     "workers": Section(tables.workers, {"rates": f"{RATES} {CLIENTS}"}, needs=(typescript, postgres)),
     "waits": Section(
         tables.waits,

@@ -15,10 +15,12 @@ NAMES = {
     "redis": "Redis",
     "umadb": "UmaDB",
     "postgres": "PostgreSQL",
-    "postgres-uncached": "PostgreSQL, with data beyond the caches",
+    "postgres-uncached": "PostgreSQL, with data beyond the servers' caches",
     "postgres-standby": "PostgreSQL with a standby",
     "psycopg": "PostgreSQL, from Python and TypeScript",
     "pg": "PostgreSQL, from Python and TypeScript",
+    "kafka-consumer": "Kafka's consumers",
+    "inserts": "PostgreSQL inserts without checkpoints",
     "axon": "Axon on JPA",
     "axon-processors": "Axon on JPA",
     "kafka-bridge": "Kafka's benchmark tools",
@@ -27,6 +29,8 @@ NAMES = {
 #: The kind of a measure is that of the first pattern that its name contains.
 KINDS = {
     "bridge": "bridges",
+    "plain worker": "plain workers",
+    "exact projection": "exact projections",
     "catch-up": "catch-up",
     "killed|takeover": "failover",
     r"\(ms\)": "latency",

@@ -30,7 +30,7 @@ CONDITIONS = {
     "whole-log": "one that searches the whole log",
     "worst": "the longest such condition, which is refused on a log of this size",
 }
-HANDLERS = {"exec": "`--exec` program", "connected": "gRPC client", "emit": "Rust, emitting one event for each"}
+HANDLERS = {"exec": "`--exec` program", "connected": "Rust worker", "emit": "Rust, emitting one event for each"}
 WAITED_FOR = {"empty": "does nothing", "projection": "inserts a row into PostgreSQL, exactly once"}
 SCENARIOS = {"segment-moved": "segment moved: its events", "other-segments": "segment moved: other events"}
 #: The figures in the output of `tests/archive/bench.py`.
@@ -166,6 +166,15 @@ def scaling(results: Results) -> str:
         shares.setdefault(it["on"], {})[it["count"]] = f"{it['of_linear']:.2f}"
     heads = " | ".join(["Handler on", *map(str, shares["nodes"])])
     return table(heads, ([on, *by_count.values()] for on, by_count in shares.items()))
+
+
+def managers(results: Results) -> str:
+    def line(it: Any) -> list[Cell]:
+        plain, manager = it["theirs"], it["ours"]
+        return [it["name"].rpartition(" (")[0], median(plain), spread(plain), median(manager), spread(manager)]
+
+    heads = "Language | Plain worker, events/s | Range | Process manager, events/s | Range"
+    return table(heads, map(line, results["compare"]))
 
 
 def workers(results: Results) -> str:

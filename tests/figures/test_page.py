@@ -41,6 +41,13 @@ class Summary(unittest.TestCase):
     def test_it_has_every_comparison(self) -> None:
         self.assertEqual(set(NAMES), set(PEERS))
 
+    def test_workers_and_projections_are_not_taken_for_appends(self) -> None:
+        text = (TOP / "docs/performance.md").read_text(encoding="utf-8")
+        for block, kind in {"kafka-consumer": "plain worker", "inserts": "exact projection"}.items():
+            line = report.Line(f"{kind}, Python (events/s)", "Peer 1", "1 node", "1 node", [5], [10])
+            measured = page.with_block(text, block, report.table([line]))
+            self.assertIn(f"| {NAMES[block]} | 1 | none | {kind}s 0.5 |", summary(measured))
+
     def test_a_new_measurement_moves_a_measure_to_its_side(self) -> None:
         text = (TOP / "docs/performance.md").read_text(encoding="utf-8")
         for rate, sides in {

@@ -88,6 +88,7 @@ OUTPUTS: dict[str, list[Any]] = {
     **{peer: [LINES] for peer in PEERS},
     "archive": [ARCHIVE * 2],
     "erasures": ["downloaded, MiB           83.0    85.0   1.02x\n"],
+    "managers": [[line("Python (events/s)", "fsync on 1 node", 50)]],
     "workers": [RATES],
     "waits": [[{"handler": "empty", "append_ms": 1, "handler_ms": 2, "wait_ms": 3}]],
     "databases": ["writers  events of each append  condition  MongoDB events/s  PostgreSQL events/s\n64 1 true 4 12\n"],
@@ -119,6 +120,7 @@ class Tables(unittest.TestCase):
         for name, row in {
             "appends": "| 3 | 1,024 | 1 | 66,300 | 66,300\N{EN DASH}66,300 | 2 | 2,000 | 0.5 |",
             "processing": "| 3 | 2,000 | 2,000 | 500 |",
+            "managers": "| Python | 50 | 50\N{EN DASH}50 | 20 | 10\N{EN DASH}30 |",
             "waits": "| does nothing | 1 | 2 | 3 | 1.5 |",
             "archive": "| append p99 before the erasure, ms | 7.8 | 7.8 |",
             "erasures": "| downloaded, MiB | 83 | 85 | 1.02 |",
