@@ -119,11 +119,12 @@ def projections(bench: Bench) -> None:
     release, server, suite = release_binary(), Postgres(bench), TOP / "tests/workers"
 
     def measure(binary: Path, workers: dict[str, list[str]]) -> Figures:
-        flags = f"--postgres {server.url} --mode single --runs 1 --seconds {bench.seconds} --json".split()
+        # In a479de98, the worker programs always share transactions.
+        flags = f"--postgres {server.url} --mode shared --runs 1 --seconds {bench.seconds} --json".split()
         flags += [f"--worker={name}={shlex.join(command)}" for name, command in workers.items()]
         events = int(50_000 * bench.seconds)
         rows = json.loads(run(sys.executable, "-B", suite / "rates.py", "--evener", binary, "--events", events, *flags))
-        return {f"exact projection, {row['worker']} (events/s)": row["single"][0] for row in rows}
+        return {f"exact projection, {row['worker']} (events/s)": row["shared"][0] for row in rows}
 
     def side(name: str, top: Path, binary: Path) -> Side:
         workers = {f"Python, {kind}": [*python_of(top), str(suite / "worker.py"), kind] for kind in ("sync", "asyncio")}
