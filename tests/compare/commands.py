@@ -1,5 +1,6 @@
 """Commands against a PostgreSQL table: with all data cached, with a tenth of it, and with replicas."""
 
+import json
 import math
 import shlex
 import sys
@@ -40,14 +41,17 @@ def compare(
     cache: int = LARGE_CACHE,
     distance: tuple[object, ...] = (),
 ) -> None:
+    data = json.dumps(PAYLOAD[2:])
     command = bench.file(
         "command.sql",
         rf"\set stream random(1, {streams})",
-        r"SELECT position, id, revision, data FROM streams WHERE stream = :stream ORDER BY revision \aset",
-        f"INSERT INTO streams (stream, revision, data) VALUES (:stream, :revision::int + 1, '{PAYLOAD}')",
+        "SELECT position, revision, recorded_ms, id, source, type, subject, data FROM streams",
+        r"WHERE subject = 'account-' || :stream ORDER BY revision \aset",
+        "INSERT INTO streams (source, type, subject, revision, data)",
+        f"VALUES ('/b', 'paid', 'account-' || :stream, :revision::int + 1, '{data}')",
         "ON CONFLICT DO NOTHING",
     )
-    tools = server.tools(command, lambda: server.fill(streams, PAYLOAD))
+    tools = server.tools(command, lambda: server.fill(streams, STREAM_EVENTS, data))
     start = shlex.join(map(str, (*distance, EVENER)))
     program = bench.file("evener", "#!/bin/sh", f'exec {start} "$@" --cache-bytes {cache}MiB')
     program.chmod(0o755)

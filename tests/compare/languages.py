@@ -39,11 +39,6 @@ PROCESSES = [1, 8]
 #: As JSON it has the size of the payload.
 DATA = {"cents": 1, "note": PAYLOAD[21:]}
 TEXT = json.dumps(DATA, separators=(",", ":"))
-#: The eight fields that Evener returns for these events.
-TABLE = """CREATE TABLE streams (
-    position bigserial PRIMARY KEY, id uuid UNIQUE DEFAULT gen_random_uuid(), source text, type text, subject text,
-    revision int, recorded_ms bigint DEFAULT extract(epoch FROM now()) * 1000, data json, UNIQUE (subject, revision)
-)"""
 
 
 def python(bench: Bench) -> None:
@@ -60,7 +55,7 @@ def commands(bench: Bench, language: str, driver: str, program: list[str]) -> No
     # The warm-up appends the other events of each stream.
     events = STREAM_EVENTS - warm_up * max(PROCESSES) // STREAMS
     fill(node.url, events)
-    fill_table(server, events)
+    server.fill(STREAMS, events, TEXT)
 
     def rate(clients: list[Program]) -> float:
         # Both sides make the same number of commands, so that their streams grow alike.
@@ -80,20 +75,6 @@ def commands(bench: Bench, language: str, driver: str, program: list[str]) -> No
 def warm_up_count(bench: Bench, language: str) -> int:
     """Returns the commands or events that warm up a process. Runs of under a second only check the benchmark."""
     return 5000 if language == "TypeScript" and bench.seconds >= 1 else 200
-
-
-def fill_table(server: Postgres, events: int) -> None:
-    """Does for a table what `fill` does for a node."""
-    values = f"'/b', 'paid', 'account-' || n % {STREAMS} + 1, n / {STREAMS}, '{TEXT}'"
-    load = "SELECT count(data) FROM streams WHERE subject = 'account-' || n"
-    server.sql(
-        TABLE,
-        "INSERT INTO streams (source, type, subject, revision, data) "
-        f"SELECT {values} FROM generate_series(0, {STREAMS * events - 1}) n",
-        "VACUUM ANALYZE streams",
-        "CHECKPOINT",
-        f"SELECT sum(({load})) FROM generate_series(1, {STREAMS}) n",
-    )
 
 
 def fill(url: str, count: int) -> None:

@@ -11,7 +11,6 @@ from bench import (
     FSYNC,
     HOST,
     PAYLOAD,
-    STREAM_EVENTS,
     STREAMS,
     TOOLS,
     Bench,
@@ -30,6 +29,11 @@ GO_PROGRAMS = {
     "nats-server": "github.com/nats-io/nats-server/v2@v2.15.3",
 }
 COLUMNS = "position bigserial PRIMARY KEY, id uuid UNIQUE DEFAULT gen_random_uuid(), stream int"
+#: The eight fields that Evener returns for the events of a command.
+STREAMS_TABLE = """CREATE TABLE streams (
+    position bigserial PRIMARY KEY, id uuid UNIQUE DEFAULT gen_random_uuid(), source text, type text, subject text,
+    revision int, recorded_ms bigint DEFAULT extract(epoch FROM now()) * 1000, data json, UNIQUE (subject, revision)
+)"""
 #: PostgreSQL refuses to run as root.
 USER = "postgres" if os.geteuid() == 0 else None
 Tools = dict[int, Callable[[], float]]
@@ -136,16 +140,18 @@ class Postgres:
         self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
         self.bench.until(lambda: self.sql("SELECT sync_state FROM pg_stat_replication") == "sync")
 
-    def fill(self, streams: int, data: str) -> None:
+    def fill(self, streams: int, events: int, data: str) -> None:
         """Replaces the table `streams` with one of interleaved streams, and reads each stream once."""
-        rows = f"n % {streams} + 1, n / {streams}, '{data}' FROM generate_series(0, {streams * STREAM_EVENTS - 1}) n"
+        values = f"'/b', 'paid', 'account-' || n % {streams} + 1, n / {streams}, '{data}'"
+        load = "SELECT count(data) FROM streams WHERE subject = 'account-' || n"
         self.sql(
             "DROP TABLE IF EXISTS streams",
-            f"CREATE TABLE streams ({COLUMNS}, data text, revision int, UNIQUE (stream, revision))",
-            f"INSERT INTO streams (stream, revision, data) SELECT {rows}",
+            STREAMS_TABLE,
+            "INSERT INTO streams (source, type, subject, revision, data) "
+            f"SELECT {values} FROM generate_series(0, {streams * events - 1}) n",
             "VACUUM ANALYZE streams",
             "CHECKPOINT",
-            f"SELECT sum((SELECT count(data) FROM streams WHERE stream = n)) FROM generate_series(1, {streams}) n",
+            f"SELECT sum(({load})) FROM generate_series(1, {streams}) n",
         )
 
     def tools(self, script: Path, prepare: Callable[[], object]) -> Tools:
