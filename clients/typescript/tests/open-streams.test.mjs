@@ -102,6 +102,22 @@ for (const [what, end] of Object.entries({
   });
 }
 
+for (const [what, refuse] of Object.entries({
+  "a reset": (call) => call.stream.close(constants.NGHTTP2_REFUSED_STREAM),
+  GOAWAY: (call) => call.stream.session.goaway(0, 1),
+})) {
+  test(`an append has an unknown outcome if ${what} refuses a stream that was accepted`, async ({ t }) => {
+    let isRefusing = false;
+    const { client } = await rawNode(t, {
+      Append: (call) => (isRefusing ? call.stream.close(constants.NGHTTP2_REFUSED_STREAM) : UNARY_METHODS.Append(call)),
+      AppendStream: streaming((call) => (isRefusing ? refuse(call) : call.send({ appended: { first: STREAMED } }))),
+    });
+    await until(async () => (await client.append(EVENT)).first === STREAMED);
+    isRefusing = true;
+    await assert.rejects(client.append(EVENT, { timeout: 1000 }), { code: "EV0401" });
+  });
+}
+
 test("a refused append leaves its stream open, and a failed load ends only its own", async ({ t }) => {
   const error = { code: "EV0111", class: "CLASS_INVALID", conflict: { position: 4 } };
   const trailers = { "grpc-status": 9, ...errorTrailer(error) };

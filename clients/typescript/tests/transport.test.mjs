@@ -12,6 +12,7 @@ import { test, until, v1 } from "./support.mjs";
 import { clientOf, errorTrailer, framed, GRPC, listen, rawNode, tap, unary } from "./wire.mjs";
 
 const BRIEF = { timeout: 1000 };
+const REFUSED = constants.NGHTTP2_REFUSED_STREAM;
 const page = (position, data = "", rest = {}) => {
   const event = { type: "t", json: Buffer.from(JSON.stringify(data)) };
   return { events: [{ position, event }], next: position + 1, ...rest };
@@ -69,6 +70,7 @@ for (const [what, Head, expected] of [
   ["a refused stream", reset(constants.NGHTTP2_REFUSED_STREAM), { code: "EV0601" }],
   ["a closed connection", (call) => call.stream.session.destroy(), noAnswer(/no answer/)],
   ["GOAWAY with an error", (call) => call.stream.session.goaway(constants.NGHTTP2_PROTOCOL_ERROR), noAnswer(/./)],
+  ["GOAWAY with the code of a refusal", (call) => call.stream.session.goaway(REFUSED), noAnswer(/dropped/)],
   ["silence", () => {}, noAnswer(/Deadline exceeded/)],
 ]) {
   test(`a call that gets ${what} fails`, async ({ t }) => {
@@ -114,6 +116,22 @@ test("a call that GOAWAY excludes is repeated on another connection", async ({ t
   };
   const { client } = await rawNode(t, { Head });
   assert.deepEqual([await client.head(), await client.head()], [1, 2]);
+});
+
+test("a call that waits for the limit on streams moves to another connection at the first GOAWAY", async ({ t }) => {
+  const settings = { maxConcurrentStreams: 1 };
+  const { client, calls, sessions } = await rawNode(t, { Tracked: () => {}, Head: unary({ head: 1 }) }, { settings });
+  const tracking = client.tracked("s");
+  await until(() => calls[0]);
+  const waiting = client.head({ timeout: 3000 });
+  await nextTurn();
+  sessions[0].goaway(0, 2 ** 31 - 1);
+  assert.equal(await waiting, 1);
+  sessions[0].goaway(0, 1);
+  calls[0].send({ position: 5 });
+  calls[0].end();
+  assert.deepEqual([await tracking, calls.length], [5, 2]);
+  await until(() => sessions[0].destroyed);
 });
 
 test("a slow reader holds back only its own call, and leaving cancels it", async ({ t }) => {

@@ -22,6 +22,7 @@ export class Call {
   private readonly stream: ClientHttp2Stream;
   private readonly deframer: Deframer;
   private trailers?: IncomingHttpHeaders;
+  private isAccepted = false;
   private hasEnded = false;
   private unwatch?: () => void;
 
@@ -89,8 +90,18 @@ export class Call {
     if (!this.hasEnded) this.finish(new CallError(Status.CANCELLED, "Cancelled on client"));
   };
 
+  /** Fails the call if the server, which takes no stream above this id, will never see it. */
+  exclude(lastStreamId: number): void {
+    const { stream } = this;
+    if (this.isAccepted || stream.closed) return;
+    // Node.js would keep a stream that waits for the server's limit until another stream ends.
+    const isUnsent = stream.state.state === constants.NGHTTP2_STREAM_STATE_IDLE;
+    if (isUnsent || stream.id! > lastStreamId) this.finish(resetFailure(constants.NGHTTP2_REFUSED_STREAM));
+  }
+
   private begin(headers: IncomingHttpHeaders, status = 0): void {
     this.connection.hear();
+    this.isAccepted = true;
     // A call that fails at once has only trailers.
     if ("grpc-status" in headers) this.finish(failureIn((this.trailers = headers)));
     else if (status !== 200) this.finish(httpFailure(status));
@@ -115,9 +126,11 @@ export class Call {
     const hasStatus = trailers !== undefined && "grpc-status" in trailers;
     const failure = hasStatus ? failureIn(trailers) : undefined;
     if (failure || (hasStatus && !deframer.isPartial && stream.readableLength === 0)) return failure;
-    const isRefused = stream.rstCode === constants.NGHTTP2_REFUSED_STREAM;
-    if (isDisconnected && !isRefused) return new CallError(Status.UNAVAILABLE, connection.loss ?? "Connection dropped");
+    // Node.js gives the error code of GOAWAY to all streams, so that code says nothing about this call.
+    if (isDisconnected) return new CallError(Status.UNAVAILABLE, connection.loss ?? "Connection dropped");
     if (hasStatus) return new CallError(Status.INTERNAL, "Call ended within a message");
+    const isWithdrawn = this.isAccepted && stream.rstCode === constants.NGHTTP2_REFUSED_STREAM;
+    if (isWithdrawn) return new CallError(Status.UNAVAILABLE, "The server has dropped a stream that it had accepted");
     return resetFailure(stream.rstCode ?? 0);
   }
 

@@ -24,6 +24,8 @@ const HEADERS = {
 export interface Member {
   /** Tells the server that no request follows. */
   end(): void;
+  /** Fails the call if the server, which takes no stream above this id, will never see it. */
+  exclude(lastStreamId: number): void;
 }
 
 export class Connection {
@@ -46,7 +48,10 @@ export class Connection {
   ) {
     const ticking = setInterval(() => this.tick(), TICK_MS).unref();
     session.on("close", () => clearInterval(ticking));
-    session.on("goaway", () => this.retire());
+    session.on("goaway", (_, lastStreamId) => {
+      this.retire();
+      for (const call of this.busy) call.exclude(lastStreamId);
+    });
     session.unref();
   }
 
