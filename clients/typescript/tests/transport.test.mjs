@@ -8,7 +8,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 
 import { Client } from "evener";
 
-import { test, until, v1 } from "./support.mjs";
+import { startProgram, test, until, v1 } from "./support.mjs";
 import { clientOf, errorTrailer, framed, GRPC, listen, rawNode, tap, unary } from "./wire.mjs";
 
 const BRIEF = { timeout: 1000 };
@@ -186,6 +186,23 @@ test("a server that never speaks has received nothing", async ({ t }) => {
   const client = clientOf(t, await listen(t, createServer()));
   await assert.rejects(client.append({ type: "t" }, BRIEF), { code: "EV0601", message: /No connection was accepted/ });
 });
+
+for (const [what, steps] of Object.entries({
+  "closes its client during a call": "setTimeout(() => client.close(), 500); await client.head()",
+  "cannot finish a write": 'await client.append({ type: "t", data: new Uint8Array(15 << 20) }, { timeout: 1000 })',
+})) {
+  test(`a frozen server does not keep a program alive that ${what}`, async ({ t }) => {
+    // SETTINGS and WINDOW_UPDATE, with windows of 256 MiB.
+    const greeting = Buffer.from("000006040000000000" + "000410000000" + "000004080000000000" + "10000000", "hex");
+    const address = await listen(t, createServer({ pauseOnConnect: true }, (socket) => socket.write(greeting)));
+    const program = `import { Client } from "evener";
+      const client = new Client("${address}");
+      try { ${steps}; } catch { console.log("failed"); }`;
+    const { lines, exit } = startProgram(t, "--input-type=module", "--eval", program);
+    const limit = sleep(30_000, "still running", { ref: false });
+    assert.deepEqual([await Promise.race([exit, limit]), lines], [[0, null], ["failed"]]);
+  });
+}
 
 test("clients share a connection, which the last one closes after its calls", async ({ t }) => {
   const { address, client, named, sessions } = await rawNode(t, { Head: unary({}), Tracked: () => {} });

@@ -43,7 +43,7 @@ export class Channel {
     if (!this.dialing) {
       const controller = new AbortController();
       const done = dial(this.route, controller)
-        .then((session) => (this.connection = new Connection(session, PING_WAIT)))
+        .then((link) => (this.connection = new Connection(link, PING_WAIT)))
         .finally(() => (this.dialing = undefined));
       this.dialing = { done, controller };
     }

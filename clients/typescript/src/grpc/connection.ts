@@ -1,6 +1,9 @@
 /** An HTTP/2 connection. It pings a silent server, and keeps the process alive only while a call waits. */
 
 import type { ClientHttp2Session, ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
+import type { Socket } from "node:net";
+
+import type { Link } from "./dial.js";
 
 // Time is counted in ticks, because nothing is received while the program blocks the event loop.
 const TICK_MS = 1000;
@@ -10,6 +13,8 @@ const PING_TICKS = 2;
 const IDLE_TICKS = 5;
 /** How long calls may go on after `close`. */
 const CLOSE_TICKS = 3;
+/** How long the socket may outlast its session. Node.js would wait for a frozen server for ever. */
+const LINGER_TICKS = 2;
 /** A connection is replaced before it runs out of the 2^31 ids of streams. */
 const STREAM_ID_MAX = 2 ** 30;
 
@@ -31,11 +36,16 @@ export interface Member {
 export class Connection {
   /** Why its calls have failed, once it is broken. */
   loss?: string;
+  private readonly session: ClientHttp2Session;
+  private readonly socket: Socket;
   private readonly busy = new Set<Member>();
   /** The open calls that nobody waits for, each with the tick of its last use. */
   private readonly idle = new Map<Member, number>();
   private isRetired = false;
+  /** Whether the server has been silent since the last request. */
+  private isUnanswered = false;
   private ticks = 0;
+  private lingered = 0;
   private heardAt = 0;
   private usedAt = -Infinity;
   private pingedAt = Infinity;
@@ -43,16 +53,17 @@ export class Connection {
 
   /** The server must answer a ping within `pingWait` seconds. */
   constructor(
-    private readonly session: ClientHttp2Session,
+    { session, socket }: Link,
     private readonly pingWait: number,
   ) {
+    [this.session, this.socket] = [session, socket];
     const ticking = setInterval(() => this.tick(), TICK_MS).unref();
-    session.on("close", () => clearInterval(ticking));
+    socket.on("close", () => clearInterval(ticking));
     session.on("goaway", (_, lastStreamId) => {
       this.retire();
       for (const call of this.busy) call.exclude(lastStreamId);
     });
-    session.unref();
+    socket.unref();
   }
 
   /** Whether it takes new calls. */
@@ -77,7 +88,8 @@ export class Connection {
   /** Notes that somebody waits for a call. */
   use(call: Member): void {
     this.idle.delete(call);
-    if (this.busy.add(call).size === 1) this.session.ref();
+    if (this.busy.add(call).size === 1) this.socket.ref();
+    this.isUnanswered = true;
     this.usedAt = this.ticks;
   }
 
@@ -90,12 +102,13 @@ export class Connection {
 
   forget(call: Member): void {
     this.idle.delete(call);
-    if (this.busy.delete(call) && this.busy.size === 0) this.session.unref();
+    if (this.busy.delete(call) && this.busy.size === 0) this.socket.unref();
   }
 
   /** Notes a sign of life of the server. */
   hear(): void {
     this.heardAt = this.ticks;
+    this.isUnanswered = false;
     this.pingedAt = Infinity;
   }
 
@@ -126,9 +139,12 @@ export class Connection {
   }
 
   private tick(): void {
-    const isInUse = this.busy.size > 0 || this.usedAt === this.ticks;
+    const isInUse = this.busy.size > 0 || this.isUnanswered || this.usedAt === this.ticks;
     const now = ++this.ticks;
-    if (this.session.destroyed) return;
+    if (this.session.destroyed) {
+      if (++this.lingered >= LINGER_TICKS) this.socket.destroy();
+      return;
+    }
     this.endIdle(now - IDLE_TICKS);
     if (now - this.closedAt >= CLOSE_TICKS) return this.destroy("the client is closed");
     if (now - this.pingedAt >= this.pingWait) return this.destroy("it does not answer pings");

@@ -26,8 +26,14 @@ export interface Route {
   proxy?: { host: string; port: number; user: string };
 }
 
+/** A session and its socket, which `session.socket` does not allow to destroy. */
+export interface Link {
+  session: http2.ClientHttp2Session;
+  socket: net.Socket;
+}
+
 /** Returns a session once the server has sent its settings. Aborting the controller ends the attempt. */
-export async function dial(route: Route, controller: AbortController): Promise<http2.ClientHttp2Session> {
+export async function dial(route: Route, controller: AbortController): Promise<Link> {
   const { signal } = controller;
   const timer = setTimeout(() => controller.abort(new Error("the server does not answer")), DIAL_TIMEOUT).unref();
   const opened: { destroy(): void }[] = [];
@@ -54,7 +60,7 @@ export async function dial(route: Route, controller: AbortController): Promise<h
     session.once("close", () => controller.abort(new Error("the connection was closed")));
     await ready(session, "remoteSettings");
     session.setLocalWindowSize(SESSION_WINDOW);
-    return session;
+    return { session, socket };
   } catch (error) {
     for (const step of opened) step.destroy();
     const causes = [signal.reason ?? error].flatMap((it) => (it instanceof AggregateError ? it.errors : it));
