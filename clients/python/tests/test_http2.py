@@ -216,6 +216,17 @@ def test_an_append_without_a_valid_answer_has_an_unknown_outcome_and_is_repeated
     assert raised.value._follows_unknown and first.body == second.body
 
 
+@pytest.mark.parametrize(
+    "refusal", [lambda it: it.peer.go_away(0), lambda it: it.peer.h2.reset_stream(it.stream, ErrorCodes.REFUSED_STREAM)]
+)
+def test_a_stream_that_was_accepted_cannot_be_refused(server, client, refusal):
+    client.append(Event("t"))
+    server.script = [refusal, lambda it: (it.send(b""), refuse("EV0100")(it))]
+    with pytest.raises(EvenerError, match="EV0100") as raised:
+        client.append(Event("t"))
+    assert raised.value._follows_unknown
+
+
 def test_no_append_is_sent_on_a_connection_that_was_closed_while_idle(server, client):
     command(client)
     server.close()

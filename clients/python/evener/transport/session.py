@@ -291,6 +291,9 @@ class Session:
                 self._end(stream, Unsent.of(StatusCode.UNAVAILABLE, "the server is closing the connection"))
 
     def _end(self, stream: Stream, failure: Failure | None) -> None:
+        if stream.is_accepted and isinstance(failure, Unsent):
+            # A server that has begun to answer may have acted on the request, whatever it claims now.
+            failure = Failure.of(StatusCode.UNAVAILABLE, "the server has dropped a stream that it had accepted")
         stream.has_ended, stream.failure, self._used = True, failure, self._now
         del self._streams[stream.number]
         self._idle.pop(stream, None)
