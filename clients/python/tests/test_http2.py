@@ -156,6 +156,21 @@ def test_tasks_wait_for_the_streams_that_the_server_allows(server):
     assert (len(server.peers), len(server.requests)) == (1, 150)
 
 
+def test_tasks_get_their_streams_in_turn(server):
+    async def call(client, name):
+        for _ in range(5):
+            await client.head(context=name)
+
+    async def run():
+        async with AsyncClient(server.url) as client:
+            await client.head()
+            await asyncio.gather(*(call(client, name) for name in "abc"))
+
+    server.settings = {SettingCodes.MAX_CONCURRENT_STREAMS: 1}
+    asyncio.run(run())
+    assert "".join(pb.HeadRequest.FromString(it.body).context for it in server.requests[1:]) == "abc" * 5
+
+
 def test_idle_streams_and_connections_are_closed(server, client, monkeypatch):
     monkeypatch.setattr(session, "IDLE_TIME", 1.0)
     command(client)

@@ -92,15 +92,18 @@ class AsyncConnection(Connection, asyncio.Protocol):
 
     async def enter(self, deadline: float) -> bool:
         """Waits until there is room for a call, and takes it. Returns False if it takes no more calls."""
-        while self._session.is_usable and self._calls >= self._session.streams_max:
-            self._waiting.append(woken := self._loop.create_future())
+        if self._has_room():
+            self._calls += 1
+        else:
+            self._waiting.append(admitted := self._loop.create_future())
             try:
-                await self._wait(woken, deadline)
+                await self._wait(admitted, deadline)
             except BaseException:
-                self._wake_waiting()
+                if admitted.done() and not admitted.cancelled() and admitted.result():
+                    self.finish(None, keep=False)
                 raise
-        self._calls += self._session.is_usable
-        self._wake_waiting()
+        if not self._session.is_usable:
+            self.finish(None, keep=False)
         return self._session.is_usable
 
     def request(self, headers: Headers, messages: bytes, *, is_last: bool) -> Stream:
@@ -122,7 +125,7 @@ class AsyncConnection(Connection, asyncio.Protocol):
         if stream is not None and not self._loop.is_closed():
             (self._session.keep if keep else self._session.cancel)(stream)
             self._flush()
-        self._wake_waiting()
+        self._admit_waiting()
 
     def close(self) -> None:
         """Ends all its calls."""
@@ -138,12 +141,12 @@ class AsyncConnection(Connection, asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._session.receive(data)
         self._flush()
-        self._wake_waiting()
+        self._admit_waiting()
 
     def connection_lost(self, error: Exception | None) -> None:
         self._ticker.cancel()
         self._session.lose(str(error or "the server has closed the connection"))
-        self._wake_waiting()
+        self._admit_waiting()
 
     def _tick(self) -> None:
         self._ticker = self._loop.call_later(TICK, self._tick)
@@ -156,11 +159,15 @@ class AsyncConnection(Connection, asyncio.Protocol):
         if self._session.lost is not None and not self._transport.is_closing():
             self._transport.abort()
 
-    def _wake_waiting(self) -> None:
-        """Wakes the first waiting call if it can go on. That call then wakes the next one."""
-        while self._waiting and (self._calls < self._session.streams_max or not self._session.is_usable):
-            if not (woken := self._waiting.popleft()).done():
-                return woken.set_result(True)
+    def _has_room(self) -> bool:
+        return self._calls < self._session.streams_max or not self._session.is_usable
+
+    def _admit_waiting(self) -> None:
+        """Reserves the free room for waiting calls. Otherwise a task that has just finished would take it again."""
+        while self._waiting and self._has_room():
+            if not (admitted := self._waiting.popleft()).done():
+                self._calls += 1
+                admitted.set_result(True)
 
     async def _wait(self, woken: asyncio.Future[bool], deadline: float) -> None:
         left = deadline - time.monotonic()
