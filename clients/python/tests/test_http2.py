@@ -347,6 +347,20 @@ def test_pings_tell_a_slow_server_from_a_frozen_one(kind, server, monkeypatch):
     other.close()
 
 
+def test_a_closed_client_sends_neither_a_waiting_append_nor_a_load_again(server):
+    async def run():
+        async with AsyncClient(server.url) as client:
+            await client.head()
+            server.script = [ignore]
+            calls = asyncio.gather(command(client), client.append(Event("t")), return_exceptions=True)
+            await asyncio.to_thread(until, lambda: not server.script)
+        return await calls
+
+    server.settings = {SettingCodes.MAX_CONCURRENT_STREAMS: 1}
+    assert [str(it) for it in asyncio.run(run())] == ["the client is closed"] * 2
+    assert server.calls() == [(0, 1, "Head"), (0, 3, "ReadPages")]
+
+
 def test_a_frozen_server_loses_all_its_connections(server, monkeypatch):
     monkeypatch.setattr(session, "PING_AFTER", 0.5)
     monkeypatch.setattr(session, "PING_TIMEOUT", 0.5)

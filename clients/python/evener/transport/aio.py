@@ -28,11 +28,14 @@ class AsyncChannel(Channel):
         super().__init__(target)
         self._connections: list[AsyncConnection] = []
         self._connecting: asyncio.Task[AsyncConnection | Failure] | None = None
+        self._is_closed = False
 
     async def acquire(self, deadline: float, *, may_be_stale: bool) -> AsyncConnection:
         while self._connections and (connection := self._connections[-1]).is_usable():
             if await connection.enter(deadline):
                 return connection
+        if self._is_closed:
+            raise Unsent.of(StatusCode.UNAVAILABLE, "the client is closed")
         if self._connecting is None or self._connecting.done() or self._connecting.get_loop().is_closed():
             self._connecting = asyncio.create_task(self._connect())
         connecting = self._connecting
@@ -48,6 +51,7 @@ class AsyncChannel(Channel):
         raise result.refusal()
 
     def close(self) -> None:
+        self._is_closed = True
         if self._connecting is not None and not self._connecting.get_loop().is_closed():
             self._connecting.cancel()
         for connection in self._connections:
