@@ -14,6 +14,7 @@ from h2 import events
 from h2.errors import ErrorCodes
 from h2.settings import SettingCodes
 from http2 import Request, Server, connected
+from hyperframe.frame import HeadersFrame
 from support import TIMEOUT, until
 
 from evener import AsyncClient, Client, EvenerError, Event
@@ -308,6 +309,30 @@ def test_an_answer_may_be_larger_than_the_window_and_than_the_usual_limit(server
         first = threads.submit(next, client.read())
         push(until(lambda: server.requests)[0], page(6 << 20, marker=1))
         assert len(first.result(TIMEOUT).data) == 6 << 20
+
+
+def test_a_large_answer_may_end_just_before_the_answer_to_a_cancelled_call(server):
+    async def run():
+        async with AsyncClient(server.url) as client:
+            with pytest.raises(EvenerError):
+                await client.head(timeout=ONCE * 10)
+            reading = asyncio.create_task(client.read().all())
+            request = await asyncio.to_thread(until, lambda: server.requests[1:] and server.requests[1])
+            data, half = page(session.STREAM_WINDOW // 2, marker=1), session.STREAM_WINDOW // 2
+            await asyncio.to_thread(push, request, data[: half - 1])
+            with request.peer.lock:
+                request.send(data[half - 1 : half])
+                request.send(data[half:])
+                request.end()
+                # 0x88 is the status 200.
+                late = HeadersFrame(1, b"\x88", flags=["END_HEADERS"]).serialize()
+                request.peer.socket.sendall(request.peer.h2.data_to_send() + late)
+            await reading
+            await client.head()
+
+    server.script = [ignore, ignore]
+    asyncio.run(run())
+    assert server.calls() == [(0, 1, "Head"), (0, 3, "Read"), (0, 5, "Head")]
 
 
 def test_a_slow_reader_holds_up_only_its_own_stream(server, client):

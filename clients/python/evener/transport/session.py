@@ -268,7 +268,8 @@ class Session:
     def _acknowledge(self, stream: Stream) -> None:
         if stream.unacknowledged >= STREAM_WINDOW // 2 and not (stream.messages or stream.has_ended or self.lost):
             # h2 may have seen the end of the stream among the events that are still to be applied.
-            with suppress(StreamClosedError):
+            # It raises `KeyError` if it has also forgotten the stream since.
+            with suppress(StreamClosedError, KeyError):
                 self._http2.increment_flow_control_window(stream.unacknowledged, stream.number)
             stream.unacknowledged = 0
 
