@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import gc
 import os
 import signal
 import socket
@@ -178,6 +179,16 @@ def test_idle_streams_and_connections_are_closed(server, client, monkeypatch):
     until(lambda: client.head() and len(server.peers[0].seen(events.StreamReset)) == 2)
     until(lambda: server.peers[0].is_closed)
     command(client)
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_connections_of_closed_loops_are_not_kept(server):
+    client = AsyncClient(server.url)
+    for _ in range(3):
+        asyncio.run(client.head())
+    gc.collect()
+    until(lambda: [peer.is_closed for peer in server.peers] == [True, True, False])
+    asyncio.run(client.close())
 
 
 def test_an_answer_still_arrives_after_goaway(server, client):

@@ -87,8 +87,8 @@ class AsyncConnection(Connection, asyncio.Protocol):
         return self._session.is_usable and self._loop is asyncio.get_running_loop()
 
     def is_closed(self) -> bool:
-        """Returns whether it has ended."""
-        return self._session.lost is not None
+        """Returns whether it has ended, or its loop has."""
+        return self._session.lost is not None or self._loop.is_closed()
 
     def refusal(self) -> Failure:
         """Returns the failure of a call that it does not take."""
