@@ -278,6 +278,17 @@ def test_a_foreign_status_is_an_error_of_grpc(kind, server, client, answer, code
     assert isinstance(raised.value, grpc.Call if kind == "sync" else grpc.aio.AioRpcError)
 
 
+def test_no_append_is_sent_on_a_connection_that_was_closed_while_the_loop_stood_still(server):
+    async def run():
+        async with AsyncClient(server.url) as client:
+            await command(client)
+            server.close()
+            time.sleep(0.1)
+            await client.append(Event("t"), timeout=1)
+
+    assert code_of(asyncio.run, run()) == "EV0601"
+
+
 def test_an_append_whose_stream_is_reset_is_not_taken_for_a_refused_one(server, client):
     server.script = [lambda it: it.peer.h2.reset_stream(it.stream, ErrorCodes.ENHANCE_YOUR_CALM)]
     with pytest.raises(grpc.RpcError):

@@ -15,10 +15,14 @@ from typing import cast
 from grpc import StatusCode
 
 from ..runtime import in_thread
+from .blocking import FRESH_TIME, poll
 from .channel import Channel, Connection
 from .dial import Target, dial
 from .session import TICK, Headers, Session, Stream
 from .status import Failure, Unsent, expired
+
+#: The most rounds of the loop that a request waits for an idle connection to read what has arrived.
+ROUNDS_MAX = 8
 
 
 class AsyncChannel(Channel):
@@ -32,6 +36,8 @@ class AsyncChannel(Channel):
 
     async def acquire(self, deadline: float, *, may_be_stale: bool) -> AsyncConnection:
         while self._connections and (connection := self._connections[-1]).is_usable():
+            if not may_be_stale:
+                await connection.catch_up()
             if await connection.enter(deadline):
                 return connection
         if self._is_closed:
@@ -79,7 +85,7 @@ class AsyncConnection(Connection, asyncio.Protocol):
 
     def __init__(self, session: Session):
         self._session, self._loop = session, asyncio.get_running_loop()
-        self._calls = 0
+        self._calls, self._heard = 0, time.monotonic()
         self._waiting: deque[asyncio.Future[bool]] = deque()
 
     def is_usable(self) -> bool:
@@ -93,6 +99,16 @@ class AsyncConnection(Connection, asyncio.Protocol):
     def refusal(self) -> Failure:
         """Returns the failure of a call that it does not take."""
         return self._session.refusal()
+
+    async def catch_up(self) -> None:
+        """Lets a loop that has stood still notice a closed connection, on which a request has an unknown outcome."""
+        if self._calls or time.monotonic() - self._heard <= FRESH_TIME:
+            return
+        sock = self._transport.get_extra_info("socket")
+        for _ in range(ROUNDS_MAX):
+            if not self._session.is_usable or not poll(sock, 0, read=True, write=False):
+                return
+            await asyncio.sleep(0)
 
     async def enter(self, deadline: float) -> bool:
         """Waits until there is room for a call, and takes it. Returns False if it takes no more calls."""
@@ -143,6 +159,7 @@ class AsyncConnection(Connection, asyncio.Protocol):
         self._ticker = self._loop.call_later(TICK, self._tick)
 
     def data_received(self, data: bytes) -> None:
+        self._heard = time.monotonic()
         self._session.receive(data)
         self._flush()
         self._admit_waiting()

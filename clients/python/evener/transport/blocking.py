@@ -127,7 +127,7 @@ class BlockingConnection(Connection):
                     self._is_awaited = True
                 if (left := min(deadline - time.monotonic(), TICK)) <= 0:
                     return False
-                is_ready = _poll(self._socket, left, read=True, write=bool(self._unwritten))
+                is_ready = poll(self._socket, left, read=True, write=bool(self._unwritten))
                 with self._lock, self._guard:
                     if is_ready:
                         self._read()
@@ -230,7 +230,7 @@ class BlockingConnection(Connection):
 
     def _write_rest(self) -> None:
         while self._has_writer:
-            _poll(self._socket, TICK, read=False, write=True)
+            poll(self._socket, TICK, read=False, write=True)
             with self._lock, self._guard:
                 self._write()
                 self._has_writer = bool(self._unwritten)
@@ -250,15 +250,15 @@ class _Guard:
             self._session.lose("a call was interrupted")
 
 
-def _poll(sock: socket.socket, seconds: float, *, read: bool, write: bool) -> bool:
+def poll(sock: socket.socket, seconds: float, *, read: bool, write: bool) -> bool:
     """Waits until a socket is ready or closed, and returns whether it is."""
     if (descriptor := sock.fileno()) < 0:
         return True
     # `select` takes only small descriptors, but Windows has nothing else.
     if hasattr(select, "poll"):
-        poll = select.poll()
-        poll.register(descriptor, read * select.POLLIN | write * select.POLLOUT)
-        return bool(poll.poll(math.ceil(seconds * 1000)))
+        poller = select.poll()
+        poller.register(descriptor, read * select.POLLIN | write * select.POLLOUT)
+        return bool(poller.poll(math.ceil(seconds * 1000)))
     try:
         return any(select.select([descriptor] * read, [descriptor] * write, [], seconds))
     except OSError:
