@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import gc
 import os
 import signal
 import socket
@@ -14,6 +15,7 @@ from h2 import events
 from h2.errors import ErrorCodes
 from h2.settings import SettingCodes
 from http2 import Request, Server, connected
+from hyperframe.frame import HeadersFrame
 from support import TIMEOUT, until
 
 from evener import AsyncClient, Client, EvenerError, Event
@@ -156,12 +158,37 @@ def test_tasks_wait_for_the_streams_that_the_server_allows(server):
     assert (len(server.peers), len(server.requests)) == (1, 150)
 
 
+def test_tasks_get_their_streams_in_turn(server):
+    async def call(client, name):
+        for _ in range(5):
+            await client.head(context=name)
+
+    async def run():
+        async with AsyncClient(server.url) as client:
+            await client.head()
+            await asyncio.gather(*(call(client, name) for name in "abc"))
+
+    server.settings = {SettingCodes.MAX_CONCURRENT_STREAMS: 1}
+    asyncio.run(run())
+    assert "".join(pb.HeadRequest.FromString(it.body).context for it in server.requests[1:]) == "abc" * 5
+
+
 def test_idle_streams_and_connections_are_closed(server, client, monkeypatch):
     monkeypatch.setattr(session, "IDLE_TIME", 1.0)
     command(client)
     until(lambda: client.head() and len(server.peers[0].seen(events.StreamReset)) == 2)
     until(lambda: server.peers[0].is_closed)
     command(client)
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_connections_of_closed_loops_are_not_kept(server):
+    client = AsyncClient(server.url)
+    for _ in range(3):
+        asyncio.run(client.head())
+    gc.collect()
+    until(lambda: [peer.is_closed for peer in server.peers] == [True, True, False])
+    asyncio.run(client.close())
 
 
 def test_an_answer_still_arrives_after_goaway(server, client):
@@ -216,6 +243,17 @@ def test_an_append_without_a_valid_answer_has_an_unknown_outcome_and_is_repeated
     assert raised.value._follows_unknown and first.body == second.body
 
 
+@pytest.mark.parametrize(
+    "refusal", [lambda it: it.peer.go_away(0), lambda it: it.peer.h2.reset_stream(it.stream, ErrorCodes.REFUSED_STREAM)]
+)
+def test_a_stream_that_was_accepted_cannot_be_refused(server, client, refusal):
+    client.append(Event("t"))
+    server.script = [refusal, lambda it: (it.send(b""), refuse("EV0100")(it))]
+    with pytest.raises(EvenerError, match="EV0100") as raised:
+        client.append(Event("t"))
+    assert raised.value._follows_unknown
+
+
 def test_no_append_is_sent_on_a_connection_that_was_closed_while_idle(server, client):
     command(client)
     server.close()
@@ -238,6 +276,17 @@ def test_a_foreign_status_is_an_error_of_grpc(kind, server, client, answer, code
         client.head()
     assert raised.value.code() is grpc.StatusCode[code] and details in raised.value.details()
     assert isinstance(raised.value, grpc.Call if kind == "sync" else grpc.aio.AioRpcError)
+
+
+def test_no_append_is_sent_on_a_connection_that_was_closed_while_the_loop_stood_still(server):
+    async def run():
+        async with AsyncClient(server.url) as client:
+            await command(client)
+            server.close()
+            time.sleep(0.1)
+            await client.append(Event("t"), timeout=1)
+
+    assert code_of(asyncio.run, run()) == "EV0601"
 
 
 def test_an_append_whose_stream_is_reset_is_not_taken_for_a_refused_one(server, client):
@@ -284,6 +333,30 @@ def test_an_answer_may_be_larger_than_the_window_and_than_the_usual_limit(server
         assert len(first.result(TIMEOUT).data) == 6 << 20
 
 
+def test_a_large_answer_may_end_just_before_the_answer_to_a_cancelled_call(server):
+    async def run():
+        async with AsyncClient(server.url) as client:
+            with pytest.raises(EvenerError):
+                await client.head(timeout=ONCE * 10)
+            reading = asyncio.create_task(client.read().all())
+            request = await asyncio.to_thread(until, lambda: server.requests[1:] and server.requests[1])
+            data, half = page(session.STREAM_WINDOW // 2, marker=1), session.STREAM_WINDOW // 2
+            await asyncio.to_thread(push, request, data[: half - 1])
+            with request.peer.lock:
+                request.send(data[half - 1 : half])
+                request.send(data[half:])
+                request.end()
+                # 0x88 is the status 200.
+                late = HeadersFrame(1, b"\x88", flags=["END_HEADERS"]).serialize()
+                request.peer.socket.sendall(request.peer.h2.data_to_send() + late)
+            await reading
+            await client.head()
+
+    server.script = [ignore, ignore]
+    asyncio.run(run())
+    assert server.calls() == [(0, 1, "Head"), (0, 3, "Read"), (0, 5, "Head")]
+
+
 def test_a_slow_reader_holds_up_only_its_own_stream(server, client):
     server.script = [lambda it: it.send(page(1))]
     reading = client.read()
@@ -319,6 +392,20 @@ def test_pings_tell_a_slow_server_from_a_frozen_one(kind, server, monkeypatch):
         server.is_frozen = True
         assert head.result(10) == 7
     other.close()
+
+
+def test_a_closed_client_sends_neither_a_waiting_append_nor_a_load_again(server):
+    async def run():
+        async with AsyncClient(server.url) as client:
+            await client.head()
+            server.script = [ignore]
+            calls = asyncio.gather(command(client), client.append(Event("t")), return_exceptions=True)
+            await asyncio.to_thread(until, lambda: not server.script)
+        return await calls
+
+    server.settings = {SettingCodes.MAX_CONCURRENT_STREAMS: 1}
+    assert [str(it) for it in asyncio.run(run())] == ["the client is closed"] * 2
+    assert server.calls() == [(0, 1, "Head"), (0, 3, "ReadPages")]
 
 
 def test_a_frozen_server_loses_all_its_connections(server, monkeypatch):

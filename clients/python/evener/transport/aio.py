@@ -15,10 +15,14 @@ from typing import cast
 from grpc import StatusCode
 
 from ..runtime import in_thread
+from .blocking import FRESH_TIME, poll
 from .channel import Channel, Connection
 from .dial import Target, dial
 from .session import TICK, Headers, Session, Stream
 from .status import Failure, Unsent, expired
+
+#: The most rounds of the loop that a request waits for an idle connection to read what has arrived.
+ROUNDS_MAX = 8
 
 
 class AsyncChannel(Channel):
@@ -28,11 +32,16 @@ class AsyncChannel(Channel):
         super().__init__(target)
         self._connections: list[AsyncConnection] = []
         self._connecting: asyncio.Task[AsyncConnection | Failure] | None = None
+        self._is_closed = False
 
     async def acquire(self, deadline: float, *, may_be_stale: bool) -> AsyncConnection:
         while self._connections and (connection := self._connections[-1]).is_usable():
+            if not may_be_stale:
+                await connection.catch_up()
             if await connection.enter(deadline):
                 return connection
+        if self._is_closed:
+            raise Unsent.of(StatusCode.UNAVAILABLE, "the client is closed")
         if self._connecting is None or self._connecting.done() or self._connecting.get_loop().is_closed():
             self._connecting = asyncio.create_task(self._connect())
         connecting = self._connecting
@@ -48,6 +57,7 @@ class AsyncChannel(Channel):
         raise result.refusal()
 
     def close(self) -> None:
+        self._is_closed = True
         if self._connecting is not None and not self._connecting.get_loop().is_closed():
             self._connecting.cancel()
         for connection in self._connections:
@@ -75,7 +85,7 @@ class AsyncConnection(Connection, asyncio.Protocol):
 
     def __init__(self, session: Session):
         self._session, self._loop = session, asyncio.get_running_loop()
-        self._calls = 0
+        self._calls, self._heard = 0, time.monotonic()
         self._waiting: deque[asyncio.Future[bool]] = deque()
 
     def is_usable(self) -> bool:
@@ -83,24 +93,37 @@ class AsyncConnection(Connection, asyncio.Protocol):
         return self._session.is_usable and self._loop is asyncio.get_running_loop()
 
     def is_closed(self) -> bool:
-        """Returns whether it has ended."""
-        return self._session.lost is not None
+        """Returns whether it has ended, or its loop has."""
+        return self._session.lost is not None or self._loop.is_closed()
 
     def refusal(self) -> Failure:
         """Returns the failure of a call that it does not take."""
         return self._session.refusal()
 
+    async def catch_up(self) -> None:
+        """Lets a loop that has stood still notice a closed connection, on which a request has an unknown outcome."""
+        if self._calls or time.monotonic() - self._heard <= FRESH_TIME:
+            return
+        sock = self._transport.get_extra_info("socket")
+        for _ in range(ROUNDS_MAX):
+            if not self._session.is_usable or not poll(sock, 0, read=True, write=False):
+                return
+            await asyncio.sleep(0)
+
     async def enter(self, deadline: float) -> bool:
         """Waits until there is room for a call, and takes it. Returns False if it takes no more calls."""
-        while self._session.is_usable and self._calls >= self._session.streams_max:
-            self._waiting.append(woken := self._loop.create_future())
+        if self._has_room():
+            self._calls += 1
+        else:
+            self._waiting.append(admitted := self._loop.create_future())
             try:
-                await self._wait(woken, deadline)
+                await self._wait(admitted, deadline)
             except BaseException:
-                self._wake_waiting()
+                if admitted.done() and not admitted.cancelled() and admitted.result():
+                    self.finish(None, keep=False)
                 raise
-        self._calls += self._session.is_usable
-        self._wake_waiting()
+        if not self._session.is_usable:
+            self.finish(None, keep=False)
         return self._session.is_usable
 
     def request(self, headers: Headers, messages: bytes, *, is_last: bool) -> Stream:
@@ -122,7 +145,7 @@ class AsyncConnection(Connection, asyncio.Protocol):
         if stream is not None and not self._loop.is_closed():
             (self._session.keep if keep else self._session.cancel)(stream)
             self._flush()
-        self._wake_waiting()
+        self._admit_waiting()
 
     def close(self) -> None:
         """Ends all its calls."""
@@ -136,14 +159,15 @@ class AsyncConnection(Connection, asyncio.Protocol):
         self._ticker = self._loop.call_later(TICK, self._tick)
 
     def data_received(self, data: bytes) -> None:
+        self._heard = time.monotonic()
         self._session.receive(data)
         self._flush()
-        self._wake_waiting()
+        self._admit_waiting()
 
     def connection_lost(self, error: Exception | None) -> None:
         self._ticker.cancel()
         self._session.lose(str(error or "the server has closed the connection"))
-        self._wake_waiting()
+        self._admit_waiting()
 
     def _tick(self) -> None:
         self._ticker = self._loop.call_later(TICK, self._tick)
@@ -156,11 +180,15 @@ class AsyncConnection(Connection, asyncio.Protocol):
         if self._session.lost is not None and not self._transport.is_closing():
             self._transport.abort()
 
-    def _wake_waiting(self) -> None:
-        """Wakes the first waiting call if it can go on. That call then wakes the next one."""
-        while self._waiting and (self._calls < self._session.streams_max or not self._session.is_usable):
-            if not (woken := self._waiting.popleft()).done():
-                return woken.set_result(True)
+    def _has_room(self) -> bool:
+        return self._calls < self._session.streams_max or not self._session.is_usable
+
+    def _admit_waiting(self) -> None:
+        """Reserves the free room for waiting calls. Otherwise a task that has just finished would take it again."""
+        while self._waiting and self._has_room():
+            if not (admitted := self._waiting.popleft()).done():
+                self._calls += 1
+                admitted.set_result(True)
 
     async def _wait(self, woken: asyncio.Future[bool], deadline: float) -> None:
         left = deadline - time.monotonic()

@@ -268,7 +268,8 @@ class Session:
     def _acknowledge(self, stream: Stream) -> None:
         if stream.unacknowledged >= STREAM_WINDOW // 2 and not (stream.messages or stream.has_ended or self.lost):
             # h2 may have seen the end of the stream among the events that are still to be applied.
-            with suppress(StreamClosedError):
+            # It raises `KeyError` if it has also forgotten the stream since.
+            with suppress(StreamClosedError, KeyError):
                 self._http2.increment_flow_control_window(stream.unacknowledged, stream.number)
             stream.unacknowledged = 0
 
@@ -291,6 +292,9 @@ class Session:
                 self._end(stream, Unsent.of(StatusCode.UNAVAILABLE, "the server is closing the connection"))
 
     def _end(self, stream: Stream, failure: Failure | None) -> None:
+        if stream.is_accepted and isinstance(failure, Unsent):
+            # A server that has begun to answer may have acted on the request, whatever it claims now.
+            failure = Failure.of(StatusCode.UNAVAILABLE, "the server has dropped a stream that it had accepted")
         stream.has_ended, stream.failure, self._used = True, failure, self._now
         del self._streams[stream.number]
         self._idle.pop(stream, None)
