@@ -24,8 +24,9 @@ with evener.Client(sys.argv[1]) as client:
 """
 
 
-@pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
+@pytest.mark.skipif(sys.platform != "linux", reason="strace exists only on Linux")
 def test_a_warm_command_makes_at_most_seven_system_calls_on_its_own_thread(evener_node, tmp_path):
+    assert shutil.which("strace"), "strace is not on PATH; install it, for example with `.ci/install basics`"
     trace = tmp_path / "trace"
     command = ["strace", "-f", "-qq", "-o", trace, sys.executable, "-c", COMMANDS, evener_node.url]
     subprocess.run(command, check=True, timeout=5 * TIMEOUT)
