@@ -14,6 +14,7 @@ import queue
 import threading
 import time
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
@@ -25,6 +26,9 @@ log = logging.getLogger("evener")
 
 T = TypeVar("T")
 Job = Callable[[], Awaitable[object]]
+
+#: An event loop counts as busy if one of its rounds takes longer than this, in seconds.
+ROUND_TIME_MAX = 0.001
 
 #: Whether the code runs in a job, so that it must not wait for the worker to end.
 is_in_job = contextvars.ContextVar("evener.is_in_job", default=False)
@@ -41,6 +45,13 @@ class Runtime(ABC):
 
     def spawn(self, job: Job) -> None:
         """Starts a job. Any thread may call it."""
+        self._add(job, follows=False)
+
+    def follow(self, job: Job) -> None:
+        """Starts a job after the calling one, which must be about to end, and may call this once."""
+        self._add(job, follows=True)
+
+    def _add(self, job: Job, *, follows: bool) -> None:
         ticket = object()
 
         async def run() -> None:
@@ -54,7 +65,7 @@ class Runtime(ABC):
 
         self._unfinished.add(ticket)
         try:
-            self._start(run)
+            self._start(run, follows)
         except BaseException:
             self._unfinished.discard(ticket)
             raise
@@ -84,7 +95,7 @@ class Runtime(ABC):
         """Frees what it holds, once it is idle."""
 
     @abstractmethod
-    def _start(self, run: Callable[[], Any]) -> None: ...
+    def _start(self, run: Callable[[], Any], follows: bool) -> None: ...
 
 
 class Threads(Runtime):
@@ -99,6 +110,8 @@ class Threads(Runtime):
         super().__init__()
         self._jobs: queue.SimpleQueue[Callable[[], Any] | None] = queue.SimpleQueue()
         self._idle = threading.Semaphore(0)
+        #: The next job of each thread that has one.
+        self._following: dict[int, Callable[[], Any]] = {}
         #: Runs the result of an `async` function to its end.
         self.wait_for: Callable[[Any], Any] = lambda result: asyncio.run(resolved(result))
 
@@ -118,23 +131,31 @@ class Threads(Runtime):
     def close(self) -> None:
         self._jobs.put(None)
 
-    def _start(self, run: Callable[[], Any]) -> None:
+    def _start(self, run: Callable[[], Any], follows: bool) -> None:
+        if follows:
+            self._following[threading.get_ident()] = run
+            return
         if not self._idle.acquire(blocking=False):
             threading.Thread(target=self._serve, name="evener-handler", daemon=True).start()
         self._jobs.put(run)
 
     def _serve(self) -> None:
         while (run := self._jobs.get()) is not None:
-            with suppress(StopIteration):
-                run().send(None)
-            del run
+            while run is not None:
+                with suppress(StopIteration):
+                    run().send(None)
+                run = self._following.pop(threading.get_ident(), None)
             self._idle.release()
         # The next thread ends, too.
         self._jobs.put(None)
 
 
 class Loop(Runtime):
-    """A task for each job, on the event loop that is running."""
+    """A task for each job, on the event loop that is running.
+
+    Unless the loop is busy, one job begins in each round, and a job that follows another comes first. So the events of
+    a row are handled back to back, as in a thread. Interleaved rows would seem slow, and the node would shorten them.
+    """
 
     is_async = True
 
@@ -143,6 +164,9 @@ class Loop(Runtime):
         self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
         # The loop keeps only weak references.
         self._tasks: set[asyncio.Task[None]] = set()
+        self._ready: deque[Callable[[], Any]] = deque()
+        #: Held while the loop has a call of `_begin_ready` pending.
+        self._scheduled, self._last_round = threading.Lock(), 0.0
 
     async def call(self, function: Callable[[Any], Any], argument: Any) -> Any:
         return await resolved(function(argument))
@@ -162,7 +186,29 @@ class Loop(Runtime):
     def close(self) -> None:
         pass
 
-    def _start(self, run: Callable[[], Any]) -> None:
+    def _start(self, run: Callable[[], Any], follows: bool) -> None:
+        (self._ready.appendleft if follows else self._ready.append)(run)
+        self._schedule(self._loop.call_soon if follows else self._loop.call_soon_threadsafe)
+
+    def _schedule(self, call_soon: Callable[..., object]) -> None:
+        if self._ready and self._scheduled.acquire(blocking=False):
+            try:
+                call_soon(self._begin_ready, context=self._context)
+            except BaseException:
+                self._scheduled.release()
+                raise
+
+    def _begin_ready(self) -> None:
+        before, self._last_round = self._last_round, time.monotonic()
+        count = len(self._ready) if self._last_round - before > ROUND_TIME_MAX else min(len(self._ready), 1)
+        try:
+            for _ in range(count):
+                self._create(self._ready.popleft())
+        finally:
+            self._scheduled.release()
+            self._schedule(self._loop.call_soon)
+
+    def _create(self, run: Callable[[], Any]) -> None:
         has_begun = False
 
         async def begin() -> None:
@@ -170,18 +216,14 @@ class Loop(Runtime):
             has_begun = True
             await run()
 
-        def create() -> None:
-            task = self._loop.create_task(begin())
-            self._tasks.add(task)
-            task.add_done_callback(ended)
-
         def ended(task: asyncio.Task[None]) -> None:
             self._tasks.remove(task)
             # `asyncio.run` cancels all tasks when it ends, but the node still waits for this one's answer.
             if not has_begun:
-                create()
+                self._create(run)
 
-        self._loop.call_soon_threadsafe(create, context=self._context)
+        self._tasks.add(task := self._loop.create_task(begin()))
+        task.add_done_callback(ended)
 
 
 async def resolved(result: Any) -> Any:

@@ -1,4 +1,4 @@
-"""What commands cost in system calls, which does not depend on the machine's speed."""
+"""What commands and events cost in system calls, which does not depend on the machine's speed."""
 
 import shutil
 import socket
@@ -8,9 +8,10 @@ from itertools import pairwise
 from statistics import median
 
 import pytest
-from support import TIMEOUT
+from support import TIMEOUT, Working, until
 
 from evener import Event
+from evener.worker import rows
 
 COMMANDS = """
 import os, sys, evener
@@ -52,9 +53,25 @@ def writes(monkeypatch):
     return writes
 
 
+@pytest.fixture
+def patient(monkeypatch):
+    """Keeps a worker from taking the pauses of an overloaded machine for slow handlers."""
+    monkeypatch.setattr(rows, "HOLD_TIME", 0.5)
+
+
 def test_a_warm_command_writes_twice(evener_client, writes):
     for n in range(101):
         if n == 1:
             writes.clear()
         evener_client.decide(lambda _: Event("t"), stream=f"s{n}")
     assert len(writes) == 200
+
+
+def test_a_worker_writes_at_most_once_for_eight_events_of_a_backlog(kind, evener_node, evener_client, writes, patient):
+    for batch in range(10):
+        evener_client.append([Event("t", subject=f"s{batch}-{n}") for n in range(1000)])
+    handled = []
+    writes.clear()
+    with Working(kind, evener_node.url, handled.append, create=True):
+        until(lambda: len(handled) >= 10_000)
+    assert len(writes) <= 10_000 / 8

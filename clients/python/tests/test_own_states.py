@@ -1,8 +1,9 @@
 """The state of a process manager comes with its deliveries."""
 
+import threading
 from dataclasses import dataclass
 
-from support import Working, until
+from support import TIMEOUT, Working, causes, until
 
 from evener import Event, aggregate
 from evener.reading import LoadCursor
@@ -34,3 +35,25 @@ def test_up_to_128_records_need_no_read_call_unless_they_are_too_long(kind, even
     with managing(kind, evener_node, count):
         until(lambda: len(seen) == 131)
     assert seen == [(records, records > 128) for records in range(131)]
+
+
+def test_a_state_that_waits_in_a_row_is_discarded_when_its_events_are_erased(evener_node, evener_client):
+    seen, gate = [], threading.Event()
+
+    def count(process):
+        if process.event.data is not None:
+            seen.append(process.event.data)
+            gate.wait(TIMEOUT)
+        process.record(Event("counted"))
+
+    with managing("sync", evener_node, count):
+        # These make the rows long.
+        evener_client.append([Event("stepped", key=f"k{nth}") for nth in range(200)])
+        until(lambda: list(evener_client.read(stream="p/k199")))
+        evener_client.append([Event("stepped", "first", key="k0"), Event("stepped", "second", key="k1")])
+        until(lambda: seen)
+        evener_client.admin.erase(stream="p/k1", reason="a test")
+        gate.set()
+        until(lambda: len(seen) > 1 or causes(evener_client))
+    assert seen == ["first"]
+    assert "EV0111" in str(causes(evener_client))

@@ -28,7 +28,7 @@ class Call:
         self._channel, self._headers, self.access = channel, channel.headers("Work", metadata), access
         self._stream: Stream | None = None
         self._lock, self._unsent = threading.Lock(), [framed(first)]
-        self._is_stopping = self._has_heartbeats = self.is_silent = False
+        self.is_stopping = self._has_heartbeats = self.is_silent = False
         self._checks, self._expects_message = 0, True
 
     def open(self) -> None:
@@ -48,13 +48,13 @@ class Call:
         rest = [self._connection.take(self._stream) or b"" for _ in range(len(self._stream.messages))]
         return [decoded("Work", message) for message in (first, *rest)]
 
-    def send(self, request: Any) -> None:
-        """Sends a request without blocking."""
+    def send(self, *requests: Any) -> None:
+        """Sends requests in one write, without blocking."""
         with self._lock:
-            self._unsent.append(framed(request))
+            self._unsent += map(framed, requests)
             if self._stream is not None:
-                self._connection.send(self._stream, b"".join(self._unsent))
-                self._unsent.clear()
+                messages, self._unsent = b"".join(self._unsent), []
+                self._connection.send(self._stream, messages)
 
     def heard(self, *, is_heartbeat: bool) -> None:
         """Notes a message of the node."""
@@ -72,8 +72,8 @@ class Call:
     def stop(self) -> None:
         """Asks for no more events."""
         # Even a call that is still being opened is not cancelled: the node may have sent events already.
-        if not self._is_stopping:
-            self._is_stopping = True
+        if not self.is_stopping:
+            self.is_stopping = True
             self.send(pb.WorkRequest(stop=pb.Stop()))
 
     def close(self) -> None:

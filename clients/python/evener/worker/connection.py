@@ -9,12 +9,12 @@ from typing import Any
 from ..credentials import Access
 from ..error import EvenerError
 from ..servers import HANDSHAKE_CODES, UNAUTHORIZED, Server, Servers, is_misconfigured
-from ..transport.session import TICK
 from ..transport.status import Failure
 from ..v1 import evener_pb2 as pb
 from .call import SILENCE_MAX, Call
 from .declaration import Declaration
 from .handling import Handling, Stream
+from .rows import Rows
 
 log = logging.getLogger("evener")
 
@@ -28,7 +28,7 @@ class Connection:
     def __init__(self, server: Server, servers: Servers, offer: Any, declaration: Declaration, handling: Handling):
         self._server, self._servers, self._offer = server, servers, offer
         self._declaration, self._handling = declaration, handling
-        self._call: Call | None = None
+        self._current: tuple[Call, Rows] | None = None
         # Each loss of the connection is logged once, and so are a server that never answers and a refused token.
         self._logged: set[str] = set()
 
@@ -47,13 +47,15 @@ class Connection:
 
     def check(self, *, is_stopping: bool) -> None:
         """Ends the call: in order if it should stop, and at once if its node is silent."""
-        if (call := self._call) is None:
+        if (current := self._current) is None:
             return
+        call, rows = current
         # A call with replaced credentials ends in order, so that their revocation fails no event.
         credentials = self._servers.credentials
         if is_stopping or (credentials is not None and credentials.current() != call.access):
             call.stop()
         call.check_silence()
+        rows.check()
 
     def _report(self, error: Exception) -> None:
         """Logs why the connection has failed, or raises the error if another attempt cannot succeed."""
@@ -71,11 +73,13 @@ class Connection:
     def _serve(self, access: Access) -> None:
         first = pb.WorkRequest(offer=self._offer)
         first.offer.declaration = self._declaration.encoded()
-        self._call = call = Call(*self._servers.channels.to(self._server, access), first, access)
+        call = Call(*self._servers.channels.to(self._server, access), first, access)
         stream = Stream(call.send, self._offer.processor, self._server.address)
+        rows = Rows(call, stream, self._handling, self._offer.credits)
+        stream.send, self._current = rows.send, (call, rows)
         try:
             call.open()
-            while (responses := call.receive(TICK)) is not None:
+            while (responses := call.receive(rows.write_due())) is not None:
                 for response in responses:
                     self._server.was_reached = self._declaration.has_existed = True
                     self._logged.clear()
@@ -84,14 +88,16 @@ class Connection:
                     if kind == "accepted":
                         self._accept(stream, response.accepted, first.offer)
                     else:
-                        self._dispatch(stream, kind, response)
+                        self._dispatch(stream, rows, kind, response)
+                rows.start()
         except Failure as failed:
             if call.is_silent:
                 raise self._server.unanswered(f"it was silent for {SILENCE_MAX} s", was_sent=True) from failed
             raise
         finally:
             # The connection is opened again at once, however long a handler takes.
-            self._call = None
+            self._current = None
+            rows.close()
             self._handling.cancel(stream, None, f"the connection to {self._server.address} is lost")
             call.close()
 
@@ -101,15 +107,19 @@ class Connection:
                 raise RuntimeError(f"the node at {self._server.address} is too old to {what}; upgrade it")
         stream.processor, stream.has_deadlines = accepted.processor or offer.processor, accepted.deadlines
         stream.has_timers, stream.has_recurring_timers = accepted.timers, accepted.recurring_timers
+        stream.has_rows = accepted.rows
         self._declaration.accepted(accepted, was_sent=bool(offer.declaration))
 
-    def _dispatch(self, stream: Stream, kind: str | None, response: Any) -> None:
+    def _dispatch(self, stream: Stream, rows: Rows, kind: str | None, response: Any) -> None:
         match kind:
             case "drop_states":
                 stream.last_erased = stream.last_delivery
             case "delivery":
                 stream.last_delivery = max(stream.last_delivery, response.delivery.delivery)
-                self._handling.deliver(stream, response.delivery)
+                if stream.has_rows:
+                    rows.add(response.delivery)
+                else:
+                    self._handling.deliver(stream, response.delivery)
             case "hook":
                 self._handling.run_hook(stream, response.hook)
             case "claim":
@@ -117,6 +127,7 @@ class Connection:
             case "name":
                 self._handling.name_sequences(stream, response.name)
             case "cancel":
+                rows.cancel(response.cancel.delivery, response.cancel.reason)
                 self._handling.cancel(stream, response.cancel.delivery, response.cancel.reason)
             case None:
                 stream.send(pb.WorkRequest())

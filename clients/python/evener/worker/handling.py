@@ -66,6 +66,7 @@ class Stream:
     has_deadlines: bool = False
     has_timers: bool = False
     has_recurring_timers: bool = False
+    has_rows: bool = False
     #: The numbers of the latest delivery, and of the last one whose `own_state` an erasure has made invalid.
     last_delivery: int = 0
     last_erased: int = 0
@@ -91,6 +92,8 @@ class _Task:
     #: Whether its commit has taken longer than its handler, which could share a transaction.
     is_commit_bound: bool = False
     has_ended: bool = False
+    #: Takes its answer, if that is not sent at once.
+    answered: Callable[[Any], None] | None = None
 
     def follows(self, other: _Task) -> bool:
         """Returns whether it must wait for an earlier task."""
@@ -110,8 +113,13 @@ class Handling:
         self._tasks: list[_Task] = []
         self._django = DjangoConnections(runtime)
 
-    def deliver(self, stream: Stream, delivery: Any) -> None:
-        """Starts the handler of an event or a batch."""
+    def deliver(
+        self, stream: Stream, delivery: Any, answered: Callable[[Any], None] | None = None, follows: bool = False
+    ) -> Lease:
+        """Starts the handler of an event or a batch.
+
+        `answered` gets the answer instead of the stream. It may deliver one event that `follows` in the same thread.
+        """
         number, position = delivery.delivery, delivery.event.position
 
         def extend(deadline_ms: int) -> None:
@@ -121,7 +129,9 @@ class Handling:
         lease = Lease(delivery.deadline_ms, extend if stream.has_deadlines else None)
         task = _Task(stream, number, name, lease, delivery.segment, attempt=delivery.attempt)
         task.sequences, task.component = frozenset(delivery.sequence), delivery.component
-        self._start(task, partial(self._handle, task, delivery))
+        task.answered = answered
+        self._start(task, partial(self._handle, task, delivery), follows=follows)
+        return lease
 
     def run_hook(self, stream: Stream, hook: Any) -> None:
         """Starts a hook of a replay."""
@@ -181,11 +191,12 @@ class Handling:
             tasks = list(self._tasks)
         return any(not task.lease.is_cancelled() for task in tasks)
 
-    def _start(self, task: _Task, run: Callable[[], Awaitable[Delivery | None]]) -> None:
+    def _start(self, task: _Task, run: Callable[[], Awaitable[Delivery | None]], *, follows: bool = False) -> None:
         with self._lock:
             earlier = [other for other in self._tasks if task.follows(other)]
             self._tasks.append(task)
-        self._runtime.spawn(partial(self._answer, task, earlier, run))
+        start = self._runtime.follow if follows else self._runtime.spawn
+        start(partial(self._answer, task, earlier, run))
 
     async def _answer(self, task: _Task, earlier: list[_Task], run: Callable[[], Awaitable[Delivery | None]]) -> None:
         answer = pb.Answer(verdict=pb.Answer.VERDICT_RETRY, cause="the handler failed")
@@ -206,7 +217,10 @@ class Handling:
             with self._lock:
                 self._tasks.remove(task)
             task.has_ended, answer.delivery = True, task.number
-            task.stream.send(pb.WorkRequest(answer=answer))
+            if task.answered is None:
+                task.stream.send(pb.WorkRequest(answer=answer))
+            else:
+                task.answered(answer)
 
     async def _is_shutdown(self, error: BaseException) -> bool:
         """Returns whether the end of the event loop has interrupted a handler, so that its event is not at fault."""

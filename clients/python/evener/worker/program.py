@@ -83,6 +83,8 @@ class Program:
         #: Whether waiting events share a transaction, if there is a database, and whether that is left open.
         self.shares_transactions = self.could_share = False
         self.has_managers = any(part.aggregate is not None for part in self.parts.values())
+        #: Whether events may be sent ahead. The rows of components would wait for each other while their deadlines run.
+        self.takes_rows = [part.batch for part in self.parts.values()] == [None]
 
     def choose_transactions(self, *, shared: bool, per_event: bool) -> None:
         """Applies the options `share_transactions` and `transaction_per_event`."""

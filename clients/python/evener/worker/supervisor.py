@@ -25,6 +25,7 @@ from .connection import Connection
 from .declaration import Declaration
 from .handling import POLL_INTERVAL, Handling
 from .program import Program
+from .rows import ROW_CREDITS
 from .state import Load
 from .wrapping import check_wrap
 
@@ -32,6 +33,8 @@ log = logging.getLogger("evener")
 
 #: How long a worker stops in silence, in seconds.
 STOP_LOG_AFTER = 5.0
+#: A program with fewer `credits` than this default wants few unanswered events, and gets no rows.
+CREDITS_FOR_ROWS_MIN = 16
 
 
 class Worker:
@@ -64,12 +67,14 @@ class Worker:
         if program.wrap is not None:
             check_wrap(program.wrap, runtime)
         parts = program.parts.values()
+        takes_rows = program.takes_rows and concurrency == 1 and database is None and credits >= CREDITS_FOR_ROWS_MIN
         offer = pb.Offer(
             processor=declaration.name,
             types=declaration.types,
             takes_other_types=not all(part.types for part in parts),
             credits=credits,
             concurrency=concurrency,
+            row_credits=ROW_CREDITS if takes_rows else 0,
             checkpoint=database is not None,
             shares_transactions=database is not None and program.shares_transactions,
             hooks=program.has_hooks,
