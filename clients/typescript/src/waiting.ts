@@ -44,7 +44,7 @@ export class Semaphore {
 
   /** Waits as `within` does. An urgent caller goes to the front of the queue. */
   async acquire(wait: number, signal?: AbortSignal, isUrgent = false): Promise<void> {
-    if (this.free > 0 && this.pauses === 0) return void this.free--;
+    if (this.tryAcquire()) return;
     let grant!: () => void;
     const granted = new Promise<void>((resolve) => (grant = resolve));
     this.waiting.splice(isUrgent ? 0 : this.waiting.length, 0, grant);
@@ -56,6 +56,13 @@ export class Semaphore {
       else this.waiting.splice(place, 1);
       throw error;
     }
+  }
+
+  /** Proceeds only if that needs no wait. */
+  tryAcquire(): boolean {
+    if (this.free <= 0 || this.pauses > 0) return false;
+    this.free--;
+    return true;
   }
 
   release(): void {

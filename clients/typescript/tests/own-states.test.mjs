@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 
-import { sharedNode, test, until, work } from "./support.mjs";
+import { gate, sharedNode, test, until, work } from "./support.mjs";
 
-const { client } = await sharedNode();
+const { client, url } = await sharedNode();
 const COUNT = { initial: () => 0, evolve: (count) => count + 1 };
 const steps = (type, keys) => keys.map((key) => ({ type, key }));
 
@@ -26,4 +26,29 @@ test("a manager with up to 128 records makes no read call, unless they are too l
   work(t, client, name, manager);
   await until(() => seen.length === 131);
   assert.deepEqual(seen, Array.from({ length: 131 }, (_, records) => [records, records > 128]));
+});
+
+test("a state that waits in a row is discarded when its events are erased", async ({ t, name }) => {
+  const [blocked, seen] = [gate(t), []];
+  const keys = Array.from({ length: 200 }, (_, nth) => `k${nth}`);
+  const manager = client.aggregate(COUNT).manager(async ({ event }, own) => {
+    if (event.data === "second") seen.push(event.key);
+    if (event.data === "block") await (seen.push("blocked"), blocked);
+    own.record({ type: "counted" });
+  });
+  work(t, client, name, manager, { create: { segments: 1, retry: { attempts: 1 } } });
+  // These make the rows long.
+  await client.append(steps(name, keys));
+  await until(async () => (await client.read({ stream: `${name}/k199` }).all()).length === 1);
+  await client.append([{ type: name, key: "k0", data: "block" }, { type: name, key: "k1", data: "second" }]);
+  await until(() => seen.length === 1);
+  const body = JSON.stringify({ stream: `${name}/k1`, reason: "a test" });
+  const headers = { "content-type": "application/json" };
+  assert.ok((await fetch(`${url}/erasures`, { method: "POST", headers, body })).ok);
+  blocked.open();
+  const [letter] = await until(async () => {
+    const all = await (await fetch(`${url}/processors/${name}/dead-letters`)).json();
+    return (all.length > 0 || seen.length > 1) && all;
+  });
+  assert.deepEqual([seen, /EV0111/.test(letter?.cause)], [["blocked"], true]);
 });

@@ -1,6 +1,6 @@
 /** A worker's connection to one server. */
 
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 
 import type { Creation } from "../creation.js";
 import type { Access } from "../credentials.js";
@@ -11,6 +11,7 @@ import type { Server } from "../server.js";
 import type { Servers } from "../servers.js";
 import type { Program } from "./program.js";
 import { WorkCall } from "./relay.js";
+import { type Host, Rows } from "./rows.js";
 import { type Send, Task } from "./task.js";
 import { Unable, verdictOf } from "./verdict.js";
 
@@ -66,7 +67,7 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
 }
 
 /** One call of `Work`. */
-class Connection {
+class Connection implements Host {
   /** The unanswered deliveries and hooks, by their numbers. */
   private readonly tasks = new Map<number, Task>();
   /** The unanswered deliveries that have brought a state, which an erasure makes invalid. */
@@ -80,6 +81,7 @@ class Connection {
   private checksLeft = SILENCE_MAX;
   private hasHeartbeats = false;
   private isOffered = false;
+  private readonly rows: Rows;
 
   constructor(
     private readonly server: Server,
@@ -88,6 +90,7 @@ class Connection {
   ) {
     this.processor = worker.creation.offered;
     this.call = new WorkCall(server, { connected: this.offer, received: this.receive });
+    this.rows = new Rows(this, worker.offer.credits!);
   }
 
   /** Returns when the node has ended the call. After `Stop` it does so once it has all answers. */
@@ -114,10 +117,33 @@ class Connection {
     }
   }
 
+  begin({ delivery = 0, deadlineMs }: Pick<pb.Delivery, "delivery" | "deadlineMs">, waited: number): Task {
+    const task = new Task(delivery, this.send, deadlineMs, waited);
+    this.tasks.set(delivery, task);
+    return task;
+  }
+
+  handle(task: Task, delivery: pb.Delivery): Promise<pb.Answer> {
+    return this.worker.program.handle(task, delivery, this.processor).then((answer) => this.supported(answer));
+  }
+
+  answer(delivery: number, answer: pb.Answer, mayWait = false): void {
+    this.tasks.get(delivery)?.end();
+    this.tasks.delete(delivery);
+    this.withState.delete(delivery);
+    this.call.send({ answer: { ...answer, delivery } }, undefined, mayWait);
+  }
+
+  track(request: Promise<unknown>): void {
+    this.worker.program.track(request);
+  }
+
   private readonly offer = (): void => {
     const { offer, creation } = this.worker;
     this.isOffered = true;
-    this.send({ offer: { ...offer, declaration: creation.declaration } });
+    // Without the thread, a blocking handler would hold back the answers before it.
+    const rowCredits = this.call.isRelayed ? offer.rowCredits : undefined;
+    this.send({ offer: { ...offer, rowCredits, declaration: creation.declaration } });
   };
 
   private readonly receive = (response: pb.WorkResponse, waited: number): void => {
@@ -125,17 +151,20 @@ class Connection {
     // A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
     this.hasHeartbeats ||= Object.keys(response).length === 0;
     this.checksLeft = this.hasHeartbeats ? SILENCE_MAX : Infinity;
+    if (delivery?.ownState) this.withState.set(delivery.delivery ?? 0, delivery);
     if (accepted) {
       this.onAccepted();
       this.accept(accepted);
+    } else if (delivery && this.accepted?.rows) {
+      this.rows.add(delivery, waited);
     } else if (delivery) {
-      const task = new Task(delivery.delivery ?? 0, this.send, delivery.deadlineMs, waited);
-      if (delivery.ownState) this.withState.set(task.number, delivery);
-      this.start(task, program.handle(task, delivery, processor));
+      const task = this.begin(delivery, waited);
+      // After a pause of this process, the delivery's `Cancel` may have arrived with it.
+      this.start(task, nextTurn().then(() => this.handle(task, delivery)));
     } else if (response.dropStates) {
       this.withState.forEach((waiting) => (waiting.ownState = undefined));
     } else if (hook) {
-      const task = new Task(hook.number ?? 0, this.send);
+      const task = this.begin({ delivery: hook.number }, 0);
       this.start(task, program.runHook(task, hook, processor));
     } else if (cancel) {
       this.tasks.get(cancel.delivery ?? 0)?.cancel(cancel.reason || "the node has cancelled the delivery");
@@ -162,14 +191,7 @@ class Connection {
   }
 
   private start(task: Task, answering: Promise<pb.Answer>): void {
-    this.tasks.set(task.number, task);
-    const answered = answering.then((answer) => {
-      this.tasks.delete(task.number);
-      this.withState.delete(task.number);
-      task.end();
-      this.send({ answer: { ...this.supported(answer), delivery: task.number } });
-    });
-    this.worker.program.track(answered);
+    this.track(answering.then((answer) => this.answer(task.number, answer)));
   }
 
   /** Replaces an answer with timers if the node lacks them: it would end the call, or fail the event. */
@@ -186,6 +208,7 @@ class Connection {
     if (!this.isOffered) this.call.cancel();
     else if (!this.isStopping) this.send({ stop: {} });
     this.isStopping = true;
+    this.rows.stop();
   };
 
   private readonly send: Send = (request, sent) => this.call.send(request, sent);

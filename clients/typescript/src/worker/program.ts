@@ -1,7 +1,6 @@
 /** The functions of a program, and how each request of a node calls them. */
 
 import { setMaxListeners } from "node:events";
-import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { Checkpoints } from "../checkpoint/checkpoints.js";
 import type { Database } from "../checkpoint/database.js";
@@ -28,6 +27,7 @@ type AllHandlers = Handlers<StoredEvent, NewEvent | Timer>;
 export class Program {
   /** The part of the offer that follows from the functions. */
   readonly abilities: pb.Offer;
+  readonly hasBatches: boolean;
   /** By component. The one for "" takes the events of all components. */
   private readonly handlers: Map<string, Handler>;
   private readonly checkpoints?: Checkpoints;
@@ -51,6 +51,7 @@ export class Program {
     const batches = [...this.handlers].flatMap(([component, handler]) => {
       return typeof handler === "function" ? [] : [[component, handler.size ?? BATCH_EVENTS_MAX] as const];
     });
+    this.hasBatches = batches.length > 0;
     const functions = offeredFunctions(options);
     const ownStreams = hasManager([...this.handlers.values()], options);
     if (options.database !== undefined) this.checkpoints = new Checkpoints(options.database);
@@ -71,8 +72,6 @@ export class Program {
     // Each call may add its own listeners.
     if (isShared) setMaxListeners(0, task.signal);
     try {
-      // After a pause of this process, the delivery's `Cancel` may have arrived with it.
-      await nextTurn();
       const calls = (isShared ? [event, ...following] : [event]).map((stored) => {
         return (transaction: unknown) => this.callHandler(task, processor, message, stored, transaction);
       });

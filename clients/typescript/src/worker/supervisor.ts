@@ -13,7 +13,11 @@ import type { Handlers, WorkerOptions } from "../work.js";
 import { deepenTraces, wellFormed } from "./cause.js";
 import { stayConnected } from "./connection.js";
 import { Program } from "./program.js";
+import { ROW_CREDITS } from "./rows.js";
 import { stopAtSignal } from "./signals.js";
+
+/** How many handlers run at a time for each server, by default. */
+const CREDITS = 16;
 
 /** Connects to all servers, and returns once the work has ended. */
 export async function work(
@@ -23,11 +27,14 @@ export async function work(
   options: WorkerOptions,
   codec: Codec,
 ): Promise<void> {
-  const { credits = 16, concurrency = 1, signal } = options;
+  const { credits = CREDITS, concurrency = 1, signal } = options;
   const program = new Program(handlers, options, codec);
   const worker = wellFormed(options.worker || process.env.EVENER_WORKER || `${hostname()}:${process.pid}`);
   const identity = { processor: creation.offered, types: creation.types, worker, instance: randomInt(1, 2 ** 32) };
-  const offer = { ...identity, ...program.abilities, credits, concurrency, heartbeats: true, cancels: true };
+  // A program that lowers `credits` may block the event loop, and events that wait in the worker would be late.
+  const takesRows = concurrency === 1 && credits >= CREDITS && !program.abilities.checkpoint && !program.hasBatches;
+  const limits = { credits, concurrency, rowCredits: takesRows ? ROW_CREDITS : undefined };
+  const offer = { ...identity, ...program.abilities, ...limits, heartbeats: true, cancels: true };
   const stop = new AbortController();
   const abort = () => stop.abort();
   signal?.addEventListener("abort", abort);

@@ -51,6 +51,11 @@ export class Task {
     return this.controller.signal;
   }
 
+  /** Whether its deadline has passed. It may have been cancelled before that. */
+  get isOverdue(): boolean {
+    return performance.now() > this.deadline;
+  }
+
   readonly timeLeft = (): number => (this.signal.aborted ? 0 : Math.max(this.deadline - performance.now(), 0));
 
   readonly extend = (milliseconds: number): Promise<void> => {
