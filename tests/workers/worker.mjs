@@ -71,12 +71,13 @@ function write({ transaction }, events) {
 function handle(delivery) {
   const { event, attempt, signal } = delivery;
   if (!isKnown(event)) return;
-  const { extend_ms, sleep_ms, block_ms, fail = 0, retry_after_ms, emit_bytes } = event.data;
+  const { extend_ms, sleep_ms, block_ms, fail = 0, retry_after_ms, emit_bytes, crash } = event.data;
   return journalled(delivery, [event], async () => {
     if (extend_ms) await delivery.extend(extend_ms);
     if (sleep_ms && attempt === 1) await sleep(sleep_ms, undefined, { signal });
     if (block_ms && attempt === 1) await sleep(block_ms);
     await write(delivery, [event]);
+    if (crash) process.kill(process.pid, "SIGKILL");
     if (attempt <= fail && retry_after_ms != null) throw new RetryAfter(retry_after_ms, "planned");
     if (attempt <= fail) throw new Error("planned");
     if (emit_bytes && !database) delivery.emit({ type: "big", data: "x".repeat(emit_bytes) });

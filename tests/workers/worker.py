@@ -93,6 +93,8 @@ def finish(call: Call) -> None:
     if isinstance(call, Batch):
         return
     data = call.event.data
+    if data.get("crash"):
+        os._exit(1)
     if call.attempt <= data.get("fail", 0):
         if "retry_after_ms" in data:
             raise Retry("planned", after=data["retry_after_ms"] / 1000)

@@ -28,6 +28,11 @@ class Worker:
         if self._process.poll() is not None and not self._may_exit:
             raise AssertionError(f"worker {self.name} exited with {self._process.returncode}:\n{self.log()[-2000:]}")
 
+    def has_exited(self):
+        """Returns whether the worker has exited, which it may do from now on."""
+        self._may_exit = True
+        return self._process.poll() is not None
+
     def hang(self):
         """Makes every handler that begins from now on wait until `release`."""
         self._hang.touch()
