@@ -19,6 +19,7 @@ struct Step {
     fail: u32,
     retry_after_ms: Option<u64>,
     emit_bytes: usize,
+    crash: bool,
 }
 
 /// The events of the second release, which adds a type with the same data.
@@ -114,6 +115,9 @@ impl Call {
         self.deadline.extend(step.extend_ms.millis());
         let (block_ms, sleep_ms) = if attempt == 1 { (step.block_ms, step.sleep_ms) } else { (0, 0) };
         self.begin(block_ms, sleep_ms).await;
+        if step.crash {
+            std::process::exit(1);
+        }
     }
 
     async fn begin_batch<E: Handled>(batch: &Batch<E>) -> Self {
