@@ -229,9 +229,10 @@ impl Timing {
         self.observed.iter().for_each(|it| it.takes_rows.store(takes_rows, Relaxed));
     }
 
-    /// Notes which worker has the events, or that none does.
+    /// Notes which worker has the events, or that none does. The place of an abandoned delivery stays.
     pub fn set_place(&self, place: Option<PlaceId>) {
-        self.observed.iter().for_each(|it| it.place.store(place.map_or(NOWHERE, |place| place.0), Relaxed));
+        let observed = self.observed.iter().filter(|_| !self.is_abandoned());
+        observed.for_each(|it| it.place.store(place.map_or(NOWHERE, |place| place.0), Relaxed));
     }
 
     /// Notes how an endpoint has answered the event at a position.

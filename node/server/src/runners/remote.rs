@@ -315,7 +315,11 @@ impl Remote {
 
 /// Notes that a program has left a task unanswered, whose handler may still run, and returns why.
 fn abandon(waiting: &Waiting, timing: Option<&Timing>) -> NoAnswer {
-    timing.into_iter().for_each(Timing::abandon);
+    if let Some(timing) = timing {
+        // Another event of the run may have gone to another program since, or found none.
+        timing.set_place(Some(waiting.program.place));
+        timing.abandon();
+    }
     let worker = format!("worker {}", waiting.program.name);
     match waiting.answers.late() {
         Some(Late { after, is_attempt: true }) if waiting.program.abilities.hides_failures => NoAnswer::Late(format!(

@@ -244,6 +244,21 @@ async fn a_program_that_keeps_events_in_order_gets_them_in_rows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn p6_a_lost_event_keeps_its_place_if_another_one_of_its_run_finds_no_program() {
+    let (node, timing) = (Node::new(), Timing::new(None));
+    let handle = |position| node.handle(Delivery { timing: timing.clone(), ..delivery(1, position) });
+    let mut program = node.connect_for(1, 2);
+    let handling = [handle(1), handle(2)];
+    program.event().await;
+    drop(program);
+    let verdicts = futures::future::try_join_all(handling).await.unwrap();
+    assert!(matches!(&verdicts[..], [Verdict::Retry { .. }, Verdict::Unable { .. }]), "{verdicts:?}");
+    let mut call = evener_core::blame::Attempted::default();
+    timing.describe(&mut call);
+    assert!(call.is_lost && call.place.is_some(), "{call:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a_time() {
     let (node, locks) = (Node::new(), SequenceLocks::default());
     let connect = || node.programs.connect("p", 100, Abilities { in_order: true, ..Abilities::default() }).unwrap();
