@@ -97,6 +97,8 @@ class Peer:
             self.h2.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
             headers, buffer = self.calls[event.stream_id]
             buffer += event.data
+            if self.server.buffers_bodies and not event.stream_ended:
+                return
             while len(buffer) >= (end := 5 + int.from_bytes(buffer[1:5], "big")):
                 self.server.requests.append(request := Request(self, event.stream_id, headers, bytes(buffer[5:end])))
                 del buffer[:end]
@@ -130,7 +132,7 @@ class Server(Listener):
 
     def __init__(self):
         self.script, self.requests, self.peers, self.settings = [], [], [], {}
-        self.tls, self.is_frozen = None, False
+        self.tls, self.is_frozen, self.buffers_bodies = None, False, False
         super().__init__(self.serve)
 
     def serve(self, sock):

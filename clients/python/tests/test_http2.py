@@ -19,7 +19,7 @@ from hyperframe.frame import HeadersFrame
 from support import TIMEOUT, until
 
 from evener import AsyncClient, Client, EvenerError, Event
-from evener.transport import session
+from evener.transport import channel, session
 from evener.transport.session import framed
 from evener.v1 import evener_pb2 as pb
 
@@ -90,6 +90,30 @@ def test_calls_are_unary_after_a_refused_stream(server, client, refusal):
     command(client)
     methods = ["ReadPages", "ReadPage", "AppendStream", "Append", "ReadPage", "Append"]
     assert [it.method for it in server.requests] == methods
+
+
+@pytest.mark.parametrize("timeout", [None, 1])
+def test_calls_pass_a_proxy_that_buffers_request_bodies(kind, server, timeout):
+    server.buffers_bodies = True
+    with connected(kind, server.url, timeout=timeout) as client:
+        command(client)
+        command(client)
+    assert [it.method for it in server.requests] == ["ReadPages", "AppendStream", "ReadPage", "Append"]
+
+
+def test_a_stream_whose_requests_have_ended_is_not_used_again(server, client, monkeypatch):
+    monkeypatch.setattr(channel, "UNARY_TIME", 0)
+    server.buffers_bodies = True
+    for _ in range(2):
+        client.append(Event("t"))
+    assert server.calls() == [(0, 1, "AppendStream"), (0, 3, "AppendStream")]
+
+
+def test_a_slow_answer_on_an_accepted_stream_leaves_it_open(server, client):
+    server.script = [lambda it: (it.send(b""), it.peer.flush(), time.sleep(2 * channel.ACCEPT_TIME), it.answer())]
+    for _ in range(2):
+        client.append(Event("t"))
+    assert server.calls() == [(0, 1, "AppendStream")] * 2
 
 
 def test_a_refused_append_leaves_its_stream_open(server, client):

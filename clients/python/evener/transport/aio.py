@@ -117,7 +117,8 @@ class AsyncConnection(Connection, asyncio.Protocol):
         else:
             self._waiting.append(admitted := self._loop.create_future())
             try:
-                await self._wait(admitted, deadline)
+                if not await self._wait(admitted, deadline):
+                    raise expired()
             except BaseException:
                 if admitted.done() and not admitted.cancelled() and admitted.result():
                     self.finish(None, keep=False)
@@ -131,11 +132,20 @@ class AsyncConnection(Connection, asyncio.Protocol):
         self._flush()
         return stream
 
+    def end_requests(self, stream: Stream) -> None:
+        self._session.end_requests(stream)
+        self._flush()
+
+    async def wait_for_news(self, stream: Stream, deadline: float) -> bool:
+        if self._session.has_news(stream):
+            return True
+        woken = self._loop.create_future()
+        stream.wake = partial(_resolve, woken, True)
+        return await self._wait(woken, deadline)
+
     async def receive(self, stream: Stream, deadline: float) -> bytes | None:
-        if not self._session.has_news(stream):
-            woken = self._loop.create_future()
-            stream.wake = partial(_resolve, woken, True)
-            await self._wait(woken, deadline)
+        if not await self.wait_for_news(stream, deadline):
+            raise expired()
         message = self._session.take(stream)
         self._flush()
         return message
@@ -190,12 +200,11 @@ class AsyncConnection(Connection, asyncio.Protocol):
                 self._calls += 1
                 admitted.set_result(True)
 
-    async def _wait(self, woken: asyncio.Future[bool], deadline: float) -> None:
+    async def _wait(self, woken: asyncio.Future[bool], deadline: float) -> bool:
         left = deadline - time.monotonic()
         timer = None if left == math.inf else self._loop.call_later(left, _resolve, woken, False)
         try:
-            if not await woken:
-                raise expired()
+            return await woken
         finally:
             if timer is not None:
                 timer.cancel()

@@ -111,6 +111,14 @@ class BlockingConnection(Connection):
             if self._unwritten and not self._has_writer:
                 self._has_writer = _start(self._write_rest)
 
+    def end_requests(self, stream: Stream) -> None:
+        with self._lock, self._guard:
+            self._session.end_requests(stream)
+            self._write()
+
+    async def wait_for_news(self, stream: Stream, deadline: float) -> bool:
+        return self.wait(stream, deadline)
+
     async def receive(self, stream: Stream, deadline: float) -> bytes | None:
         if not self.wait(stream, deadline):
             raise expired()

@@ -20,8 +20,10 @@ from .status import BROKEN, ERROR_TRAILER, RESET, Failure, Lost, Unsent, encoded
 
 #: The methods whose requests go on a stream that stays open, and the methods of those streams.
 OPEN_STREAMS = {"ReadPage": "ReadPages", "Append": "AppendStream"}
-#: How long calls are unary after a server has refused such a stream, in seconds.
+#: How long calls are unary after a server has refused such a stream or held it back, in seconds.
 UNARY_TIME = 60.0
+#: How long a server may take to accept such a stream, in seconds. A node does so before it reads the request.
+ACCEPT_TIME = 0.5
 #: The largest number in the header `grpc-timeout`.
 TIMEOUT_DIGITS_MAX = 99_999_999
 
@@ -41,6 +43,14 @@ class Connection(ABC):
         """Sends requests on a new stream, or on a kept one unless they are the last."""
 
     @abstractmethod
+    def end_requests(self, stream: Stream) -> None:
+        """Tells the server that no further request follows."""
+
+    @abstractmethod
+    async def wait_for_news(self, stream: Stream, deadline: float) -> bool:
+        """Waits until a message has arrived or the call has ended, and returns False at the deadline."""
+
+    @abstractmethod
     async def receive(self, stream: Stream, deadline: float) -> bytes | None:
         """Waits for the next message, and returns None after the last one."""
 
@@ -54,7 +64,7 @@ class Channel(ABC):
 
     def __init__(self, target: Target):
         self._target = target
-        #: The monotonic time until which each method uses no open stream.
+        #: The monotonic time until which each method of an open stream is not used.
         self._unary_until: dict[str, float] = {}
         #: Why the last attempt to connect has failed, if it has.
         self._unreachable: str | None = None
@@ -62,7 +72,7 @@ class Channel(ABC):
     async def call(self, method: str, request: Any, metadata: Headers, timeout: float | None) -> Any:
         """Returns the answer to a request."""
         message, deadline = framed(request), _deadline(timeout)
-        if method in OPEN_STREAMS and time.monotonic() >= self._unary_until.get(method, 0):
+        if method in OPEN_STREAMS and time.monotonic() >= self._unary_until.get(OPEN_STREAMS[method], 0):
             answer = await self._ask_on_stream(method, message, metadata, deadline)
             if answer is not None:
                 return answer
@@ -89,6 +99,10 @@ class Channel(ABC):
             ("user-agent", "grpc-python-evener"),
             *metadata,
         )
+
+    def avoid_stream(self, method: str) -> None:
+        """Replaces the open streams of a method with unary calls for a while."""
+        self._unary_until[method] = time.monotonic() + UNARY_TIME
 
     async def connection(self, deadline: float, *, may_be_stale: bool) -> Connection:
         """Returns a connection for one call. With `may_be_stale`, the server may have closed it unnoticed."""
@@ -119,7 +133,7 @@ class Channel(ABC):
                 is_refusal = failure.code().name not in BROKEN or encoded_error(failure) is not None
                 if call.is_accepted or not is_refusal or RESET in (failure.details() or ""):
                     raise
-                self._unary_until[method] = time.monotonic() + UNARY_TIME
+                self.avoid_stream(OPEN_STREAMS[method])
                 return None
         if method == "ReadPage":
             # A node that stops ends the stream without an answer.
@@ -180,6 +194,8 @@ class Call:
         begun = time.monotonic()
         try:
             self._stream = connection.request(headers, self._message, is_last=not self._stays_open)
+            if self._stays_open and not self._stream.is_accepted:
+                await self._end_if_held_back(connection, self._stream)
             return await connection.receive(self._stream, self._deadline)
         except Unsent:
             if not may_repeat:
@@ -190,6 +206,17 @@ class Call:
                 raise
         self.__exit__()
         return await self._begin(may_repeat=False)
+
+    async def _end_if_held_back(self, connection: Connection, stream: Stream) -> None:
+        """Ends the requests of a stream that is not accepted in time: a proxy may wait for the whole body.
+
+        The request is not sent again, because a slow server may be acting on it.
+        """
+        now = time.monotonic()
+        until = now + min(ACCEPT_TIME, (self._deadline - now) / 4)
+        if not await connection.wait_for_news(stream, until) and not stream.is_accepted:
+            connection.end_requests(stream)
+            self._channel.avoid_stream(self._method)
 
 
 def decoded(method: str, message: bytes) -> Any:

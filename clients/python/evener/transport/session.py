@@ -128,7 +128,7 @@ class Session:
 
     def keep(self, stream: Stream) -> None:
         """Keeps a stream open whose requests are all answered."""
-        if stream.has_ended or stream.messages or stream.unsent or not self.is_usable:
+        if stream.has_ended or stream.is_last or stream.messages or stream.unsent or not self.is_usable:
             self.cancel(stream)
         else:
             self._idle[stream] = self._used = self._now
@@ -138,6 +138,12 @@ class Session:
         if not stream.has_ended and self.lost is None:
             stream.unsent += messages
             self._send_allowed(stream)
+
+    def end_requests(self, stream: Stream) -> None:
+        """Tells the server that no further request follows. The answers still arrive."""
+        stream.is_last = True
+        if not (stream.has_ended or stream.unsent) and self.lost is None:
+            self._http2.end_stream(stream.number)
 
     def has_news(self, stream: Stream) -> bool:
         """Returns whether `take` has a result."""
