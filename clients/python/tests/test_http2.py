@@ -501,3 +501,45 @@ def test_a_forked_child_opens_its_own_connection(server):
         os.waitpid(child, 0)
         command(client)
     assert [peer for peer, _, _ in server.calls()] == [0, 0, 1, 1, 0, 0]
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.parametrize("is_connecting", [False, True])
+def test_a_forked_child_leaves_the_connection_of_an_async_client_to_its_parent(server, is_connecting):
+    async def use_and_close(client):
+        await client.head(timeout=2)
+        await client.close()
+
+    async def run():
+        async with AsyncClient(server.url) as client:
+            first = asyncio.create_task(client.head())
+            await (asyncio.sleep(0) if is_connecting else first)
+            if (child := os.fork()) == 0:
+                try:
+                    asyncio.run(use_and_close(client))
+                    os._exit(0)
+                finally:
+                    os._exit(1)
+            assert os.waitpid(child, 0)[1] == 0
+            assert [await first, await client.head(timeout=2)] == [7, 7]
+
+    asyncio.run(run())
+    assert len(server.peers) == 2
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_an_async_client_closes_its_connection_although_a_child_has_the_socket(server):
+    async def run():
+        async with AsyncClient(server.url) as client:
+            await client.head()
+            if (child := os.fork()) == 0:
+                time.sleep(2 * TIMEOUT)
+                os._exit(0)
+        return child
+
+    child = asyncio.run(run())
+    try:
+        until(lambda: server.peers[0].is_closed)
+    finally:
+        os.kill(child, signal.SIGKILL)
+        os.waitpid(child, 0)

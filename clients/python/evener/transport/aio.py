@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import socket
 import time
 from collections import deque
@@ -11,6 +12,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from typing import cast
+from weakref import WeakSet
 
 from grpc import StatusCode
 
@@ -42,9 +44,9 @@ class AsyncChannel(Channel):
                 return connection
         if self._is_closed:
             raise Unsent.of(StatusCode.UNAVAILABLE, "the client is closed")
-        if self._connecting is None or self._connecting.done() or self._connecting.get_loop().is_closed():
-            self._connecting = asyncio.create_task(self._connect())
         connecting = self._connecting
+        if connecting is None or connecting.done() or connecting.get_loop() is not asyncio.get_running_loop():
+            connecting = self._connecting = asyncio.create_task(self._connect())
         await asyncio.wait([connecting], timeout=None if deadline == math.inf else deadline - time.monotonic())
         if not connecting.done():
             raise expired()
@@ -87,6 +89,8 @@ class AsyncConnection(Connection, asyncio.Protocol):
         self._session, self._loop = session, asyncio.get_running_loop()
         self._calls, self._heard = 0, time.monotonic()
         self._waiting: deque[asyncio.Future[bool]] = deque()
+        self._is_inherited = False
+        _connections.add(self)
 
     def is_usable(self) -> bool:
         """Returns whether it takes a request from the running loop."""
@@ -164,6 +168,12 @@ class AsyncConnection(Connection, asyncio.Protocol):
             self._session.lose("the connection is closed")
             self._flush()
 
+    def disown(self) -> None:
+        """Leaves the connection to the parent process. An abort would remove it from their shared epoll set."""
+        self._is_inherited = True
+        with suppress(RuntimeError):
+            self._session.lose("the process has forked")
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._ticker = self._loop.call_later(TICK, self._tick)
@@ -187,7 +197,10 @@ class AsyncConnection(Connection, asyncio.Protocol):
     def _flush(self) -> None:
         if (data := self._session.outgoing()) and not self._transport.is_closing():
             self._transport.write(data)
-        if self._session.lost is not None and not self._transport.is_closing():
+        if self._session.lost is not None and not (self._is_inherited or self._transport.is_closing()):
+            # Closing the socket does not end the connection while a forked child has a copy.
+            with suppress(OSError):
+                self._transport.write_eof()
             self._transport.abort()
 
     def _has_room(self) -> bool:
@@ -218,3 +231,13 @@ def _close_unused(dialed: Future[tuple[socket.socket, Session]]) -> None:
 def _resolve(woken: asyncio.Future[bool], result: bool) -> None:
     if not woken.done():
         woken.set_result(result)
+
+
+def _after_fork() -> None:
+    for connection in _connections:
+        connection.disown()
+
+
+_connections: WeakSet[AsyncConnection] = WeakSet()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
