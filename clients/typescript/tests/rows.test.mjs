@@ -178,3 +178,12 @@ test("a handler that never ends does not stop the other sequences of its segment
   await until(() => seen.size === 9);
   held.open();
 });
+
+test("a handler that never ends does not keep the rest of its row", async ({ t, name }) => {
+  const [held, seen] = [gate(t), new Set()];
+  await client.append(distinct(name, 400));
+  const handler = ({ event }) => (seen.add(event.data), event.data === 200 ? held : undefined);
+  work(t, client, name, handler, { create: withDeadline("500ms") });
+  await until(() => seen.size === 400);
+  held.open();
+});

@@ -24,6 +24,7 @@ const ARRIVAL_WAIT = 1000;
 const CHECK_INTERVAL = 100;
 /** The longest interval at which a waiting row extends its deadline, in milliseconds. */
 const EXTEND_INTERVAL_MAX = 1000;
+const CANCELLED = "an earlier event of the segment was cancelled";
 
 /** What rows need of their connection. */
 export interface Host {
@@ -85,8 +86,11 @@ export class Rows {
     if (hasSlot) this.running.add(row);
     // After a pause of this process, the delivery's `Cancel` may have arrived with it.
     let turnAt = -Infinity;
+    // The node holds back the sequences of unanswered events, and this handler may never end.
+    const giveUp = () => this.interrupt(row, unable(CANCELLED));
     for (let delivery: pb.Delivery | undefined = first; delivery; ) {
       const task = row.task!;
+      task.onOverdue = giveUp;
       if (performance.now() - turnAt > SLICE) turnAt = await nextTurn().then(() => performance.now());
       const answer = hasSlot ? await this.host.handle(task, delivery) : unable("all handlers of the worker are hung");
       const rest = this.answerToRest(task, answer);
@@ -124,7 +128,7 @@ export class Rows {
     // The segment waits at this event, and the node would deliver the later ones again.
     if (answer.verdict === "VERDICT_UNABLE") return answer;
     // Another worker may have the segment by now.
-    if (task.timeLeft() === 0) return unable("an earlier event of the segment was cancelled");
+    if (task.timeLeft() === 0) return unable(CANCELLED);
     return performance.now() > this.stopsAt ? unable("the worker is stopping") : undefined;
   }
 

@@ -25,6 +25,8 @@ export class Task {
   isLost = false;
   /** Whether saving the progress and committing have taken longer than the handler. */
   isCommitBound = false;
+  /** Is called if the task is still running shortly after its deadline. */
+  onOverdue?: () => void;
   /** Resolves when the task has ended. */
   readonly ended: Promise<void>;
   private readonly controller = new AbortController();
@@ -115,6 +117,9 @@ export class Task {
     this.deadline = performance.now() + milliseconds;
     Task.publishDeadline();
     clearTimeout(this.timer);
-    this.timer = setTimeout(() => this.cancel("the handler missed its deadline"), milliseconds + CANCEL_WAIT);
+    this.timer = setTimeout(() => {
+      this.cancel("the handler missed its deadline");
+      this.onOverdue?.();
+    }, milliseconds + CANCEL_WAIT);
   }
 }
