@@ -117,46 +117,36 @@ impl<'s> Destination<'s> {
         Ok(())
     }
 
-    /// Stores events; returns how many were new.
-    pub(super) async fn store(&mut self, events: Vec<Stored>, record: Record<'_>) -> Result<u64, ApiError> {
-        let Self { store, context, history, .. } = *self;
-        if events.is_empty() {
-            return Ok(0);
+    /// Stores events in appends of a bounded size; returns how many were new.
+    pub(super) async fn store(&mut self, mut events: Vec<Stored>, record: Record<'_>) -> Result<u64, ApiError> {
+        let mut new = 0;
+        while !events.is_empty() {
+            let sizes = events.iter().scan(0, |bytes, it| {
+                *bytes += it.event.size();
+                Some(*bytes)
+            });
+            let fitting = sizes.take_while(|bytes| *bytes <= BYTES_MAX).count().max(1);
+            let count = process::append_len(events[..fitting].iter().map(|it| &it.event));
+            let tracking = record.map(|record| record(events[count - 1].position));
+            new += self.append(events.drain(..count).map(|it| it.event).collect(), tracking).await?;
         }
-        if record.is_some() {
+        Ok(new)
+    }
+
+    async fn append(&mut self, events: Vec<RawEvent>, tracking: Option<Tracking>) -> Result<u64, ApiError> {
+        let Self { store: to, context, history, .. } = *self;
+        let is_tracked = tracking.is_some();
+        if is_tracked {
             // A position that is recorded after a gap would hide the gap from a restarted copy.
-            history.check(context, |read| store.read_with_stubs(read)).await.map_err(unstored)?;
+            history.check(context, |read| to.read_with_stubs(read)).await.map_err(unstored)?;
         }
-        let new = store_all(store, context, events, record, &mut self.erased).await?;
+        let new = store(to, Request { context, events, tracking, ..Request::default() }, &mut self.erased).await?;
         match self.observe().await {
             // A token that may only append cannot see the history.
-            Err(error) if error.is(&codes::FORBIDDEN) && record.is_none() => Ok(new),
+            Err(error) if error.is(&codes::FORBIDDEN) && !is_tracked => Ok(new),
             observed => observed.map(|()| new),
         }
     }
-}
-
-/// Stores events in appends of a bounded size; returns how many were new.
-async fn store_all(
-    to: &dyn EventStore,
-    context: ContextId,
-    events: Vec<Stored>,
-    record: Record<'_>,
-    erased: &mut u64,
-) -> Result<u64, ApiError> {
-    let (mut new, mut rest) = (0, events);
-    while !rest.is_empty() {
-        let sizes = rest.iter().scan(0, |bytes, it| {
-            *bytes += it.event.size();
-            Some(*bytes)
-        });
-        let fitting = sizes.take_while(|bytes| *bytes <= BYTES_MAX).count().max(1);
-        let count = process::append_len(rest[..fitting].iter().map(|it| &it.event));
-        let tracking = record.map(|record| record(rest[count - 1].position));
-        let events = rest.drain(..count).map(|it| it.event).collect();
-        new += store(to, Request { context, events, tracking, ..Request::default() }, erased).await?;
-    }
-    Ok(new)
 }
 
 /// What became of an event in the destination.
