@@ -107,7 +107,8 @@ fn placement(state: &State, live: &Session, processor: &Processor) -> Placement 
         |node| state.can_run(node, processor) && owned.clone().all(|(_, it)| !it.claim.bars(node, state.recorded));
     let is_served_elsewhere = !state.capable(live, processor) && state.sessions.keys().copied().any(takes_over);
     let owned = owned.map(|(id, _)| *id).collect();
-    let mut placement = Placement { owned, is_served_elsewhere, ..Placement::default() };
+    let has_peers = state.members.len() > 1;
+    let mut placement = Placement { owned, has_peers, is_served_elsewhere, ..Placement::default() };
     for other in state.sessions.values().filter(|other| other.node != live.node) {
         let announced = other.announced(processor.id);
         // Below that level, the log does not say which workers are hung.

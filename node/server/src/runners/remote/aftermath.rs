@@ -1,8 +1,8 @@
 //! The events that may have been in the rows of a lost program.
 //!
-//! A program's answers are lost with it, so any event of a row may have ended it. The segments may also have moved
-//! since, from a node on which the program had them. Each segment therefore gives its next events one at a time: if one
-//! of them ends a program again, that event is known.
+//! A program's answers are lost with it, so any event of a row may have ended it. Each segment therefore gives its
+//! next events one at a time: if one of them ends a program again, that event is known. So does a segment that may come
+//! from another node, because this node does not know what was lost there.
 
 use std::collections::BTreeMap;
 
@@ -12,27 +12,40 @@ use parking_lot::Mutex;
 use super::program::ROW_MAX;
 use crate::handler::Verdict;
 
-/// The events of each segment that were answered since the last loss; `None` if no program was lost.
+/// See the [module](self).
 #[derive(Default)]
-pub(super) struct Aftermath(Mutex<Option<BTreeMap<SegmentId, usize>>>);
+pub(super) struct Aftermath(Mutex<Counts>);
+
+#[derive(Default)]
+struct Counts {
+    /// The suspects that are left in each segment.
+    left: BTreeMap<SegmentId, usize>,
+    /// Those of any other segment.
+    default: usize,
+}
 
 impl Aftermath {
     /// Records that a program was lost.
     pub(super) fn begin(&self) {
-        *self.0.lock() = Some(BTreeMap::new());
+        *self.0.lock() = Counts { left: BTreeMap::new(), default: ROW_MAX as usize };
+    }
+
+    /// Records that a segment may have come from another node.
+    pub(super) fn arrive(&self, segment: SegmentId) {
+        self.0.lock().left.insert(segment, ROW_MAX as usize);
     }
 
     /// Counts the events of a segment whose handlers have run.
     pub(super) fn count(&self, segment: SegmentId, verdicts: &[Verdict]) {
-        if let Some(answered) = &mut *self.0.lock() {
-            let ran = verdicts.iter().filter(|it| !matches!(it, Verdict::Unable { .. } | Verdict::NoHandler { .. }));
-            let count = answered.entry(segment).or_default();
-            *count = count.saturating_add(ran.count());
-        }
+        let ran = verdicts.iter().filter(|it| !matches!(it, Verdict::Unable { .. } | Verdict::NoHandler { .. }));
+        let Counts { left, default } = &mut *self.0.lock();
+        let left = left.entry(segment).or_insert(*default);
+        *left = left.saturating_sub(ran.count());
     }
 
     /// Returns whether the next event of a segment may have been in a lost row.
     pub(super) fn has_suspects(&self, segment: SegmentId) -> bool {
-        self.0.lock().as_ref().is_some_and(|answered| answered.get(&segment).is_none_or(|it| *it < ROW_MAX as usize))
+        let Counts { left, default } = &*self.0.lock();
+        left.get(&segment).unwrap_or(default) > &0
     }
 }

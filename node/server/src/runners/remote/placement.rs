@@ -39,6 +39,8 @@ pub(crate) struct Placement {
     pub owned: Vec<SegmentId>,
     /// How many of them each announced worker gets; `None` if they are dealt out in turn.
     pub quotas: Option<Quotas>,
+    /// Whether the cluster has other members.
+    pub has_peers: bool,
     /// Whether other nodes have programs and take these segments.
     pub is_served_elsewhere: bool,
     /// Whether another node has a responsive worker.
@@ -90,6 +92,10 @@ impl RemotePrograms {
         let pool = self.pool(processor);
         let is_new = {
             let mut known = pool.placement.lock();
+            if placement.has_peers && placement.owned != known.owned {
+                let arrived = placement.owned.iter().filter(|it| known.owned.binary_search(it).is_err());
+                arrived.for_each(|segment| pool.aftermath.arrive(*segment));
+            }
             std::mem::replace(&mut *known, placement) != *known
         };
         if is_new {

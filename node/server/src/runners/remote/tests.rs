@@ -279,6 +279,12 @@ async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a
     stopped.stop();
     drop(stopped);
     assert_eq!(row_length(&mut program, 1, Verdict::Handled).await, 3);
+    for (has_peers, owned, length) in [(false, &[1][..], 3), (true, &[1], 3), (true, &[1, 2], 1)] {
+        let owned = Vec::from_iter(owned.iter().copied().map(SegmentId));
+        let last = owned[owned.len() - 1].0;
+        node.programs.place("p", Placement { owned, has_peers, ..Placement::default() });
+        assert_eq!(row_length(&mut program, last, Verdict::Handled).await, length, "only one from another node");
+    }
 
     // It may have had events on another node.
     drop(connect());
