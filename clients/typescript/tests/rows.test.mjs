@@ -187,3 +187,12 @@ test("a handler that never ends does not keep the rest of its row", async ({ t, 
   await until(() => seen.size === 400);
   held.open();
 });
+
+test("held answers keep their order and content, also beyond the memory that holds them", async ({ t }) => {
+  const sizes = Array.from({ length: 300 }, (_, nth) => [0, 700, 9000, 70_000][nth % 7] ?? nth);
+  const handler = ({ event, emit }) => void emit({ type: "e", data: "x".repeat(event.data) });
+  const { all, deliver, verdicts } = await mockWorker(t, handler);
+  await deliver(...sizes.map((data) => ({ data })));
+  assert.deepEqual(await verdicts(300), sizes.map((_, nth) => `${nth + 1} HANDLED`));
+  assert.deepEqual(all("answer").map(({ emit }) => JSON.parse(emit[0].json).length), sizes);
+});

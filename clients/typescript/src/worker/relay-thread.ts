@@ -1,10 +1,22 @@
 /** The program of the relay's thread. The build turns it and its imports into `relay-source.js`. */
 
-import { type MessagePort, parentPort, workerData } from "node:worker_threads";
+import { type MessagePort, parentPort, receiveMessageOnPort, workerData } from "node:worker_threads";
 
 import { framed } from "../grpc/framing.js";
 import { CallError, Status } from "../grpc/status.js";
 import { Carrier, type Destination } from "./carrier.js";
+import { Ring } from "./ring.js";
+
+/** How long a message may wait for later ones, in milliseconds. If the worker is killed, those answers are lost. */
+const HOLD_MAX = 5;
+
+/** What the thread needs for a call. */
+export interface Start {
+  port: MessagePort;
+  destination: Destination;
+  /** That of the ring with the messages that may wait. */
+  memory: SharedArrayBuffer;
+}
 
 /** What the thread posts about a call: its start, framed messages with the `hrtime` of their arrival, and its end. */
 export type Posted =
@@ -15,13 +27,13 @@ export type Posted =
 /** The `hrtime` until which the thread answers heartbeats. */
 const busyUntil: BigInt64Array = workerData;
 
-parentPort!.on("message", ({ port, destination }: { port: MessagePort; destination: Destination }) => {
+parentPort!.on("message", ({ port, destination, memory }: Start) => {
   const post = (posted: Posted) => port.postMessage(posted);
   const carrier = new Carrier(destination, () => post("connected"), {
     received(messages) {
       const at = process.hrtime.bigint();
       for (const message of messages) {
-        if (message.length === 0 && at < Atomics.load(busyUntil, 0)) carrier.send(message);
+        if (message.length === 0 && at < Atomics.load(busyUntil, 0)) carrier.sendAll([message]);
       }
       // A buffer may be a part of a larger one, all of which would be posted.
       const bytes = new Uint8Array(framed(messages));
@@ -33,8 +45,21 @@ parentPort!.on("message", ({ port, destination }: { port: MessagePort; destinati
       port.close();
     },
   });
-  // A string is the cheapest value to post. Its first character says whether the message may wait.
-  port.on("message", (text: string) => carrier.send(Buffer.from(text.slice(1), "latin1"), text[0] === "1"));
+  const ring = new Ring(memory);
+  const look = () => {
+    ring.setWatched(false);
+    const { end } = ring;
+    // These may precede messages of the ring.
+    for (let posted; (posted = receiveMessageOnPort(port)); ) take(posted.message);
+    carrier.sendAll(ring.take(end));
+  };
+  // A string is the cheapest value to post: the ring's end, a space and a message, or nothing if the ring has news.
+  const take = (text: string) => {
+    if (text === "") return void setTimeout(look, HOLD_MAX);
+    const space = text.indexOf(" ");
+    carrier.sendAll([...ring.take(Number(text.slice(0, space))), Buffer.from(text.slice(space + 1), "latin1")]);
+  };
+  port.on("message", take);
   port.on("close", () => carrier.cancel());
 });
 parentPort!.postMessage("started");

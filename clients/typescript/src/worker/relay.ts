@@ -15,7 +15,8 @@ import type { Server } from "../server.js";
 import { Carrier, type Destination } from "./carrier.js";
 import { causeOf } from "./cause.js";
 import { RELAY_SOURCE } from "./relay-source.js";
-import type { Posted } from "./relay-thread.js";
+import type { Posted, Start } from "./relay-thread.js";
+import { Ring } from "./ring.js";
 
 const NEVER = 2n ** 63n - 1n;
 
@@ -43,7 +44,7 @@ export class WorkCall {
   readonly ended: Promise<void>;
   /** Whether messages are sent even while the event loop is blocked. */
   readonly isRelayed: boolean;
-  private readonly carrier: Pick<Carrier, "send" | "cancel">;
+  private readonly carrier: { send(message: Uint8Array, mayWait: boolean, sent?: () => void): void; cancel(): void };
   private settle?: (failure?: unknown) => void;
 
   constructor(
@@ -53,9 +54,8 @@ export class WorkCall {
     const destination = { route: server.channel().route, headers: server.headers(PROCESSING.Work) };
     this.ended = new Promise((resolve, reject) => (this.settle = (failure) => (failure ? reject(failure) : resolve())));
     const relay = runningThread();
-    const direct: Listener = { received: (messages) => this.receive(messages, 0), ended: this.finish };
     this.isRelayed = relay !== undefined;
-    this.carrier = relay ? this.relayed(relay, destination) : new Carrier(destination, listener.connected, direct);
+    this.carrier = relay ? this.relayed(relay, destination) : this.direct(destination);
   }
 
   /** Sends a message, and calls the function when it has left this thread. After the end, nobody waits for it. */
@@ -72,9 +72,15 @@ export class WorkCall {
     this.finish(new CallError(Status.CANCELLED, "the call was cancelled"));
   }
 
+  private direct(destination: Destination): WorkCall["carrier"] {
+    const listener: Listener = { received: (messages) => this.receive(messages, 0), ended: this.finish };
+    const carrier = new Carrier(destination, this.listener.connected, listener);
+    return { send: (message, _, sent) => carrier.sendAll([message], sent), cancel: () => carrier.cancel() };
+  }
+
   private relayed(relay: Worker, destination: Destination): WorkCall["carrier"] {
-    const [{ port1: port, port2 }, deframer] = [new MessageChannel(), new Deframer()];
-    relay.postMessage({ port: port2, destination }, [port2]);
+    const [{ port1: port, port2 }, deframer, ring] = [new MessageChannel(), new Deframer(), new Ring()];
+    relay.postMessage({ port: port2, destination, memory: ring.memory } satisfies Start, [port2]);
     port.on("close", () => this.finish(new CallError(Status.UNAVAILABLE, "the thread of the connection has ended")));
     port.on("message", (posted: Posted) => {
       if (posted === "connected") return this.listener.connected();
@@ -85,8 +91,13 @@ export class WorkCall {
       const { failure } = posted;
       this.finish(failure && new CallError(failure.code, failure.details, failure.trailers));
     });
-    const send = ({ buffer, byteOffset, length }: Uint8Array, mayWait = false, sent?: () => void) => {
-      port.postMessage(Number(mayWait) + Buffer.from(buffer, byteOffset, length).toString("latin1"));
+    const send = (message: Uint8Array, mayWait: boolean, sent?: () => void) => {
+      if (!mayWait || !ring.push(message)) {
+        const { buffer, byteOffset, length } = message;
+        port.postMessage(`${ring.end} ${Buffer.from(buffer, byteOffset, length).toString("latin1")}`);
+      } else if (!ring.setWatched(true)) {
+        port.postMessage("");
+      }
       sent?.();
     };
     return { send, cancel: () => port.close() };
