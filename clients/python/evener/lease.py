@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 
 #: The longest deadline that a node allows, in seconds.
 DEADLINE_MAX = 24 * 3600
@@ -52,15 +52,23 @@ class Lease:
                 for callback in self._callbacks:
                     callback()
 
-    @contextmanager
-    def on_cancel(self, callback: Callable[[], object]) -> Iterator[None]:
+    def on_cancel(self, callback: Callable[[], object]) -> AbstractContextManager[None]:
         """Calls a function if it is cancelled before the block ends. The function must not block."""
-        with self._lock:
-            self._callbacks.append(callback)
-            if self.reason is not None:
-                callback()
-        try:
-            yield
-        finally:
-            with self._lock:
-                self._callbacks.remove(callback)
+        return _Watch(self, callback)
+
+
+class _Watch:
+    """The block of `Lease.on_cancel`. Every event passes here, and `contextmanager` is slow."""
+
+    def __init__(self, lease: Lease, callback: Callable[[], object]):
+        self._lease, self._callback = lease, callback
+
+    def __enter__(self) -> None:
+        with self._lease._lock:
+            self._lease._callbacks.append(self._callback)
+            if self._lease.reason is not None:
+                self._callback()
+
+    def __exit__(self, _: object, __: object, ___: object) -> None:
+        with self._lease._lock:
+            self._lease._callbacks.remove(self._callback)

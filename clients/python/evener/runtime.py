@@ -17,7 +17,6 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from contextlib import suppress
 from typing import Any, TypeVar
 
 from .fair_lock import FairLock
@@ -117,7 +116,7 @@ class Threads(Runtime):
 
     async def call(self, function: Callable[[Any], Any], argument: Any) -> Any:
         result = function(argument)
-        return self.wait_for(result) if inspect.isawaitable(result) else result
+        return self.wait_for(result) if result is not None and inspect.isawaitable(result) else result
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
@@ -142,8 +141,7 @@ class Threads(Runtime):
     def _serve(self) -> None:
         while (run := self._jobs.get()) is not None:
             while run is not None:
-                with suppress(StopIteration):
-                    run().send(None)
+                next(run().__await__(), None)
                 run = self._following.pop(threading.get_ident(), None)
             self._idle.release()
         # The next thread ends, too.

@@ -11,9 +11,7 @@ import logging
 import math
 import sys
 import time
-from collections.abc import AsyncIterator
 from concurrent.futures import wait
-from contextlib import asynccontextmanager
 from importlib import import_module
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -43,21 +41,18 @@ class DjangoConnections:
         self._shared_check: Any = None
         self._shared_checked = -math.inf
 
-    @asynccontextmanager
-    async def around_call(self) -> AsyncIterator[None]:
-        """Does for a call of the program's functions what Django does for a request."""
+    async def __aenter__(self) -> None:
+        """Does for a call of the program's functions what Django does for a request. Calls may overlap."""
         if _is_django_loaded():
             await self._check_shared_thread()
             if not self._runtime.is_async:
                 self._check_thread()
-        try:
-            yield
-        except Exception as error:
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if isinstance(error, Exception):
             self._note(error)
-            raise
-        finally:
-            if _is_django_loaded() and not self._runtime.is_async:
-                self._check_thread(pools_only=True)
+        if _is_django_loaded() and not self._runtime.is_async:
+            self._check_thread(pools_only=True)
 
     def _note(self, error: Exception) -> None:
         if _is_django_loaded() and any(isinstance(link, sys.modules["django.db"].Error) for link in chain_of(error)):

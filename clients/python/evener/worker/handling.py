@@ -37,6 +37,7 @@ from ..work import (
     Unavailable,
 )
 from . import cause
+from .convoy import when_free
 from .django import DjangoConnections
 from .program import Part, Program
 from .state import Load, load_state
@@ -161,7 +162,7 @@ class Handling:
         async def run() -> None:
             try:
                 part = self._program.part(asked.component)
-                async with self._django.around_call():
+                async with self._django:
                     names = pb.SequenceNames(names=[await self._sequence_of(part, stored) for stored in asked.events])
             except BaseException as error:
                 log.exception("the function %s failed to name the sequence of an event", asked.function)
@@ -202,7 +203,7 @@ class Handling:
         answer = pb.Answer(verdict=pb.Answer.VERDICT_RETRY, cause="the handler failed")
         try:
             await self._wait_for(task, earlier)
-            async with self._django.around_call():
+            async with self._django:
                 delivery = await run()
             answer = _handled(task.stream, delivery)
             answer.commit_bound = task.is_commit_bound
@@ -214,7 +215,7 @@ class Handling:
                 raise
         finally:
             # The answer may bring the next event of the sequence at once.
-            with self._lock:
+            with when_free(self._lock):
                 self._tasks.remove(task)
             task.has_ended, answer.delivery = True, task.number
             if task.answered is None:
@@ -288,7 +289,8 @@ class Handling:
             if function is not None:
                 with lease.on_cancel(report):
                     result = await self._runtime.call(function, argument)
-                check_ran("the hook" if task.is_hook else "the handler", result)
+                if result is not None:
+                    check_ran("the hook" if task.is_hook else "the handler", result)
             # A handler that is cancelled may return without having done its work.
             if lease.is_cancelled():
                 raise Cancelled(lease.reason)

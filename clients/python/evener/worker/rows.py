@@ -16,6 +16,7 @@ from ..lease import Lease
 from ..transport.session import TICK
 from ..v1 import evener_pb2 as pb
 from .call import CHECK_INTERVAL, Call
+from .convoy import when_free
 from .handling import Handling, Stream
 
 #: The `row_credits` of an offer, which is the most that a node allows.
@@ -81,7 +82,7 @@ class Rows:
 
     def add(self, delivery: Any) -> None:
         """Queues a delivery until `start`."""
-        with self._lock:
+        with when_free(self._lock):
             row = None if delivery.set_aside else self._open.get(delivery.segment)
             if row is None or not row.takes(delivery):
                 row = _Row(delivery)
@@ -175,7 +176,7 @@ class Rows:
         row.lease = self._handling.deliver(self._stream, delivery, answered, follows)
 
     def _answered(self, row: _Row, answer: Any) -> None:
-        with self._lock:
+        with when_free(self._lock):
             row.held.append(pb.WorkRequest(answer=answer))
             # The segment stalls or moves, so no later event may overtake this one.
             if answer.verdict == pb.Answer.VERDICT_UNABLE:
