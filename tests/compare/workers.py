@@ -19,7 +19,7 @@ from stores import Postgres
 #: The default number of segments. Kafka gets as many partitions, and the inserts as many connections.
 SEGMENTS = 16
 #: The events per second for which each handler's backlog is large enough.
-RATES_MAX = {"plain": 60_000, "manager": 20_000, "projection": 10_000}
+RATES_MAX = {"plain": 110_000, "manager": 20_000, "projection": 10_000}
 TITLES = {"plain": "plain worker", "manager": "process manager", "projection": "exact projection"}
 #: The sequences that a manager has in progress at any time.
 LIVE_SEQUENCES = 2000
