@@ -76,7 +76,7 @@ fn the_code_of_the_axon_interface_is_generated_from_its_protos() {
     }
 }
 
-fn check_current(file: &str, content: &[u8]) {
+pub(crate) fn check_current(file: &str, content: &[u8]) {
     let is_current = || fs::read(top().join(file)).is_ok_and(|found| found == content);
     if std::env::var_os("EVENER_GENERATE").is_some() && !is_current() {
         fs::write(top().join(file), content).unwrap();

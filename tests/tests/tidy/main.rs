@@ -15,6 +15,7 @@ mod layers;
 mod reference;
 mod rules;
 mod source;
+mod statements;
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-"""The tables of checkpoints, and all statements on them. They are those of Rust's `Checkpoint`."""
+"""The tables of checkpoints, which are those of Rust's `Checkpoint`."""
 
 from __future__ import annotations
 
@@ -9,37 +9,16 @@ from uuid import UUID
 
 from ..v1 import evener_pb2 as pb
 from . import search_path
+from . import statements as sql
 from .driver import POSTGRES
 from .transaction import Transaction
 
 #: The statements that create the tables, unless they exist. The first claim runs them if its role may.
-CHECKPOINT_TABLES = (
-    """CREATE TABLE IF NOT EXISTS evener_checkpoints (
-    processor TEXT NOT NULL,
-    segment BIGINT NOT NULL,
-    mask BIGINT NOT NULL,
-    epoch BIGINT NOT NULL,
-    next BIGINT NOT NULL,
-    cluster TEXT NOT NULL,
-    PRIMARY KEY (processor, segment, mask)
-)""",
-    """CREATE TABLE IF NOT EXISTS evener_letters (
-    processor TEXT NOT NULL,
-    position BIGINT NOT NULL,
-    hash BIGINT NOT NULL,
-    handled BOOLEAN NOT NULL,
-    PRIMARY KEY (processor, position, hash)
-)""",
-)
+CHECKPOINT_TABLES = (sql.CREATE_CHECKPOINTS, sql.CREATE_LETTERS)
 #: The newest version of the tables that this client can use. They have version 1 if no row says otherwise.
 VERSION = 1
 #: The most records in a statement.
 RECORDS_MAX = 4096
-
-_ROW = "processor = $1 AND segment = $2 AND mask = $3"
-_OWN_ROW = f"{_ROW} AND epoch = $4 AND cluster = $5"
-_INSERT_ROW = "INSERT INTO evener_checkpoints AS c (processor, segment, mask, epoch, next, cluster) VALUES"
-_INSERT_RECORDS = "INSERT INTO evener_letters (processor, position, hash, handled) VALUES"
 
 
 async def claim(transaction: Transaction, processor: str, asked: Any, *, lacks_table: bool) -> Any:
@@ -47,7 +26,7 @@ async def claim(transaction: Transaction, processor: str, asked: Any, *, lacks_t
     if transaction.dialect is POSTGRES:
         await transaction.execute("SELECT pg_advisory_xact_lock(hashtextextended('evener/' || $1, 0))", processor)
     await _create(transaction, lacks_table=lacks_table)
-    for (version,) in await transaction.fetch("SELECT next FROM evener_checkpoints WHERE processor = 'evener/version'"):
+    for (version,) in await transaction.fetch(sql.READ_VERSION):
         if version > VERSION:
             raise RuntimeError(
                 f"the checkpoint tables have version {version}, but this program supports only version {VERSION}; "
@@ -67,35 +46,24 @@ async def save(transaction: Transaction, processor: str, saved: Any) -> bool:
         if part.HasField("from") and part.HasField("to"):
             is_own = await _move(transaction, row, getattr(part, "from"), part.to)
         else:
-            find = f"SELECT 1 FROM evener_checkpoints WHERE {_OWN_ROW}{transaction.dialect.for_key_share}"
-            is_own = bool(await transaction.fetch(find, *row))
+            is_own = bool(await transaction.fetch(sql.FIND_ROW + transaction.dialect.for_key_share, *row))
         if not is_own:
             return False
     if saved.HasField("replayed_from"):
-        delete = "DELETE FROM evener_letters WHERE processor = $1 AND position >= $2"
-        await transaction.execute(delete, processor, saved.replayed_from)
+        await transaction.execute(sql.DELETE_REPLAYED, processor, saved.replayed_from)
     await _pass_over(transaction, processor, [record for record in saved.records if not record.handled])
-    mark = (
-        f"{_INSERT_RECORDS} ($1, $2, $3, TRUE) ON CONFLICT (processor, position, hash) "
-        "DO UPDATE SET handled = TRUE WHERE NOT evener_letters.handled"
-    )
     for record in saved.records:
-        if record.handled and await transaction.execute(mark, processor, record.position, record.hash) == 0:
+        if record.handled and await transaction.execute(sql.MARK_HANDLED, processor, record.position, record.hash) == 0:
             return False
     return bool(saved.parts)
 
 
 async def _move(transaction: Transaction, row: tuple[object, ...], start: int, end: int) -> bool:
     if transaction.dialect is not POSTGRES:
-        update = f"UPDATE evener_checkpoints SET next = $6 WHERE {_OWN_ROW} AND next = $7"
-        return await transaction.execute(update, *row, end, start) == 1
-    # Under SERIALIZABLE, an UPDATE takes a predicate lock that covers the other segments' rows, and an upsert takes
-    # none. If the row is missing, the inserted one fences the transaction, and is rolled back with it.
-    upsert = (
-        f"{_INSERT_ROW} ($1, $2, $3, $4, -1, $5) ON CONFLICT (processor, segment, mask) "
-        "DO UPDATE SET next = $6 WHERE c.epoch = $4 AND c.cluster = $5 AND c.next = $7 RETURNING next"
-    )
-    return await transaction.fetch(upsert, *row, end, start) == [(end,)]
+        own = "processor = $1 AND segment = $2 AND mask = $3 AND epoch = $4 AND cluster = $5 AND next = $7"
+        # The `sqlite3` of an older system lacks `RETURNING`.
+        return await transaction.execute(f"UPDATE evener_checkpoints SET next = $6 WHERE {own}", *row, end, start) == 1
+    return await transaction.fetch(sql.MOVE_ROW, *row, end, start) == [(end,)]
 
 
 async def _create(transaction: Transaction, *, lacks_table: bool) -> None:
@@ -111,15 +79,11 @@ async def _create(transaction: Transaction, *, lacks_table: bool) -> None:
 
 
 async def _read(transaction: Transaction, processor: str, segment: int, mask: int) -> Any:
-    rows = (
-        "SELECT segment, mask, epoch, next, cluster FROM evener_checkpoints "
-        f"WHERE processor = $1 AND segment & $3 = $2 & mask ORDER BY segment, mask{transaction.dialect.for_update}"
-    )
-    records = "SELECT position, hash, handled FROM evener_letters WHERE processor = $1 AND hash & $3 = $2"
+    rows = sql.READ_ROWS + transaction.dialect.for_update
     found = pb.CheckpointTables()
     for row in sorted(await transaction.fetch(rows, processor, segment, mask)):
         found.rows.add(segment=row[0], mask=row[1], epoch=row[2], next=row[3], cluster=_cluster(row[4]))
-    for record in sorted(await transaction.fetch(records, processor, segment, mask)):
+    for record in sorted(await transaction.fetch(sql.READ_RECORDS, processor, segment, mask)):
         found.records.add(position=record[0], hash=record[1], handled=bool(record[2]))
     found.digest = int.from_bytes(hashlib.sha256(found.SerializeToString()).digest()[:8], "little")
     return found
@@ -127,22 +91,19 @@ async def _read(transaction: Transaction, processor: str, segment: int, mask: in
 
 async def _change(transaction: Transaction, processor: str, changes: Any) -> None:
     for row in changes.removed:
-        await transaction.execute(f"DELETE FROM evener_checkpoints WHERE {_ROW}", processor, row.segment, row.mask)
-    insert = f"{_INSERT_ROW} ($1, $2, $3, $4, $5, $6)"
+        await transaction.execute(sql.DELETE_ROW, processor, row.segment, row.mask)
     for row in changes.inserted:
         cluster = str(UUID(bytes=row.cluster))
-        await transaction.execute(insert, processor, row.segment, row.mask, row.epoch, row.next, cluster)
+        await transaction.execute(sql.INSERT_ROW, processor, row.segment, row.mask, row.epoch, row.next, cluster)
     for values in _values("({:d}, {:d})", changes.settled):
-        delete = f"DELETE FROM evener_letters WHERE processor = $1 AND (position, hash) IN (VALUES {values})"
-        await transaction.execute(delete, processor)
+        await transaction.execute(sql.DELETE_RECORDS.format(values), processor)
     await _pass_over(transaction, processor, changes.passed_over)
 
 
 async def _pass_over(transaction: Transaction, processor: str, records: Sequence[Any]) -> None:
     """Inserts the records of events that are passed over, unless they exist."""
     for values in _values("($1, {:d}, {:d}, FALSE)", records):
-        insert = f"{_INSERT_RECORDS} {values} ON CONFLICT (processor, position, hash) DO NOTHING"
-        await transaction.execute(insert, processor)
+        await transaction.execute(sql.PASS_OVER.format(values), processor)
 
 
 def _values(form: str, records: Sequence[Any]) -> Iterator[str]:

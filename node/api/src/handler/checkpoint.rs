@@ -20,6 +20,8 @@ mod settings;
 mod sql;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod sql_tables;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod statements;
 
 pub use self::{
     failure::{Failure, unusable},

@@ -33,7 +33,7 @@ impl<DB> Settings<DB> {
     }
 
     /// Adds the schema to the first table that a statement names.
-    pub(super) fn qualify(&self, statement: &'static str) -> AssertSqlSafe<String> {
+    pub(super) fn qualify(&self, statement: &str) -> AssertSqlSafe<String> {
         AssertSqlSafe(match &*self.schema.lock() {
             Some(schema) => statement.replacen(" evener_", &format!(" {schema}.evener_"), 1),
             None => statement.into(),

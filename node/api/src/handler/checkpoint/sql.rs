@@ -11,14 +11,15 @@ use evener_core::{
     segment::Segment,
 };
 use futures::future::BoxFuture;
-use sqlx::{Database, Pool, QueryBuilder};
+use sqlx::{AssertSqlSafe, Database, Pool};
 use tokio::sync::OnceCell;
 
 use super::{
     OpenTransaction, Outage, Store,
     connection::{Transaction, acquire},
     settings::Settings,
-    sql_tables::{Columns, MOVE_ROW, READ_VERSION, RECORDS_MAX, check_version, column, not_created, record, row},
+    sql_tables::{Columns, check_version, column, listing, not_created, record, row},
+    statements as sql,
     store::{Cause, ClaimRule, CommitError, Tables},
     transaction::AnyTransaction,
 };
@@ -123,24 +124,7 @@ impl<DB: Database> HasPool<DB> for Pool<DB> {
 /// A database that can have checkpoints: `sqlx::Postgres` or `sqlx::Sqlite`.
 pub trait CheckpointDatabase: Database {
     /// The statements that create the tables of checkpoints, unless they exist.
-    const TABLES: [&'static str; 2] = [
-        "CREATE TABLE IF NOT EXISTS evener_checkpoints (
-            processor TEXT NOT NULL,
-            segment BIGINT NOT NULL,
-            mask BIGINT NOT NULL,
-            epoch BIGINT NOT NULL,
-            next BIGINT NOT NULL,
-            cluster TEXT NOT NULL,
-            PRIMARY KEY (processor, segment, mask)
-        )",
-        "CREATE TABLE IF NOT EXISTS evener_letters (
-            processor TEXT NOT NULL,
-            position BIGINT NOT NULL,
-            hash BIGINT NOT NULL,
-            handled BOOLEAN NOT NULL,
-            PRIMARY KEY (processor, position, hash)
-        )",
-    ];
+    const TABLES: [&'static str; 2] = [sql::CREATE_CHECKPOINTS, sql::CREATE_LETTERS];
 
     /// Creates the tables of checkpoints, unless they exist. The first use does so, too.
     fn create_tables(pool: &Pool<Self>) -> BoxFuture<'_, Result<(), sqlx::Error>>;
@@ -299,20 +283,15 @@ macro_rules! database {
                     .run(self.settings.prepare_claim(connection, &<$database>::TABLES))
                     .await
                     .map_err(not_created)?;
-                let version = sqlx::query_scalar::<_, i64>(READ_VERSION);
+                let version = sqlx::query_scalar::<_, i64>(sql::READ_VERSION);
                 check_version(deadline.run(version.fetch_optional(&mut **connection)).await?)?;
-                let rows = concat!(
-                    "SELECT segment, mask, epoch, next, cluster FROM evener_checkpoints ",
-                    "WHERE processor = $1 AND segment & $3 = $2 & mask ORDER BY segment, mask",
-                    $for_update
-                );
+                let rows = AssertSqlSafe([sql::READ_ROWS, $for_update].concat());
                 let (id, mask) = (i64::from(segment.id), i64::from(segment.mask));
                 let rows = sqlx::query_as::<_, Columns>(rows).bind(processor).bind(id).bind(mask);
                 let rows = deadline.run(rows.fetch_all(&mut **connection)).await?;
                 let rows: Vec<Row> = rows.into_iter().map(row).collect();
-                let records =
-                    "SELECT position, hash, handled FROM evener_letters WHERE processor = $1 AND hash & $3 = $2";
-                let records = sqlx::query_as::<_, (i64, i64, bool)>(records).bind(processor).bind(id).bind(mask);
+                let records = sqlx::query_as::<_, (i64, i64, bool)>(sql::READ_RECORDS);
+                let records = records.bind(processor).bind(id).bind(mask);
                 let records = deadline.run(records.fetch_all(&mut **connection)).await?;
                 let changes = rule(&rows, &records.into_iter().map(record).collect::<Vec<_>>())?;
                 if changes != Changes::default() {
@@ -329,33 +308,21 @@ macro_rules! database {
             ) -> Result<(), sqlx::Error> {
                 let Transaction { connection, deadline, .. } = &mut *transaction;
                 for part in changes.removed {
-                    let delete = "DELETE FROM evener_checkpoints WHERE processor = $1 AND segment = $2 AND mask = $3";
                     let (id, mask) = (i64::from(part.id), i64::from(part.mask));
-                    let delete = sqlx::query(delete).bind(processor).bind(id).bind(mask);
+                    let delete = sqlx::query(sql::DELETE_ROW).bind(processor).bind(id).bind(mask);
                     deadline.run(delete.execute(&mut **connection)).await?;
                 }
                 for Row { part, epoch, next, cluster } in changes.inserted {
-                    let insert = sqlx::query(
-                        "INSERT INTO evener_checkpoints (processor, segment, mask, epoch, next, cluster)
-                            VALUES ($1, $2, $3, $4, $5, $6)",
-                    )
-                    .bind(processor)
-                    .bind(i64::from(part.id))
-                    .bind(i64::from(part.mask))
-                    .bind(column(epoch.0))
-                    .bind(column(next.0))
-                    .bind(cluster.to_string());
+                    let (id, mask) = (i64::from(part.id), i64::from(part.mask));
+                    let insert = sqlx::query(sql::INSERT_ROW).bind(processor).bind(id).bind(mask);
+                    let insert = insert.bind(column(epoch.0)).bind(column(next.0)).bind(cluster.to_string());
                     deadline.run(insert.execute(&mut **connection)).await?;
                 }
-                for records in changes.settled.chunks(RECORDS_MAX) {
-                    let mut delete = QueryBuilder::<$database>::new("DELETE FROM evener_letters WHERE processor = ");
-                    delete.push_bind(processor.to_owned()).push(" AND (position, hash) IN (");
-                    delete.push_values(records, |mut row, Record { position, hash, .. }| {
-                        row.push_bind(column(position.0)).push_bind(i64::from(*hash));
-                    });
-                    deadline.run(delete.push(")").build().execute(&mut **connection)).await?;
+                for delete in listing(sql::DELETE_RECORDS, ("", ""), &changes.settled) {
+                    let delete = sqlx::query(AssertSqlSafe(delete)).persistent(false).bind(processor);
+                    deadline.run(delete.execute(&mut **connection)).await?;
                 }
-                self.pass_over(transaction, processor, changes.passed_over.iter().collect()).await
+                self.pass_over(transaction, processor, &changes.passed_over).await
             }
 
             /// Inserts the records of events that are passed over, unless they exist.
@@ -363,18 +330,12 @@ macro_rules! database {
                 &self,
                 transaction: &mut Transaction<$database>,
                 processor: &str,
-                passed_over: Vec<&Record>,
+                passed_over: &[Record],
             ) -> Result<(), sqlx::Error> {
                 // All events of a failed sequence since the last event of another one: there may be very many.
-                for records in passed_over.chunks(RECORDS_MAX) {
-                    let insert = "INSERT INTO evener_letters (processor, position, hash, handled) ";
-                    let mut insert = QueryBuilder::<$database>::new(self.settings.qualify(insert).0);
-                    insert.push_values(records, |mut row, Record { position, hash, .. }| {
-                        row.push_bind(processor.to_owned()).push_bind(column(position.0));
-                        row.push_bind(i64::from(*hash)).push_bind(false);
-                    });
-                    insert.push(" ON CONFLICT (processor, position, hash) DO NOTHING");
-                    transaction.deadline.run(insert.build().execute(&mut *transaction.connection)).await?;
+                for insert in listing(sql::PASS_OVER, ("$1, ", ", FALSE"), passed_over) {
+                    let insert = sqlx::query(self.settings.qualify(&insert)).persistent(false).bind(processor);
+                    transaction.deadline.run(insert.execute(&mut *transaction.connection)).await?;
                 }
                 Ok(())
             }
@@ -393,17 +354,13 @@ macro_rules! database {
                     let (id, mask, epoch) = (i64::from(part.id), i64::from(part.mask), column(save.epoch.0));
                     let is_own = match change {
                         Some(change) => {
-                            let moved = sqlx::query_scalar::<_, i64>(self.settings.qualify(MOVE_ROW));
+                            let moved = sqlx::query_scalar::<_, i64>(self.settings.qualify(sql::MOVE_ROW));
                             let moved = moved.bind(processor).bind(id).bind(mask).bind(epoch).bind(&cluster);
                             let moved = moved.bind(column(change.to.0)).bind(column(change.from.0));
                             deadline.run(moved.fetch_all(&mut **connection)).await? == [column(change.to.0)]
                         }
                         None => {
-                            let found = sqlx::query(self.settings.qualify(concat!(
-                                "SELECT 1 FROM evener_checkpoints ",
-                                "WHERE processor = $1 AND segment = $2 AND mask = $3 AND epoch = $4 AND cluster = $5",
-                                $for_key_share
-                            )));
+                            let found = sqlx::query(self.settings.qualify(&[sql::FIND_ROW, $for_key_share].concat()));
                             let found = found.bind(processor).bind(id).bind(mask).bind(epoch).bind(&cluster);
                             deadline.run(found.fetch_optional(&mut **connection)).await?.is_some()
                         }
@@ -413,21 +370,16 @@ macro_rules! database {
                     }
                 }
                 if let Some(from) = save.replayed_from {
-                    let delete = "DELETE FROM evener_letters WHERE processor = $1 AND position >= $2";
-                    let delete = sqlx::query(self.settings.qualify(delete));
+                    let delete = sqlx::query(self.settings.qualify(sql::DELETE_REPLAYED));
                     deadline.run(delete.bind(processor).bind(column(from.0)).execute(&mut **connection)).await?;
                 }
-                let (handled, passed_over): (Vec<&Record>, Vec<&Record>) =
-                    save.records.iter().partition(|record| record.handled);
-                self.pass_over(transaction, processor, passed_over).await?;
+                let (handled, passed_over): (Vec<Record>, Vec<Record>) =
+                    save.records.iter().copied().partition(|record| record.handled);
+                self.pass_over(transaction, processor, &passed_over).await?;
                 for Record { position, hash, .. } in handled {
-                    let inserted = sqlx::query(self.settings.qualify(
-                        "INSERT INTO evener_letters (processor, position, hash, handled) VALUES ($1, $2, $3, $4)
-                            ON CONFLICT (processor, position, hash)
-                            DO UPDATE SET handled = TRUE WHERE excluded.handled AND NOT evener_letters.handled",
-                    ));
-                    let inserted = inserted.bind(processor).bind(column(position.0)).bind(i64::from(*hash));
-                    let inserted = inserted.bind(true).execute(&mut *transaction.connection);
+                    let inserted = sqlx::query(self.settings.qualify(sql::MARK_HANDLED));
+                    let inserted = inserted.bind(processor).bind(column(position.0)).bind(i64::from(hash));
+                    let inserted = inserted.execute(&mut *transaction.connection);
                     if transaction.deadline.run(inserted).await?.rows_affected() == 0 {
                         return Ok(false);
                     }

@@ -1,4 +1,4 @@
-//! The version, the columns and the shared statements of the tables of checkpoints.
+//! The version and the columns of the tables of checkpoints.
 
 use evener_core::{
     checkpoint::{Record, Row},
@@ -9,19 +9,6 @@ use uuid::Uuid;
 
 /// The newest version of the tables that this build can use.
 const VERSION: i64 = 1;
-
-/// Reads the version of the tables, which is 1 if this row is missing. No processor has a name with a slash.
-///
-/// A table of its own would need privileges that existing roles lack. Only claims check the version, so a migration
-/// that writes the row must also fence the programs that hold claims.
-pub(super) const READ_VERSION: &str = "SELECT next FROM evener_checkpoints WHERE processor = 'evener/version'";
-
-/// Moves `next`, and returns its new value if the row was as expected. Under `SERIALIZABLE`, an `UPDATE` would scan the
-/// small table, and so conflict with those of all other segments.
-pub(super) const MOVE_ROW: &str =
-    "INSERT INTO evener_checkpoints AS known (processor, segment, mask, epoch, next, cluster)
-    VALUES ($1, $2, $3, $4, -1, $5) ON CONFLICT (processor, segment, mask) DO UPDATE SET next = $6
-    WHERE known.epoch = $4 AND known.cluster = $5 AND known.next = $7 RETURNING next";
 
 /// Refuses tables that a later release has migrated.
 pub(super) fn check_version(stored: Option<i64>) -> Result<(), String> {
@@ -41,8 +28,15 @@ pub(super) fn not_created(error: sqlx::Error) -> String {
     )
 }
 
-/// The most records in a statement. SQLite allows 32,766 values.
-pub(super) const RECORDS_MAX: usize = 4_096;
+/// The most records in a statement.
+const RECORDS_MAX: usize = 4_096;
+
+/// Returns a statement for each chunk of records. Its list has their positions and hashes between these two texts.
+pub(super) fn listing(statement: &str, (before, after): (&str, &str), records: &[Record]) -> Vec<String> {
+    let value = |Record { position, hash, .. }: &Record| format!("({before}{}, {hash}{after})", column(position.0));
+    let with = |records: &[Record]| statement.replace("{}", &Vec::from_iter(records.iter().map(value)).join(", "));
+    records.chunks(RECORDS_MAX).map(with).collect()
+}
 
 /// A row or a record as its columns.
 pub(super) type Columns = (i64, i64, i64, i64, String);
