@@ -44,6 +44,12 @@ impl Backoff {
     }
 }
 
+/// Returns a wait after it was doubled so many times, up to `max`.
+#[must_use]
+pub fn doubled(wait: Duration, times: u32, max: Duration) -> Duration {
+    wait.saturating_mul(2_u32.saturating_pow(times)).min(max)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -53,6 +59,12 @@ mod tests {
     fn waits_double_up_to_the_longest() {
         let waits = (1..=9).map(|attempt| Backoff::default().wait(attempt, 0).as_secs());
         assert_eq!(waits.collect::<alloc::vec::Vec<_>>(), [1, 2, 4, 8, 16, 32, 60, 60, 60]);
+    }
+
+    #[test]
+    fn a_wait_can_be_doubled_any_number_of_times() {
+        let waits = [0, 1, 5, 6, u32::MAX].map(|times| doubled(Duration::from_secs(1), times, Duration::from_secs(60)));
+        assert_eq!(waits.map(|wait| wait.as_secs()), [1, 2, 32, 60, 60]);
     }
 
     proptest! {

@@ -10,7 +10,7 @@
 
 use core::time::Duration;
 
-use crate::time::Moment;
+use crate::{backoff::doubled, time::Moment};
 
 /// The shortest and the longest rest. The first one is twice the deadline.
 const REST_MIN: Duration = Duration::from_secs(5);
@@ -79,8 +79,8 @@ impl Responsiveness {
         self.answered(is_success);
         if task.successes == self.successes && self.rest_end(now).is_none() {
             self.rests += 1;
-            let rest = (allowed * 2).max(REST_MIN).saturating_mul(1 << (self.rests - 1).min(16));
-            self.rests_until = Some(now.after(rest.min(REST_MAX)));
+            let rest = doubled((allowed * 2).max(REST_MIN), self.rests - 1, REST_MAX);
+            self.rests_until = Some(now.after(rest));
         }
     }
 

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::time::Moment;
+use crate::{backoff::doubled, time::Moment};
 
 /// The numbers of segments between which a processor is scaled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ impl Scaler {
     }
 
     fn merge_after(&self) -> Duration {
-        MERGE_AFTER.saturating_mul(1 << self.splits_after_merge.min(16)).min(MERGE_AFTER_MAX)
+        doubled(MERGE_AFTER, self.splits_after_merge, MERGE_AFTER_MAX)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
+    backoff::doubled,
     erasure::{
         StorageChange,
         custody::{CustodyChange, ObjectId},
@@ -90,7 +91,7 @@ async fn mend_all(node: &Cluster, retries: &mut Retries) -> io::Result<()> {
         let may_upload = node.dispute(&node.markers().await?, None).is_none_or(|it| it.allows_uploads(false));
         // Without the frames, reads may find them in the cache, or in another version of the object.
         let result = mend(node, chunk, may_upload && repairs && (has_frames || *delay >= MEMBERS_WAIT)).await;
-        (*due, *delay) = (Instant::now() + *delay, RETRY_MAX.min(*delay * 2));
+        (*due, *delay) = (Instant::now() + *delay, doubled(*delay, 1, RETRY_MAX));
         unless_unavailable(result)?;
     }
     Ok(())

@@ -15,6 +15,7 @@ use super::{
     pace::{Checks, Pace, Passed},
 };
 use crate::{
+    backoff::doubled,
     claim::Motion,
     id::{NodeId, Position, ProcessorId, SegmentId},
     processor::{Processor, Share},
@@ -190,7 +191,7 @@ impl Load {
             self.reduce(deficit_percent);
             return true;
         }
-        let restore_after = RESTORE_AFTER.saturating_mul(1 << self.taken_again.min(16)).min(RESTORE_AFTER_MAX);
+        let restore_after = doubled(RESTORE_AFTER, self.taken_again, RESTORE_AFTER_MAX);
         if self.taken > 0 && has_lasted(self.keeps_up_since, restore_after) {
             (self.keeps_up_since, self.has_got_back) = (None, true);
             self.taken -= 1;

@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use super::Effect;
 use crate::{
+    backoff::doubled,
     command::Command,
     id::{Epoch, Generation, NodeId, Position, ProcessorId, SegmentId, SessionId},
     replay::{Committed, HookDone, ReplayPhase},
@@ -88,7 +89,7 @@ impl HookRun {
         let Self::Running(running, failures) = self else { return };
         let (Err(cause), true) = (result, running == hook) else { return };
         let failures = *failures;
-        let wait = delay.saturating_mul(1 << failures.min(5)).min(HOOK_WAIT_MAX);
+        let wait = doubled(delay, failures, HOOK_WAIT_MAX);
         *self = Self::Failed(hook.clone(), failures + 1, now.after(wait), cause);
     }
 

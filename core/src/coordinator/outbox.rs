@@ -21,6 +21,7 @@ use core::{mem, time::Duration};
 
 use super::{Room, emissions::Emissions};
 use crate::{
+    backoff::doubled,
     command::{Emission, LetterMove},
     id::{Epoch, Position, SegmentId},
     letter::SequenceKey,
@@ -227,7 +228,7 @@ impl Outbox {
         self.emissions.acknowledge();
         self.acknowledged = self.acknowledged.max(low);
         self.done += sent.done;
-        let wait = delay.saturating_mul(1 << sent.times.min(5)).min(REFUSED_WAIT_MAX);
+        let wait = doubled(delay, sent.times, REFUSED_WAIT_MAX);
         let letters = sent.letters.into_iter().filter(|letter| letter.holds().is_some_and(|place| place >= low));
         // Of those that were refused before, some may not have been sent yet.
         let letters = letters.chain(self.refused.take().into_iter().flat_map(|refused| refused.letters)).collect();

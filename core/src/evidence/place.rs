@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use super::Ejection;
 use crate::{
+    backoff::doubled,
     blame::{EXITS_MIN, TRIAL_TIME, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX},
     id::NodeId,
     letter::WaitsFor,
@@ -180,7 +181,7 @@ impl Place {
     }
 
     pub(super) fn eject(&mut self, now: Moment) {
-        let wait = TRIAL_WAIT_FIRST.saturating_mul(1 << self.ejections.min(16)).min(TRIAL_WAIT_MAX);
+        let wait = doubled(TRIAL_WAIT_FIRST, self.ejections, TRIAL_WAIT_MAX);
         (self.ejection, self.ejections) = (Some(Ejection::Until(now.after(wait))), self.ejections + 1);
         self.accused = None;
     }

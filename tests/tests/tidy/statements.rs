@@ -25,8 +25,9 @@ fn the_statements_of_each_language_are_generated_from_one_file() {
         format!("\n/// {about}\n#[rustfmt::skip]\npub(super) const {name}: &str = \"\\\n{sql}\";\n")
     });
     check_current("node/api/src/handler/checkpoint/statements.rs", rust.as_bytes());
-    let python =
-        file(&format!("\"\"\"{HEAD}\"\"\""), |name, about, sql| format!("\n#: {about}\n{name} = \"\"\"\\\n{sql}\"\"\"\n"));
+    let python = file(&format!("\"\"\"{HEAD}\"\"\""), |name, about, sql| {
+        format!("\n#: {about}\n{name} = \"\"\"\\\n{sql}\"\"\"\n")
+    });
     check_current("clients/python/evener/checkpoint/statements.py", python.as_bytes());
     let typescript = file(&format!("/** {HEAD} */"), |name, about, sql| {
         format!("\n/** {about} */\nexport const {name} = `\\\n{sql}`;\n")

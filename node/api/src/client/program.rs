@@ -12,6 +12,7 @@ use std::{
 };
 
 use evener_core::{
+    backoff::doubled,
     coordinator::Hook,
     id::{Epoch, Generation, Position, SegmentId},
     process::AsOf,
@@ -168,8 +169,11 @@ pub async fn handle_events(client: &Client, server: &str, work: Work, stop: Canc
                 known = failure;
             }
         }
-        delay =
-            if begun.elapsed() > RECONNECT_DELAY_MAX { RECONNECT_DELAY } else { RECONNECT_DELAY_MAX.min(delay * 2) };
+        delay = if begun.elapsed() > RECONNECT_DELAY_MAX {
+            RECONNECT_DELAY
+        } else {
+            doubled(delay, 1, RECONNECT_DELAY_MAX)
+        };
         let _ = stop.run_until_cancelled(sleep(delay)).await;
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use evener_core::backoff::doubled;
 use tokio::time::Instant;
 
 use super::servers::Servers;
@@ -106,7 +107,7 @@ impl Retries {
         }
         if self.in_round >= servers.len() || wait.is_some() {
             tokio::time::sleep(wait.unwrap_or(self.pause).min(PAUSE_MAX).min(left)).await;
-            self.pause = (self.pause * 2).min(PAUSE_MAX);
+            self.pause = doubled(self.pause, 1, PAUSE_MAX);
             self.in_round = 0;
         }
         // An attempt without any time left would report less than the last one did.

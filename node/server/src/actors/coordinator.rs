@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_api::internal::Blocker;
 use evener_core::{
+    backoff::doubled,
     command::{Command, HandOver, Outcome},
     coordinator::{Coordinator, Effect, Halt, Hook, Input, PREPARING, ProcessorView, STALLED, SegmentStatus, WorkerId},
     id::{Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
@@ -326,7 +327,7 @@ impl State {
                     );
                 }
                 self.refusal = Some((cause, times));
-                RETRY_DELAY.saturating_mul(1 << times.min(20)).min(RETRY_DELAY_MAX)
+                doubled(RETRY_DELAY, times, RETRY_DELAY_MAX)
             }
         };
         me.send_after(wait, || CoordinatorMessage::RetrySend);

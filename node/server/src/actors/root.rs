@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::id::ProcessorId;
+use evener_core::{backoff::doubled, id::ProcessorId};
 use futures::FutureExt;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
 use tokio::sync::OwnedSemaphorePermit;
@@ -175,12 +175,12 @@ impl State {
     fn on_failure(&mut self, me: &ActorRef<Message>, child: Child, error: String) {
         self.arguments.services.board.count_restart();
         let (restarts, last_error) = self.failures.entry(child).or_default();
-        let doubled = RESTART_DELAY.saturating_mul(1 << (*restarts).min(16));
+        let delay = doubled(RESTART_DELAY, u32::try_from(*restarts).unwrap_or(u32::MAX), RESTART_DELAY_MAX);
         *restarts += 1;
         crate::log::error!(?child, %error, restarts, "an actor failed; restarting it");
         *last_error = Some(error);
         self.waiting.insert(child);
-        me.send_after(doubled.min(RESTART_DELAY_MAX), move || Message::Restart(child));
+        me.send_after(delay, move || Message::Restart(child));
     }
 
     async fn restart(&mut self, me: &ActorRef<Message>, child: Child) {

@@ -12,6 +12,7 @@ mod transaction;
 use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::search_path::literal;
+use evener_core::backoff::doubled;
 use futures::FutureExt;
 use sqlx::{
     AssertSqlSafe, Decode, Error, Executor, FromRow, PgConnection, PgPool, Postgres, Row, Type,
@@ -152,7 +153,7 @@ impl Pool {
             if !may_help || begun.elapsed() >= self.given.options().get_acquire_timeout() {
                 return Err(error);
             }
-            wait = ATTEMPT_WAIT_MAX.min(wait * 2);
+            wait = doubled(wait, 1, ATTEMPT_WAIT_MAX);
         }
     }
 
