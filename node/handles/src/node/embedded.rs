@@ -53,7 +53,7 @@ impl Embedded {
     }
 
     pub(super) fn append_on<'r>(&'r self, basis: Basis, request: &'r Request) -> Pending<'r, Appended> {
-        Box::pin(self.engine.append_on(Some(basis), request))
+        Box::pin(self.engine.append(request, Some(basis)))
     }
 
     /// Starts an append that does not need its request any more, if possible. A failure returns the request.
@@ -62,7 +62,9 @@ impl Embedded {
         begun: Instant,
         request: &Request,
     ) -> Option<impl Future<Output = Result<Appended, Box<(Request, ApiError)>>> + use<'n>> {
-        self.engine.can_start_append(request).then(|| self.engine.start_append(begun, &Identified::append(request)))
+        self.engine
+            .is_ready(request, &None.into())
+            .then(|| self.engine.start_append(begun, &Identified::append(request)))
     }
 }
 

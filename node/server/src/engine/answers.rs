@@ -125,7 +125,7 @@ impl Service for Engine {
     }
 
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
-        Box::pin(self.append(request))
+        Box::pin(self.append(request, None))
     }
 
     fn check_current(&self) -> Result<(), ApiError> {
@@ -139,13 +139,13 @@ impl Service for Engine {
 
 impl Answer<ask::Append> for Engine {
     async fn answer(&self, request: &ask::Append) -> Result<Appended, ApiError> {
-        self.append(&request.0).await
+        self.append(&request.0, None).await
     }
 }
 
 impl Answer<ask::AppendMany> for Engine {
     async fn answer(&self, requests: &ask::AppendMany) -> Result<Vec<Result<Appended, ApiError>>, ApiError> {
-        Ok(self.cluster().together(join_all(requests.0.iter().map(|request| self.append(request)))).await)
+        Ok(self.cluster().together(join_all(requests.0.iter().map(|request| self.append(request, None)))).await)
     }
 }
 

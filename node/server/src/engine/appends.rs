@@ -26,11 +26,17 @@ type Answer = Result<Appended, ApiError>;
 
 /// The options of an append that its request has no field for.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct AppendOptions {
+pub struct AppendOptions {
     /// The load that it confirms.
     pub basis: Option<Basis>,
     /// Whether it may have no events, and only record the position of a source. Only UmaDB's protocol allows that.
     pub may_be_empty: bool,
+}
+
+impl From<Option<Basis>> for AppendOptions {
+    fn from(basis: Option<Basis>) -> Self {
+        Self { basis, ..Self::default() }
+    }
 }
 
 /// What a valid append needs before the cluster gets it.
@@ -44,35 +50,45 @@ pub(super) struct Needs {
 
 impl Engine {
     /// Answers an append, whose events get their ids here if they have none.
-    pub(super) async fn append(&self, request: &Request) -> Answer {
-        self.append_on(None, request).await
-    }
-
-    /// Answers the append of a decision.
-    pub async fn append_on(&self, basis: Option<Basis>, request: &Request) -> Answer {
-        self.append_with(request, &AppendOptions { basis, ..AppendOptions::default() }).await
-    }
-
-    async fn append_with(&self, request: &Request<impl EventContent + Clone>, options: &AppendOptions) -> Answer {
-        if request.events.iter().all(|event| event.given_id().is_some()) {
-            return self.append_identified(request, options).await;
+    pub async fn append(
+        &self,
+        request: &Request<impl EventContent + Clone>,
+        options: impl Into<AppendOptions>,
+    ) -> Answer {
+        let (options, has_ids) = (options.into(), request.events.iter().all(|event| event.given_id().is_some()));
+        if has_ids && self.is_ready(request, &options) {
+            return self.submit(Instant::now(), options.basis.as_ref(), request).await;
         }
-        let identified = Box::pin(async {
-            let mut request = request.owned();
-            request.events.iter_mut().for_each(cloudevent::identify);
-            self.append_identified(&request, options).await
+        // Boxed, so that the usual append has a small future.
+        let prepared = Box::pin(async {
+            let mut owned = request.owned();
+            if !has_ids {
+                owned.events.iter_mut().for_each(cloudevent::identify);
+            }
+            let needs = self.admit(&owned, &options)?;
+            if needs.erasure_level {
+                self.check_can_erase().await?;
+            }
+            let begun = Instant::now();
+            if needs.stored_source {
+                owned = match self.with_stored_source(owned.clone()).await {
+                    Ok(request) => request,
+                    Err(error) => return self.conclude(begun, &owned, Err(error)),
+                };
+            }
+            self.submit(begun, options.basis.as_ref(), &owned).await
         });
-        identified.await
+        prepared.await
     }
 
     /// Appends events that Evener itself reports, which have their ids.
     pub(super) async fn append_own(&self, request: &Request) -> Answer {
-        self.answer_append(Instant::now(), request, self.cluster().append(request).await)
+        self.conclude(Instant::now(), request, self.cluster().append(request).await)
     }
 
     /// Returns whether an append passes all checks as it is, so that [`Self::start_append`] may take it.
-    pub fn can_start_append(&self, request: &Request) -> bool {
-        self.check(request, &AppendOptions::default()).is_ok_and(|needs| needs == Needs::default())
+    pub fn is_ready(&self, request: &Request<impl EventContent>, options: &AppendOptions) -> bool {
+        self.check(request, options).is_ok_and(|needs| needs == Needs::default())
     }
 
     /// Makes all checks that precede those of the cluster.
@@ -94,11 +110,9 @@ impl Engine {
         appends: &[(Request<impl EventContent + Clone>, AppendOptions)],
     ) -> Vec<Answer> {
         if let [(only, options)] = appends {
-            return vec![self.append_with(only, options).await];
+            return vec![self.append(only, *options).await];
         }
-        self.cluster()
-            .together(join_all(appends.iter().map(|(request, options)| self.append_with(request, options))))
-            .await
+        self.cluster().together(join_all(appends.iter().map(|(request, options)| self.append(request, *options)))).await
     }
 
     /// Answers an append that began at `begun`, and whose events have their ids, without keeping it meanwhile. A copy
@@ -117,29 +131,11 @@ impl Engine {
                         Ok(appended) => Ok(appended),
                         Err(error) => Box::pin(self.unless_other_trace(&unfinished.request, error)).await,
                     };
-                    let answer = self.answer_append(begun, &unfinished.request, answer);
+                    let answer = self.conclude(begun, &unfinished.request, answer);
                     answer.map_err(|error| Box::new((unfinished.request, error)))
                 }
             }
         }
-    }
-
-    async fn append_identified(&self, request: &Request<impl EventContent + Clone>, options: &AppendOptions) -> Answer {
-        let (needs, basis) = (self.admit(request, options)?, options.basis.as_ref());
-        if needs.erasure_level {
-            Box::pin(self.check_can_erase()).await?;
-        }
-        let begun = Instant::now();
-        if needs.stored_source {
-            return Box::pin(async move {
-                match self.with_stored_source(request.owned()).await {
-                    Ok(request) => self.append_checked(begun, basis, &request).await,
-                    Err(error) => self.answer_append(begun, request, Err(error)),
-                }
-            })
-            .await;
-        }
-        self.append_checked(begun, basis, request).await
     }
 
     /// Checks an append, and counts its refusal.
@@ -151,7 +147,8 @@ impl Engine {
         self.check(request, options).inspect_err(|_| _ = self.metrics().refused.inc())
     }
 
-    async fn append_checked(
+    /// Passes an admitted append to the cluster.
+    async fn submit(
         &self,
         begun: Instant,
         basis: Option<&Basis>,
@@ -161,11 +158,11 @@ impl Engine {
             Ok(appended) => Ok(appended),
             Err(error) => Box::pin(self.unless_other_trace(request, error)).await,
         };
-        self.answer_append(begun, request, answer)
+        self.conclude(begun, request, answer)
     }
 
     /// Counts the answer of the cluster in the metrics, and returns it as clients get it.
-    pub(super) fn answer_append(
+    pub(super) fn conclude(
         &self,
         begun: Instant,
         request: &Request<impl EventContent>,

@@ -21,10 +21,10 @@ pub(super) async fn save(engine: &Engine, request: SaveSnapshot) -> Result<Saved
     let head = engine.cluster().events().head(request.context);
     let (saved, append) = rules::to_append(request, last, head, previous)?;
     let Some(append) = append else { return Ok(saved) };
-    match engine.append(&append).await {
+    match engine.append(&append, None).await {
         Err(error) if error.is(&codes::UNKNOWN_CONTEXT) => {
             create_context(engine).await?;
-            engine.append(&append).await?
+            engine.append(&append, None).await?
         }
         answer => answer?,
     };

@@ -61,7 +61,7 @@ impl Answer<TimedAppend> for Engine {
                 stored => stored,
             }
         };
-        let appended = self.answer_append(begun, &append, answer.await)?;
+        let appended = self.conclude(begun, &append, answer.await)?;
         let not_set = self.cluster().timer_not_set(append.context, appended, &timers).await;
         if let Some(key) = not_set.map_err(|error| self.api_error(error))? {
             let why =
