@@ -187,7 +187,11 @@ async fn a_reset_says_what_is_a_replay_and_counts_dropped_emits_unless_it_is_as_
     import(&cluster, cluster.folder(), 0, 5).await;
     cluster.run_ok(&["processor", "create", "bill", "--type", "t", "--start", "head", "--exec", EMITS]).await;
     for (flags, says, counts) in [
-        (&["--dry-run"][..], "counts as a replay", (0, 0)),
+        (
+            &["--dry-run"][..],
+            "nothing was changed\n  - every event that the processor had passed counts as a replay",
+            (0, 0),
+        ),
         (&["--yes"], "counts as a replay", (0, 5)),
         (&["--as-new", "--dry-run"], "count as new", (0, 5)),
         (&["--as-new", "--yes"], "count as new", (5, 5)),

@@ -136,7 +136,7 @@ class Checkpoints:
             raise Retry(why) from error
         if not is_saved:
             transaction.is_stale = True
-            raise Unavailable("another node has claimed the segment", after=None)
+            raise Unavailable("the segment has a newer claim, or the database has lost commits", after=None)
 
     async def _check_database(self, transaction: Transaction, error: Exception) -> None:
         """Raises a verdict that uses no attempt if the database has caused an error, and not the event."""

@@ -112,7 +112,7 @@ export class Checkpoints {
       if (error instanceof TimedOut) throw new Unable(causeOf(error));
       throw new Error(`the checkpoint database failed to save: ${causeOf(error)}`, { cause: error });
     }
-    throw new Unable("another node has claimed the segment");
+    throw new Unable("the segment has a newer claim, or the database has lost commits");
   }
 }
 

@@ -201,7 +201,7 @@ pub fn differences(before: &Definition, after: &Definition) -> Vec<String> {
     let differs = names.filter(|name| before[name] != after[name]);
     let describe = |name| match (word(&new[name]), word(&old[name])) {
         (new, old) if new == old => format!("{name} is {new}, with another secret"),
-        (new, old) => format!("{name} is {new}, not {old}"),
+        (new, old) => format!("{name} changes from {old} to {new}"),
     };
     differs.map(describe).collect()
 }
@@ -439,8 +439,11 @@ mod tests {
     fn definitions_differ_in_what_can_be_edited() {
         let before = read(r#"{"name":"p","exec":"cat","types":["a"],"segments":4}"#).unwrap();
         let after = read(r#"{"name":"p","exec":"cat","on_error":"stop","segments":5,"concurrency":2}"#).unwrap();
-        let expected =
-            ["concurrency is 2, not none", r#"types is none, not ["a"]"#, r#"on_error is "stop", not "set-aside""#];
+        let expected = [
+            "concurrency changes from none to 2",
+            r#"types changes from ["a"] to none"#,
+            r#"on_error changes from "set-aside" to "stop""#,
+        ];
         assert_eq!(differences(&before, &after), expected);
         assert!(differences(&before, &before).is_empty());
     }

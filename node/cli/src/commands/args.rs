@@ -308,8 +308,20 @@ pub(super) fn outcome_line(action: &str, operation: &Operation) -> String {
         (false, OperationState::Waiting) => "waiting",
         (false, OperationState::Refused) => "refused",
     };
-    let why = operation.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+    let why = operation.why.as_deref().map(|why| format!(": {}", as_list(why))).unwrap_or_default();
     format!("{action}: {state}{why}\n")
+}
+
+/// Shows a long chain of clauses as its result, followed by a list of the others.
+fn as_list(why: &str) -> String {
+    const LINE_BYTES_MAX: usize = 120;
+    if why.len() <= LINE_BYTES_MAX {
+        return why.to_owned();
+    }
+    let separator = |clause: &str| if clause == "nothing was changed" { "; " } else { "\n  - " };
+    let mut clauses = why.split("; ");
+    let result = clauses.next().unwrap_or_default().to_owned();
+    clauses.fold(result, |text, clause| text + separator(clause) + clause)
 }
 
 /// The events to read.

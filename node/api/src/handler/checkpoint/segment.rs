@@ -481,7 +481,9 @@ impl SegmentCheckpoint {
         self.commits();
         let committed = store.commit(transaction, &self.processor, save).await;
         committed.map(|()| begun.elapsed() > 2 * took).map_err(|error| match error {
-            CommitError::Fenced => Failure::Fenced("another node has claimed the segment".into()),
+            CommitError::Fenced => {
+                Failure::Fenced("the segment has a newer claim, or the database has lost commits".into())
+            }
             CommitError::Denied(cause) => Failure::Fenced(cause),
             CommitError::Failed(cause) | CommitError::Unknown(cause) if is_conflict(&*cause) => {
                 Failure::Conflict(cause)
