@@ -3,6 +3,7 @@
 
 mod args;
 mod bucket;
+mod help;
 mod init;
 mod leaderless;
 mod output;

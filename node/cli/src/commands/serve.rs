@@ -22,12 +22,15 @@ pub(super) struct Args {
     #[command(flatten)]
     flags: Flags,
     /// Start a throwaway node whose time tests can advance; needs --bootstrap and an empty directory
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     test_node: bool,
     /// Exit when standard input ends
     #[arg(long, hide = true)]
     ends_with_stdin: bool,
 }
+
+/// The flags that `-h` shows. `--help` shows all.
+const EVERYDAY: [&str; 8] = ["data", "name", "listen", "peer-listen", "bootstrap", "join", "secure", "allow-exec"];
 
 /// The flags of all settings, generated from their table.
 #[derive(Debug, Default)]
@@ -43,6 +46,7 @@ impl clap::Args for Flags {
         for setting in TABLE {
             let help = format!("{}{}", setting.about, setting.default_note());
             let arg = Arg::new(setting.name).long(setting.flag).help(help);
+            let arg = arg.hide_short_help(!EVERYDAY.contains(&setting.flag));
             command = command.arg(if setting.is_switch() {
                 arg.action(ArgAction::SetTrue)
             } else {

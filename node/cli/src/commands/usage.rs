@@ -8,12 +8,12 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
-use super::Cli;
+use super::{Cli, help};
 use evener::{client::without_secrets, codes, settings};
 
 /// Returns the command line's definition.
 pub(super) fn command() -> Command {
-    taking_negatives(Cli::command())
+    help::grouped(taking_negatives(Cli::command()))
 }
 
 /// Lets options accept negative numbers, so that `--from -1` is an invalid value and not an unknown flag.
