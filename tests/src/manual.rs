@@ -10,6 +10,10 @@ use std::{
 mod readme {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/learn/production.md")]
+mod production_guide {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/build/rust.md")]
 mod rust_guide {}
 

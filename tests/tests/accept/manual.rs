@@ -16,7 +16,7 @@ use evener_tests::{
 };
 use tokio::{process::Command, time::timeout};
 
-use super::EVENER;
+use super::{EVENER, WORKER};
 
 const TUTORIAL: &str = "docs/learn/tutorial.md";
 const RUNBOOK: &str = "docs/operate/runbook.md";
@@ -165,6 +165,16 @@ async fn the_tutorial_works_when_pasted() {
     let stop = running.iter().rposition(|block| block.text.contains("kill $(jobs -p)")).expect("it stops its nodes");
     let stopping = running.split_off(stop);
     paste(&[running, shell(HEALTHY), stopping].concat()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs curl and jq"]
+async fn the_program_in_the_readme_runs_as_four_nodes_and_goes_to_production() {
+    let build =
+        shell(&format!("mkdir -p target/debug; ln -s '{WORKER}' target/debug/credits; export README_PROGRAM=1"));
+    let cluster = sections("README.md", &["In a Rust program"]);
+    let all_run = shell("evener wait caught-up credits; (($(jobs -r | wc -l) == 4))");
+    paste(&[build, cluster, all_run, page("docs/learn/production.md")].concat()).await;
 }
 
 #[tokio::test]

@@ -69,15 +69,15 @@ fn an_excerpt_may_differ_only_in_its_indentation() {
     }
 }
 
-/// The program runs until it is interrupted, so its doctest only compiles it. The example's own test runs it.
+/// The program runs until it is interrupted, so its doctest only compiles it. `accept/manual.rs` runs the example.
 #[test]
-fn the_program_in_the_readme_is_the_example_balances() {
+fn the_program_in_the_readme_is_the_example_credits() {
     let code = |text: &str| {
         let lines = text.lines().map(|line| line.split("//").next().unwrap());
         lines.flat_map(str::split_whitespace).collect::<String>().replace(",}", "}")
     };
     let program = manual::blocks("README.md").into_iter().find(|block| block.language.starts_with("rust")).unwrap();
-    assert!(code(&read("node/examples/balances.rs")).contains(&code(&program.text)));
+    assert!(code(&read("node/examples/credits.rs").replace("pub(crate) ", "")).contains(&code(&program.text)));
 }
 
 #[test]

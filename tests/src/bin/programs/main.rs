@@ -1,6 +1,8 @@
 //! The tests' Rust applications, in one executable so that the library is linked once. A variable that an application
 //! requires also selects it, which leaves the arguments to its node.
 
+#[path = "../../../../node/examples/credits.rs"]
+mod credits;
 mod failures;
 mod ledger;
 mod recorder;
@@ -14,7 +16,8 @@ use evener::prelude::Result;
 
 type Main = fn() -> Result;
 
-const PROGRAMS: [(&str, Main); 5] = [
+const PROGRAMS: [(&str, Main); 6] = [
+    ("README_PROGRAM", credits::main),
     ("FAILURES_FOLDER", failures::main),
     ("LEDGER_DATABASE", ledger::main),
     ("RECORDER_FOLDER", recorder::main),
