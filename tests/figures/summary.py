@@ -29,11 +29,12 @@ NAMES = {
 #: The kind of a measure is that of the first pattern that its name contains.
 KINDS = {
     "bridge": "bridges",
-    "plain worker": "plain workers",
+    "commit per batch": "workers, if the consumer commits per batch,",
+    "commit per message": "workers, if the consumer commits per message,",
     "exact projection": "exact projections",
     "catch-up": "catch-up",
     "killed|takeover": "failover",
-    r"\(ms\)": "latency",
+    r"\(ms\)": "delivery to a subscriber",
     "commands/s": "commands",
     "events/s": "appends",
 }
@@ -61,7 +62,7 @@ def side(kinds: dict[str, list[Measure]], belongs: Callable[[float], bool]) -> s
     parts = []
     for kind, measures in kinds.items():
         if chosen := [it for it in measures if belongs(it.ratio)]:
-            names = "" if chosen == measures else f" ({', '.join(it.name for it in chosen)})"
+            names = "" if chosen == measures else f" ({' and '.join(it.name for it in chosen)})"
             ends = dict.fromkeys(figure(pick(it.ratio for it in chosen)) for pick in (min, max))
-            parts.append(f"{kind}{names} " + "\N{EN DASH}".join(ends))
+            parts.append(f"{kind}{names} " + "\N{EN DASH}".join(ends) + " times as fast")
     return "; ".join(parts) or "none"

@@ -17,11 +17,17 @@ CONTROLS = {
     " processors": "none",
     " tails": "none",
     " load streams": "8 clients",
-    " not another": "a scan of another node",
+    " not another": "another node scans the log",
     " scan": "no scan",
     " scans": "no scans",
     " in flight": "a tenth as many",
     " of another token": "beside a tenth as many",
+}
+#: Plainer names for some of those lines.
+LOADS = {
+    "a load beside a scan of its node, not another": "one client reads streams while its node scans the log",
+    "a load beside a scan": "one client reads streams while its node scans the log",
+    "loads beside 8 scans": "8 clients read streams while 8 others scan the log",
 }
 CONDITIONS = {
     "no-writers": "there are no such writers",
@@ -112,7 +118,10 @@ def loads(results: Results) -> str:
         return next(name for end, name in CONTROLS.items() if work.endswith(end))
 
     shapes = results["idle"] + results["busy"]
-    rows = ([it["work"], control(it["work"]), it["unit"], it["control"], it["loaded"], it["factor"]] for it in shapes)
+    rows = (
+        [LOADS.get(it["work"], it["work"]), control(it["work"]), it["unit"], it["control"], it["loaded"], it["factor"]]
+        for it in shapes
+    )
     # Elections, lost claims and memory count from the start of each cluster.
     elections, claims, memory = (
         max(it[key] or 0 for it in shapes) for key in ("elections", "claims_lost", "peak_memory_mb")

@@ -43,10 +43,13 @@ class Summary(unittest.TestCase):
 
     def test_workers_and_projections_are_not_taken_for_appends(self) -> None:
         text = (TOP / "docs/performance.md").read_text(encoding="utf-8")
-        for block, kind in {"kafka-consumer": "plain worker", "inserts": "exact projection"}.items():
-            line = report.Line(f"{kind}, Python (events/s)", "Peer 1", "1 node", "1 node", [5], [10])
+        for block, name, kind in [
+            ("kafka-consumer", "against a commit per batch", "workers, if the consumer commits per batch,"),
+            ("inserts", "exact projection", "exact projections"),
+        ]:
+            line = report.Line(f"{name}, Python (events/s)", "Peer 1", "1 node", "1 node", [5], [10])
             measured = page.with_block(text, block, report.table([line]))
-            self.assertIn(f"| {NAMES[block]} | 1 | none | {kind}s 0.5 |", summary(measured))
+            self.assertIn(f"| {NAMES[block]} | 1 | none | {kind} 0.5 times as fast |", summary(measured))
 
     def test_a_new_measurement_moves_a_measure_to_its_side(self) -> None:
         text = (TOP / "docs/performance.md").read_text(encoding="utf-8")
@@ -58,4 +61,4 @@ class Summary(unittest.TestCase):
             ours = {"1 writer (events/s)": rate, "64 writers (events/s)": 20, "takeover (ms)": 20}
             lines = [report.Line(name, "Redis 1", "2 of 3 nodes", "no fsync", [it], [10]) for name, it in ours.items()]
             measured = page.with_block(text, "redis", report.table(lines))
-            self.assertIn(f"| Redis without fsync | 3 | {sides} |", summary(measured))
+            self.assertIn(f"| Redis without fsync | 3 | {sides} |", summary(measured).replace(" times as fast", ""))
