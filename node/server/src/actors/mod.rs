@@ -8,9 +8,12 @@
 //!       ├─ troubles          keeps the log in step with what this node concludes about failures
 //!       ├─ progress sender   one Advance a tick for all processors
 //!       └─ NAME              a coordinator per processor
-//!           ├─ NAME/0        a worker per segment that has work
-//!           └─ NAME/loans    letters lent to this node
+//!           ├─ NAME/0        a segment worker per segment that has work
+//!           └─ NAME/loans    a segment worker for the letters lent to this node
 //! ```
+//!
+//! The root restarts a child that fails, with exponential back-off, and a coordinator replaces a segment worker that
+//! fails. The word "worker" alone means an external program.
 //!
 //! A message *is* the machine's input. Effects are performed in order before the next input; long-running work has its
 //! own task and its result returns as an input. Each actor publishes its status on the
