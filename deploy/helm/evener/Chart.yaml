@@ -2,5 +2,5 @@ apiVersion: v2
 name: evener
 description: An event store and event processor in one
 type: application
-version: 0.4.0
-appVersion: "0.4.0"
+version: 0.5.0
+appVersion: "0.5.0"

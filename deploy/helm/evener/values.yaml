@@ -5,7 +5,7 @@ replicas: 3
 bootstrap: true
 image:
   repository: evener
-  tag: "0.4.0"
+  tag: "0.5.0"
   pullPolicy: IfNotPresent
 # The persistent volume of each node.
 storage: 20Gi
