@@ -19,7 +19,7 @@ from scenario import Plan, Scenario
 from services import MINIO, RABBITMQ
 from tally import Tally
 
-RELEASE = "d405399"
+RELEASE = "a479de98"
 TOOLS, WORK = Path(os.environ["SOAK_TOOLS"]), Path(os.environ["SOAK_WORK"])
 
 
