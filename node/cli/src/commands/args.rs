@@ -318,10 +318,31 @@ fn as_list(why: &str) -> String {
     if why.len() <= LINE_BYTES_MAX {
         return why.to_owned();
     }
-    let separator = |clause: &str| if clause == "nothing was changed" { "; " } else { "\n  - " };
-    let mut clauses = why.split("; ");
-    let result = clauses.next().unwrap_or_default().to_owned();
-    clauses.fold(result, |text, clause| text + separator(clause) + clause)
+    let mut listed = String::new();
+    for clause in clauses(why) {
+        if !listed.is_empty() {
+            // At the end of a list, this clause would seem to be about the last item only.
+            let continues_result = clause == "nothing was changed" && !listed.contains('\n');
+            listed += if continues_result { "; " } else { "\n  - " };
+        }
+        listed += clause;
+    }
+    listed
+}
+
+/// Splits a text at its semicolons, except for those in a quoted value such as a command.
+fn clauses(text: &str) -> Vec<&str> {
+    let (mut clauses, mut start, mut is_quoted, mut is_escaped) = (Vec::new(), 0, false, false);
+    for (at, character) in text.char_indices() {
+        is_quoted ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        if !is_quoted && text[at..].starts_with("; ") {
+            clauses.push(&text[start..at]);
+            start = at + 2;
+        }
+    }
+    clauses.push(&text[start..]);
+    clauses
 }
 
 /// The events to read.
@@ -461,5 +482,14 @@ mod tests {
         let cases = ["1,430", "12,001,430", "0", "1,43", "1430,000", "1,", ",430", "1,4,3"].map(number::<u64>);
         let expected = [Some(1_430), Some(12_001_430), Some(0), None, None, None, None, None];
         assert_eq!(cases.map(Result::ok), expected);
+    }
+
+    #[test]
+    fn a_long_outcome_is_listed_without_splitting_a_quoted_value() {
+        let command = format!(r#"exec changes to "cd /srv; echo \"a; b\" {}\\""#, "x".repeat(100));
+        let listed = as_list(&format!("{command}; deadline changes to 5s; nothing was changed"));
+        assert_eq!(listed, format!("{command}\n  - deadline changes to 5s\n  - nothing was changed"));
+        let listed = as_list(&format!("{command}; nothing was changed; they are replayed"));
+        assert_eq!(listed, format!("{command}; nothing was changed\n  - they are replayed"));
     }
 }

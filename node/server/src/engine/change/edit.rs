@@ -63,7 +63,7 @@ pub(super) async fn edit_processor(
     let is_new = attached.is_some() && engine.cluster().state().repeated(change.operation, &command).is_none();
     let mut done = perform_with(engine, command, attached, change).await?;
     if let Some(deadline) = deadline.filter(|_| is_new) {
-        differences.push(format!("deadline is {}", deadline.show()));
+        differences.push(format!("deadline changes to {}", deadline.show()));
         done.changed = Some(1);
     }
     if differences.is_empty() || done.changed != Some(1) {
