@@ -7,6 +7,7 @@ use std::{
 };
 
 use evener::{codes, error::ApiError};
+use evener_core::backoff::doubled;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -142,7 +143,7 @@ impl Retry {
 impl Backoff {
     fn after(&mut self, why: String) -> Duration {
         let is_repeat = self.failed.replace(Instant::now()).is_some_and(|at| at.elapsed() < WAIT_MAX * 2);
-        self.wait = if is_repeat { WAIT_MAX.min(self.wait * 2) } else { WAIT_FIRST };
+        self.wait = if is_repeat { doubled(self.wait, 1, WAIT_MAX) } else { WAIT_FIRST };
         if self.logged.as_ref().is_none_or(|(at, logged)| *logged != why || at.elapsed() > LOG_INTERVAL) {
             tracing::warn!(why, "the bridge waits, and tries again");
             self.logged = Some((Instant::now(), why));

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener::integration::gateway::{ReportedProcessor, ReportedSegment, Segment};
+use evener_core::backoff::doubled;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -124,7 +125,7 @@ impl Group {
         if moves.is_empty() {
             self.attempts = 0;
         } else {
-            self.balance_after = now + BALANCE_PAUSE * (1 << self.attempts);
+            self.balance_after = now + doubled(BALANCE_PAUSE, self.attempts, Duration::MAX);
             self.attempts = DOUBLINGS_MAX.min(self.attempts + 1);
         }
         moves
