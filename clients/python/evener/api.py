@@ -606,7 +606,7 @@ class ActivitySample(TypedDict):
 class ActorStatus(TypedDict):
     """The status of one actor."""
 
-    #: The kind: `coordinator`, `worker`, `balancer`, …
+    #: The kind: `coordinator`, `worker` (a segment worker), `balancer`, …
     kind: str
     #: The last error.
     last_error: NotRequired[str | None]
@@ -1223,7 +1223,7 @@ class NodeActors(TypedDict):
     state: NotRequired[str]
     #: On the node that has answered: the number of segments that no node owns, by processor.
     unowned: NotRequired[dict[str, int]]
-    #: The worker of each segment that it owns, those that need attention first.
+    #: Its segment workers, those that need attention first.
     workers: NotRequired[list[SegmentWorker]]
 
 

@@ -378,7 +378,7 @@ export interface ActivitySample {
 
 /** The status of one actor. */
 export interface ActorStatus {
-  /** The kind: `coordinator`, `worker`, `balancer`, … */
+  /** The kind: `coordinator`, `worker` (a segment worker), `balancer`, … */
   kind: string;
   /** The last error. */
   last_error?: string | null;
@@ -1268,7 +1268,7 @@ export interface NodeActors {
   state?: string;
   /** On the node that has answered: the number of segments that no node owns, by processor. */
   unowned?: Record<string, number>;
-  /** The worker of each segment that it owns, those that need attention first. */
+  /** Its segment workers, those that need attention first. */
   workers?: Array<SegmentWorker>;
 }
 

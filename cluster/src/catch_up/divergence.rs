@@ -18,9 +18,9 @@ use crate::{cluster::Cluster, liveness::heartbeat::Replica};
 /// Returns the reason to stop for a node that differs from `other` at an entry or before it.
 pub(crate) fn describe(index: LogIndex, other: &str) -> String {
     format!(
-        "its log has diverged from that of {other} at or before entry {index}, and nothing was overwritten; this \
+        "its log has diverged from that of {other} at or before entry {index}, and nothing was overwritten. This \
          directory may have the only copy of acknowledged events, for example if the other nodes run on older copies \
-         of theirs: keep it, and read it with `evener restore DIR --data NEW`; to continue with the cluster's log, \
+         of theirs. Keep it, and read it with `evener restore DIR --data NEW`. To continue with the cluster's log, \
          start this node with an empty directory and --join"
     )
 }

@@ -39,9 +39,10 @@ const ANSWER_WAIT: Duration = Duration::from_millis(500);
 
 /// The reason to stop for a node that has lost acknowledged entries.
 pub(crate) const LOST_ENTRIES: &str = "this node has lost entries that it had acknowledged: its data directory is an \
-    older copy, or another process runs with a copy of it; start it with the newest directory, without the file \
-    `rejoin`; or with this one, so that it joins again as a new member, which needs a majority of the other nodes; if \
-    there is none, run `evener restore` on the directory of the node that has the entries";
+    older copy, or another process runs with a copy of it. If you have the newest directory, start the node with that, \
+    without the file `rejoin`. Otherwise start it with this directory, and it joins again as a new member. That needs \
+    a majority of the other nodes; if there is none, run `evener restore` on the directory of the node that has the \
+    entries";
 
 /// Returns what a journal holds.
 pub(crate) fn held_in(journal: &Journal) -> Held {

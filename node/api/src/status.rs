@@ -28,7 +28,7 @@ const ERASED_CAUSE: &str = "an event has failed, and is erased";
 pub struct ActorStatus {
     /// The name, unique on the node: `balances/3`.
     pub name: String,
-    /// The kind: `coordinator`, `worker`, `balancer`, …
+    /// The kind: `coordinator`, `worker` (a segment worker), `balancer`, …
     pub kind: String,
     /// The phase of its state machine.
     pub phase: String,

@@ -50,7 +50,7 @@ pub struct NodeActors {
     /// The coordinator of each processor that it runs or could run, those that need attention first.
     #[serde(default)]
     pub coordinators: Vec<CoordinatorStatus>,
-    /// The worker of each segment that it owns, those that need attention first.
+    /// Its segment workers, those that need attention first.
     #[serde(default)]
     pub workers: Vec<SegmentWorker>,
     /// On the node that has answered: the number of segments that no node owns, by processor.

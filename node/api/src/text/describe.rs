@@ -115,7 +115,7 @@ pub fn halt(halt: &Halt) -> String {
         // Released nodes match "a limit is reached" to add a hint.
         Halt::Limit(reached) => format!("a limit is reached: {}", limit_reached(reached)),
         Halt::HandOverPostponed => "its move is postponed: the handler is taking too long".into(),
-        Halt::WorkerFailed(cause) => format!("its worker failed: {cause}"),
+        Halt::WorkerFailed(cause) => format!("its segment worker failed: {cause}"),
         Halt::Preparing => "it is waiting for the `before_replay` hook to finish".into(),
         Halt::HookFailed(cause) => format!("the `before_replay` hook failed and will be retried: {cause}"),
     }

@@ -209,7 +209,7 @@ impl Actor for CoordinatorActor {
             let failed = state.workers.iter().find(|(_, worker)| worker.get_id() == actor.get_id());
             if let Some((&id, _)) = failed {
                 state.workers.remove(&id);
-                crate::log::error!(processor = %state.arguments.name, %error, "a worker failed; restarting it");
+                crate::log::error!(processor = %state.arguments.name, %error, "a segment worker failed; restarting it");
                 state.step(&me, Input::WorkerFailed(id, error.to_string())).await;
             }
         }
@@ -462,9 +462,8 @@ impl State {
                 self.workers.insert(id, worker);
             }
             Err(error) => {
-                let failed =
-                    CoordinatorMessage::Input(Input::WorkerFailed(id, format!("failed to start a worker: {error}")));
-                let _ = me.cast(failed);
+                let why = format!("failed to start a segment worker: {error}");
+                let _ = me.cast(CoordinatorMessage::Input(Input::WorkerFailed(id, why)));
             }
         }
     }

@@ -87,7 +87,7 @@ export function workersCard({ overview, params }, nodes) {
     .filter((it) => matches(params.search, it.processor, it.node, it.state, it.failing?.key, it.last_error?.text))
     .sort((a, b) => rank[a.severity] - rank[b.severity] || a.processor.localeCompare(b.processor)
       || a.segment - b.segment);
-  if (!rows.length) return card(TITLE, null, empty(all.length ? 'No worker matches.' : 'No segment is owned.'));
+  if (!rows.length) return card(TITLE, null, empty(all.length ? 'No segment worker matches.' : 'No segment is owned.'));
   const troubled = rows.filter((it) => it.severity !== 'ok').length;
   const owned = nodes.reduce((sum, it) => sum + it.segments, 0);
   const summary = joined(troubled ? `${number(troubled)} in trouble` : 'none in trouble',
