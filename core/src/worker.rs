@@ -4,11 +4,12 @@
 //! handled, or become letters in the log. A sequence whose event failed is *set aside* from that moment on: its later
 //! events become letters too, while other sequences continue. Letters are retried when they are due.
 //!
-//! A worker learns from [`Input::SetAside`] the state of the log: which of its sequences are set aside, as of which of
-//! its own reports. A sequence that it reported itself stays set aside until a later input says that it is not.
+//! A segment worker learns from [`Input::SetAside`] the state of the log: which of its sequences are set aside, as of
+//! which of its own reports. A sequence that it reported itself stays set aside until a later input says that it is
+//! not.
 //!
-//! After an attempt under its claim was [abandoned](Input::Abandoned), a worker calls no handler any more. It reports
-//! the failure together with a renewal of the claim, and a new worker continues under the new epoch.
+//! After an attempt under its claim was [abandoned](Input::Abandoned), a segment worker calls no handler any more. It
+//! reports the failure together with a renewal of the claim, and a new segment worker continues under the new epoch.
 
 mod failure;
 mod flood;
@@ -43,7 +44,7 @@ use crate::{
     time::Moment,
 };
 
-/// The number of letters that one worker tries at once.
+/// The number of letters that one segment worker tries at once.
 pub const TRIES_MAX: usize = 16;
 
 /// How many events a run may have if the handler is slow: enough to fill a batch, or for those at the same time.
@@ -140,7 +141,7 @@ impl Draining {
 }
 
 impl<T: EventNames + Clone> Worker<T> {
-    /// Makes a worker with nothing to do. `sequencing` is the policy of its processor.
+    /// Makes a segment worker with nothing to do. `sequencing` is the policy of its processor.
     #[must_use]
     pub fn new(settings: Settings, sequencing: &Sequencing) -> Self {
         let (component, sequencing) = sequencing.component_of(settings.segment());
@@ -290,7 +291,7 @@ impl<T: EventNames + Clone> Worker<T> {
         Some(first.attempts + 1)
     }
 
-    /// Returns whether a letter at this attempt is lent to the worker with attempts left.
+    /// Returns whether a letter at this attempt is lent to the segment worker with attempts left.
     pub(crate) fn borrows(&self, attempt: u32) -> bool {
         self.settings.claim.is_none() && attempt <= self.settings.backoff.attempts
     }

@@ -30,7 +30,7 @@ struct Queues {
 }
 
 impl Emissions {
-    /// Takes what the worker reported.
+    /// Takes what the segment worker reported.
     pub(super) fn receive(&mut self, emitted: Vec<Emitted>) {
         if emitted.is_empty() {
             return;

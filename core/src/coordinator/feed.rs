@@ -16,7 +16,7 @@ const READ_LEAST: usize = 64;
 /// The number of positions from which on segments are so far apart that reads serve them by turns. Otherwise those at
 /// the head would wait for one that was blocked for long.
 const APART: u64 = 100_000;
-/// The segments among which one block is divided. With more, a read covers several blocks: to run a segment's worker
+/// The segments among which one block is divided. With more, a read covers several blocks: to run a segment worker
 /// costs as much as to handle about ten events.
 const SEGMENTS_PER_BLOCK: u64 = 32;
 /// The most blocks of one read.

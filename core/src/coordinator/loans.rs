@@ -1,5 +1,5 @@
-//! Letters lent to this node: sequences of other nodes' segments that failed there are retried here by one worker,
-//! under the right that each loan gives.
+//! Letters lent to this node: sequences of other nodes' segments that failed there are retried here by one segment
+//! worker, under the right that each loan gives.
 
 use alloc::vec::Vec;
 
@@ -11,24 +11,24 @@ use crate::{
     worker::{Report, SetAsideSequences},
 };
 
-/// The worker for letters lent to this node.
+/// The segment worker for letters lent to this node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loans {
     pub worker: Option<WorkerId>,
-    /// When a new worker is made, if the last one failed.
+    /// When a new segment worker is made, if the last one failed.
     pub restart_at: Option<Moment>,
-    /// What the worker reported and the log has not acknowledged.
+    /// What the segment worker reported and the log has not acknowledged.
     pub outbox: Outbox,
-    /// What the worker knows to be lent, and the last report that it knows to be settled.
+    /// What the segment worker knows to be lent, and the last report that it knows to be settled.
     set_aside: (u64, SetAsideSequences),
-    /// Whether the worker was asked to end, because the node leaves or an operator changed the processor.
+    /// Whether the segment worker was asked to end, because the node leaves or an operator changed the processor.
     drain_requested: bool,
     /// Whether it has ended after that.
     drained: bool,
 }
 
 impl Loans {
-    /// Informs the worker of what is lent now; starts it, or stops it.
+    /// Informs the segment worker of what is lent now; starts it, or stops it.
     pub(super) fn inform_worker<T>(
         &mut self,
         lent: SetAsideSequences,
@@ -64,13 +64,13 @@ impl Loans {
         }
     }
 
-    /// Takes a report of the worker.
+    /// Takes a report of the segment worker.
     pub(super) fn reported(&mut self, report: Report) {
         self.drained |= report.drained;
         self.outbox.receive(report);
     }
 
-    /// Handles a failure of the worker.
+    /// Handles a failure of the segment worker.
     pub(super) fn worker_failed(&mut self, until: Moment) {
         (self.worker, self.restart_at) = (None, Some(until));
     }
@@ -85,7 +85,8 @@ impl Loans {
         }
     }
 
-    /// Stops a worker that has finished, once the log has acknowledged everything of it; returns whether it does.
+    /// Stops a segment worker that has finished, once the log has acknowledged everything of it; returns whether it
+    /// does.
     pub(super) fn stop_if_drained<T>(&mut self, effects: &mut Vec<Effect<T>>) -> bool {
         let stops = self.worker.is_some() && self.drained && self.outbox.is_acknowledged();
         if stops {
@@ -95,8 +96,8 @@ impl Loans {
         stops
     }
 
-    /// Stops the worker at once: one of its tries hangs, or the processor was reset, so that its letters no longer
-    /// exist and its context is that of an earlier reset.
+    /// Stops the segment worker at once: one of its tries hangs, or the processor was reset, so that its letters no
+    /// longer exist and its context is that of an earlier reset.
     pub(super) fn reset<T>(&mut self, effects: &mut Vec<Effect<T>>) {
         effects.extend(self.worker.map(Effect::Stop));
         self.lose_session();
@@ -109,7 +110,7 @@ impl Loans {
         *self = Self { outbox, ..Self::default() };
     }
 
-    /// Allows a new worker if the delay after the last one's failure is over; returns whether it is.
+    /// Allows a new segment worker if the delay after the last one's failure is over; returns whether it is.
     pub(super) fn restart_if_due(&mut self, now: Moment) -> bool {
         self.restart_at.take_if(|until| *until <= now).is_some()
     }

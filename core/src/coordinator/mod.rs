@@ -1,5 +1,5 @@
 //! A coordinator: one processor on one node. It knows which segments the node owns, reads the log for them, feeds their
-//! workers, and reports their progress to the log.
+//! segment workers, and reports their progress to the log.
 //!
 //! **Reading.** Each segment has a position to read from. The lowest position among the segments with room is read, one
 //! block at a time, and its events are passed to the segments with room whose position is in the block: segments at the
@@ -9,8 +9,8 @@
 //! acknowledged, so when a node is killed, at most one batch per segment is handled again. Progress over foreign events
 //! alone may wait; without new events nothing is sent and no timer runs.
 //!
-//! **Handing over.** A segment that must leave is drained first: its worker finishes its running handlers, the last
-//! progress is acknowledged, and then one entry passes on token and claim.
+//! **Handing over.** A segment that must leave is drained first: its segment worker finishes its running handlers, the
+//! last progress is acknowledged, and then one entry passes on token and claim.
 
 mod emissions;
 mod feed;
@@ -73,9 +73,10 @@ pub struct Bounds {
     pub foreign_events_max: u64,
     /// How long a running handler is waited for before a move is postponed.
     pub hand_over_wait: Duration,
-    /// How long a worker without work is kept.
+    /// How long a segment worker without work is kept.
     pub idle_timeout: Duration,
-    /// The wait before a segment continues after its worker failed, or after it reached a limit for the first time.
+    /// The wait before a segment continues after its segment worker failed, or after it reached a limit for the first
+    /// time.
     pub restart_delay: Duration,
     /// Bytes of the letters of one progress: the remainder is sent with the next one. A command has at most 1 MiB.
     pub progress_bytes_max: usize,
@@ -113,9 +114,9 @@ impl Default for Bounds {
 /// Identifies a worker: reports of an earlier one of the same segment are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WorkerId {
-    /// Its segment; `None` for the worker that tries letters lent to this node.
+    /// Its segment; `None` for the segment worker that tries letters lent to this node.
     pub segment: Option<SegmentId>,
-    /// The number of the worker within its coordinator.
+    /// The number of the segment worker within its coordinator.
     pub number: u64,
 }
 
@@ -151,11 +152,11 @@ pub enum Input<T> {
     Fetching(Position),
     /// The download has ended, successfully or not.
     Fetched(Position),
-    /// A worker reports.
+    /// A segment worker reports.
     Report(WorkerId, Report),
-    /// A worker is paused, and none of its handlers runs.
+    /// A segment worker is paused, and none of its handlers runs.
     WorkerPaused(WorkerId),
-    /// A worker failed; a new one is started after [`Bounds::restart_delay`].
+    /// A segment worker failed; a new one is started after [`Bounds::restart_delay`].
     WorkerFailed(WorkerId, String),
     /// The progress in flight was processed; a view that includes it was sent just before. `Err` means that it may or
     /// may not have been processed: it is sent again.
@@ -183,17 +184,17 @@ pub enum Effect<T> {
         /// The segments whose events are wanted.
         segments: SegmentSet,
     },
-    /// Start a worker.
+    /// Start a segment worker.
     Start(WorkerId, Settings),
-    /// Feed events to a worker.
+    /// Feed events to a segment worker.
     Feed(WorkerId, Vec<Work<T>>),
-    /// Inform a worker of what is set aside.
+    /// Inform a segment worker of what is set aside.
     UpdateSetAside(WorkerId, u64, SetAsideSequences),
-    /// Inform a worker that the processor is paused, or resumed.
+    /// Inform a segment worker that the processor is paused, or resumed.
     SetPaused(WorkerId, bool),
-    /// Ask a worker to end.
+    /// Ask a segment worker to end.
     Drain(WorkerId),
-    /// Stop a worker at once: its later reports are ignored.
+    /// Stop a segment worker at once: its later reports are ignored.
     Stop(WorkerId),
     /// There is something to send at the next tick.
     RequestTick,
@@ -235,7 +236,7 @@ pub struct Coordinator {
     /// Boxed, since half of the places in such a map are empty, and a node may own very many.
     segments: BTreeMap<SegmentId, Box<OwnedSegment>>,
     loans: Loans,
-    /// The number of workers made so far.
+    /// The number of segment workers made so far.
     workers_started: u64,
     reading: bool,
     /// The positions whose events are being downloaded.
@@ -248,7 +249,7 @@ pub struct Coordinator {
     first_unsent: Option<SegmentId>,
     /// When each sequence that is set aside is due, kept as long as the log says the same about it.
     due: BTreeMap<SequenceKey, (SequenceView, Option<Moment>)>,
-    /// The same sequences for the worker of each segment, and under `None` those that are lent to this node.
+    /// The same sequences for the actor of each segment, and under `None` those that are lent to this node.
     set_aside: BTreeMap<Option<SegmentId>, SetAsideSequences>,
     hook: HookRun,
     throttle: Throttle,
@@ -329,7 +330,8 @@ impl Coordinator {
     }
 
     /// Returns whether no handler runs whose result the log could get, and the log has acknowledged all results: a node
-    /// that ends has nothing to wait for. Events that paused workers hold, or wait with, are left to the next owner.
+    /// that ends has nothing to wait for. Events that paused segment workers hold, or wait with, are left to the next
+    /// owner.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let lent = !self.loans.outbox.has_letters();
@@ -342,7 +344,7 @@ impl Coordinator {
         self.loans.outbox.is_in_flight()
     }
 
-    /// Returns its workers.
+    /// Returns its segment workers.
     fn workers(&self) -> impl Iterator<Item = WorkerId> {
         self.segments.values().filter_map(|owned| owned.worker).chain(self.loans.worker)
     }
@@ -367,7 +369,7 @@ impl Coordinator {
         if is_reset || self.view.as_ref().is_some_and(|before| before.loans_from != view.loans_from) {
             self.loans.reset(effects);
         }
-        // Events that wait for a worker would be handled at the earlier rate.
+        // Events that wait for a segment worker would be handled at the earlier rate.
         let is_slower =
             |before: &ProcessorView| view.limit.is_some_and(|limit| before.limit.is_none_or(|than| limit < than));
         let needs_workers = |before| is_slower(before) || !view.definition.works_as(&before.definition);
@@ -409,7 +411,7 @@ impl Coordinator {
         self.due = due.collect();
     }
 
-    /// Divides the sequences that are set aside among the workers.
+    /// Divides the sequences that are set aside among the segment workers.
     fn divide_set_aside(&mut self) {
         let mut sets = BTreeMap::<_, Vec<_>>::new();
         for (sequence, &(set_aside, due)) in &self.due {
@@ -437,7 +439,7 @@ impl Coordinator {
         self.set_aside = sets.into_iter().map(|(worker, set)| (worker, set.into_iter().collect())).collect();
     }
 
-    /// Informs every worker of what is set aside in its segment; starts workers that only letters need.
+    /// Informs every segment worker of what is set aside in its segment; starts segment workers that only letters need.
     fn inform_workers<T>(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
         let Some(view) = &self.view else { return };
         for (id, owned) in &mut self.segments {
@@ -477,7 +479,7 @@ impl Coordinator {
         self.foreign_since = None;
     }
 
-    /// Restarts segments whose restart is due, and stops workers that have been idle for long.
+    /// Restarts segments whose restart is due, and stops segment workers that have been idle for long.
     fn wake<T>(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
         if self.view.is_none() {
             return;

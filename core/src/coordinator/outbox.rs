@@ -1,4 +1,4 @@
-//! An outbox: what one worker has reported and the log has not acknowledged yet.
+//! An outbox: what one segment worker has reported and the log has not acknowledged yet.
 //!
 //! A coordinator has one outbox for each segment of its node, and one for the letters lent to the node. All of them
 //! take part in each progress that the coordinator sends, and follow the same protocol:
@@ -11,7 +11,7 @@
 //!               refused <--- refuse ------+   a limit is reached: sent again after a wait
 //! ```
 //!
-//! Everything that a failed worker had reported is kept; `restart` begins the reports of its successor.
+//! Everything that a failed segment worker had reported is kept; `restart` begins the reports of its successor.
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +33,7 @@ use crate::{
 /// The longest wait before refused letters are sent again.
 const REFUSED_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// What one worker has reported and the log has not acknowledged yet.
+/// What one segment worker has reported and the log has not acknowledged yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outbox {
     /// All events before this position are acknowledged. Stays 0 if the outbox is for lent letters only.
@@ -48,7 +48,7 @@ pub(super) struct Outbox {
     in_flight: Option<Box<InFlight>>,
     /// Letters that the log has no room for.
     refused: Option<Box<Refused>>,
-    /// The number of the worker's last report.
+    /// The number of the segment worker's last report.
     reported: u64,
     /// The number of the last report of which the log has processed everything.
     settled: u64,
@@ -87,7 +87,7 @@ impl Outbox {
         Self { acknowledged, ..Self::default() }
     }
 
-    /// Begins with the reports of a new worker, which count from 1. The answer to what its predecessor reported
+    /// Begins with the reports of a new segment worker, which count from 1. The answer to what its predecessor reported
     /// settles none of them.
     pub(super) fn restart(&mut self) {
         (self.reported, self.settled) = (0, 0);
@@ -102,7 +102,7 @@ impl Outbox {
         *self = Self { in_flight, ..Self::default() };
     }
 
-    /// Takes a report of the worker.
+    /// Takes a report of the segment worker.
     pub(super) fn receive(&mut self, report: Report) {
         self.reported = report.number;
         self.done += report.done;
@@ -190,7 +190,7 @@ impl Outbox {
     }
 
     /// Adds emitted events to what [`send`](Self::send) has sent, as far as there is room. All events of the segment
-    /// before `end` are done; a worker for lent letters has no claim.
+    /// before `end` are done; a segment worker for lent letters has no claim.
     pub(super) fn emit(
         &mut self,
         claim: Option<(SegmentId, Epoch)>,
@@ -238,7 +238,8 @@ impl Outbox {
     }
 
     /// Takes back what is in flight, because it may not have been processed: it is sent again. Letters that were
-    /// refused before count as refused until then, or the worker would handle events of their sequences meanwhile.
+    /// refused before count as refused until then, or the segment worker would handle events of their sequences
+    /// meanwhile.
     pub(super) fn take_back(&mut self, now: Moment) {
         let Some(sent) = self.in_flight.take() else { return };
         let InFlight { done, times, limit, mut letters, .. } = *sent;

@@ -32,9 +32,9 @@ pub(super) struct OwnedSegment {
     pub(super) from: Position,
     /// Whether the read in progress includes its events.
     pub(super) is_read: bool,
-    /// The present worker, if any.
+    /// The present segment worker, if any.
     pub(super) worker: Option<WorkerId>,
-    /// Whether the worker is paused and none of its handlers runs.
+    /// Whether the segment worker is paused and none of its handlers runs.
     pub(super) is_paused: bool,
     /// Events fed and not reported done, each with its bytes. Reports always cover the first of them.
     pub(super) unfinished: VecDeque<(Position, usize)>,
@@ -42,17 +42,17 @@ pub(super) struct OwnedSegment {
     pub(super) unfinished_bytes: usize,
     /// When it ran out of work.
     idle_since: Option<Moment>,
-    /// What its worker reported and the log has not acknowledged.
+    /// What its segment worker reported and the log has not acknowledged.
     pub(super) outbox: Outbox,
     /// When a hand-over that may not have been processed is sent again.
     hand_over_after: Moment,
     /// When the log is told again that its events have no names here.
     stall_after: Moment,
-    /// The end of the back-off with which its worker has started.
+    /// The end of the back-off with which its segment worker has started.
     inherited_due: Moment,
-    /// The last report that the worker knows to be settled.
+    /// The last report that the segment worker knows to be settled.
     pub(super) known_settled: u64,
-    /// What the worker knows to be set aside.
+    /// What the segment worker knows to be set aside.
     pub(super) set_aside: SetAsideSequences,
 }
 
@@ -67,7 +67,7 @@ const STALL_AGAIN: Duration = Duration::from_secs(60);
 pub(super) enum Phase {
     /// Events are read and fed.
     Owned,
-    /// Its worker finishes the running handlers, since then.
+    /// Its segment worker finishes the running handlers, since then.
     Draining(Moment),
     /// No handler runs any more.
     Drained,
@@ -75,11 +75,11 @@ pub(super) enum Phase {
     HandingOver,
     /// Its handler runs too long: the move is postponed until the handler ends.
     Postponed,
-    /// Its worker failed: it continues at that moment, with a new one.
+    /// Its segment worker failed: it continues at that moment, with a new one.
     WaitingToRestart(Moment, Box<str>),
 }
 
-/// The phase of a segment that does not proceed, because a limit is reached or its worker failed.
+/// The phase of a segment that does not proceed, because a limit is reached or its segment worker failed.
 pub const STALLED: &str = "stalled";
 
 /// The phase of a segment that waits until a replay is prepared.
@@ -92,7 +92,7 @@ pub enum Halt {
     Limit(LimitReached),
     /// Its move is postponed: the handler runs too long.
     HandOverPostponed,
-    /// Its worker failed, for this reason.
+    /// Its segment worker failed, for this reason.
     WorkerFailed(String),
     /// The hook that prepares the replay has not ended.
     Preparing,
@@ -113,7 +113,7 @@ pub struct SegmentStatus {
     pub next: Position,
     /// Events fed and not done.
     pub unfinished: usize,
-    /// Whether it has a worker.
+    /// Whether it has a segment worker.
     pub has_worker: bool,
     /// The reason why it does not proceed, if it does not.
     pub reason: Option<Halt>,
@@ -166,7 +166,7 @@ impl OwnedSegment {
         SegmentStatus { segment, epoch, phase, next, unfinished, has_worker, reason, until }
     }
 
-    /// Starts its worker.
+    /// Starts its segment worker.
     pub(super) fn start<T>(
         &mut self,
         now: Moment,
@@ -191,12 +191,12 @@ impl OwnedSegment {
         worker
     }
 
-    /// Stops its worker, if it has one.
+    /// Stops its segment worker, if it has one.
     pub(super) fn stop<T>(&mut self, effects: &mut Vec<Effect<T>>) {
         effects.extend(self.worker.take().map(Effect::Stop));
     }
 
-    /// Stops a worker that has had nothing to do for a while; returns when to check again.
+    /// Stops a segment worker that has had nothing to do for a while; returns when to check again.
     pub(super) fn stop_if_idle<T>(
         &mut self,
         now: Moment,
@@ -242,8 +242,8 @@ impl OwnedSegment {
         };
     }
 
-    /// Replaces its worker, if it has one: the segment is drained, and then continues with a new worker, like one whose
-    /// move was cancelled.
+    /// Replaces its segment worker, if it has one: the segment is drained, and then continues with a new segment
+    /// worker, like one whose move was cancelled.
     pub(super) fn replace_worker<T>(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
         if self.phase == Phase::Owned && self.worker.is_some() {
             self.begin_leaving(now, effects);
@@ -261,7 +261,7 @@ impl OwnedSegment {
         stays
     }
 
-    /// Handles a failure of its worker. Everything reported remains valid; all other events are handled again.
+    /// Handles a failure of its segment worker. Everything reported remains valid; all other events are handled again.
     pub(super) fn worker_failed(&mut self, until: Moment, why: String) {
         self.worker = None;
         self.phase = match self.phase {
@@ -271,7 +271,7 @@ impl OwnedSegment {
         };
     }
 
-    /// Continues after a failure of its worker, if the restart is due; returns whether it does.
+    /// Continues after a failure of its segment worker, if the restart is due; returns whether it does.
     pub(super) fn restart_if_due(&mut self, now: Moment) -> bool {
         let restarts =
             matches!(self.phase, Phase::WaitingToRestart(until, _) if until <= now) && self.outbox.is_acknowledged();
@@ -281,8 +281,8 @@ impl OwnedSegment {
         restarts
     }
 
-    /// Continues with a new worker, which is fed what the previous one left. The new worker does not know what the
-    /// previous one reported, so the log must have acknowledged all of that.
+    /// Continues with a new segment worker, which is fed what the previous one left. The new segment worker does not
+    /// know what the previous one reported, so the log must have acknowledged all of that.
     fn resume(&mut self) {
         debug_assert!(self.worker.is_none() && self.outbox.is_acknowledged());
         self.phase = Phase::Owned;
@@ -424,7 +424,7 @@ impl OwnedSegment {
         }
     }
 
-    /// Continues to handle events if the worker, which was asked to end, takes too long.
+    /// Continues to handle events if the segment worker, which was asked to end, takes too long.
     pub(super) fn postpone<T>(&mut self, now: Moment, bounds: Bounds, effects: &mut Vec<Effect<T>>) {
         if let Phase::Draining(since) = self.phase {
             let until = since.after(bounds.hand_over_wait);

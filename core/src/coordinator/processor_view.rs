@@ -181,7 +181,7 @@ impl ProcessorView {
         })
     }
 
-    /// Returns the settings of a new worker.
+    /// Returns the settings of a new segment worker.
     pub(super) fn settings(
         &self,
         claim: Option<(Segment, Epoch)>,

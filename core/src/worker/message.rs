@@ -1,4 +1,4 @@
-//! The settings, inputs, effects, reports and status of a worker.
+//! The settings, inputs, effects, reports and status of a segment worker.
 
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use core::time::Duration;
@@ -56,7 +56,7 @@ impl<T: EventNames> EventNames for Arc<T> {
     }
 }
 
-/// The settings of a new worker.
+/// The settings of a new segment worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The claim it works under; `None` if it only tries letters that are lent to its node.
@@ -76,7 +76,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the segment of the claim. A worker without a claim names no sequences.
+    /// Returns the segment of the claim. A segment worker without a claim names no sequences.
     #[must_use]
     pub fn segment(&self) -> Segment {
         Segment { id: self.claim.unwrap_or_default().0.0, mask: self.mask }
@@ -145,7 +145,7 @@ impl FaultKind {
 /// their run or try: letters of two components may have the same position.
 pub type EmittedFor = Vec<(Position, Output)>;
 
-/// An input of a worker.
+/// An input of a segment worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input<T> {
     /// Events of its segment, in log order, after all those it was fed before.
@@ -214,7 +214,7 @@ impl<T> Input<T> {
 /// The most letters that are tried one after the other before the log learns of them.
 pub const TRY_LETTERS_MAX: usize = 256;
 
-/// What a worker requests, in order, before the next input.
+/// What a segment worker requests, in order, before the next input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "effects must be performed, in order"]
 pub enum Effect<T> {
@@ -255,7 +255,8 @@ pub enum Effect<T> {
     },
     /// Send a report to the coordinator.
     Report(Report),
-    /// Inform the coordinator that the worker is paused and no handler runs any more. After the last report of the run.
+    /// Inform the coordinator that the segment worker is paused and no handler runs any more. After the last report of
+    /// the run.
     ReportPaused,
     /// Send [`Input::Woken`] at that moment.
     WakeAt(Moment),
@@ -264,7 +265,7 @@ pub enum Effect<T> {
 /// The results of events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The number of the report, counted per worker from 1.
+    /// The number of the report, counted per segment worker from 1.
     pub number: u64,
     /// Events done since the last report: handled, or letters by now. Always the first ones of those that it was fed
     /// and had not reported before.
@@ -288,10 +289,10 @@ pub struct Emitted {
     pub output: Output,
 }
 
-/// The phase of a worker that is paused because too many sequences fail.
+/// The phase of a segment worker that is paused because too many sequences fail.
 pub const FLOODED: &str = "flooded";
 
-/// The status of a worker, for display.
+/// The status of a segment worker, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The phase in one word.

@@ -1,5 +1,5 @@
-//! The sequences of a worker that are set aside. There may be very many, so that nothing which happens for a healthy
-//! event may take time in proportion to their number: they are indexed once, and shared until they change.
+//! The sequences of a segment worker that are set aside. There may be very many, so that nothing which happens for a
+//! healthy event may take time in proportion to their number: they are indexed once, and shared until they change.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::time::Duration;
@@ -19,7 +19,7 @@ pub struct SetAsideSequence {
     pub attempts: u32,
     /// When the first letter is tried next; `None` if it waits for an operator.
     pub due: Option<Moment>,
-    /// The right by which this worker may try it; `None` while it is lent to another node.
+    /// The right by which this segment worker may try it; `None` while it is lent to another node.
     pub right: Option<Right>,
     /// The mask of its segment, from the same state as the right.
     pub mask: u32,
@@ -36,7 +36,7 @@ pub struct SetAsideSequence {
 }
 
 impl SetAsideSequence {
-    /// Returns a sequence that no worker tries: the log has had no room for it yet.
+    /// Returns a sequence that no segment worker tries: the log has had no room for it yet.
     #[must_use]
     pub const fn untried(position: Position) -> Self {
         let (wait, unlisted) = (Duration::ZERO, None);

@@ -1,4 +1,4 @@
-//! The actor around a coordinator: follows the replicated state, reads the log, and starts workers.
+//! The actor around a coordinator: follows the replicated state, reads the log, and starts segment workers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -294,8 +294,8 @@ impl State {
         self.step(me, Input::Head(head)).await;
     }
 
-    /// Takes the runner of another handler, if an operator has edited it. Workers that run keep theirs until they are
-    /// replaced.
+    /// Takes the runner of another handler, if an operator has edited it. Segment workers that run keep theirs until
+    /// they are replaced.
     fn update_runner(&mut self, definition: &Definition) {
         let Arguments { services, id, handler, concurrency, runner, runners, .. } = &mut self.arguments;
         if (&*handler, *concurrency) != (&definition.handler, definition.concurrency)

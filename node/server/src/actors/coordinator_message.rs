@@ -1,4 +1,4 @@
-//! The messages of a coordinator, which its workers and the progress sender answer.
+//! The messages of a coordinator, which its segment workers and the progress sender answer.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub(super) enum CoordinatorMessage {
     ProgressAnswered(SendResult),
     /// Send unanswered progress again.
     RetrySend,
-    /// Perform the effects of the workers' reports that have arrived since this was sent.
+    /// Perform the effects of the segment workers' reports that have arrived since this was sent.
     Reported,
     /// An input of the state machine.
     Input(Input<Arc<LogEvent>>),

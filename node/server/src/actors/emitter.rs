@@ -69,7 +69,7 @@ pub(super) struct HandlingNode {
     pub round: evener_core::id::LogIndex,
     /// The session in which the events were assigned to this node.
     pub session: Option<SessionId>,
-    /// Collects the events that fail in a run, which the worker's status may quote.
+    /// Collects the events that fail in a run, which the segment worker's status may quote.
     pub failed: Option<Arc<Mutex<Vec<LogEvent>>>>,
     pub timers: TimerSink,
     pub own_streams: Option<Arc<OwnStreams>>,

@@ -1,4 +1,4 @@
-//! The evidence of one processor on this node, which all its workers share.
+//! The evidence of one processor on this node, which all its segment workers share.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -32,7 +32,7 @@ impl SharedEvidence {
         self.evidence.lock()
     }
 
-    /// Adds the result of a worker's run or try, and replaces the kinds of its faults with the verdicts.
+    /// Adds the result of a segment worker's run or try, and replaces the kinds of its faults with the verdicts.
     pub(super) fn weigh(
         &self,
         now: Moment,

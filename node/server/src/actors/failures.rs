@@ -29,7 +29,7 @@ pub(super) enum Kind {
     Resumed,
 }
 
-/// Reports of a worker that are not logged yet.
+/// Reports of a segment worker that are not logged yet.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     folds: BTreeMap<Kind, Fold>,
@@ -62,7 +62,7 @@ pub(super) struct Line {
 }
 
 impl Failures {
-    /// Continues with the state of an earlier worker.
+    /// Continues with the state of an earlier segment worker.
     pub(super) fn new(settings: &Settings) -> Self {
         Self { stalled: settings.stalled.map(|stalled| stalled.position), ..Self::default() }
     }

@@ -1,5 +1,5 @@
-//! A worker's state machine with its calls of the handler and its log lines: all that is the same in a cluster and with
-//! a PostgreSQL store.
+//! A segment worker's state machine with its calls of the handler and its log lines: all that is the same in a cluster
+//! and with a PostgreSQL store.
 
 use std::{
     collections::BTreeMap,
@@ -67,7 +67,7 @@ pub struct Admission {
     pub is_alone: bool,
 }
 
-/// The latest reset of a processor. A reset starts all workers again.
+/// The latest reset of a processor. A reset starts all segment workers again.
 #[derive(Clone, Default)]
 pub struct LatestReset {
     pub(super) generation: Generation,
@@ -238,7 +238,7 @@ impl Handling {
         timing
     }
 
-    /// Returns the segment for log lines; the worker of lent letters has none.
+    /// Returns the segment for log lines; the segment worker of lent letters has none.
     fn segment(&self) -> Option<u32> {
         self.settings.claim.map(|(segment, _)| segment.0)
     }

@@ -1,5 +1,5 @@
-//! How a worker passes events to a handler that they may end: with a note, alone, or not at all. The rules are those of
-//! [`evener_core::blame`].
+//! How a segment worker passes events to a handler that they may end: with a note, alone, or not at all. The rules are
+//! those of [`evener_core::blame`].
 
 use std::{sync::Arc, time::Duration};
 

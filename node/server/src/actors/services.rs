@@ -58,7 +58,7 @@ pub struct NodeServices {
     fetches: Semaphore,
     started: Instant,
     rng: Mutex<SmallRng>,
-    /// What process managers wait for. It outlasts a worker that is started again under the same claim.
+    /// What process managers wait for. It outlasts a segment worker that is started again under the same claim.
     pub(super) unstored: Mutex<Unstored>,
     /// What the calls of each processor have shown. It outlasts the processor's actors.
     evidence: Mutex<BTreeMap<ProcessorId, Arc<SharedEvidence>>>,

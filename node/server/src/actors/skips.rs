@@ -12,7 +12,7 @@ use evener_core::{
 /// Minimum time between two lines.
 const LINE_WAIT: Duration = Duration::from_secs(10);
 
-/// Skipped events of one worker that are not logged yet.
+/// Skipped events of one segment worker that are not logged yet.
 #[derive(Debug, Default)]
 pub(super) struct Skips {
     count: u64,

@@ -45,7 +45,7 @@ use crate::{
 /// See the [module](self).
 pub(super) struct WorkerActor;
 
-/// The arguments of a worker.
+/// The arguments of a segment worker.
 pub(super) struct Arguments {
     pub services: Arc<NodeServices>,
     pub coordinator: ActorRef<CoordinatorMessage>,
@@ -70,10 +70,10 @@ impl Arguments {
     }
 }
 
-/// The most sequences of which a worker keeps the checkpoint.
+/// The most sequences of which a segment worker keeps the checkpoint.
 const LETTER_CHECKPOINTS_MAX: usize = 16;
 
-/// The state of a running worker.
+/// The state of a running segment worker.
 pub(super) struct State {
     handling: Handling,
     arguments: Arguments,

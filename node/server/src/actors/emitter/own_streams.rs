@@ -17,7 +17,7 @@ use super::HandlingNode;
 use crate::event::LogEvent;
 
 /// How long a run waits before it ends empty, and is begun again. The log may refuse emissions for any time, and the
-/// worker must still be able to pause or drain.
+/// segment worker must still be able to pause or drain.
 const RUN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 impl HandlingNode {
