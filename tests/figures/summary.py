@@ -62,7 +62,7 @@ def side(kinds: dict[str, list[Measure]], belongs: Callable[[float], bool]) -> s
     parts = []
     for kind, measures in kinds.items():
         if chosen := [it for it in measures if belongs(it.ratio)]:
-            names = "" if chosen == measures else f" ({' and '.join(it.name for it in chosen)})"
+            names = "" if chosen == measures else f" ({' / '.join(it.name for it in chosen)})"
             ends = dict.fromkeys(figure(pick(it.ratio for it in chosen)) for pick in (min, max))
             parts.append(f"{kind}{names} " + "\N{EN DASH}".join(ends) + " times as fast")
     return "; ".join(parts) or "none"

@@ -21,7 +21,7 @@ CONTROLS = {
     " scan": "no scan",
     " scans": "no scans",
     " in flight": "a tenth as many",
-    " of another token": "beside a tenth as many",
+    " of another token": "the other token has a tenth as many",
 }
 #: Plainer names for some of those lines.
 LOADS = {
@@ -29,6 +29,10 @@ LOADS = {
     "a load beside a scan": "one client reads streams while its node scans the log",
     "loads beside 8 scans": "8 clients read streams while 8 others scan the log",
 }
+SHARED_CLUSTER = (
+    r"(\d+) (\w+) beside (\d+) of another token",
+    r"\1 clients send \2 while another access token has \3 in flight",
+)
 CONDITIONS = {
     "no-writers": "there are no such writers",
     "none": "none",
@@ -117,10 +121,12 @@ def loads(results: Results) -> str:
     def control(work: str) -> str:
         return next(name for end, name in CONTROLS.items() if work.endswith(end))
 
+    def label(work: str) -> str:
+        return LOADS.get(work) or re.sub(*SHARED_CLUSTER, work)
+
     shapes = results["idle"] + results["busy"]
     rows = (
-        [LOADS.get(it["work"], it["work"]), control(it["work"]), it["unit"], it["control"], it["loaded"], it["factor"]]
-        for it in shapes
+        [label(it["work"]), control(it["work"]), it["unit"], it["control"], it["loaded"], it["factor"]] for it in shapes
     )
     # Elections, lost claims and memory count from the start of each cluster.
     elections, claims, memory = (
