@@ -18,6 +18,7 @@ INTRODUCTION = """# HTTP routes
 Every node serves these routes on its client port, and their OpenAPI document at `GET /openapi.json`. A failed request
 returns an [error](errors.md). On a secure cluster, a request needs an access token with the route's
 [role](access.md#roles), in the header `Authorization: Bearer TOKEN`. In a query, join the values of a list with commas.
+Only a test node accepts `POST /test/advance`.
 """
 
 Object = dict[str, Any]

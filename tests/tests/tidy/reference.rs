@@ -131,6 +131,9 @@ fn argument(argument: &Arg) -> Row {
     note("values", argument.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect());
     note("default", argument.get_default_values().iter().map(|value| value.display().to_string()).collect());
     note("env", argument.get_env().iter().map(|name| name.display().to_string()).collect());
+    for alias in argument.get_visible_aliases().unwrap_or_default() {
+        help += &format!(" [alias: --{alias}]");
+    }
     let short = argument.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
     [format!("`{short}{argument}`"), help]
 }
