@@ -187,7 +187,7 @@ async fn p1_the_last_node_with_entries_that_a_majority_has_lost_stops_and_keeps_
         cluster.continue_without_node_1(appends).await;
         for _ in 0..2 {
             let why = cluster.refusal(1).await;
-            assert!(why.contains("diverged") && why.contains("keep it"), "{appends} appends: {why}");
+            assert!(why.contains("diverged") && why.contains("Keep it"), "{appends} appends: {why}");
             assert_eq!(verify_directory(&cluster.disks[&1]).unwrap().unwrap().events, Some(50), "{appends} appends");
         }
         cluster.append(2, 2_000).await.unwrap();
