@@ -16,7 +16,7 @@ use super::{
     timers::{events, run, until_pending},
 };
 
-const RELEASES: [&str; 2] = ["d405399", "0.4.0"];
+const RELEASES: [&str; 3] = ["d405399", "0.4.0", "0.5.0"];
 
 fn fixture(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(release).join(name)
@@ -28,7 +28,18 @@ fn with_directory(release: &str) -> TestCluster {
     cluster
 }
 
-async fn open_and_continue(mut cluster: TestCluster, release: &str) {
+async fn undrain_and_resume(cluster: &TestCluster, is_restored: bool) {
+    let timeline = run(cluster, "timeline").await;
+    assert!(timeline.contains("operation drain, node n1"), "{timeline}");
+    // A restored node is a new member, which is not drained.
+    let undrained = lines(&run(cluster, "cluster undrain n1 -o ndjson").await);
+    assert_eq!(undrained[0]["changed"], u64::from(!is_restored));
+    for processor in ["bills", "publish"] {
+        run(cluster, &format!("processor resume {processor}")).await;
+    }
+}
+
+async fn open_and_continue(mut cluster: TestCluster, release: &str, is_restored: bool) {
     cluster.add_node("n1", &["--chunk-bytes", "64KiB"]).await;
     for mut answer in lines(&fs::read_to_string(fixture(release, "answers.ndjson")).unwrap()) {
         // This depends on how long ago the fixture was written.
@@ -40,6 +51,9 @@ async fn open_and_continue(mut cluster: TestCluster, release: &str) {
         check_contains(&format!("{command} of {release}"), &now.into(), &answer["lines"]);
     }
 
+    if release == "0.5.0" {
+        undrain_and_resume(&cluster, is_restored).await;
+    }
     let has_level_21 = release != "d405399";
     run(&cluster, "append order-2 --type placed").await;
     run(&cluster, "timer resume").await;
@@ -63,7 +77,7 @@ async fn open_and_continue(mut cluster: TestCluster, release: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn p1_a_data_directory_opens_and_each_due_timer_fires_once() {
     for release in RELEASES {
-        open_and_continue(with_directory(release), release).await;
+        open_and_continue(with_directory(release), release, false).await;
     }
 }
 
@@ -75,7 +89,7 @@ async fn p1_a_data_directory_opens_from_its_base_alone() {
             fs::remove_file(cluster.folder().join("n1").join(file)).unwrap();
         }
         fs::remove_dir_all(cluster.folder().join("n1/index")).unwrap();
-        open_and_continue(cluster, release).await;
+        open_and_continue(cluster, release, false).await;
     }
 }
 
@@ -86,6 +100,6 @@ async fn p1_a_backup_with_a_base_is_restored() {
         let (backup, data) = (fixture(release, "backup.tar"), cluster.folder().join("n1"));
         cluster.run_ok(&["verify", backup.to_str().unwrap()]).await;
         cluster.run_ok(&["restore", backup.to_str().unwrap(), "--data", data.to_str().unwrap()]).await;
-        open_and_continue(cluster, release).await;
+        open_and_continue(cluster, release, true).await;
     }
 }
