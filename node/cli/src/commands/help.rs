@@ -26,11 +26,24 @@ pub(super) fn grouped(command: Command) -> Command {
         let _ = writeln!(template, "\n{header}{title}:{header:#}");
         for found in names.iter().filter_map(|name| command.find_subcommand(name)) {
             let about = found.get_about().map(ToString::to_string).unwrap_or_default();
-            let _ = writeln!(template, "  {literal}{:<12}{literal:#} {about}", found.get_name());
+            let _ = writeln!(template, "  {literal}{:<12}{literal:#} {}", found.get_name(), wrapped(&about));
         }
     }
     let _ = write!(template, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");
-    command.help_template(template)
+    command.help_template(template + "\n\nIf something seems wrong, run `evener doctor` first.")
+}
+
+/// Wraps the description of a command for a terminal of 80 columns. clap does not wrap the text of a template.
+fn wrapped(about: &str) -> String {
+    const INDENT: usize = 15;
+    let mut lines: Vec<String> = Vec::new();
+    for word in about.split_whitespace() {
+        match lines.last_mut().filter(|line| INDENT + line.len() + word.len() < 80) {
+            Some(line) => line.extend([" ", word]),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines.join(&format!("\n{:INDENT$}", ""))
 }
 
 #[cfg(test)]
@@ -49,6 +62,7 @@ mod tests {
         assert_eq!(names, grouped);
         let help = command.render_help().to_string();
         assert!(names.iter().all(|name| help.matches(&format!("\n  {name} ")).count() == 1), "{help}");
+        assert!(help.lines().all(|line| line.len() <= 80), "{help}");
     }
 
     #[test]
