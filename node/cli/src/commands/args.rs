@@ -308,26 +308,20 @@ pub(super) fn outcome_line(action: &str, operation: &Operation) -> String {
         (false, OperationState::Waiting) => "waiting",
         (false, OperationState::Refused) => "refused",
     };
-    let why = operation.why.as_deref().map(|why| format!(": {}", as_list(why))).unwrap_or_default();
+    let why = operation.why.as_deref().map(as_list).unwrap_or_default();
     format!("{action}: {state}{why}\n")
 }
 
-/// Shows a long chain of clauses as its result, followed by a list of the others.
+/// Returns what follows the state of an outcome. A long chain of clauses becomes a list, below a dry run's result.
 fn as_list(why: &str) -> String {
     const LINE_BYTES_MAX: usize = 120;
-    if why.len() <= LINE_BYTES_MAX {
-        return why.to_owned();
+    const UNCHANGED: &str = "nothing was changed";
+    let list = |items: &[&str]| items.iter().fold(String::new(), |text, item| text + "\n  - " + item);
+    match clauses(why).as_slice() {
+        all if all.len() == 1 || why.len() <= LINE_BYTES_MAX => format!(": {why}"),
+        [result, UNCHANGED, notes @ ..] => format!(": {result}; {UNCHANGED}{}", list(notes)),
+        all => list(all),
     }
-    let mut listed = String::new();
-    for clause in clauses(why) {
-        if !listed.is_empty() {
-            // At the end of a list, this clause would seem to be about the last item only.
-            let continues_result = clause == "nothing was changed" && !listed.contains('\n');
-            listed += if continues_result { "; " } else { "\n  - " };
-        }
-        listed += clause;
-    }
-    listed
 }
 
 /// Splits a text at its semicolons, except for those in a quoted value such as a command.
@@ -488,8 +482,8 @@ mod tests {
     fn a_long_outcome_is_listed_without_splitting_a_quoted_value() {
         let command = format!(r#"exec changes to "cd /srv; echo \"a; b\" {}\\""#, "x".repeat(100));
         let listed = as_list(&format!("{command}; deadline changes to 5s; nothing was changed"));
-        assert_eq!(listed, format!("{command}\n  - deadline changes to 5s\n  - nothing was changed"));
+        assert_eq!(listed, format!("\n  - {command}\n  - deadline changes to 5s\n  - nothing was changed"));
         let listed = as_list(&format!("{command}; nothing was changed; they are replayed"));
-        assert_eq!(listed, format!("{command}; nothing was changed\n  - they are replayed"));
+        assert_eq!(listed, format!(": {command}; nothing was changed\n  - they are replayed"));
     }
 }
