@@ -42,6 +42,11 @@ def table(lines: list[Line]) -> str:
     return "\n".join(rows)
 
 
+def without_unit(name: str) -> str:
+    """Labels a ratio: a rate keeps the name of what it counts, and a time loses its unit."""
+    return name.removesuffix(" (ms)").replace("/s)", ")")
+
+
 def chart(lines: list[Line]) -> str:
     """Draws each ratio as a bar on a logarithmic axis, with its range as a line."""
     powers = [math.log10(ratio) for line in lines for ratio in line.ratios()]
@@ -53,7 +58,8 @@ def chart(lines: list[Line]) -> str:
     def text(left: int, top: int, content: str, attributes: str = "") -> str:
         return f'<text x="{left}" y="{top}" {attributes}>{escape(content)}</text>'
 
-    shapes = [text(10, 20, "Evener relative to each peer: above 1, Evener is ahead", 'font-size="15"')]
+    title = "How many times as fast Evener is as each peer. A bar is the median of the runs, and a line their range."
+    shapes = [text(10, 20, title, 'font-size="15"')]
     y, heading = 44, ""
     for line in lines:
         if heading != (heading := f"{line.peer}: {line.their_durability}"):
@@ -64,10 +70,10 @@ def chart(lines: list[Line]) -> str:
         ratio = median(ratios)
         colour = "#3b82c4" if ratio >= 1 else "#e08a3c"
         shapes += [
-            text(20, y, line.name),
+            text(20, y, without_unit(line.name)),
             f'<path d="M{x(1)} {y - 4}H{x(ratio)}" stroke="{colour}" stroke-width="12"/>',
             f'<path d="M{x(min(ratios))} {y - 4}H{x(max(ratios))}" stroke="black"/>',
-            text(x(max(1, *ratios)) + 5, y, figure(ratio, 2)),
+            text(x(max(1, *ratios)) + 5, y, figure(ratio, 2) + "\N{MULTIPLICATION SIGN}"),
         ]
     for tick in (10.0**power for power in range(low, high + 1)):
         shapes.insert(0, f'<path d="M{x(tick)} 50V{y + 8}" stroke="{"#555" if tick == 1 else "#ddd"}"/>')

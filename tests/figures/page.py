@@ -68,8 +68,9 @@ def headline(page: str) -> str:
         f"{ratio('postgres', '64 clients (commands/s)', 'fsync on 1 node')} times as fast on that node as on the table."
     )
     labels = (block(page, name) for name in ("appends", "processing", "failover", "kafka", "postgres"))
-    builds = dict.fromkeys(re.findall(r"Measured with (.+? on \d+ cores)", label)[0] for label in labels)
-    paragraphs = [rates, f"{peers} Measured with {', and '.join(builds)}."]
+    builds = dict.fromkeys(re.findall(r"Measured with (.+?) on (\d+) cores", label)[0] for label in labels)
+    names, cores = (" and ".join(dict.fromkeys(column)) for column in zip(*builds, strict=True))
+    paragraphs = [rates, f"{peers} Measured with {names} on {cores} cores."]
     return "\n\n".join(textwrap.fill(text, WIDTH, break_on_hyphens=False) for text in paragraphs)
 
 

@@ -134,7 +134,7 @@ class Tables(unittest.TestCase):
         for part in ("store 66,300 events/s", "or 6,630,000 in", "deliver 2,000 ", "by 85 ms", "1.2.3 on 2 cores."):
             self.assertIn(part, headline)
         self.assertRegex(headline, r"three nodes 2 times .* 0\.5 times .* one node 4 times .* run 0\.25 times")
-        self.assertIn(">1,500</text>", page.chart(text))
+        self.assertIn(">1,500\N{MULTIPLICATION SIGN}</text>", page.chart(text))
 
     def test_a_table_without_rows_or_with_a_missing_cell_is_refused(self) -> None:
         self.assertRaises(ValueError, table, "A | B", [])
