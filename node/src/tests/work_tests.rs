@@ -16,8 +16,9 @@ use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    runtime::Handle,
     sync::watch,
-    task::JoinHandle,
+    task::{JoinHandle, block_in_place},
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
@@ -278,8 +279,8 @@ async fn a_program_that_is_lost_in_a_transaction_is_not_reported_as_a_failure_of
     let served = Served::start().await;
     let (pool, narrow) = (served.database(3).await, served.database(1).await);
     let (first, second) = (served.proxy().await, served.proxy().await);
-    let tried_once = |pool: &SqlitePool| App::new(pool, |_| {}).processor().retry(10.millis(), 10.millis(), 1);
-    let (lost, _) = first.work(tried_once(&narrow));
+    let tried_once = |app: App| app.processor().retry(10.millis(), 10.millis(), 1);
+    let (lost, _) = first.work(tried_once(App::new(&narrow, |_| {})));
     served.created("accounts").await;
     served.append(0..1).await;
     served.settled("accounts").await;
@@ -289,10 +290,18 @@ async fn a_program_that_is_lost_in_a_transaction_is_not_reported_as_a_failure_of
         sleep(PAUSE).await;
     }
     first.set(Wire::Severed);
-    let (working, stop) = second.work(tried_once(&pool));
+    // The event may be a bystander, so it gets another attempt, whose success removes the letter.
+    let is_read = CancellationToken::new();
+    let until = is_read.clone();
+    let held = App::new(&pool, move |_| block_in_place(|| Handle::current().block_on(until.cancelled())));
+    let (working, stop) = second.work(tried_once(held));
     served.node.caught_up("accounts").await.unwrap();
-    let cause = served.node.dead_letters("accounts").list().await.unwrap().remove(0).cause;
+    let letters = served.node.dead_letters("accounts").list().await;
+    is_read.cancel();
+    let cause = letters.unwrap().remove(0).cause;
     assert!(cause.contains("disconnected") && !cause.contains("database"), "{cause}");
+    served.settled("accounts").await;
+    assert_eq!(entries(&pool).await, [0, 1]);
     lost.abort();
     stop.cancel();
     working.await.unwrap().unwrap();
