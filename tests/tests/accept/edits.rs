@@ -94,7 +94,7 @@ async fn an_edited_program_continues_where_the_previous_one_ended() {
     let exec = format!("exec {RECORD} {}", after.display());
     let edit = ["processor", "edit", "totals", "--exec", &exec, "--on-error", "stop"];
     let trial = cluster.run_ok(&[&edit[..], &["--dry-run"]].concat()).await;
-    assert!(trial.contains("on_error changes from \"set-aside\" to \"stop\"; nothing was changed"), "{trial}");
+    assert!(trial.contains("- on_error changes from \"set-aside\" to \"stop\"\n  - nothing was changed"), "{trial}");
     cluster.run_ok(&edit).await;
     cluster.wait_passed("totals").await;
 
