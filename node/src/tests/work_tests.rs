@@ -295,10 +295,13 @@ async fn a_program_that_is_lost_in_a_transaction_is_not_reported_as_a_failure_of
     let until = is_read.clone();
     let held = App::new(&pool, move |_| block_in_place(|| Handle::current().block_on(until.cancelled())));
     let (working, stop) = second.work(tried_once(held));
-    served.node.caught_up("accounts").await.unwrap();
-    let letters = served.node.dead_letters("accounts").list().await;
+    let cause = loop {
+        match served.node.dead_letters("accounts").list().await.unwrap().pop() {
+            Some(letter) => break letter.cause,
+            None => sleep(PAUSE).await,
+        }
+    };
     is_read.cancel();
-    let cause = letters.unwrap().remove(0).cause;
     assert!(cause.contains("disconnected") && !cause.contains("database"), "{cause}");
     served.settled("accounts").await;
     assert_eq!(entries(&pool).await, [0, 1]);
