@@ -201,6 +201,8 @@ def crashing_event_under_stop(cell):
     cell.expect(["event-crashes"], "event", CRASH_FOUND_WITHIN, message=[number(position)])
     cell.observe(10)
     cell.command("skip-event", segment=segment, position=position)
+    # An attempt that was under way at the skip would succeed after the repair.
+    cell.observe(2)
     cell.repair()
     cell.check_recovery(skipped=[position])
 
@@ -220,9 +222,13 @@ def two_events_under_stop(cell):
         skip = f"skip-event steps --segment {segment} --position {number(position)}"
         cell.expect(["segments-stalled"], "event", last_resort=[skip])
     expect_failing(cell, "stalled", bad, position=lambda at: at in [position for _, position in stalls])
-    cell.command("skip-event", segment=stalls[0][0], position=stalls[0][1])
+    segment, position = stalls[0]
+    cell.command("skip-event", segment=segment, position=position)
+    # An attempt that was under way at the skip would succeed after the repair.
+    cell.append(first)
+    cell.wait("a later event stalls", lambda: (cell.segments()[segment].get("waits_with") or 0) > position)
     cell.repair()
-    cell.check_recovery(skipped=[stalls[0][1]])
+    cell.check_recovery(skipped=[position])
 
 
 def wait_stalled(cell, segment, position):
