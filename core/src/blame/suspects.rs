@@ -111,7 +111,7 @@ struct Watch {
     is_repeated: bool,
 }
 
-/// See the [module](self).
+/// The events that were in flight when a process ended, and may be its cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspects {
     /// The generation of the processor. A reset voids the rest.
