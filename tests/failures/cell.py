@@ -77,7 +77,13 @@ class Cell:
         self.wait_caught_up()
         for line in self.journal.lines(what="end"):
             self.segment_of[line["key"]], self.place_of[line["key"]] = line["segment"], line["place"]
-        self._shares = self.cluster.shares()
+
+        def whole_shares():
+            # A segment that is moving between nodes is in no worker's share.
+            shares = self.cluster.shares()
+            return sum(shares.values()) == len(self.cluster.get(PROCESSOR)["segments"]) and shares
+
+        self._shares = self.wait("every segment has a place", whole_shares)
 
     def set(self, rules):
         """Replaces the control file."""
