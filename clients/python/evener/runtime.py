@@ -17,7 +17,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 from .fair_lock import FairLock
 
@@ -148,6 +148,22 @@ class Threads(Runtime):
         self._jobs.put(None)
 
 
+class _TaskLock(asyncio.Lock):
+    """A lock that knows whether `acquire` would wait. `locked` is false while a lock passes to its next holder."""
+
+    _waiting = 0
+
+    async def acquire(self) -> Literal[True]:
+        self._waiting += 1
+        try:
+            return await super().acquire()
+        finally:
+            self._waiting -= 1
+
+    def is_free(self) -> bool:
+        return not self.locked() and self._waiting == 0
+
+
 class Loop(Runtime):
     """A task for each job, on the event loop that is running.
 
@@ -173,9 +189,12 @@ class Loop(Runtime):
         await asyncio.sleep(seconds)
 
     def lock(self) -> Any:
-        return asyncio.Lock()
+        return _TaskLock()
 
     async def acquire(self, lock: Any, timeout: float) -> bool:
+        # Before Python 3.12, `wait_for` starts a task, and other handlers queue during the rounds that this takes.
+        if isinstance(lock, _TaskLock) and lock.is_free():
+            return await lock.acquire()
         try:
             return bool(await asyncio.wait_for(lock.acquire(), timeout))
         except asyncio.TimeoutError:
