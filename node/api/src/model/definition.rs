@@ -196,10 +196,14 @@ pub fn differences(before: &Definition, after: &Definition) -> Vec<String> {
     let fields = [before, after].map(Fields::from);
     let ([before, after], [old, new]) = (fields.clone().map(json), fields.map(Fields::masked).map(json));
     let handler = ["exec", "webhook", "webhook_batch", "webhook_headers", "concurrency"];
-    let names = handler.into_iter().chain(["types", "tags", "criteria", "on_error", "retry"]);
-    let word = |value: &serde_json::Value| if value.is_null() { "none".to_owned() } else { value.to_string() };
-    let differs = names.filter(|name| before[name] != after[name]);
-    let describe = |name| match (word(&new[name]), word(&old[name])) {
+    let failures = ["on_error", "retry.first", "retry.max", "retry.attempts"];
+    let names = handler.into_iter().chain(["types", "tags", "criteria"]).chain(failures);
+    let word = |fields: &serde_json::Value, name: &str| match name.split('.').fold(fields, |value, key| &value[key]) {
+        serde_json::Value::Null => "none".to_owned(),
+        value => value.to_string(),
+    };
+    let differs = names.filter(|name| word(&before, name) != word(&after, name));
+    let describe = |name| match (word(&new, name), word(&old, name)) {
         (new, old) if new == old => format!("{name} is {new}, with another secret"),
         (new, old) => format!("{name} changes from {old} to {new}"),
     };
@@ -446,6 +450,10 @@ mod tests {
         ];
         assert_eq!(differences(&before, &after), expected);
         assert!(differences(&before, &before).is_empty());
+        let retrying = |retry: &str| read(&format!(r#"{{"name":"p","exec":"cat","retry":{retry}}}"#)).unwrap();
+        let [before, after] = [r#"{"first":"1s","attempts":3}"#, r#"{"first":"2s","attempts":5}"#].map(retrying);
+        let expected = [r#"retry.first changes from "1s" to "2s""#, "retry.attempts changes from 3 to 5"];
+        assert_eq!(differences(&before, &after), expected);
     }
 
     #[test]
