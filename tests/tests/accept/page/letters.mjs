@@ -14,6 +14,13 @@ const LONG = '12345678901234567890123';
 
 const letters = () => json(`dead-letter list ${NAME}`);
 
+/** Events that are set aside make the lag the widest column. */
+async function overview() {
+  await open('processors');
+  await row(NAME, 'events set aside').waitFor();
+  await checkLayout({ width: 1180, height: 800 });
+}
+
 async function browse() {
   await open('events');
   await hasRows(25);
@@ -110,6 +117,7 @@ await scenario(async () => {
   create(NAME, '--segments 8');
   create('others', '--segments 1 --type other');
   await until(() => letters().length === 32);
+  await overview();
   await browse();
   await editAndSkip();
   await bulk();
