@@ -14,6 +14,7 @@ use evener_core::{
 use evener_store::{
     base::{Base, PART_BYTES},
     index::Index,
+    process::live::first_cause,
     verify::hash,
 };
 
@@ -88,12 +89,26 @@ async fn next_floors(node: &Cluster) -> io::Result<Floors> {
         let index = node.applied_state.index.clone();
         let floor = blocking::run(move || floor_before(&index, context, before)).await?;
         let Some(floor) = floor.filter(|floor| node.state().may_drop(context, floor)) else { continue };
+        let Some(floor) = keep_causes(node, context, floor).await? else { continue };
         match Box::pin(node.renew_for_floor(context, floor.position)).await {
             Ok(is_renewed) => floors.extend(is_renewed.then_some((context, floor))),
             Err(error) => failure = Some(io::Error::other(error)),
         }
     }
     failure.filter(|_| floors.is_empty()).map_or(Ok(floors), Err)
+}
+
+/// Lowers a floor to the first event for which a process manager has a readable record. An erasure finds records only
+/// through the stubs of their causes.
+async fn keep_causes(node: &Cluster, context: ContextId, floor: Floor) -> io::Result<Option<Floor>> {
+    let live = node.state().processes.get(&context).filter(|live| !live.managers.is_empty()).cloned();
+    let Some(live) = live else { return Ok(Some(floor)) };
+    let (events, index) = (node.events.clone(), node.applied_state.index.clone());
+    blocking::run(move || match first_cause(&events, context, &live, floor.position).map_err(io::Error::other)? {
+        Some(entry) => floor_before(&index, context, entry),
+        None => Ok(Some(floor)),
+    })
+    .await
 }
 
 /// Returns the floor that drops the events before an entry, if there are any.

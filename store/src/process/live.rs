@@ -14,7 +14,7 @@ use evener_core::{
 use super::ProcessStream;
 use crate::{
     EventReader, Stored,
-    effects::position_of,
+    effects::{EFFECTS_MAX, position_of},
     events::{Query, ReadError},
 };
 
@@ -55,6 +55,28 @@ pub fn search(
         }
     }
     Ok((found, (records, ends) == (to, head)))
+}
+
+/// Returns the entry of the first event before `end` for which a manager has a readable record at or after `end`.
+pub fn first_cause(
+    events: &EventReader,
+    context: ContextId,
+    live: &LiveProcesses,
+    end: Position,
+) -> Result<Option<LogIndex>, ReadError> {
+    let query = Query { from: events.first(context), to: Some(end), limit: STEP_STREAMS_MAX, ..Query::all(context) };
+    for cause in events.walk(query) {
+        let cause = cause?;
+        let effects = events.effects(context, &cause.event.id.to_string(), EFFECTS_MAX)?;
+        for position in effects.into_iter().filter(|position| *position >= end) {
+            if let Some(effect) = events.get(context, position)?
+                && is_record(events, context, live, &effect.event)?
+            {
+                return Ok(events.location(context, cause.position)?.map(|location| location.index));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Returns whether a manager has recorded an event. A stub has lost the mark of an event that is no record, and has no

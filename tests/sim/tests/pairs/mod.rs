@@ -23,8 +23,9 @@ use script::Script;
 
 type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-/// A copy has put an ended process and a live one into one entry; an erasure has waited for an expiry.
-const ONCE_FAILED: [u64; 3] = [286, 857, 843];
+/// A copy has put an ended process and a live one into one entry; an erasure has waited for an expiry, or missed a
+/// record whose cause was dropped.
+const ONCE_FAILED: [u64; 4] = [286, 857, 843, 158];
 
 #[test]
 fn no_pair_of_features_changes_a_result_silently() {
@@ -56,6 +57,13 @@ fn no_history_of_operations_changes_a_result_silently() {
         }
     }
     assert!(failed.is_empty(), "{} runs failed; repeat them with:\n{}", failed.len(), failed.join("\n"));
+}
+
+#[test]
+fn an_erasure_finds_a_live_process_whose_first_event_has_expired_long_ago() {
+    let script = Script::new(1);
+    let operations = [(1, Operation::AdmitGuest), (script::END - 10, Operation::EraseGuest)];
+    assert!(agrees(&script, &undisturbed(&script), &[Disturbance::Stubs, Disturbance::Erasure], &operations));
 }
 
 /// Returns the outcome without a disturbance, which must be the one that the script expects.
