@@ -18,6 +18,14 @@ pub const AGREEMENT_MS_MAX: u64 = 30_000;
 /// If the log's time is further ahead of the clocks, an operator should reset it.
 pub const LOG_AHEAD_MAX: Duration = Duration::from_secs(60);
 
+/// Returns the offset of another clock after a measurement, which may be wrong by half its round trip. The previous
+/// offset changes only as far as the measurement proves it wrong, so one slow answer makes no clock seem off.
+#[must_use]
+pub fn refined(previous: Option<i64>, measured: i64, round_trip: Duration) -> i64 {
+    let error = i64::try_from(round_trip.as_millis() / 2).unwrap_or(i64::MAX);
+    previous.unwrap_or(measured).clamp(measured.saturating_sub(error), measured.saturating_add(error))
+}
+
 /// Returns the middle one of a majority of clocks that agree, given the offsets of the voters that have answered.
 #[must_use]
 pub fn agreed(mut offsets: Vec<i64>, voters: usize) -> Option<i64> {
@@ -103,6 +111,15 @@ mod tests {
         check(&[-5_000, -5_000, 0, 10], 5, Some(0));
         check(&[-5_000, -5_001, 10], 5, Some(0));
         check(&[i64::MIN, i64::MIN], 3, Some(i64::MAX));
+    }
+
+    #[test]
+    fn an_offset_follows_a_jump_but_not_a_slow_answer() {
+        let (quick, slow) = (Duration::from_millis(2), Duration::from_millis(200));
+        assert_eq!(refined(None, -2_050, slow), -2_050);
+        assert_eq!(refined(Some(-2_050), -1_950, quick), -1_951);
+        assert_eq!(refined(Some(-1_950), -2_050, slow), -1_950);
+        assert_eq!(refined(Some(-1_950), 60_000, slow), 59_900);
     }
 
     #[test]

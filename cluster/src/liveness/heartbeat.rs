@@ -31,6 +31,7 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use evener_core::{
+    clocks,
     election::guard::Held,
     id::{LogIndex, NodeId, Term},
     log_match::Digest,
@@ -151,8 +152,9 @@ impl Heartbeats {
     /// Records a member's heartbeat that has just arrived, in answer to a request sent at `sent`, when this node's wall
     /// clock showed `wall`.
     pub(crate) fn record(&self, member: NodeId, heartbeat: Heartbeat, sent: Instant, wall: Timestamp) {
-        let offset_ms = offset(wall.after(sent.elapsed() / 2), heartbeat.wall);
+        let measured = offset(wall.after(sent.elapsed() / 2), heartbeat.wall);
         let mut answers = self.0.lock();
+        let offset_ms = clocks::refined(answers.get(&member).map(|answer| answer.offset_ms), measured, sent.elapsed());
         let before = answers.get(&member).map(|answer| answer.held).unwrap_or_default();
         let term = heartbeat.replica.unwrap_or_default().term;
         let held = Held { entries: before.entries.max(heartbeat.entries), term: before.term.max(term) };
