@@ -1,7 +1,6 @@
 """The Python worker of the conformance suite. Its argument is `sync` or `asyncio`, and variables configure it."""
 
 import asyncio
-import inspect
 import json
 import logging
 import os
@@ -146,10 +145,8 @@ def main() -> None:
         "before_replay": before_replay if DATABASE and "WORKER_NO_HOOK" not in os.environ else None,
         "batch": batch if batch > 1 else None,
         "concurrency": int(os.environ.get("WORKER_CONCURRENCY") or 1),
+        "share_transactions": not os.environ.get("WORKER_NO_SHARING"),
     }
-    # Benchmarks also run this program on earlier clients.
-    if "share_transactions" in inspect.signature(Client.work).parameters:
-        options["share_transactions"] = not os.environ.get("WORKER_NO_SHARING")
 
     async def work_async() -> None:
         async with AsyncClient() as client:

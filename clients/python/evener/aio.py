@@ -301,4 +301,4 @@ class AsyncClient(Reader[AsyncReading]):
                 server.was_reached = True
                 return call.result(answer)
             except Failure as failed:
-                await asyncio.sleep(attempts.failed(server, call.error(server.address, failed)))
+                await asyncio.sleep(attempts.failed(server, failed))

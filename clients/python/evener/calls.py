@@ -7,9 +7,6 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import UUID, uuid4
 
-import grpc
-
-from .error import too_old
 from .event import Event
 from .timer import Timer
 from .typed import AnyEvent, Classes, EventType, Types, type_names, widened
@@ -18,16 +15,6 @@ from .values import is_model, optional, payload, text, texts
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND = timedelta(milliseconds=1)
-#: The methods that a node of an earlier release does not know, and the features that they belong to.
-FEATURES = {
-    "AppendWithTimers": "timers",
-    "AwaitHandled": "the wait `handled`",
-    "FindDecision": "idempotency keys",
-    "ListStreams": "a list of streams",
-    "ListTypes": "a list of event types",
-}
-#: What a node without recurring timers says about one, since it sees a timer that is never due.
-NOT_DUE = "it needs an `event` and either `in_ms` or `at_ms`"
 
 #: `{"types": […], "tags": […]}` matches events of any of the types that have all of the tags.
 Criterion = Mapping[str, Types]
@@ -56,14 +43,6 @@ class Call[T]:
     method: str
     request: Any
     result: Callable[[Any], T]
-
-    def error(self, address: str, failed: grpc.RpcError) -> Exception:
-        """Returns why an attempt has failed."""
-        recurs = any(timer.HasField("recurring") for timer in getattr(self.request, "timers", ()))
-        if recurs and NOT_DUE in (failed.details() or ""):
-            return too_old(address, "recurring timers")
-        is_too_old = self.method in FEATURES and failed.code() == grpc.StatusCode.UNIMPLEMENTED
-        return too_old(address, FEATURES[self.method]) if is_too_old else failed
 
 
 def append(

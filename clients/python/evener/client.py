@@ -17,7 +17,7 @@ from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
 from .checkpoint.database import Database
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision
 from .error import ErasedError, EvenerError
-from .event import Event as Event  # Programs for earlier releases may import it from here.
+from .event import Event
 from .handled import HANDLED_TIMEOUT, HandledWait
 from .listing import ListedStream, ListedType, Listing
 from .reading import Cursor, Erased, Reader, Reading
@@ -345,4 +345,4 @@ class Client(Reader[Reading]):
                 server.was_reached = True
                 return call.result(answer)
             except Failure as failed:
-                time.sleep(attempts.failed(server, call.error(server.address, failed)))
+                time.sleep(attempts.failed(server, failed))

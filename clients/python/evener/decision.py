@@ -19,7 +19,7 @@ from uuid import UUID
 
 from . import calls
 from .basis import Basis
-from .error import EvenerError, failure
+from .error import EvenerError
 from .event import Event, NewIds
 from .once import warn_once
 from .timer import Timer
@@ -124,9 +124,6 @@ class Decision:
         return random.uniform(0, 0.002 * (1 << min(self._failures, 8)))
 
     def _found(self, answer: Any) -> calls.Appended | None:
-        if not answer.HasField("fingerprint_timer"):
-            why = "the node is too old to compare the fingerprints of requests"
-            raise failure("EV0900", "refused", why, "upgrade all nodes of the cluster")
         self._keyed = answer
         return calls.Appended(answer.decided.first, answer.decided.next, True) if answer.HasField("decided") else None
 

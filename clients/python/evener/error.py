@@ -38,9 +38,3 @@ def failure(code: str, kind: str, message: str, hint: str, retry_after_ms: int |
     number = dict(pb.Error.Class.items()).get(f"CLASS_{kind.upper()}")
     error = pb.Error(code=code, message=message, hint=hint, retry_after_ms=retry_after_ms, **{"class": number})
     return EvenerError(error)
-
-
-def too_old(address: str, feature: str) -> EvenerError:
-    """Returns the error for a node of a release without a feature, such as "timers"."""
-    message = f"the node at {address} is too old to have {feature}"
-    return failure("EV0900", "refused", message, "upgrade all nodes of the cluster")

@@ -78,9 +78,7 @@ class Event:
         return Event(**{**declared.attributes(data), **attributes})
 
     def _message(self) -> pb.Event:
-        # An older server ignores `erased`. Invalid JSON makes it refuse the stub instead of storing an empty event.
-        no_data = {"json": b""} if self.erased else {}
-        data = no_data if self.data is None else payload(self.data)
+        data = {} if self.data is None else payload(self.data)
         check_event(self.type, self.data, data.get("json"))
         extensions = self.extensions
         if (declared := EventType.of(type(self.data))) and len(declared.forms) > 1 and declared.name == self.type:

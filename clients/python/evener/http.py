@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import quote, urlencode
 from uuid import uuid4
 
-from .error import EvenerError, failure, too_old
+from .error import EvenerError, failure
 from .servers import ANSWER_TIMEOUT, PORT_HINT, Attempts, Server, Servers
 from .values import from_json, text, to_json
 
@@ -29,10 +29,6 @@ def send(servers: Servers, method: str, route: str, fields: dict[str, Any], time
         except EvenerError as error:
             if error.code == "EV0401" and not is_idempotent:
                 raise
-            # No release has a route for an empty key.
-            if error.code == "EV0103" and "timers" in route and fields.get("key") != "":
-                feature = "a list of dropped timers" if route == "/dropped-timers" else "timers"
-                raise too_old(server.address, feature) from None
             time.sleep(attempts.failed(server, error))
 
 

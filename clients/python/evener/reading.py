@@ -1,6 +1,5 @@
 """Reads and tails, which continue on the next server if one fails."""
 
-import time
 from abc import ABC, abstractmethod
 from asyncio import CancelledError
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterable, Iterator
@@ -13,7 +12,6 @@ import grpc
 
 from .calls import Criteria, items
 from .credentials import Access
-from .error import failure
 from .event import Event
 from .servers import ANSWER_TIMEOUT, Attempts, Server, Servers
 from .typed import Classes, Types
@@ -28,8 +26,6 @@ EMPTY_HISTORY = "0"
 
 #: The longest that a tail waits for a page, in seconds.
 PAGE_TIMEOUT_MAX = 16 * ANSWER_TIMEOUT
-#: How long loads use `Read` after a server has not known `ReadPage`, in seconds. It may be upgraded meanwhile.
-FALLBACK_TIME = 60.0
 
 
 class Reader[R: Progress](ABC):
@@ -157,8 +153,6 @@ class Cursor:
             has_all = request.HasField("limit") and request.limit == 0
             self.is_finished = has_all or (request.HasField("to") and page.next >= request.to)
             return page
-        if (request.time_since or request.time_until) and not page.by_time:
-            raise failure("EV0900", "refused", f"{server.address} cannot select events by their time", "upgrade it")
         # Another server might have a newer snapshot, which includes events that were returned.
         request.ClearField("snapshot")
         self.is_finished = page.HasField("marker")
@@ -186,9 +180,8 @@ class LoadCursor(Cursor):
     unconfirmed: str | None = None
 
     def begin(self) -> tuple[Server, float | None]:
-        server, timeout = super().begin()
-        self.method = "Read" if self.has_page or time.monotonic() < server.lacks_pages_until else "ReadPage"
-        return server, timeout
+        self.method = "Read" if self.has_page else "ReadPage"
+        return super().begin()
 
     def advance(self, server: Server, page: Any) -> Any:
         if not self.has_page:
@@ -197,12 +190,6 @@ class LoadCursor(Cursor):
                 # The rest may come from a node that is further behind, and lacks an erasure that this basis includes.
                 self.unconfirmed = self.request.basis = page.basis
         return super().advance(server, page)
-
-    def ended(self, server: Server, failed: grpc.RpcError | None = None) -> float:
-        if self.method == "ReadPage" and failed is not None and failed.code() == grpc.StatusCode.UNIMPLEMENTED:
-            server.lacks_pages_until = time.monotonic() + FALLBACK_TIME
-            return 0
-        return super().ended(server, failed)
 
 
 @dataclass(frozen=True)

@@ -68,8 +68,6 @@ class Server:
         self.handshake_failed = False
         #: Whether there ever was a connection.
         self.was_reached = False
-        #: The monotonic time until which it is assumed not to know `ReadPage`.
-        self.lacks_pages_until = 0.0
 
     def headers(self, access: Access) -> dict[str, str]:
         """Returns the header with the token, unless it would be sent in plaintext."""

@@ -3,7 +3,6 @@
 import json
 import math
 import os
-import re
 import shutil
 import subprocess
 import tempfile
@@ -29,8 +28,6 @@ from .worker.handling import POLL_INTERVAL
 START_TIMEOUT = 60.0
 #: How long `settle` and `advance` wait by default, in seconds.
 SETTLE_TIMEOUT = 60.0
-#: Lets a node skip time. Earlier releases do not know it.
-TEST_FLAG = "--test-node"
 
 
 class Node:
@@ -49,7 +46,7 @@ class Node:
         command = [program, "serve", "--data", data, "--name", "n1", "--listen", free, "--peer-listen", free]
         try:
             #: The address for a client.
-            self.url = self._start([*command, "--bootstrap", *options])
+            self.url = self._serve([*command, "--bootstrap", *options, "--test-node"])
         except BaseException:
             self._folder.cleanup()
             raise
@@ -124,8 +121,6 @@ class Node:
                 raise failure("EV0606", "refused", message, "run a worker for each processor, or raise `timeout`")
 
     def _step(self, skipped_ms: int, *, allow_failures: bool) -> Any:
-        if not self._has_clock:
-            raise failure("EV0900", "refused", "the program `evener` is too old to settle or skip time", "upgrade it")
         fields = {"skipped_ms": skipped_ms, "allow_failures": allow_failures}
         with Client(self.url) as client:
             return http.send(client._servers, "POST", "/test/advance", fields, None)
@@ -134,17 +129,6 @@ class Node:
         with Client(self.url) as client:
             listed = client.admin.cluster_status().get("workers", [])
         return (worker, processor.split("@")[0]) in [(it["name"], it["processor"].split("@")[0]) for it in listed]
-
-    def _start(self, command: list[str]) -> str:
-        self._has_clock = True
-        try:
-            return self._serve([*command, TEST_FLAG])
-        except RuntimeError as error:
-            # The message may have colours.
-            if not re.search(f"unexpected argument.*{TEST_FLAG}", str(error)):
-                raise
-        self._has_clock = False
-        return self._serve(command)
 
     def _serve(self, command: list[str]) -> str:
         # Settings for a real cluster, such as its archive, must not reach this node.

@@ -70,7 +70,7 @@ class Invocation:
 
     @property
     def remaining(self) -> float | None:
-        """The seconds until the deadline. None for a hook, and if the node is too old to have deadlines."""
+        """The seconds until the deadline. None for a hook."""
         return self._lease.remaining()
 
     @property

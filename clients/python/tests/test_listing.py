@@ -1,9 +1,7 @@
 """The lists of streams and event types."""
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
 
-import grpc
 import pytest
 
 from evener import AsyncClient, Client, EvenerError, Event, ListedStream, ListedType
@@ -41,15 +39,3 @@ def test_each_context_has_its_own_lists(evener_node, evener_client, kind):
     assert listed(kind, evener_node.url, "streams") == []
     with pytest.raises(EvenerError, match="EV0107"):
         listed(kind, evener_node.url, "types", context="missing")
-
-
-def test_an_older_node_is_reported_as_too_old(kind):
-    server = grpc.server(ThreadPoolExecutor(1))
-    url = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
-    server.start()
-    try:
-        for method in "streams", "types":
-            with pytest.raises(EvenerError, match=r"too old to have a list .*EV0900"):
-                listed(kind, url, method)
-    finally:
-        server.stop(0)

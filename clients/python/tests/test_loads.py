@@ -11,14 +11,14 @@ from pathlib import Path
 import grpc
 import pytest
 
-from evener import AsyncClient, Client, EvenerError, Event, Timer, aggregate, reading
+from evener import AsyncClient, Client, EvenerError, Event, Timer, aggregate
 from evener.v1 import evener_pb2 as pb
 from evener.v1.evener_pb2_grpc import EventsServicer, add_EventsServicer_to_server
 from evener.values import from_json
 
 FILE = Path(__file__).parents[3] / "tests/data/conformance/decisions.txt"
 SCRIPTS = {title: steps for title, *steps in map(str.splitlines, FILE.read_text().split("\n\n")[1:])}
-STATUSES = {"broken": grpc.StatusCode.UNAVAILABLE, "unimplemented": grpc.StatusCode.UNIMPLEMENTED}
+STATUSES = {"broken": grpc.StatusCode.UNAVAILABLE}
 #: It has a default id, but an earlier decision may have stored it.
 EARLIER = Event("e")
 
@@ -161,16 +161,6 @@ def test_an_interruption_of_a_pure_function_is_raised_at_once(kind, node, error)
             decide(kind, node.url, interrupted, stream="s", pure=True)
     finally:
         signal.signal(signal.SIGUSR1, before)
-    assert node.steps == node.script
-
-
-def test_an_upgraded_node_is_asked_for_pages_again(node, monkeypatch):
-    node.script = ["ReadPage from=0 -> unimplemented", "Read from=0 -> marker=0", "ReadPage from=0 -> marker=0"]
-    with Client(node.url) as client:
-        client.load(Types, stream="s")
-        now = reading.time.monotonic
-        monkeypatch.setattr(reading.time, "monotonic", lambda: now() + reading.FALLBACK_TIME)
-        client.load(Types, stream="s")
     assert node.steps == node.script
 
 

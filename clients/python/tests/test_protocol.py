@@ -28,7 +28,7 @@ class Scripted(ProcessingServicer, EventsServicer):
     """A node that sends what a test gives it. `None` breaks the call."""
 
     def __init__(self):
-        self.accepted, self.pages, self.refusal = pb.Accepted(deadlines=True), [], None
+        self.accepted, self.pages, self.refusal = pb.Accepted(processor="p"), [], None
         self.offers, self.kinds, self.answers, self.responses = [], [], queue.SimpleQueue(), queue.SimpleQueue()
 
     def Work(self, requests, context):
@@ -54,14 +54,14 @@ class Scripted(ProcessingServicer, EventsServicer):
         if response is None:
             context.abort(grpc.StatusCode.UNAVAILABLE, "broken")
 
-    def Read(self, request, context):
+    def ReadPage(self, request, context):
         if not self.pages:
             context.abort(grpc.StatusCode.UNAVAILABLE, "no leader")
-        yield from self.pages
+        return self.pages[0]
 
     def deliver(self, number, sequence, segment=0, **fields):
         event = pb.StoredEvent(position=number, event=pb.Event(id="1", source="/s", type="t"))
-        timed = {"deadline_ms": 60_000, "sequence": [sequence]} if self.accepted.deadlines else {}
+        timed = {"deadline_ms": 60_000, "sequence": [sequence]}
         delivery = pb.Delivery(delivery=number, segment=segment, event=event, **timed | fields)
         self.responses.put(pb.WorkResponse(delivery=delivery))
 
@@ -134,30 +134,14 @@ def test_a_cancelled_delivery_is_answered_only_when_its_handler_has_ended(node):
     assert len(stuck.calls) == 1
 
 
-def test_an_older_node_gets_no_extension_and_no_oversized_answer(node, kind, caplog):
-    def handle(delivery):
-        delivery.extend(60)
-        assert delivery.remaining is None
-        delivery.emit(Event("big", "x" * 5_000_000))
-
-    node.accepted = pb.Accepted()
-    with Unlisted(kind, node.url, handle):
+def test_an_oversized_answer_is_not_sent(node, kind):
+    with Unlisted(kind, node.url, lambda delivery: delivery.emit(Event("big", "x" * 5_000_000))):
         node.deliver(1, sequence=7)
         assert "emitted 5000" in node.answers.get(timeout=TIMEOUT).cause
     assert node.kinds == ["answer", "stop"]
-    assert sum("too old to check" in message for message in caplog.messages) == 1
-
-
-def test_an_older_node_gets_neither_timers_nor_the_events_beside_them(node, kind):
-    with Unlisted(kind, node.url, lambda delivery: delivery.emit(Event("out"), Timer.cancel("k"))):
-        node.deliver(1, sequence=7)
-        answer = node.answers.get(timeout=TIMEOUT)
-    assert answer.verdict == VERDICTS.VERDICT_UNABLE and not answer.timers and not answer.emit
-    assert "too old to have timers" in answer.cause and "upgrade" in answer.cause
 
 
 def test_timers_count_towards_the_size_of_an_answer(node):
-    node.accepted.timers = True
     with Unlisted("sync", node.url, lambda delivery: delivery.emit(Timer.after("k", 1, Event("big", "x" * 5_000_000)))):
         node.deliver(1, sequence=7)
         assert node.answer() == (1, VERDICTS.VERDICT_RETRY)
@@ -169,37 +153,12 @@ class Stateless:
         pass
 
 
-def test_a_manager_waits_for_the_upgrade_of_an_older_node(node, kind):
-    calls = []
-    with Unlisted(kind, node.url, calls.append, aggregate=Stateless):
-        node.deliver(1, sequence=7)
-        answer = node.answers.get(timeout=TIMEOUT)
-    assert node.offers[0].own_streams and answer.verdict == VERDICTS.VERDICT_UNABLE and not calls
-    assert "too old to have process managers" in answer.cause and "upgrade" in answer.cause
-
-
-@pytest.mark.parametrize(
-    "handler",
-    [
-        lambda process: process.end(),
-        lambda process: process.emit(Timer.after_event("k", 0, Event("t"))),
-        lambda process: process.emit(Timer.every("k", 1, Event("t"))),
-    ],
-)
-def test_an_older_node_gets_no_end_and_only_plain_timers(node, kind, handler):
-    node.accepted.timers, node.pages = True, [pb.ReadResponse(marker=0)]
-    with Unlisted(kind, node.url, handler, aggregate=Stateless):
-        node.deliver(1, sequence=7, own_stream="p/a", own_context="default")
-        answer = node.answers.get(timeout=TIMEOUT)
-    assert node.offers[0].own_ranges and answer.verdict == VERDICTS.VERDICT_UNABLE
-    assert "upgrade" in answer.cause and not answer.emit and not answer.timers
-
-
 def test_a_state_that_no_node_serves_is_reported_before_the_deadline(node, kind):
     calls = []
     with Unlisted(kind, node.url, calls.append, aggregate=Stateless):
         node.deliver(1, sequence=7, own_stream="p/a", own_context="default", deadline_ms=6000)
         answer = node.answers.get(timeout=6)
+    assert node.offers[0].own_streams and node.offers[0].own_ranges
     assert (answer.verdict, answer.retry_after_ms, calls) == (VERDICTS.VERDICT_UNABLE, 1000, [])
     assert "failed to load the state in the stream p/a" in answer.cause
 

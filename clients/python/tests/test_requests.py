@@ -156,14 +156,6 @@ def test_a_key_that_has_only_set_a_timer_stores_no_event(call, evener_client, la
     assert (evener_client.head(), evener_client.admin.timer_list()["pending"]) == (0, 1)
 
 
-def test_a_node_that_ignores_the_fingerprint_is_named_as_too_old(kind, evener_node):
-    with grpc.insecure_channel(evener_node.url.removeprefix("http://")) as channel:
-        read = channel.unary_unary("/evener.v1.Events/ReadPage")
-        with serving(ReadPage=lambda request, _: read(request), FindDecision=lambda *_: b"") as url:
-            error = error_of(caller(kind, url), "decide", never, stream="s", idempotency_key="k", fingerprint="")
-    assert error.code == "EV0900"
-
-
 def test_a_context_that_is_created_again_has_no_keys(evener_client):
     admin = evener_client.admin
     for fingerprint in "lamp", "sofa":
@@ -193,15 +185,6 @@ def test_concurrent_repetitions_see_no_refusal(evener_client):
     with ThreadPoolExecutor(8) as threads:
         results = list(threads.map(request, range(80)))
     assert len({(n // 8, it.first) for n, it in enumerate(results)}) == evener_client.head() == 10
-
-
-def test_an_earlier_node_is_named_as_too_old(kind, evener_node):
-    with grpc.insecure_channel(evener_node.url.removeprefix("http://")) as channel:
-        read = channel.unary_unary("/evener.v1.Events/ReadPage")
-        with serving(ReadPage=lambda request, _: read(request)) as url:
-            call = caller(kind, url)
-            assert error_of(call, "handled", "p", Appended(0, 1, False)).code == "EV0900"
-            assert error_of(call, "decide", never, stream="s", **keyed("k")).code == "EV0900"
 
 
 def test_a_node_that_does_not_answer_in_time_is_not_taken_for_a_wrong_port(kind):

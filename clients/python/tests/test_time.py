@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from support import ONE_ATTEMPT, TIMEOUT, until
 
-from evener import AsyncClient, Client, EvenerError, Event, Timer, background, testing
+from evener import AsyncClient, Client, EvenerError, Event, Timer, background
 
 DAY = timedelta(days=1)
 
@@ -82,14 +82,6 @@ def test_a_handler_that_hangs_does_not_hang_the_test(evener_node, evener_client,
         patch.setattr(background, "STOP_TIMEOUT", 0.01)
         worker.stop()
     release.set()
-
-
-def test_a_program_that_does_not_know_the_flag_starts_without_it(monkeypatch):
-    monkeypatch.setattr(testing, "TEST_FLAG", "--of-a-later-release")
-    with testing.Node() as node, Client(node.url) as client:
-        assert client.head() == 0
-        with pytest.raises(EvenerError, match="too old"):
-            node.advance(1)
 
 
 def test_a_timer_without_a_delay_emits_on_a_condition(evener_node, evener_client):

@@ -243,21 +243,6 @@ def test_a_recurring_timer_whose_condition_fails_is_listed_as_dropped(evener_nod
     assert (dropped["key"], dropped["reason"]) == ("k", "revision")
 
 
-def test_a_node_without_recurring_timers_asks_for_an_upgrade(kind):
-    class Older(EventsServicer):
-        def AppendWithTimers(self, _, context):
-            why = 'timer "k": it needs an `event` and either `in_ms` or `at_ms`, or `cancel`'
-            context.abort(grpc.StatusCode.INVALID_ARGUMENT, why)
-
-    with serving(Older()) as url, pytest.raises(EvenerError, match=r"too old to have recurring.*EV0900.*upgrade"):
-        run(kind, url, lambda client: client.append(Timer.every("k", 1, Event("tick"))))
-
-
-def test_an_older_node_asks_for_an_upgrade(kind):
-    with serving(EventsServicer()) as url, pytest.raises(EvenerError, match=r"too old.*EV0900.*upgrade"):
-        run(kind, url, lambda client: client.append([Event("placed"), Timer.cancel("k")]))
-
-
 def test_bad_input_is_refused(evener_client):
     client, event = evener_client, Event("t")
     for error, message, call in [

@@ -12,7 +12,7 @@ import { CONDITION_OPTIONS, conditionFields } from "./conditions.js";
 import { Creation, ON_ACCEPTED } from "./creation.js";
 import { type Credentials } from "./credentials.js";
 import { CONFIRMING, type Confirming, type Decide } from "./decide.js";
-import { appendError, EvenerError, isUnencodable, needing, ownError } from "./error.js";
+import { EvenerError, isUnencodable, ownError } from "./error.js";
 import { identified, message, payload, timeText, type NewEvent, type StoredEvent } from "./event.js";
 import type { Aggregate, Basis } from "./fold.js";
 import { handled, type HandledOptions } from "./handled.js";
@@ -117,9 +117,10 @@ export class Client {
     } catch (failed) {
       const isAnswered = failed instanceof EvenerError && !attempts.unknown;
       if (confirming) confirming.mayBeStored = !isAnswered && !isUnencodable(failed);
-      const error = appendError(failed, timers);
-      if (error instanceof EvenerError) Object.assign(error, { events: given }, timers.length && { timers, requestId });
-      throw error;
+      if (failed instanceof EvenerError) {
+        Object.assign(failed, { events: given }, timers.length && { timers, requestId });
+      }
+      throw failed;
     }
   }
 
@@ -146,9 +147,7 @@ export class Client {
   /** Returns the calls that load an aggregate, decide on it, and make it the state of a process manager. */
   aggregate<State>(aggregate: Aggregate<State>): Aggregates<State, NewEvent | Timer> & Managers<State> {
     const load = (request: pb.ReadRequest, signal?: AbortSignal) => pages(this.servers, "load", request, { signal });
-    const findDecision = (request: pb.FindDecisionRequest) => {
-      return this.call(EVENTS.FindDecision, request).catch(needing("`idempotencyKey`"));
-    };
+    const findDecision = (request: pb.FindDecisionRequest) => this.call(EVENTS.FindDecision, request);
     const save = (request: pb.SaveSnapshotRequest, timeout: number) => {
       return this.call(EVENTS.SaveSnapshot, request, timeout, [request]);
     };

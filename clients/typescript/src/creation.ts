@@ -53,14 +53,9 @@ export class Creation {
     if (declared.length > 0) this.declaration = JSON.stringify(Object.fromEntries(declared));
   }
 
-  get emitsElsewhere(): boolean {
-    return this.options?.emit_to != null;
-  }
-
   /** Logs what a node says about the declaration. */
-  accept({ deadlines, notes }: pb.Accepted): void {
-    const unchecked = "a node is too old to compare `create` with the stored processor; upgrade it";
-    for (const note of this.declaration !== undefined && !deadlines ? [unchecked] : notes) {
+  accept({ notes }: pb.Accepted): void {
+    for (const note of notes) {
       if (!this.logged.has(note)) console.warn(`${this.offered}: ${note}`);
       this.logged.add(note);
     }

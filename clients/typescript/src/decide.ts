@@ -8,7 +8,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Appended } from "./append.js";
-import { EvenerError, hasCode, tooOldFor } from "./error.js";
+import { EvenerError, hasCode } from "./error.js";
 import type { NewEvent, StoredEvent } from "./event.js";
 import type { Fold } from "./fold.js";
 import type * as pb from "./messages.js";
@@ -82,9 +82,7 @@ async function lookUpKey<State>({ basis, criteria, owner }: Fold<State>) {
     );
   }
   const on = stream === undefined ? criteria.flatMap(({ tags = [] }) => tags) : [stream];
-  const found = await owner.findDecision({ context, key, on, fingerprint });
-  if (!found.fingerprintTimer) throw tooOldFor("`fingerprint`");
-  return found;
+  return owner.findDecision({ context, key, on, fingerprint });
 }
 
 function repeated({ first = 0, next = 0 }: pb.AppendResponse): Appended {

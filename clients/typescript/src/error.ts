@@ -12,8 +12,6 @@ import type { Timer } from "./timer.js";
 const UNSENT = /^(No connection established|No connection was accepted|Stream refused by server)/;
 /** The statuses of a call whose connection has failed. */
 const BROKEN = [Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, Status.CANCELLED, Status.INTERNAL, Status.UNKNOWN];
-/** What a node without recurring timers says about one, since it sees a timer that is never due. */
-const NOT_DUE = "it needs an `event` and either `in_ms` or `at_ms`";
 export const PORT_HINT = "check that a node runs there, and that it is the port for clients: by default 4750, not 4751";
 
 /** An error of the server, or of the connection to it: `evener explain CODE` explains its `code`. */
@@ -86,26 +84,6 @@ export function unanswered(server: Server, details: string, wasSent: boolean): E
     return new EvenerError({ ...failure, class: "CLASS_UNAUTHORIZED", message });
   }
   return new EvenerError({ ...kind, message, hint: PORT_HINT });
-}
-
-/** Returns the error for a node that lacks a feature. */
-export function tooOldFor(feature: string, hint = "upgrade all nodes of the cluster"): EvenerError {
-  const message = `the node is too old for ${feature}`;
-  return new EvenerError({ code: "EV0900", class: "CLASS_REFUSED", message, hint });
-}
-
-/** Returns a function that throws the error of a call, and names the feature if the node does not know the call. */
-export function needing(feature: string): (failed: unknown) => never {
-  return (failed) => {
-    throw hasStatus(failed, Status.UNIMPLEMENTED) ? tooOldFor(feature) : failed;
-  };
-}
-
-/** Returns the error of an append of these timers: one that asks for an upgrade, if the node is too old for them. */
-export function appendError(failed: unknown, timers: Timer[]): unknown {
-  if (timers.length > 0 && hasStatus(failed, Status.UNIMPLEMENTED)) return tooOldFor("timers");
-  const isUnknown = failed instanceof EvenerError && failed.message.includes(NOT_DUE);
-  return isUnknown && timers.some(({ recurring }) => recurring) ? tooOldFor("recurring timers") : failed;
 }
 
 /** Returns whether TLS has failed with every server from the start, so that retries will not help. */

@@ -100,8 +100,7 @@ export function message(event: Event): pb.Event {
   const values = given.map(([name, value]) => {
     return [name, rewrite(value, original?.extensions?.get(name))] as const;
   });
-  // An older server ignores `erased`. Invalid JSON makes it refuse the stub instead of storing an empty event.
-  const content = "erased" in event && event.erased ? { json: Buffer.alloc(0) } : payload(data, original?.data);
+  const content = "erased" in event && event.erased ? {} : payload(data, original?.data);
   return { ...rest, ...content, source, extensions: Object.fromEntries(values) };
 }
 

@@ -1,7 +1,7 @@
 /** Waiting until a processor has handled one append. */
 
 import type { Appended } from "./append.js";
-import { EvenerError, needing } from "./error.js";
+import { EvenerError } from "./error.js";
 import { refuseUnknown } from "./options.js";
 import { PROCESSING } from "./proto.js";
 import type { Server } from "./server.js";
@@ -37,7 +37,7 @@ export async function handled(servers: Servers, processor: string, appended: App
     return stub.unary(PROCESSING.AwaitHandled, request, { timeout: request.waitMs + ANSWER_MARGIN });
   };
   for (;;) {
-    const answer = await attempts.run(ask).catch(needing("`handled`"));
+    const answer = await attempts.run(ask);
     if (answer.handled) return;
     if (left() > 0) continue;
     const message = `${processor} has not handled the append within ${timeout} ms: ${answer.waitsFor}`;

@@ -5,7 +5,7 @@ import http from "node:http";
 import https from "node:https";
 import { text } from "node:stream/consumers";
 
-import { EvenerError, hasCode, PORT_HINT, tooOldFor, unanswered } from "./error.js";
+import { EvenerError, PORT_HINT, unanswered } from "./error.js";
 import { type Parse, parseExactly, stringify } from "./json.js";
 import type * as pb from "./messages.js";
 import { refuseUnknown } from "./options.js";
@@ -46,10 +46,7 @@ export function sender(servers: Servers, parse: Parse = parseExactly): Send {
       server.wasReached = true;
       return decode(server, parse, ...(await exchange(server, request, attempts.left(ANSWER_TIMEOUT), true))) as Reply;
     };
-    return attempts.run(attempt, route.method === "GET" || id !== undefined).catch((error) => {
-      if (!hasCode(error, "EV0103") || !route.path.includes("timers")) throw error;
-      throw tooOldFor(route.path === "/dropped-timers" ? "a list of dropped timers" : "timers");
-    });
+    return attempts.run(attempt, route.method === "GET" || id !== undefined);
   };
 }
 

@@ -1,7 +1,5 @@
 /** The lists of the streams and the event types of a context, fetched a page at a time. */
 
-import { EvenerError } from "./error.js";
-import { hasStatus, Status } from "./grpc/status.js";
 import type * as pb from "./messages.js";
 import { type CallOptions, refuseUnknown } from "./options.js";
 
@@ -38,11 +36,7 @@ export async function* listed<Page extends { next?: string }>(
   const { prefix, context } = options;
   let { after } = options;
   do {
-    const page = await fetch({ context, prefix, after, limit: NAMES_PAGE_MAX }).catch((error) => {
-      if (!hasStatus(error, Status.UNIMPLEMENTED)) throw error;
-      const message = `the node is too old to list ${name}`;
-      throw new EvenerError({ code: "EV0900", class: "CLASS_REFUSED", message, hint: "upgrade it" });
-    });
+    const page = await fetch({ context, prefix, after, limit: NAMES_PAGE_MAX });
     yield page;
     after = page.next;
   } while (after !== undefined);

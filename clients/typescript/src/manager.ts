@@ -16,7 +16,7 @@ import { within } from "./waiting.js";
 import type { EventHandler } from "./work.js";
 import { causeOf, shown } from "./worker/cause.js";
 import { checkResult } from "./worker/result.js";
-import { Unable, Unavailable } from "./worker/verdict.js";
+import { Unavailable } from "./worker/verdict.js";
 
 /** The wait before a state is read again, in milliseconds. */
 const READ_WAIT = 1000;
@@ -55,7 +55,7 @@ export type EndingManager<State, Recorded = NewEvent, Stored = StoredEvent, New 
 ) => void | Promise<void>;
 
 type Handler = EventHandler<StoredEvent, NewEvent | Timer>;
-type Delivered = Parameters<Handler>[0] & { [OWN_STREAM]?: BasisInRange };
+type Delivered = Parameters<Handler>[0] & { [OWN_STREAM]?: BasisInRange & { stream: string } };
 
 /** Returns the handler that loads the state and calls a manager. */
 export function handlerOf<State>(
@@ -70,7 +70,6 @@ export function handlerOf<State>(
     if (!own) throw new TypeError("a process manager was called by another function: pass it to `work` itself");
     // Old events would meet the state that followed them.
     if (delivery.replaying) return;
-    if (!own.stream) throw new Unable("the node is too old for process managers; upgrade it");
     const fold = foldOf(own, delivery.signal);
     await load(fold, delivery.signal);
     delivery.emit = applying(fold, delivery);
@@ -85,7 +84,6 @@ export function handlerOf<State>(
     if (isOtherState(result, live.state)) {
       throw new TypeError("the process manager returned a state, which has no effect: change it with `record`");
     }
-    if (isEnding && own.from === undefined) throw new Unable("the node is too old to end a process; upgrade it");
   };
   managers.set(handler, snapshot);
   return handler;

@@ -1,16 +1,13 @@
 /** The pages of a read or a tail, which continues on the next server if one fails. */
 
-import { EvenerError, unanswered } from "./error.js";
+import { unanswered } from "./error.js";
 import { hasStatus, Status } from "./grpc/status.js";
 import type * as pb from "./messages.js";
 import { EVENTS } from "./proto.js";
-import type { Server } from "./server.js";
 import { ANSWER_TIMEOUT, Attempts, type Servers } from "./servers.js";
 
 /** The longest that a tail waits for a page, in milliseconds. */
 const PAGE_TIMEOUT_MAX = 16 * ANSWER_TIMEOUT;
-/** How long loads use `Read` after a server has not known `ReadPage`, in milliseconds. It may be upgraded meanwhile. */
-const FALLBACK_TIME = 60_000;
 
 /** How long a reading waits. */
 export interface Waits {
@@ -39,7 +36,7 @@ export async function* pages(
     attempts ??= new Attempts(servers, timeout);
     const server = attempts.server();
     const { access } = attempts;
-    const isUnary = method === "load" && isFirst && performance.now() >= server.lacksPagesUntil;
+    const isUnary = method === "load" && isFirst;
     try {
       const stub = await server.reach(attempts.left());
       signal?.throwIfAborted();
@@ -54,7 +51,7 @@ export async function* pages(
         isFirst = false;
         attempts = undefined;
         pageTimeout = ANSWER_TIMEOUT;
-        const isFinished = advance(request, page, method === "tail", server);
+        const isFinished = advance(request, page, method === "tail");
         if (request.backwards) {
           // A resumed call has a lower `to`, so its marker does not cover what earlier calls returned.
           if (page.events[0]) newestEnd = Math.max(newestEnd, (page.events[0].position ?? 0) + 1);
@@ -66,10 +63,6 @@ export async function* pages(
       if (!isUnary) throw unanswered(server, "the call ended early", true);
     } catch (failed) {
       signal?.throwIfAborted();
-      if (isUnary && hasStatus(failed, Status.UNIMPLEMENTED)) {
-        server.lacksPagesUntil = performance.now() + FALLBACK_TIME;
-        continue;
-      }
       const isExpired = hasStatus(failed, Status.DEADLINE_EXCEEDED);
       // The timeout is for waiting, so a call that has delivered pages is renewed.
       if (isExpired && !attempts) continue;
@@ -83,11 +76,7 @@ export async function* pages(
 }
 
 /** Makes a request continue after a page, and returns whether that was the last. */
-function advance(request: pb.ReadRequest, page: pb.ReadResponse, isTail: boolean, server: Server): boolean {
-  if ((request.timeSince ?? request.timeUntil) !== undefined && !page.byTime) {
-    const message = `${server.address} cannot select events by their time`;
-    throw new EvenerError({ code: "EV0900", message, hint: "upgrade it" });
-  }
+function advance(request: pb.ReadRequest, page: pb.ReadResponse, isTail: boolean): boolean {
   const { next = 0, history = request.history } = page;
   // Another server might have a newer snapshot, which includes events that were returned.
   Object.assign(request, { history, snapshot: undefined });

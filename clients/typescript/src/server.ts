@@ -19,8 +19,6 @@ export class Server {
   wasReached = false;
   /** Whether a TLS handshake ever failed. */
   handshakeFailed = false;
-  /** The `performance.now()` until which it is assumed not to know `ReadPage`. */
-  lacksPagesUntil = 0;
   /** The channels by the CAs that they trust, since calls may outlast a CA. */
   private readonly byCa = new Map<string | undefined, Channel>();
   private isClosed = false;

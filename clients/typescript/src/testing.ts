@@ -9,7 +9,6 @@ import { createInterface } from "node:readline";
 
 import type { Database } from "./checkpoint/database.js";
 import { Client, type ClientOptions } from "./client.js";
-import { tooOldFor } from "./error.js";
 import type { NewEvent, StoredEvent, Untyped } from "./event.js";
 import { sender } from "./http.js";
 import { refuseUnknown } from "./options.js";
@@ -22,7 +21,6 @@ import type { Handlers, WorkerOptions } from "./work.js";
 
 export type { SettleOptions, TestWorker };
 
-const TEST_FLAG = "--test-node";
 const START_TIMEOUT = 30_000;
 /** How much of the end of a node's log is kept, in characters. */
 const LOG_LENGTH_MAX = 16_384;
@@ -65,23 +63,15 @@ export interface TestNode {
 /** Starts a node, and returns when it accepts requests. */
 export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
   refuseUnknown("an option of startNode", options, ["binary", "args", "client", "timeout"]);
-  return start(options, true).catch((error) => {
-    if (String(error).includes(`unexpected argument '${TEST_FLAG}'`)) return start(options, false);
-    throw error;
-  });
-}
-
-async function start(options: NodeOptions, canAdvance: boolean): Promise<TestNode> {
   const { binary = process.env.EVENER_BINARY || "evener", args = [], timeout = START_TIMEOUT } = options;
   // A member of another cluster cannot skip time.
   const joins = args.some((arg) => /^--join(=|$)/.test(arg));
-  const node = new NodeProcess(binary, canAdvance && !joins ? [TEST_FLAG, ...args] : args);
+  const node = new NodeProcess(binary, joins ? args : ["--test-node", ...args]);
   try {
     const url = await node.ready(timeout);
     const client = new Client(url, options.client ?? {});
     const [servers, workers] = [new Servers([url], options.client ?? {}), new Workers(client)];
-    const refuse = () => Promise.reject(tooOldFor("`advance`, `settle` and `now`", `upgrade ${binary}`));
-    const clock = new Clock(canAdvance ? sender(servers) : refuse, workers);
+    const clock = new Clock(sender(servers), workers);
     return {
       url,
       client,

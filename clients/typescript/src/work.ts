@@ -48,7 +48,7 @@ export type Hook = (reset: Reset) => void | Promise<void>;
 export interface Attempt<Db = any> {
   /** Aborted once the result no longer counts: the deadline has passed, or the segment or the connection is lost. */
   signal: AbortSignal;
-  /** Returns the milliseconds until the deadline; `Infinity` if the node is too old to have deadlines. */
+  /** Returns the milliseconds until the deadline. */
   timeLeft: () => number;
   /** Moves the deadline to so many milliseconds from now, unless it is later. Await it before blocking the thread. */
   extend: (milliseconds: number) => Promise<void>;

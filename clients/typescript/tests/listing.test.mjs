@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 
-import { mockNode, sharedNode, test, v1 } from "./support.mjs";
+import { sharedNode, test } from "./support.mjs";
 
 const { client } = await sharedNode();
 
@@ -29,9 +29,7 @@ test("a list has only the names of its context", async ({ name: context }) => {
   assert.deepEqual(await all(client.types({ context })), [{ type: "placed", count: 1 }]);
 });
 
-test("a list names an unknown option, an unknown context and a node that is too old", async ({ t }) => {
+test("a list names an unknown option and an unknown context", async () => {
   await assert.rejects(all(client.streams({ prefx: "a" })), /`prefx` is not an option of streams/);
   await assert.rejects(all(client.types({ context: "missing" })), { code: "EV0107" });
-  const old = await mockNode(t, v1.Events, {});
-  await assert.rejects(all(old.types()), { code: "EV0900", message: /too old to list types.*upgrade/ });
 });

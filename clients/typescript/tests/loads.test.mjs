@@ -10,7 +10,7 @@ import { Timer } from "evener";
 import { mockNode, required, test, v1 } from "./support.mjs";
 
 const FILE = join(required("EVENER_REPOSITORY", "the top of the repository"), "tests/data/conformance/decisions.txt");
-const STATUSES = { broken: status.UNAVAILABLE, unimplemented: status.UNIMPLEMENTED };
+const STATUSES = { broken: status.UNAVAILABLE };
 const TYPES = { initial: () => "", evolve: (seen, { type }) => (type === "!" ? refuse("evolve") : seen + type) };
 const circular = {};
 circular.self = circular;
@@ -90,13 +90,3 @@ for (const [form, decideOn] of Object.entries({
     assert.deepEqual([steps, code], [script, "refusal"]);
   });
 }
-
-test("an upgraded node is asked for pages again", async ({ t }) => {
-  const script = ["ReadPage from=0 -> unimplemented", "Read from=0 -> marker=0", "ReadPage from=0 -> marker=0"];
-  const { client, steps } = await scripted(t, script);
-  await client.aggregate(TYPES).load({ stream: "s" });
-  const now = performance.now.bind(performance);
-  t.mock.method(performance, "now", () => now() + 60_000);
-  await client.aggregate(TYPES).load({ stream: "s" });
-  assert.deepEqual(steps, script);
-});

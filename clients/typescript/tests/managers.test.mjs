@@ -119,23 +119,9 @@ test("an event is not at fault if its state cannot be read", async ({ t, name })
   assert.match(cause, /^failed to load the state in the stream p\/a: .*EV0107/);
 });
 
-test("a manager says to upgrade a node that names no stream", async ({ t, name }) => {
-  const { verdict, cause } = await answerTo(t, name, counter, {});
-  assert.deepEqual([verdict, cause], ["VERDICT_UNABLE", "the node is too old for process managers; upgrade it"]);
-});
-
-test("an older node gets no end, and only plain timers", async ({ t, name }) => {
-  const timers = [Timer.afterEvent("k", 0, { type: "t" }), Timer.every("k", 1000, { type: "t" })];
-  for (const manager of [(_, own) => own.end(), ...timers.map((timer) => ({ emit }) => emit(timer))]) {
-    const { cause, ...rest } = await answerTo(t, name, counter, { ownStream: "p/a" }, manager);
-    assert.deepEqual(rest, { delivery: 1, verdict: "VERDICT_UNABLE" });
-    assert.match(cause, /too old .*; upgrade it/);
-  }
-});
-
 test("the deadline ends a load", async ({ t, name }) => {
   let isCancelled = false;
-  const silent = await mockNode(t, v1.Events, { Read: (call) => call.on("cancelled", () => (isCancelled = true)) });
+  const silent = await mockNode(t, v1.Events, { ReadPage: (call) => call.on("cancelled", () => (isCancelled = true)) });
   const { cause } = await answerTo(t, name, silent.aggregate(COUNT), { ownStream: "p/a", deadlineMs: 2000 });
   assert.match(cause, /missed its deadline/);
   await until(() => isCancelled);

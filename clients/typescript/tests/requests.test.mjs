@@ -49,12 +49,6 @@ test("`handled` repeats its call, on the next node if one fails", async ({ t }) 
   assert.deepEqual(waits.slice(0, 3), [2000, 2000, 2000]);
 });
 
-test("an old node is named as the reason", async ({ t }) => {
-  const old = await mockNode(t, v1.Events, { readPage: (_, done) => done(null, { marker: 0 }) });
-  await assert.rejects(old.handled("p", { first: 0, next: 1 }, PATIENT), /too old for `handled`/);
-  await assert.rejects(old.decide({ stream: "s", ...keyed("k") }, never), /too old for `idempotencyKey`/);
-});
-
 for (const [kind, on] of Object.entries({ stream: (stream) => ({ stream }), tags: (tag) => ({ tags: [tag] }) })) {
   test(`${kind}: a repeated decision returns the first result`, async ({ name }) => {
     await client.admin.contextCreate(name);
@@ -115,13 +109,6 @@ for (const [kind, change] of Object.entries({ events: { type: "t" }, timers: Tim
     }
   });
 }
-
-test("a node that ignores the fingerprint is named as too old", async ({ t }) => {
-  const answer = (_, done) => done(null, { marker: 0 });
-  const old = await mockNode(t, v1.Events, { readPage: answer, findDecision: answer });
-  const request = { stream: "s", idempotencyKey: "k", fingerprint: "" };
-  await assert.rejects(old.decide(request, never), /too old for `fingerprint`/);
-});
 
 test("a key that has only set a timer stores no event", async ({ name }) => {
   const [basis, event] = [{ stream: name, ...keyed(name) }, { type: name }];

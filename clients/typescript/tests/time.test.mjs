@@ -67,15 +67,8 @@ test("a processor emits to another context, and its events name their cause", as
   await assert.rejects(run("publish", publish, { create: { emit_to: "other" } }), /emit/);
 });
 
-test("an old binary starts without a clock, and stops although a handler is stuck", async ({ t }) => {
-  const folder = mkdtempSync(join(tmpdir(), "evener-old-"));
-  t.after(() => rmSync(folder, { recursive: true }));
-  const script = `#!/bin/sh
-    case "$*" in *--test-node*) echo "error: unexpected argument '--test-node' found" >&2; exit 2; esac
-    exec '${process.env.EVENER_BINARY || "evener"}' "$@"`;
-  writeFileSync(join(folder, "evener"), script, { mode: 0o755 });
-  const { client, run, advance, stop, url } = await ownNode(t, { binary: join(folder, "evener") });
-  await assert.rejects(advance(DAY), /too old for `advance`/);
+test("a node stops although a handler is stuck", async ({ t }) => {
+  const { client, run, stop, url } = await ownNode(t);
   const [begun, stuck] = [gate(t), gate(t)];
   await run("stuck", () => (begun.open(), stuck));
   await client.append({ type: "placed" });

@@ -204,42 +204,6 @@ test("a recurring timer whose condition fails is listed as dropped", async ({ na
   assert.deepEqual([dropped.reason, await types(name), await pending(name)], ["revision", ["tick"], []]);
 });
 
-test("an append to a node without recurring timers says to upgrade it", async ({ t }) => {
-  const [message, metadata] = ['timer "k": it needs an `event` and either `in_ms` or `at_ms`', new grpc.Metadata()];
-  metadata.set("evener-error-bin", v1.Error.serialize({ code: "EV0100", class: "CLASS_INVALID", message }));
-  const AppendWithTimers = (_, answer) => answer({ code: grpc.status.INVALID_ARGUMENT, metadata });
-  const appended = (await mockNode(t, v1.Events, { AppendWithTimers })).append(Timer.every("k", HOUR, { type: "t" }));
-  await assert.rejects(appended, { code: "EV0900", message: /too old for recurring timers.*upgrade/ });
-});
-
-test("calls to a node without timers say to upgrade it", async ({ t }) => {
-  const tooOld = { code: "EV0900", message: /too old for timers.*upgrade/ };
-  await assert.rejects((await mockNode(t, v1.Events, {})).append([{ type: "t" }, later("k")]), tooOld);
-  const noRoute = JSON.stringify({ class: "invalid", code: "EV0103" });
-  const { admin } = await mockHttp(t, (_, response) => response.writeHead(404).end(noRoute));
-  for (const verb of ["timerList", "timerPause"]) await assert.rejects(admin[verb](), tooOld);
-  await assert.rejects(admin.timerDropped(), { code: "EV0900", message: /dropped timers.*upgrade/ });
-  await assert.rejects(admin.tokenList(), { code: "EV0103" });
-});
-
-test("a worker sends no timers to a node without them", async ({ t, name }) => {
-  let answer;
-  const old = await mockNode(t, v1.Processing, {
-    Work(call) {
-      call.write({ accepted: { credits: 1 } });
-      call.write({ delivery: { delivery: 1, event: { event: { type: name } } } });
-      call.on("data", (request) => (request.stop ? call.end() : (answer ??= request.answer)));
-    },
-  });
-  const controller = new AbortController();
-  const handler = ({ emit }) => emit({ type: "t" }, later("k"));
-  const working = old.work(name, handler, { create: false, signal: controller.signal });
-  const { cause, ...rest } = await until(() => answer).finally(() => controller.abort());
-  await working;
-  assert.deepEqual(rest, { delivery: 1, verdict: "VERDICT_UNABLE" });
-  assert.match(cause, /too old for timers; upgrade it/);
-});
-
 /** Returns a client of an HTTP server. */
 async function mockHttp(t, listener) {
   const server = createServer(listener);

@@ -26,8 +26,8 @@ class Call:
         self._channel, self._headers, self.access = channel, channel.headers("Work", metadata), access
         self._stream: Stream | None = None
         self._lock, self._unsent = threading.Lock(), [framed(first)]
-        self.is_stopping = self._has_heartbeats = self.is_silent = False
-        self._checks, self._expects_message = 0, True
+        self.is_stopping = self.is_silent = False
+        self._checks = 0
 
     def open(self) -> None:
         """Connects, and sends the offer."""
@@ -54,16 +54,14 @@ class Call:
                 messages, self._unsent = b"".join(self._unsent), []
                 self._connection.send(self._stream, messages)
 
-    def heard(self, *, is_heartbeat: bool) -> None:
+    def heard(self) -> None:
         """Notes a message of the node."""
-        # A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
-        self._has_heartbeats |= is_heartbeat
-        self._checks, self._expects_message = 0, self._has_heartbeats
+        self._checks = 0
 
     def check_silence(self) -> None:
         """Breaks the call if its node has been silent for too long."""
         self._checks += 1
-        if self._expects_message and self._checks * CHECK_INTERVAL > SILENCE_MAX and self._stream is not None:
+        if self._checks * CHECK_INTERVAL > SILENCE_MAX and self._stream is not None:
             self.is_silent = True
             self.close()
 

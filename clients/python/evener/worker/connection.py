@@ -81,12 +81,8 @@ class Connection:
                 for response in responses:
                     self._server.was_reached = self._declaration.has_existed = True
                     self._logged.clear()
-                    kind = response.WhichOneof("response")
-                    call.heard(is_heartbeat=kind is None)
-                    if kind == "accepted":
-                        self._accept(stream, response.accepted, first.offer)
-                    else:
-                        self._dispatch(stream, rows, kind, response)
+                    call.heard()
+                    self._dispatch(stream, rows, response)
                 rows.start()
         except Failure as failed:
             if call.is_silent:
@@ -99,17 +95,11 @@ class Connection:
             self._handling.cancel(stream, None, f"the connection to {self._server.address} is lost")
             call.close()
 
-    def _accept(self, stream: Stream, accepted: Any, offer: Any) -> None:
-        for field, what in (("hooks", "run replay hooks"), ("checkpoint", "keep checkpoints in a worker's database")):
-            if getattr(offer, field) and not getattr(accepted, field):
-                raise RuntimeError(f"the node at {self._server.address} is too old to {what}; upgrade it")
-        stream.processor, stream.has_deadlines = accepted.processor or offer.processor, accepted.deadlines
-        stream.has_timers, stream.has_recurring_timers = accepted.timers, accepted.recurring_timers
-        stream.has_rows = accepted.rows
-        self._declaration.accepted(accepted, was_sent=bool(offer.declaration))
-
-    def _dispatch(self, stream: Stream, rows: Rows, kind: str | None, response: Any) -> None:
-        match kind:
+    def _dispatch(self, stream: Stream, rows: Rows, response: Any) -> None:
+        match response.WhichOneof("response"):
+            case "accepted":
+                stream.processor, stream.has_rows = response.accepted.processor, response.accepted.rows
+                self._declaration.accepted(response.accepted)
             case "drop_states":
                 stream.last_erased = stream.last_delivery
             case "delivery":

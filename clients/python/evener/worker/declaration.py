@@ -15,7 +15,7 @@ from .program import Program
 
 log = logging.getLogger("evener")
 
-BAD_BODY, UNKNOWN_PROCESSOR, EXISTS = "EV0100", "EV0300", "EV0301"
+UNKNOWN_PROCESSOR, EXISTS = "EV0300", "EV0301"
 #: The options of `admin.processor_create` that describe the request, and not the processor.
 REQUEST_OPTIONS = ("dry_run", "operation", "reason", "remote", "timeout")
 
@@ -50,16 +50,11 @@ class Declaration:
         """Returns the field of the next offer. A worker that connects again must not undo an operator's change."""
         return "" if self._was_accepted else self._encoded
 
-    def accepted(self, accepted: Any, *, was_sent: bool) -> None:
+    def accepted(self, accepted: Any) -> None:
         """Logs what a node says about the declaration."""
-        notes = list(accepted.notes)
-        if was_sent and not accepted.deadlines:
-            if "emit_to" in self._fields:
-                raise RuntimeError("a node is too old for `emit_to`, and would emit to the wrong context; upgrade it")
-            notes.append(f"a node is too old to check the declared {', '.join(self._fields)}; upgrade it")
         with self._lock:
             self._was_accepted = True
-            for note in notes:
+            for note in accepted.notes:
                 if note not in self._logged:
                     self._logged.add(note)
                     log.warning("%s: %s", self.name, note)
@@ -72,7 +67,7 @@ class Declaration:
                 return error
             try:
                 if not self.has_existed:
-                    self._create({**self._options, "remote": True})
+                    self._create()
             except EvenerError as refused:
                 # Another worker was first. The next offer is checked against its processor.
                 if refused.code != EXISTS:
@@ -81,14 +76,8 @@ class Declaration:
             self._repeated.add(server)
             return None
 
-    def _create(self, options: dict[str, Any]) -> None:
-        try:
-            self._admin.processor_create(self._plain_name, **options)
-        except EvenerError as refused:
-            # A node of an earlier version has no deadlines, which `accepted` reports.
-            if refused.code != BAD_BODY or "unknown field `deadline`" not in str(refused):
-                raise
-            self._admin.processor_create(self._plain_name, **{**options, "deadline": None})
+    def _create(self) -> None:
+        self._admin.processor_create(self._plain_name, **{**self._options, "remote": True})
         # A warning is shown even if logging is not configured, and a misspelled name handles all events again.
         log.warning("created the processor %s%s", self.name, self._encoded and f" with {self._encoded}")
 

@@ -39,12 +39,11 @@ from .django import DjangoConnections
 from .program import Part, Program
 from .result import check_result
 from .state import Load, load_state
-from .upgrade import needs_upgrade
 from .wrapping import call_wrapped
 
 log = logging.getLogger("evener")
 
-#: The largest answer that is sent, in bytes. A node of an earlier version would end the stream at a larger request.
+#: The largest answer that is sent, in bytes. A node may end the stream at a larger request.
 ANSWER_BYTES_MAX = (4 << 20) - 16
 #: How long a delivery waits for a cancelled handler of its sequence, in seconds.
 CANCELLED_WAIT = 1.0
@@ -62,9 +61,6 @@ class Stream:
     processor: str
     #: The address of the node.
     address: str
-    has_deadlines: bool = False
-    has_timers: bool = False
-    has_recurring_timers: bool = False
     has_rows: bool = False
     #: The numbers of the latest delivery, and of the last one whose `own_state` an erasure has made invalid.
     last_delivery: int = 0
@@ -82,7 +78,7 @@ class _Task:
     lease: Lease
     segment: int
     is_hook: bool = False
-    #: The hashes of its sequences. A hook has none, and a node of an earlier version sends none.
+    #: The hashes of its sequences. A hook has none.
     sequences: frozenset[int] = frozenset()
     component: str = ""
     attempt: int = 0
@@ -125,7 +121,7 @@ class Handling:
             stream.send(pb.WorkRequest(extend=pb.Extend(delivery=number, deadline_ms=deadline_ms)))
 
         name = f"the handler of the {'batch' if delivery.following else 'event'} at position {position}"
-        lease = Lease(delivery.deadline_ms, extend if stream.has_deadlines else None)
+        lease = Lease(delivery.deadline_ms, extend)
         task = _Task(stream, number, name, lease, delivery.segment, attempt=delivery.attempt)
         task.sequences, task.component = frozenset(delivery.sequence), delivery.component
         task.answered = answered
@@ -203,7 +199,7 @@ class Handling:
             await self._wait_for(task, earlier)
             async with self._django:
                 delivery = await run()
-            answer = _handled(task.stream, delivery)
+            answer = _handled(delivery)
             answer.commit_bound = task.is_commit_bound
         # Even after `sys.exit` in a handler the node waits for an answer.
         except BaseException as error:
@@ -233,7 +229,7 @@ class Handling:
         limit: float | None = None
         while (earlier := [other for other in earlier if not other.has_ended]) and not task.lease.is_cancelled():
             stuck = next((other for other in earlier if other.lease.is_cancelled()), None)
-            if stuck is not None and task.stream.has_deadlines:
+            if stuck is not None:
                 limit = limit or time.monotonic() + task.lease.patience(CANCELLED_WAIT)
                 if time.monotonic() >= limit:
                     raise Unavailable(f"{stuck.name} was cancelled, but still runs in this worker", after=None)
@@ -272,8 +268,6 @@ class Handling:
             state = await load_state(self._load, part.aggregate, delivery, task.lease, task.stream.address, given)
             single = Process(events[0], *rest, state=state, stream=delivery.own_stream)
         await self._invoke(task, part.handler, [single], delivery)
-        if isinstance(single, Process) and not delivery.HasField("own_from") and single._is_ending():
-            raise needs_upgrade("ends its process", task.stream.address, "processes that end")
         return single
 
     async def _invoke(
@@ -333,16 +327,12 @@ def _context(message: Any) -> Any:
     return from_json(message.context.encode()) if message.HasField("context") else None
 
 
-def _handled(stream: Stream, delivery: Delivery | None) -> Any:
+def _handled(delivery: Delivery | None) -> Any:
     answer = pb.Answer(verdict=pb.Answer.VERDICT_HANDLED)
     if delivery is None or not (delivery.emitted or delivery.timers):
         return answer
     answer.emit.extend(Event.of(event)._message() for event in delivery.emitted)
     if delivery.timers:
-        if not stream.has_timers:
-            raise needs_upgrade("sets or cancels a timer", stream.address, "timers")
-        if not stream.has_recurring_timers and any(it.from_event or it.recurrence for it in delivery.timers):
-            raise needs_upgrade("sets a timer", stream.address, "`after_event` and recurring timers")
         answer.verdict = pb.Answer.VERDICT_HANDLED_WITH_TIMERS
         answer.timers.extend(map(timer_change, delivery.timers))
     # The number of the delivery is still to be added.

@@ -219,7 +219,7 @@ class Rows:
     def _extend(self, row: _Row) -> None:
         """Leaves the first event its whole time, which the node counts from when it has sent the row."""
         row.is_extended = True
-        if self._stream.has_deadlines and row.queued:
+        if row.queued:
             deadline_ms = row.queued[0].deadline_ms + round(2000 * EXTEND_INTERVAL)
             self._call.send(pb.WorkRequest(extend=pb.Extend(delivery=row.queued[0].delivery, deadline_ms=deadline_ms)))
 

@@ -17,7 +17,6 @@ from ..transport.status import Failure
 from ..values import optional
 from ..work import Cancelled, Retry, Unavailable
 from .cause import with_trace
-from .upgrade import needs_upgrade
 
 #: How long a load waits for a node, in seconds. An election is faster.
 NODE_WAIT = 10.0
@@ -33,8 +32,6 @@ async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, a
 
     `given` is the delivery's `own_state`, if it has a valid one.
     """
-    if not delivery.own_stream:
-        raise needs_upgrade("has an `aggregate`", address, "process managers")
     failed = f"failed to load the state in the stream {delivery.own_stream}"
     # If no node answers, the verdict must arrive before the deadline, or else the event would lose an attempt.
     timeout = max(lease.patience(NODE_WAIT), 0.001)

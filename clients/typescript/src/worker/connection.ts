@@ -13,7 +13,6 @@ import type { Program } from "./program.js";
 import { WorkCall } from "./relay.js";
 import { type Host, Rows } from "./rows.js";
 import { type Send, Task } from "./task.js";
-import { Unable, verdictOf } from "./verdict.js";
 
 /** Wait before a broken connection is opened again, in milliseconds. */
 const RECONNECT_WAIT = 1000;
@@ -29,9 +28,6 @@ export interface Worker {
   offer: pb.Offer;
   stop: AbortSignal;
 }
-
-/** The error if a server lacks a feature that the program needs: connecting again will not help. */
-class Unsupported extends Error {}
 
 /** Serves a server, and connects again until the worker stops. Throws if it is refused permanently. */
 export async function stayConnected(server: Server, worker: Worker): Promise<void> {
@@ -54,7 +50,7 @@ export async function stayConnected(server: Server, worker: Worker): Promise<voi
       if (!error || isReplaced(server, access, error)) continue;
       const waitsForToken = hasCode(error, "EV0700") && server.tls?.hasTokenFile && creation.hasExisted;
       const isFinal = error instanceof EvenerError && !isRepeatable(error) && !waitsForToken;
-      if (error instanceof Unsupported || isFinal || isMisconfigured(servers.all)) throw error;
+      if (isFinal || isMisconfigured(servers.all)) throw error;
       const state = waitsForToken
         ? `is refused by ${server.address}, and waits for a new token in its token file`
         : `is not connected to ${server.address}, and tries again`;
@@ -75,11 +71,10 @@ class Connection implements Host {
   /** The key of the processor's rows in the tables of checkpoints. */
   private processor: string;
   private isStopping = false;
-  private accepted?: pb.Accepted;
+  private hasRows = false;
   private readonly call: WorkCall;
   /** Silence is measured in checks instead of time: while a handler blocks the event loop, nothing is received. */
   private checksLeft = SILENCE_MAX;
-  private hasHeartbeats = false;
   private isOffered = false;
   private readonly rows: Rows;
 
@@ -124,7 +119,7 @@ class Connection implements Host {
   }
 
   handle(task: Task, delivery: pb.Delivery): Promise<pb.Answer> {
-    return this.worker.program.handle(task, delivery, this.processor).then((answer) => this.supported(answer));
+    return this.worker.program.handle(task, delivery, this.processor);
   }
 
   answer(delivery: number, answer: pb.Answer, mayWait = false): void {
@@ -148,14 +143,14 @@ class Connection implements Host {
 
   private readonly receive = (response: pb.WorkResponse, waited: number): void => {
     const [{ accepted, delivery, hook, cancel, claim, name }, { processor, worker: { program } }] = [response, this];
-    // A node of an earlier version sends no heartbeats, and may be silent for any time after its first message.
-    this.hasHeartbeats ||= Object.keys(response).length === 0;
-    this.checksLeft = this.hasHeartbeats ? SILENCE_MAX : Infinity;
+    this.checksLeft = SILENCE_MAX;
     if (delivery?.ownState) this.withState.set(delivery.delivery ?? 0, delivery);
     if (accepted) {
       this.onAccepted();
-      this.accept(accepted);
-    } else if (delivery && this.accepted?.rows) {
+      this.processor = accepted.processor || this.processor;
+      this.hasRows = accepted.rows === true;
+      this.worker.creation.accept(accepted);
+    } else if (delivery && this.hasRows) {
       this.rows.add(delivery, waited);
     } else if (delivery) {
       const task = this.begin(delivery, waited);
@@ -177,31 +172,8 @@ class Connection implements Host {
     }
   };
 
-  private accept(accepted: pb.Accepted): void {
-    const { offer, creation } = this.worker;
-    const { address } = this.server;
-    const tooOld = (what: string) => new Unsupported(`the node at ${address} is too old ${what}; upgrade it`);
-    if (offer.hooks && !accepted.hooks) throw tooOld("to run replay hooks");
-    if (offer.checkpoint && !accepted.checkpoint) throw tooOld("for the option `database`");
-    // Such a node ignores the declaration. Later ones refuse a field that they do not know.
-    if (creation.emitsElsewhere && !accepted.deadlines) throw tooOld("for `emit_to`");
-    this.processor = accepted.processor || this.processor;
-    this.accepted = accepted;
-    creation.accept(accepted);
-  }
-
   private start(task: Task, answering: Promise<pb.Answer>): void {
     this.track(answering.then((answer) => this.answer(task.number, answer)));
-  }
-
-  /** Replaces an answer with timers if the node lacks them: it would end the call, or fail the event. */
-  private supported(answer: pb.Answer): pb.Answer {
-    if (!answer.timers?.length) return answer;
-    const arePlain = answer.timers.every(({ afterEventMs, recurring }) => afterEventMs === undefined && !recurring);
-    if (arePlain ? this.accepted?.timers : this.accepted?.recurringTimers) return answer;
-    const feature = arePlain ? "timers" : "`afterEvent` and recurring timers";
-    const unable = new Unable(`the node at ${this.server.address} is too old for ${feature}; upgrade it`);
-    return verdictOf(unable, `an event of ${this.processor} is retried`);
   }
 
   private readonly stop = (): void => {

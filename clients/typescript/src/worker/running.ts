@@ -11,7 +11,7 @@ const CANCELLED_WAIT = 1000;
 export interface Scope {
   segment: number;
   component?: string;
-  /** The hashes of its sequences. Hooks have none, and older nodes send none. */
+  /** The hashes of its sequences. Hooks have none. */
   sequences?: Set<number>;
   hook?: "beforeReplay" | "afterReplay";
 }

@@ -63,7 +63,6 @@ export class Task {
   readonly extend = (milliseconds: number): Promise<void> => {
     checkMilliseconds("the argument of `extend`", milliseconds);
     const [deadlineMs, left] = [Math.min(Math.ceil(milliseconds), EXTENSION_MAX), this.timeLeft()];
-    // Without a deadline the time left is infinite, so an older node gets no message that it does not know.
     if (this.hasEnded || left === 0 || deadlineMs <= left) return Promise.resolve();
     this.expireIn(deadlineMs);
     const sent = new Promise<void>((resolve) => this.send({ extend: { delivery: this.number, deadlineMs } }, resolve));
