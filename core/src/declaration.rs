@@ -31,8 +31,7 @@ pub type Types = BTreeSet<String>;
 pub struct Declared {
     /// The latest value of each setting.
     pub policy: Policy,
-    /// The latest sets of types, each with the workers that have declared it. Earlier clients declare their types
-    /// only to the first node that accepts them.
+    /// The latest sets of types, each with the workers that stored declarations name. New ones name none.
     pub types: VecDeque<(Types, VecDeque<u32>)>,
 }
 
@@ -115,12 +114,6 @@ impl Declared {
         self.types.push_front((types, instances));
     }
 
-    /// Returns the types that a worker has declared, if any.
-    #[must_use]
-    pub fn types_of(&self, instance: u32) -> Option<&Types> {
-        self.types.iter().find(|(_, instances)| instances.contains(&instance)).map(|(types, _)| types)
-    }
-
     /// Returns who has named a type, so that it needs a handler. A processor that selects every type needs handlers
     /// only for those that some worker has declared.
     #[must_use]
@@ -167,13 +160,14 @@ mod tests {
     #[test]
     fn a_restart_loop_displaces_only_workers_with_the_same_types() {
         let (mut declared, types) = (Declared::default(), |name: usize| Types::from([name.to_string()]));
+        let of_worker = |all: &Declared, id| all.types.iter().find(|it| it.1.contains(&id)).map(|it| it.0.clone());
         declared.add(Policy::default(), &types(0), 1);
         (2..3 + INSTANCES_MAX as u32).for_each(|instance| declared.add(Policy::default(), &types(1), instance));
-        assert_eq!([1, 2, 3].map(|it| declared.types_of(it).cloned()), [Some(types(0)), None, Some(types(1))]);
+        assert_eq!([1, 2, 3].map(|it| of_worker(&declared, it)), [Some(types(0)), None, Some(types(1))]);
         (2..=TYPE_SETS_MAX).for_each(|name| declared.add(Policy::default(), &types(name), 0));
         assert_eq!(["0", "1"].map(|kind| declared.named_by(&Criteria::ANY, kind)), [None, Some(NamedBy::Worker)]);
         declared.add(Policy::default(), &["x".repeat(TYPE_SET_BYTES_MAX + 1)].into(), 1);
-        assert_eq!(declared.types_of(1), None);
+        assert_eq!(of_worker(&declared, 1), None);
         assert_eq!(declared.named_by(&Criteria::types(["0"]), "0"), Some(NamedBy::Processor));
     }
 }

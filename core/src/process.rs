@@ -135,17 +135,6 @@ pub fn derives_from(stream: &str, prefix: &str) -> bool {
     stream.starts_with(prefix) || stream.contains(&format!("/{prefix}"))
 }
 
-/// What becomes of an event that follows from a manager's own records, and whose type its processor does not name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum EchoRule {
-    /// No handler gets it, as the clients of 0.4.0 expect.
-    Withheld,
-    /// It is delivered, but a reaction that [loops](crate::feedback) is not stored.
-    #[default]
-    Guarded,
-}
-
 /// Returns whether a record has one of the extensions of this module.
 #[must_use]
 pub fn is_marked(record: &Event, extension: &str) -> bool {

@@ -113,7 +113,7 @@ impl Inbox {
                 appended => return outcome_of(appended),
             },
         };
-        // An older server names no source, and an id alone may be that of another event.
+        // An id alone may be that of another event.
         let name = |it: &StoredId| Some((it.source.clone()?, it.given.clone().unwrap_or_else(|| it.id.to_string())));
         let stored: BTreeSet<_> = refused.conflict.iter().flat_map(|it| &it.stored).filter_map(name).collect();
         // They are made again, so that the usual batch is not copied.

@@ -91,7 +91,7 @@ impl Progress {
         state.aim_at(end);
     }
 
-    /// Reports to the cluster until it is dropped. The bridge does not depend on that: an older server refuses it.
+    /// Reports to the cluster until it is dropped. The bridge does not depend on that.
     pub(crate) async fn report<T>(&self, node: &Node, mut report: ReportBridge) -> T {
         report.instance = Uuid::new_v4().as_fields().0;
         while !self.is_known() {

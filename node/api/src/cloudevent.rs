@@ -17,7 +17,7 @@
 //! always one line.
 //!
 //! The stub of an erased event ends in `"erased":true,"data_erased":true`. Producers may have an extension `erased`,
-//! but none of the second name. So that one identifies a stub, and earlier versions refuse to store it as an event.
+//! but none of the second name. So that one identifies a stub.
 
 mod identified;
 mod mistakes;

@@ -44,25 +44,52 @@ pub use crate::{
     },
 };
 
-/// Re-exports private modules, which `pub use` cannot do.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! export_modules {
-    ($parent:path => $($name:ident),+) => {$(
-        pub mod $name {
-            use $parent as parent;
-            pub use parent::$name::*;
-        }
-    )+};
+// `pub use` cannot re-export a private module.
+pub mod log {
+    pub use crate::log::*;
 }
-
-export_modules!(crate => log, connector, former_types, text, model, process);
-export_modules!(crate::handler => tags, checkpoint, inline, stubs);
+pub mod connector {
+    pub use crate::connector::*;
+}
+pub mod former_types {
+    pub use crate::former_types::*;
+}
+pub mod text {
+    pub use crate::text::*;
+}
+pub mod model {
+    pub use crate::model::*;
+}
+pub mod process {
+    pub use crate::process::*;
+}
+pub mod tags {
+    pub use crate::handler::tags::*;
+}
+pub mod checkpoint {
+    pub use crate::handler::checkpoint::*;
+}
+pub mod inline {
+    pub use crate::handler::inline::*;
+}
+pub mod stubs {
+    pub use crate::handler::stubs::*;
+}
 #[cfg(feature = "postgres")]
-export_modules!(crate::handler => pooler, search_path);
+pub mod pooler {
+    pub use crate::handler::pooler::*;
+}
+#[cfg(feature = "postgres")]
+pub mod search_path {
+    pub use crate::handler::search_path::*;
+}
 #[cfg(any(test, feature = "testing"))]
-export_modules!(crate::handler => sample);
-export_modules!(crate::api => timers);
+pub mod sample {
+    pub use crate::handler::sample::*;
+}
+pub mod timers {
+    pub use crate::api::timers::*;
+}
 
 /// The source of the events of named appends, the same in all programs.
 pub const NAMED_SOURCE: &str = "/evener/client";

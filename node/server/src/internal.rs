@@ -1,6 +1,5 @@
 //! What the other crates of the workspace need from this one. It may change in any release.
 
-use evener_api::export_modules;
 pub use evener_store::archive::Archive;
 
 pub use crate::{
@@ -17,7 +16,26 @@ pub use crate::{
     process::logs,
 };
 
-export_modules!(crate => process, runners, security, backup, node);
+// `pub use` cannot re-export a private module.
+pub mod process {
+    pub use crate::process::*;
+}
+pub mod runners {
+    pub use crate::runners::*;
+}
+pub mod security {
+    pub use crate::security::*;
+}
+pub mod backup {
+    pub use crate::backup::*;
+}
+pub mod node {
+    pub use crate::node::*;
+}
 #[cfg(any(test, feature = "testing"))]
-export_modules!(crate => fuzz);
-export_modules!(crate::engine => snapshot_rules);
+pub mod fuzz {
+    pub use crate::fuzz::*;
+}
+pub mod snapshot_rules {
+    pub use crate::engine::snapshot_rules::*;
+}

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use evener::{engine::GetCluster, prelude::*};
+use evener::{engine::ask, prelude::*};
 use evener_tests::{
     progress::Progress,
     test_cluster::{TestCluster, pause},
@@ -60,7 +60,7 @@ async fn balancer(nodes: Arc<Mutex<Vec<String>>>) -> String {
 async fn shared_by(cluster: &TestCluster, count: usize) {
     let mut progress = Progress::begin();
     loop {
-        let workers = cluster.client().get(GetCluster::default()).await.unwrap().workers;
+        let workers = cluster.client().get(ask::ClusterStatus).await.unwrap().workers;
         if workers.len() == count && workers.iter().all(|worker| worker.segments == 12 / count as u64) {
             cluster.run_ok(&["wait", "balanced"]).await;
             return;
@@ -145,7 +145,7 @@ async fn segments_are_balanced_without_a_node_that_does_not_allow_their_handler(
 /// Waits until `wait balanced` succeeds with so many connections, and returns the shares that the status shows then.
 async fn balanced_shares(cluster: &TestCluster, connections: usize) -> Vec<u64> {
     let (mut progress, client) = (Progress::begin(), cluster.client());
-    let connected = async || client.get(GetCluster::default()).await.unwrap().workers;
+    let connected = async || client.get(ask::ClusterStatus).await.unwrap().workers;
     while let workers = connected().await
         && workers.len() != connections
     {
@@ -155,7 +155,7 @@ async fn balanced_shares(cluster: &TestCluster, connections: usize) -> Vec<u64> 
     let first = cluster.url("n1");
     cluster.run_ok(&["wait", "balanced", "--server", &first]).await;
     let mut shares = BTreeMap::<u32, u64>::new();
-    for worker in Node::connect(&first).unwrap().get(GetCluster::default()).await.unwrap().workers {
+    for worker in Node::connect(&first).unwrap().get(ask::ClusterStatus).await.unwrap().workers {
         *shares.entry(worker.instance).or_default() += worker.segments;
     }
     let mut shares: Vec<u64> = shares.into_values().collect();
@@ -186,7 +186,7 @@ async fn p7_a_drained_node_votes_and_serves_without_segments_until_it_is_undrain
     let run = async |cluster: &TestCluster, line: &str| cluster.run_ok(&Vec::from_iter(line.split(' '))).await;
     let shares = async |cluster: &TestCluster| {
         run(cluster, "wait balanced").await;
-        let status = Node::connect(&cluster.urls()).unwrap().get(GetCluster::default()).await.unwrap().status;
+        let status = Node::connect(&cluster.urls()).unwrap().get(ask::ClusterStatus).await.unwrap();
         Vec::from_iter(status.members.iter().map(|member| member.segments))
     };
     run(&cluster, "processor create p --exec cat --segments 6").await;

@@ -11,7 +11,7 @@ use std::{
     time::Instant,
 };
 
-use evener::engine::{GetStatus, Security};
+use evener::engine::{Security, ask};
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, copy_folder, pause};
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
@@ -30,7 +30,7 @@ pub(super) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
 }
 
 async fn security(cluster: &TestCluster, name: &str) -> Security {
-    cluster.client_of(&cluster.url(name)).get(GetStatus::default()).await.unwrap().security.unwrap()
+    cluster.client_of(&cluster.url(name)).get(ask::Status).await.unwrap().security.unwrap()
 }
 
 /// Checks that every running node accepts an append.

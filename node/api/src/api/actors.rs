@@ -29,7 +29,7 @@ fn samples<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> 
 pub struct NodeActors {
     /// Its name.
     pub node: String,
-    /// Its supervision tree, by name; absent if it does not answer, or is older than 0.2.0.
+    /// Its supervision tree, by name; absent if it does not answer.
     pub actors: Option<Vec<ActorStatus>>,
     /// The number of actors that are left out; those without errors and queues go first.
     pub omitted: u64,
@@ -91,7 +91,7 @@ pub struct SegmentWorker {
     /// The id of the segment.
     pub segment: u32,
     /// The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`,
-    /// `preparing`, `handling` and `idle`; `unknown` on a node before 0.5.0.
+    /// `preparing`, `handling` and `idle`.
     pub state: String,
     /// `critical` if the whole segment stands still, `warning` if some sequences do, else `ok`.
     pub severity: String,

@@ -64,7 +64,7 @@ pub struct Contexts;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status;
 
-/// A request to show the members and the leader.
+/// A request to show the status of the cluster, with the versions, zones and workers of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterStatus;
 
@@ -98,7 +98,5 @@ macro_rules! shorthands {
 shorthands! {
     Read => api::Page: |it| api::ReadEvents::read(it.0), |page| page.unpack();
     Tail => api::Page: |it| api::ReadEvents::tail(it.0), |page| page.unpack();
-    Status => Box<api::Status>: |_| api::GetStatus {}, |report| Ok(Box::new(report.status));
-    ClusterStatus => Box<api::Cluster>: |_| api::GetCluster {}, |report| Ok(Box::new(report.status));
     Backup => api::BackupPart: |it| api::BackupStep::from(it.0), |part| Ok(part);
 }

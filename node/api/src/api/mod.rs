@@ -63,16 +63,14 @@ pub use overview::{
 };
 pub(crate) use read_events::ReadEvents;
 pub use reply::{
-    Attempt, BackupPart, BusySequence, Cluster, ClusterReport, ComponentName, Context, Cut, DeadLetter, Disk,
-    EditedPayload, Letter, Member, Note, Operation, OperationState, Page, Processor, Replay, Room, SavedSnapshot,
-    Security, Segment, SetAside, StateHash, Status, StatusReport, Subject, Tracked, Unowned, Used, VerifiedChunk,
-    VerifiedFiles, WantedBy, Worker,
+    Attempt, BackupPart, BusySequence, Cluster, ComponentName, Context, Cut, DeadLetter, Disk, EditedPayload, Letter,
+    Member, Note, Operation, OperationState, Page, Processor, Replay, Room, SavedSnapshot, Security, Segment, SetAside,
+    StateHash, Status, Subject, Tracked, Unowned, Used, VerifiedChunk, VerifiedFiles, WantedBy, Worker,
 };
 pub(crate) use request::PageSize;
 pub use request::{BackupRequest, Change, Consistency, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, OperationFilter, Read};
 pub use retention::{ConfirmExpiry, ConfirmedExpiry, ResetTime, Retain, Retention, TimeReset};
 pub(crate) use service::{AnyReply, AnyRequest, BackupStep, Pending, Service};
-pub use service::{GetCluster, GetStatus};
 pub use test_time::{AdvanceTime, AdvancedTime};
 pub(crate) use time_range::TimeRange;
 pub use timeline::{ShowTimeline, TimelineEntry};

@@ -129,7 +129,7 @@ pub struct NodeSummary {
     pub vitals: Option<Vitals>,
 }
 
-/// What a node reports of itself. One before 0.2.0 reports only its version, uptime and disk.
+/// What a node reports of itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Vitals {
     /// The version of its program.

@@ -3,7 +3,6 @@
 use evener_core::{
     context,
     id::{ComponentId, ContextId, Position},
-    limits::Limits,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -14,19 +13,18 @@ use crate::{
     error::ApiError,
     event::{PackedEvents, Stored},
     model::snapshot::Snapshot,
-    status::{ActorStatus, SegmentsWanted, Standstill},
 };
 
 mod backup;
-mod cluster_report;
+mod cluster;
 mod sequences;
-mod status_report;
+mod status;
 
 pub use backup::Rewrites;
 pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
-pub use cluster_report::{ClusterReport, Worker};
+pub use cluster::{Cluster, Worker};
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};
-pub use status_report::{Security, StatusReport};
+pub use status::{Security, Status};
 
 /// How far a source has been processed, as recorded by appends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -168,9 +166,7 @@ impl Processor {
     /// Returns the segments that have events before a position left to handle, of those before its `head`.
     #[doc(hidden)]
     pub fn behind(&self, position: u64) -> impl Iterator<Item = &Segment> {
-        // Nodes up to 0.4.0 give a replaced version neither a lag nor a reason.
-        let may_lag = |it: &Segment| it.lag_events > 0 || (it.state == "replaced" && it.reason.is_none());
-        self.segments.iter().filter(move |it| it.token < position && may_lag(it))
+        self.segments.iter().filter(move |it| it.token < position && it.lag_events > 0)
     }
 
     /// Returns the number of its component with this name.
@@ -300,52 +296,6 @@ pub struct SetAside {
     pub dead: u64,
 }
 
-/// The status of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
-pub struct Status {
-    /// Its name.
-    pub node: String,
-    /// The version of the program.
-    pub version: String,
-    /// Seconds since its start.
-    pub uptime_s: u64,
-    /// `leader`, `follower` or `learner`.
-    pub role: String,
-    /// The Raft term.
-    pub term: u64,
-    /// The name of the leader, if known.
-    pub leader: Option<String>,
-    /// The position that the next event will get.
-    pub head: u64,
-    /// The last Raft index applied.
-    pub applied: u64,
-    /// The last Raft index synced to disk.
-    pub durable: u64,
-    /// The space on its disk.
-    #[serde(default)]
-    pub disk: Disk,
-    /// The hash of the replicated state, which is equal on all nodes that have applied the same entries.
-    pub state_hash: StateHash,
-    /// Why nothing can be committed, as far as this node knows, and which nodes do not answer; `None` if a leader
-    /// answers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
-    /// The milliseconds by which this node's clock is ahead of the majority's, if known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub clock_ahead_ms: Option<i64>,
-    /// The milliseconds by which the log's time is ahead of the majority's clock.
-    #[serde(default)]
-    pub log_ahead_ms: u64,
-    /// The actors of this node.
-    pub actors: Vec<ActorStatus>,
-    /// Segments of this node that are stalled for reasons that are not in the replicated state.
-    #[serde(default)]
-    pub standstills: Vec<Standstill>,
-    /// Processors for which this node's program requests a different number of segments than they were created with.
-    #[serde(default)]
-    pub segments_wanted: Vec<SegmentsWanted>,
-}
-
 /// The space on the disk of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Disk {
@@ -372,32 +322,6 @@ pub struct StateHash {
     pub index: u64,
     /// The hash: sixteen hex digits.
     pub hash: String,
-}
-
-/// The status of the cluster as one node sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
-pub struct Cluster {
-    /// Its id.
-    pub cluster: String,
-    /// The name of the leader, if known.
-    pub leader: Option<String>,
-    /// The position that the next event will get.
-    pub head: u64,
-    /// Why nothing can be committed, as far as the queried node knows, and which nodes do not answer; `None` if a
-    /// leader answers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
-    /// The number of voters.
-    pub voters: u64,
-    /// The number of further voters that may fail without stopping the cluster.
-    pub may_lose: u64,
-    /// The members: nodes that were admitted and have not left.
-    pub members: Vec<Member>,
-    /// Segments without an owner, with the reasons.
-    pub unowned: Vec<Unowned>,
-    /// The limits in force.
-    #[schemars(with = "std::collections::BTreeMap<String, u32>")]
-    pub limits: Limits,
 }
 
 /// A member of the cluster.

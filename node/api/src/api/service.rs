@@ -47,16 +47,6 @@ pub trait Answer<R: Ask>: Sync {
     fn answer(&self, request: &R) -> impl Future<Output = Result<R::Reply, ApiError>> + Send;
 }
 
-/// A request for the status of a node, with its security.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct GetStatus {}
-
-/// A request for the status of the cluster, with the versions, zones and workers of its members.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct GetCluster {}
-
 /// A request of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackupStep {

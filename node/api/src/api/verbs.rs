@@ -107,10 +107,10 @@ macro_rules! verbs {
                 api::ResetTime => api::TimeReset;
 
             Status: Reads(Observe) GET "/status", "status", "show the status of this node and its actors",
-                api::GetStatus => Box<api::StatusReport>;
+                ask::Status => Box<api::Status>;
             ClusterStatus: Reads(Observe) GET "/status/cluster", "cluster status",
                 "show the members, the leader, and nodes that do not respond",
-                api::GetCluster => Box<api::ClusterReport>;
+                ask::ClusterStatus => Box<api::Cluster>;
             Join: Changes(Admin) POST "/cluster/join", "cluster join", "admit a node to the cluster";
             Leave: Destroys(Admin) POST "/cluster/leave", "cluster leave",
                 "remove a member from the cluster permanently";
@@ -227,8 +227,6 @@ pub enum Effect {
     Changes,
     /// It discards events or other data permanently, so the command line asks for confirmation.
     Destroys,
-    /// It is a change that is part of the contract but not implemented yet.
-    NotYet,
 }
 
 /// The HTTP route, command line words and description of a verb.
@@ -260,13 +258,7 @@ impl VerbEntry {
     /// Returns whether it is a change.
     #[must_use]
     pub const fn is_change(&self) -> bool {
-        matches!(self.effect, Effect::Changes | Effect::Destroys | Effect::NotYet)
-    }
-
-    /// Returns whether it is not implemented yet.
-    #[must_use]
-    pub const fn is_not_yet(&self) -> bool {
-        matches!(self.effect, Effect::NotYet)
+        matches!(self.effect, Effect::Changes | Effect::Destroys)
     }
 
     /// Returns the names of its path parameters.

@@ -69,7 +69,7 @@ pub(crate) struct Connection {
     appends: Option<OpenCall<AppendStreamResponse>>,
     /// The call `ReadPages`, which stays open between reads.
     reads: Option<OpenCall<ReadResponse>>,
-    /// Whether the server has refused that call, as earlier versions do.
+    /// Whether the server has refused that call.
     lacks_read_pages: bool,
 }
 
@@ -158,14 +158,14 @@ impl Connection {
 
     /// Starts a read, or a tail. One that `may_be_short` ends after its first page, which saves a call.
     pub(crate) async fn read(&mut self, request: &ReadEvents, may_be_short: bool) -> Result<PageStream, CallError> {
-        let ReadEvents { is_tail, times, history, .. } = *request;
+        let ReadEvents { is_tail, history, .. } = *request;
         let (request, history) = (requests::read(request), history.unwrap_or_default());
         let only = if may_be_short { self.read_page(request.clone()).await? } else { None };
         let pages = match only {
             Some(_) => None,
             None => Some(self.call(if is_tail { "Tail" } else { "Read" }, Body::new(Full::new(request))).await?),
         };
-        Ok(PageStream { pages, only, is_tail, by_time: times.is_bounded(), history, basis: None })
+        Ok(PageStream { pages, only, is_tail, history, basis: None })
     }
 
     /// Returns the first page of a read, unless the server does not take it this way.
@@ -211,9 +211,7 @@ pub(crate) struct PageStream {
     /// The page of an answer that has no call of its own.
     only: Option<ReadResponse>,
     is_tail: bool,
-    /// Whether the request selects by producers' times, which earlier versions ignore.
-    by_time: bool,
-    /// The history of the last page. Earlier versions send none.
+    /// The history of the last page.
     pub history: History,
     /// The basis of the last page, if it is unconfirmed.
     pub basis: Option<Basis>,
@@ -232,24 +230,15 @@ impl PageStream {
             None => self.only.take(),
         };
         let Some(page) = page else { return Ok(None) };
-        let ReadResponse { events, next, marker, snapshot, packed_events, history, by_time, basis } = page;
+        let ReadResponse { next, marker, snapshot, packed_events, history, basis, .. } = page;
         self.basis = values::basis(basis.as_deref()).map_err(CallError::Refused)?;
-        if self.by_time && !by_time {
-            let error = ApiError::new(&codes::NOT_YET, "the server cannot select events by their time");
-            return Err(CallError::Refused(error.hint("upgrade it")));
-        }
         if let Some(history) = history {
             self.history = history.parse().map_err(CallError::Refused)?;
         }
-        let events = if events.is_empty() {
-            PackedEvents::from_bytes(packed_events)
-                .map_err(|error| ApiError::new(&codes::NOT_EVENER, error.to_string()))
-        } else {
-            // Earlier versions do not pack events.
-            events.into_iter().map(values::stored).collect::<Result<Vec<_>, _>>().map(Into::into)
-        };
+        let events = PackedEvents::from_bytes(packed_events)
+            .map_err(|error| CallError::Refused(ApiError::new(&codes::NOT_EVENER, error.to_string())))?;
         let marker = marker.or(self.is_tail.then_some(0));
-        let (events, seen) = (events.map_err(CallError::Refused)?, Position(marker.unwrap_or(next)));
+        let seen = Position(marker.unwrap_or(next));
         let (snapshot, next) = (snapshot.map(Into::into), Position(next));
         Ok(Some(Page { snapshot, events, next, marker: seen, to: seen, end: marker.is_some() }))
     }

@@ -51,9 +51,9 @@ use crate::{
             checkpoint,
             error::error_of,
             generated::evener::{
-                self, Accepted, Answer, CheckpointSave, NameSequences, Offer, SequenceNames, Stop, WorkRequest,
-                WorkResponse, answer::Verdict as TheirVerdict, processing_client::ProcessingClient,
-                work_request::Request, work_response::Response,
+                self, Answer, CheckpointSave, NameSequences, Offer, SequenceNames, Stop, WorkRequest, WorkResponse,
+                answer::Verdict as TheirVerdict, processing_client::ProcessingClient, work_request::Request,
+                work_response::Response,
             },
             timers,
             values::stored,
@@ -149,7 +149,6 @@ pub async fn handle_events(client: &Client, server: &str, work: Work, stop: Canc
             work: work.clone(),
             stop: stop.clone(),
             handlers: handlers.clone(),
-            takes_timers: (false, false),
             no_progress: Arc::default(),
         };
         if let Err(status) = program.serve().await {
@@ -207,10 +206,10 @@ fn log_failure(processor: &str, server: &str, why: &str, needs_token: bool) {
 }
 
 /// Waits for the next message. Under load, most have arrived already, and need no timer.
-async fn receive(responses: &mut Streaming<WorkResponse>, limit: Duration) -> Result<Option<WorkResponse>, Status> {
+async fn receive(responses: &mut Streaming<WorkResponse>) -> Result<Option<WorkResponse>, Status> {
     match responses.message().now_or_never() {
         Some(response) => response,
-        None => timeout(limit, responses.message()).await.map_err(silent)?,
+        None => timeout(SILENCE_MAX, responses.message()).await.map_err(silent)?,
     }
 }
 
@@ -228,8 +227,6 @@ struct Program {
     work: Work,
     stop: CancellationToken,
     handlers: Handlers,
-    /// Whether the node takes timers, and those that recur or count from the event.
-    takes_timers: (bool, bool),
     /// The checkpoint of all deliveries without a database, which nothing changes.
     no_progress: Arc<SegmentCheckpoint>,
 }
@@ -241,7 +238,7 @@ impl Program {
         let (mut requests, outgoing) = mpsc::channel(CREDITS_MAX as usize + 2);
         let request = |request| WorkRequest { request: Some(request) };
         let (Work { processor, runner, .. }, offer) = (self.work.clone(), self.work.offer());
-        let (in_order, needed) = (offer.in_order, (offer.checkpoint, offer.hooks));
+        let in_order = offer.in_order;
         let _ = requests.send(request(Request::Offer(offer))).await;
         let outgoing = tonic::Request::from_parts(self.metadata.clone(), tonic::Extensions::new(), outgoing);
         let stop = self.stop.clone();
@@ -253,8 +250,7 @@ impl Program {
         let mut attempts = Attempts::new(requests.clone());
         // The events of each segment that wait for the earlier ones.
         let mut segments = BTreeMap::new();
-        // A node of an earlier version sends no heartbeats, and may be silent for any time.
-        let (mut is_stopping, mut silence_max) = (false, Duration::MAX);
+        let mut is_stopping = false;
         loop {
             if !is_stopping && self.should_stop() {
                 is_stopping = true;
@@ -263,16 +259,12 @@ impl Program {
             let response = tokio::select! {
                 biased;
                 Some(_) = running.join_next() => continue,
-                response = receive(&mut responses, silence_max) => response?,
+                response = receive(&mut responses) => response?,
                 () = self.stop.cancelled(), if !is_stopping => continue,
             };
             match response.map(|response| response.response) {
                 None => return Ok(()),
-                Some(Some(Response::Accepted(accepted))) => {
-                    check_accepted(needed, &accepted)?;
-                    self.takes_timers = (accepted.timers, accepted.recurring_timers);
-                    self.work.identity.accepted(&processor, accepted);
-                }
+                Some(Some(Response::Accepted(accepted))) => self.work.identity.accepted(&processor, accepted),
                 Some(Some(Response::Cancel(evener::Cancel { delivery, reason }))) => {
                     if attempts.cancel(delivery) {
                         tracing::warn!(%processor, reason, "cancelling a handler");
@@ -330,7 +322,6 @@ impl Program {
                 }
                 // It is a heartbeat, since the offer asks for no states. A proxy also ends a call whose requests pause.
                 Some(None | Some(Response::DropStates(_))) => {
-                    silence_max = SILENCE_MAX;
                     let _ = requests.clone().try_send(WorkRequest::default());
                 }
             }
@@ -366,8 +357,7 @@ impl Program {
         let allowed = (delivery.deadline_ms > 0).then(|| Duration::from_millis(delivery.deadline_ms.into()));
         let (runner, locks) = (self.runner_of(&delivery.component), self.work.identity.locks.clone());
         let position = Position(delivery.event.as_ref().map_or(0, |event| event.position));
-        let (timers, takes_timers) =
-            (if self.work.emits { TimerSink::open() } else { TimerSink::default() }, self.takes_timers);
+        let timers = if self.work.emits { TimerSink::open() } else { TimerSink::default() };
         let handling = self.batch(delivery, &timers).map(|batch| {
             let knows = batch.iter().all(|delivery| runner.knows(&delivery.stored));
             let progress = batch[0].checkpoint.clone();
@@ -390,11 +380,6 @@ impl Program {
                 set if set.is_empty() || !matches!(verdict, Verdict::Emitted { .. }) => {
                     answer(number, verdict, &progress)
                 }
-                set if !timers::are_taken(&set, takes_timers) => {
-                    let cause =
-                        "the node runs an earlier version, which has no timers of this kind: upgrade it".to_owned();
-                    answer(number, Verdict::Unable { cause, after: Some(RECONNECT_DELAY_MAX) }, &progress)
-                }
                 set => {
                     let timers = set.into_iter().map(timers::emitted).collect();
                     Answer {
@@ -408,7 +393,7 @@ impl Program {
             if bytes <= ANSWER_BYTES_MAX {
                 return answer;
             }
-            // A node of an earlier version would end the connection, and all its other events would have failed.
+            // A node may end the connection, and all its other events would have failed.
             let why = format!("the handler emitted {bytes} bytes of events, and at most {ANSWER_BYTES_MAX}");
             self::answer(number, Verdict::retry(why + " are accepted"), &progress)
         }
@@ -520,17 +505,6 @@ fn names(runner: &dyn Runner, asked: NameSequences) -> SequenceNames {
 fn progress(processor: &Arc<str>, save: Option<&CheckpointSave>) -> Result<Arc<SegmentCheckpoint>, ApiError> {
     let Some(save) = save else { return Ok(Arc::default()) };
     Ok(Arc::new(SegmentCheckpoint::given(processor.clone(), checkpoint::save(save)?)))
-}
-
-/// Checks that the node can do what the program needs: checkpoints, and hooks.
-fn check_accepted(needed: (bool, bool), accepted: &Accepted) -> Result<(), Status> {
-    if needed == (accepted.checkpoint, accepted.hooks) {
-        return Ok(());
-    }
-    Err(Status::unimplemented(
-        "this node runs an earlier version, in which programs that connect have no `Checkpoint` and no hooks of a \
-         replay: upgrade it",
-    ))
 }
 
 /// Returns the answer to a delivery or a hook with this progress.

@@ -136,10 +136,6 @@ impl Reading {
             }
             let error = match self.next_page().await {
                 Ok(Some(mut page)) => {
-                    // Earlier versions ignore this time in a tail.
-                    if let Some(since) = self.request.read.since.filter(|_| self.request.is_tail) {
-                        page.events = page.events.since(since);
-                    }
                     self.retries = None;
                     self.advance_past(&mut page);
                     if let Some((connection, _)) = self.stream.take_if(|(_, pages)| pages.is_short()) {

@@ -251,11 +251,6 @@ pub trait Runner: Send + Sync + 'static {
         Some(self.has_own_streams())
     }
 
-    /// Returns what becomes of the events that follow from the records of its process manager.
-    fn echo_rule(&self) -> evener_core::process::EchoRule {
-        evener_core::process::EchoRule::Guarded
-    }
-
     /// Returns whether it may have a process manager, whose deliveries need their [own streams](super::OwnStream).
     fn has_own_streams(&self) -> bool {
         false

@@ -115,8 +115,7 @@ impl EmittedEvents {
     }
 }
 
-/// Carries the timers of handlers to whatever takes their verdicts, because [`Verdict`] is released and cannot grow.
-/// The default refuses them.
+/// Carries the timers of handlers to whatever takes their verdicts. The default refuses them.
 #[derive(Clone, Debug, Default)]
 pub struct TimerSink(Option<Arc<Mutex<ByPosition>>>);
 

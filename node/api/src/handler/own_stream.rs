@@ -26,7 +26,7 @@ pub struct OwnStream {
     pub context: String,
     /// Its own name.
     pub name: String,
-    /// The part that has the state. A node of version 0.3.0 does not tell.
+    /// The part that has the state.
     pub as_of: OnceLock<AsOf>,
     /// Set by the node: the event, which may be erased during the call.
     pub event: OnceLock<Arc<LogEvent>>,
@@ -34,8 +34,6 @@ pub struct OwnStream {
     pub erased_through: OnceLock<LogIndex>,
     /// Set by the node if the event follows from the manager's own records.
     pub is_echo: AtomicBool,
-    /// Set by the node if the event has a record, but was handled only in the log from which that was copied.
-    pub is_copied: AtomicBool,
     /// The state, between its load and the call of a handler.
     loaded: Mutex<Option<Box<dyn Any + Send>>>,
 }
@@ -61,8 +59,8 @@ impl OwnStream {
     /// Creates one whose state is not loaded yet.
     #[must_use]
     pub fn new(context: String, name: String) -> Arc<Self> {
-        let (as_of, event, erased_through, is_echo, is_copied, loaded) = Default::default();
-        Arc::new(Self { context, name, as_of, event, erased_through, is_echo, is_copied, loaded })
+        let (as_of, event, erased_through, is_echo, loaded) = Default::default();
+        Arc::new(Self { context, name, as_of, event, erased_through, is_echo, loaded })
     }
 
     /// Takes the state that was loaded, if it has this type.
@@ -95,10 +93,7 @@ impl Reader {
     pub(super) async fn load(&self, loader: Loader, stream: Option<&Arc<OwnStream>>) -> Result {
         let unavailable = |why| Error::unavailable(std::time::Duration::from_secs(1), why);
         let stream = stream.ok_or_else(|| {
-            unavailable(
-                "a handler that takes a `Process` needs a node of this release: upgrade it. Handlers that run inline, \
-                 or on a store in PostgreSQL or MongoDB, cannot take one",
-            )
+            unavailable("a handler that runs inline, or on a store in PostgreSQL or MongoDB, cannot take a `Process`")
         })?;
         let service = self.0.subscribe().wait_for(Option::is_some).await.ok().and_then(|it| it.as_ref()?.upgrade());
         let state = loader(service.ok_or_else(|| unavailable("the node is stopping"))?, stream.clone()).await?;

@@ -21,7 +21,7 @@ pub fn parse(text: &str) -> Result<Duration, ApiError> {
     Duration::parse(text).ok().filter(|deadline| DEADLINES.contains(deadline)).ok_or_else(|| wrong(text))
 }
 
-/// Returns the field of a deadline. Older nodes refuse it, so it is sent only if it is set.
+/// Returns the field of a deadline, if there is one.
 pub fn field(deadline: Option<Duration>) -> Option<(String, Value)> {
     deadline.map(|deadline| ("deadline".to_owned(), Setting::show(&deadline).into()))
 }

@@ -256,23 +256,8 @@ pub fn differs_for_programs(known: &serde_json::Value, own: &Definition) -> Opti
     }
 }
 
-/// The reason with which Rust workers of all releases send their failure policy. A node recognizes it by this.
+/// The reason with which the Rust workers of 0.5.0 send their failure policy. A node recognizes it by this.
 pub const DECLARED_REASON: &str = "a program that handles its events has started";
-
-/// Returns the edit that gives an existing processor, whose definition is in JSON, the `retry` and `on_error` of `own`;
-/// `None` if it has them.
-pub fn failure_policy_edit(known: &serde_json::Value, own: &Definition) -> Option<DefinitionEdit> {
-    let wanted = serde_json::to_value(Fields::from(own)).expect("fields are plain values");
-    let Backoff { first_ms, max_ms, attempts } = own.backoff;
-    let paths = ["/on_error", "/retry/first", "/retry/max", "/retry/attempts"];
-    paths.into_iter().any(|path| known.pointer(path) != wanted.pointer(path)).then(|| DefinitionEdit {
-        on_error: Some(own.on_error),
-        first_ms: Some(first_ms),
-        max_ms: Some(max_ms),
-        attempts: Some(attempts),
-        ..DefinitionEdit::default()
-    })
-}
 
 impl From<&Definition> for Fields {
     fn from(definition: &Definition) -> Self {

@@ -14,7 +14,7 @@ pub fn take(fields: &mut Map<String, Value>) -> Result<Option<String>, ApiError>
     serde_json::from_value(fields.remove("emit_to").unwrap_or_default()).map_err(wrong)
 }
 
-/// Returns its field. Older nodes refuse that, so it is sent only if it is set.
+/// Returns its field, if there is such a context.
 #[must_use]
 pub fn field(context: Option<&str>) -> Option<(String, Value)> {
     context.map(|name| ("emit_to".to_owned(), name.into()))

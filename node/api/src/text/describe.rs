@@ -112,7 +112,6 @@ pub(crate) fn limit_exceeded(exceeded: &LimitExceeded) -> String {
 #[must_use]
 pub fn halt(halt: &Halt) -> String {
     match halt {
-        // Released nodes match "a limit is reached" to add a hint.
         Halt::Limit(reached) => format!("a limit is reached: {}", limit_reached(reached)),
         Halt::HandOverPostponed => "its move is postponed: the handler is taking too long".into(),
         Halt::WorkerFailed(cause) => format!("its segment worker failed: {cause}"),

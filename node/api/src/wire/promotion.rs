@@ -18,7 +18,7 @@ pub(super) struct Fields {
     handle_added: Option<bool>,
 }
 
-/// Returns the field of the option if it is set. Older nodes refuse it.
+/// Returns the field of the option if it is set.
 pub(super) fn option(handle_added: bool) -> Option<(String, Value)> {
     handle_added.then(|| (HANDLE_ADDED.to_owned(), Value::Bool(true)))
 }

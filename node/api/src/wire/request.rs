@@ -46,8 +46,8 @@ encodings! {
         |Self(name, sequence)| Call::of_name(name).with("sequence", sequence.clone());
     ask::Busiest: |call, _| call.name().map(Self), |it| Call::of_name(&it.0);
     ask::Contexts: |_, _| Ok(Self), |_| Call::default();
-    api::GetStatus: |_, _| Ok(Self {}), |_| Call::default();
-    api::GetCluster: |_, _| Ok(Self {}), |_| Call::default();
+    ask::Status: |_, _| Ok(Self), |_| Call::default();
+    ask::ClusterStatus: |_, _| Ok(Self), |_| Call::default();
     ask::Operation: |call, _| change::operation_id(&call.name()?).map(Self), |it| Call::of_name(&it.0.to_string());
 }
 

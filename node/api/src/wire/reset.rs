@@ -32,7 +32,7 @@ pub(super) fn take_options(fields: &mut Map<String, Value>) -> Result<ResetOptio
     })
 }
 
-/// Returns the fields of the options. Older nodes refuse them, so only those that are set are sent.
+/// Returns the fields of the options that are set.
 pub(super) fn options(
     ResetOptions { as_new, producer_time, tables_cleared }: ResetOptions,
 ) -> impl Iterator<Item = (String, Value)> {

@@ -15,8 +15,8 @@ use uuid::Uuid;
 use super::*;
 use crate::{
     api::{
-        AnyRequest, BackupRequest, Change, Consistency, GetCluster, GetStatus, OperationFilter, Read, ReadEvents,
-        SaveSnapshot, TABLE, What, ask,
+        AnyRequest, BackupRequest, Change, Consistency, OperationFilter, Read, ReadEvents, SaveSnapshot, TABLE, What,
+        ask,
     },
     cloudevent,
     model::{
@@ -127,8 +127,8 @@ fn samples() -> Vec<AnyRequest> {
         AnyRequest::DeadLetters(ask::DeadLetters(name(), Some("a&b=c, d".into()))),
         AnyRequest::Busiest(ask::Busiest(name())),
         AnyRequest::Contexts(ask::Contexts),
-        AnyRequest::Status(GetStatus {}),
-        AnyRequest::ClusterStatus(GetCluster {}),
+        AnyRequest::Status(ask::Status),
+        AnyRequest::ClusterStatus(ask::ClusterStatus),
         AnyRequest::Operations(ask::Operations(OperationFilter::default())),
         AnyRequest::Operations(ask::Operations(OperationFilter {
             processor: Some(name()),

@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use evener::{
     client::Client,
-    engine::{ClusterReport, GetCluster, What},
+    engine::{Cluster, What, ask},
     prelude::{Node, Processor, Raw, State},
 };
 use parking_lot::Mutex;
@@ -111,15 +111,15 @@ async fn measure(nodes: &Nodes, name: &str, workers: usize, rate: u32, events: u
 
 /// Waits until all nodes and this many workers have their shares, so that the time does not include moves.
 async fn wait_shared(client: &Client, workers: usize) -> Result<(), String> {
-    let is_shared = |report: &ClusterReport| {
-        let owned = || report.status.members.iter().map(|member| member.segments);
-        report.status.unowned.is_empty()
+    let is_shared = |report: &Cluster| {
+        let owned = || report.members.iter().map(|member| member.segments);
+        report.unowned.is_empty()
             && owned().max() <= owned().min().map(|least| least + 1)
             && report.workers.len() == workers
             && (workers == 0 || report.workers_balanced.get(ON_WORKERS) == Some(&true))
     };
     let deadline = Instant::now() + SHARES_WAIT;
-    while !is_shared(&*client.get(GetCluster::default()).await.map_err(|error| error.to_string())?) {
+    while !is_shared(&*client.get(ask::ClusterStatus).await.map_err(|error| error.to_string())?) {
         if Instant::now() > deadline {
             return Err(format!("the segments were not balanced within {SHARES_WAIT:?}"));
         }

@@ -33,11 +33,9 @@ impl Args {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let mut request = ListActors::default();
         request.processor = self.processor;
-        let nodes = self.server.get("failed to list the actors", request).map_err(super::timeline::hint_at_age)?;
-        // A server before 0.5.0 has only the tree.
-        let is_tree = self.tree || nodes.iter().all(|node| node.state.is_empty());
+        let nodes = self.server.get("failed to list the actors", request)?;
         let trees = || nodes.iter().map(tree).collect::<Vec<_>>().join("\n");
-        self.server.format().show(&nodes, || if is_tree { trees() } else { text(&nodes) })
+        self.server.format().show(&nodes, || if self.tree { trees() } else { text(&nodes) })
     }
 }
 

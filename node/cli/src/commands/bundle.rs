@@ -8,9 +8,7 @@ use std::{
 use evener::{
     client::Client,
     codes,
-    engine::{
-        GetCluster, GetHealth, GetOverview, GetStatus, ListActors, ListSettings, OperationFilter, ShowTimeline, ask,
-    },
+    engine::{GetHealth, GetOverview, ListActors, ListSettings, OperationFilter, ShowTimeline, ask},
     error::ApiError,
     masking::MASK,
 };
@@ -69,11 +67,11 @@ async fn collect(client: &Client) -> Result<Vec<Part>, ApiError> {
         (name, answer.map(|answer| json!(answer)))
     }
     Ok(vec![
-        part("status", Ok(client.get(GetStatus::default()).await?)),
+        part("status", Ok(client.get(ask::Status).await?)),
         part("client", Ok(json!({"version": evener::VERSION, "os": std::env::consts::OS}))),
         part("health", client.get(GetHealth::default()).await),
         part("overview", client.get(GetOverview::default()).await),
-        part("cluster", client.get(GetCluster::default()).await),
+        part("cluster", client.get(ask::ClusterStatus).await),
         part("settings", client.get(ListSettings::default()).await),
         part("actors", client.get(ListActors::default()).await),
         part("timeline", client.get(ShowTimeline::default()).await),

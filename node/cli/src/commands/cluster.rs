@@ -17,7 +17,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{ClusterReport, DrainNode, GetCluster, GetHealth, Member, UndrainNode, Unowned, What},
+    engine::{Cluster, DrainNode, GetHealth, Member, UndrainNode, Unowned, What, ask},
     error::ApiError,
     internal::{
         Service,
@@ -142,14 +142,14 @@ impl Command {
     }
 }
 
-fn read_status(server: &Server) -> Result<ClusterReport, ApiError> {
-    let report = block_on(server.client()?.get(GetCluster::default()));
+fn read_status(server: &Server) -> Result<Cluster, ApiError> {
+    let report = block_on(server.client()?.get(ask::ClusterStatus));
     report.map(|report| *report).map_err(|error| error.doing("failed to read the status of the cluster"))
 }
 
 fn status(server: &Server) -> Result<(), ApiError> {
     let cluster = read_status(server)?;
-    // An older server has no verdict, and a token that is limited to some contexts may not see it.
+    // A token that is limited to some contexts may not see the verdict.
     let health = server.get("failed to check the cluster", GetHealth::default()).ok();
     let mut answer = serde_json::json!(cluster);
     answer["health"] = serde_json::json!(health);
@@ -158,7 +158,7 @@ fn status(server: &Server) -> Result<(), ApiError> {
 }
 
 fn limits(server: &Server) -> Result<(), ApiError> {
-    let limits = read_status(server)?.status.limits;
+    let limits = read_status(server)?.limits;
     server.format().show(&limits, || {
         let rows = limits.rows().zip(Limits::DEFAULT.rows()).map(|((limit, value, least, most), (_, default, ..))| {
             [limit.name().to_owned(), value.to_string(), default.to_string(), format!("{least} to {most}")]
@@ -240,13 +240,12 @@ fn verified(found: &Comparison) -> String {
     wrapped(&(lines.join("\n") + "\n"))
 }
 
-fn text(report: &ClusterReport) -> String {
-    let cluster = &report.status;
+fn text(cluster: &Cluster) -> String {
     let rows = cluster.members.iter().map(|member| {
         [
             member.name.clone(),
             if member.alive { "alive" } else { "down" }.to_owned()
-                + if report.drained.contains(&member.name) { ", drained" } else { "" },
+                + if cluster.drained.contains(&member.name) { ", drained" } else { "" },
             member.role.clone(),
             match member.segments_max {
                 Some(max) => format!("{} of {max}", member.segments),
@@ -256,7 +255,7 @@ fn text(report: &ClusterReport) -> String {
             // Without the scheme, which `--server` does not need.
             member.http.trim_start_matches("http://").to_owned(),
             member.peer.clone(),
-            maybe(report.versions.get(&member.name)),
+            maybe(cluster.versions.get(&member.name)),
         ]
     });
     let members = table(["name", "state", "role", "segments", "applied", "clients", "peers", "version"], rows);
@@ -294,13 +293,13 @@ fn text(report: &ClusterReport) -> String {
     for (nth, (name, why)) in non_voters.enumerate() {
         text += &format!("{}{name} does not vote: {why}\n", if nth == 0 { "\n" } else { "" });
     }
-    if !report.zones.is_empty() {
-        let zones: Vec<String> = report.zones.iter().map(|(name, zone)| format!("{name} in {zone}")).collect();
+    if !cluster.zones.is_empty() {
+        let zones: Vec<String> = cluster.zones.iter().map(|(name, zone)| format!("{name} in {zone}")).collect();
         text += &format!("\nzones: {}\n", zones.join(", "));
     }
-    if !report.workers.is_empty() {
+    if !cluster.workers.is_empty() {
         let mut workers = std::collections::BTreeMap::<_, Vec<_>>::new();
-        report.workers.iter().for_each(|it| workers.entry((&it.processor, &it.name)).or_default().push(it));
+        cluster.workers.iter().for_each(|it| workers.entry((&it.processor, &it.name)).or_default().push(it));
         let rows = workers.into_iter().map(|((processor, name), all)| {
             let nodes: Vec<_> = all.iter().map(|it| it.node.as_str()).collect();
             let state = match (all.iter().any(|it| it.hung), all.iter().any(|it| it.ejected)) {
@@ -318,8 +317,8 @@ fn text(report: &ClusterReport) -> String {
         });
         text += &format!("\n{}", table(["worker", "processor", "nodes", "segments", "state"], rows));
     }
-    if !report.bridges.is_empty() {
-        text += &format!("\n{}", super::bridge::text(&report.bridges));
+    if !cluster.bridges.is_empty() {
+        text += &format!("\n{}", super::bridge::text(&cluster.bridges));
     }
     if !cluster.unowned.is_empty() {
         let of = |unowned: &Unowned| ((unowned.processor.clone(), unowned.reason.clone()), unowned.segment);

@@ -123,12 +123,7 @@ pub(super) fn erase(mut request: Erase, wait: bool, args: DestructiveArgs) -> Re
 }
 
 async fn send(client: &Client, request: &Erase) -> Result<Erasure, ApiError> {
-    client.get(request.clone()).await.map_err(|error| match error.doing("failed to erase") {
-        error if error.is(&codes::NO_SUCH_ROUTE) || error.is(&codes::BAD_BODY) => {
-            error.hint("the server is too old: upgrade all members first")
-        }
-        error => error,
-    })
+    client.get(request.clone()).await.map_err(|error| error.doing("failed to erase"))
 }
 
 /// Repeats a request until its erasure is complete, and reports what it waits for.

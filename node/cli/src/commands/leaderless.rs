@@ -127,6 +127,7 @@ mod tests {
             actors: Vec::new(),
             standstills: Vec::new(),
             segments_wanted: Vec::new(),
+            security: None,
         }
     }
 

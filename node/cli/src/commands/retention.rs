@@ -1,8 +1,7 @@
 //! `evener context retain`, `evener context confirm-expiry` and `evener cluster reset-time`
 
 use evener::{
-    codes,
-    engine::{Ask, ConfirmExpiry, ConfirmedExpiry, ResetTime, Retain, Retention, TimeReset},
+    engine::{ConfirmExpiry, ConfirmedExpiry, ResetTime, Retain, Retention, TimeReset},
     error::ApiError,
 };
 use evener_core::clocks::LOG_AHEAD_MAX;
@@ -75,13 +74,6 @@ impl Common {
     const fn asks(&self) -> bool {
         !self.yes && !self.dry_run
     }
-
-    fn send<A: Ask>(&self, action: &str, request: A) -> Result<A::Reply, ApiError> {
-        self.server.get(action, request).map_err(|error| match error.is(&codes::NO_SUCH_ROUTE) {
-            true => error.hint("the server is too old: upgrade all members first"),
-            false => error,
-        })
-    }
 }
 
 impl RetainArgs {
@@ -92,7 +84,7 @@ impl RetainArgs {
             let mut request = Retain::new(&name, None);
             (request.period, request.reason, request.dry_run) = (period.clone(), common.reason.clone(), dry_run);
             (request.drop_stubs, request.keep_stubs) = (drop_stubs, keep_stubs);
-            common.send("failed to set the retention period", request)
+            common.server.get("failed to set the retention period", request)
         };
         let effect =
             |it: &Retention, dry_run| retained(it, dry_run) + &dropping(it, if dry_run { "would be" } else { "are" });
@@ -125,7 +117,7 @@ impl ConfirmArgs {
         let (Self { name, common }, action) = (self, "failed to confirm the expiry");
         let mut request = ConfirmExpiry::default();
         (request.context, request.reason, request.dry_run) = (name, common.reason.clone(), true);
-        let mut reply = common.send(action, request.clone())?;
+        let mut reply = common.server.get(action, request.clone())?;
         warn_if_off(&reply.time);
         if common.asks() && !reply.retention.is_empty() {
             confirm("confirm-expiry", &confirmed(&reply, true))?;
@@ -133,11 +125,15 @@ impl ConfirmArgs {
             let periods = |reply: &ConfirmedExpiry| {
                 Vec::from_iter(reply.retention.iter().map(|it| (it.context.clone(), it.period.clone(), it.drop_stubs)))
             };
-            check_unchanged("confirm-expiry", &periods(&reply), &periods(&common.send(action, request.clone())?))?;
+            check_unchanged(
+                "confirm-expiry",
+                &periods(&reply),
+                &periods(&common.server.get(action, request.clone())?),
+            )?;
         }
         if !common.dry_run {
             (request.time, request.dry_run) = (Some(reply.time), false);
-            reply = common.send(action, request)?;
+            reply = common.server.get(action, request)?;
         }
         common.server.format().show_done(&reply, || confirmed(&reply, common.dry_run) + "\n")
     }
@@ -150,7 +146,7 @@ impl ResetTimeArgs {
         let send = |dry_run| {
             let mut request = ResetTime::default();
             (request.reason, request.dry_run) = (common.reason.clone(), dry_run);
-            common.send("failed to reset the log's time", request)
+            common.server.get("failed to reset the log's time", request)
         };
         let trial = send(true)?;
         warn_if_off(&trial.to);

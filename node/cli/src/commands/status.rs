@@ -5,7 +5,7 @@ use super::{
     output::{count, maybe, span, table},
 };
 use evener::{
-    engine::{GetStatus, Security, StatusReport},
+    engine::{Security, Status, ask},
     error::ApiError,
     internal::clock_words,
     status::ActorStatus,
@@ -21,7 +21,7 @@ pub(super) struct Args {
 impl Args {
     /// Shows the status.
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let status = block_on(self.server.client()?.get(GetStatus::default()));
+        let status = block_on(self.server.client()?.get(ask::Status));
         let status = status.map_err(|error| error.doing("failed to read the status of the node"))?;
         self.server.format().show(&status, || text(&status))
     }
@@ -36,8 +36,8 @@ fn security_text(security: &Security) -> String {
     format!("security: {}{notes}\n", security.mode)
 }
 
-fn text(StatusReport { status, security, .. }: &StatusReport) -> String {
-    let security = security.as_ref().map(security_text).unwrap_or_default();
+fn text(status: &Status) -> String {
+    let security = status.security.as_ref().map(security_text).unwrap_or_default();
     let trouble = status.trouble.as_ref().map(|why| format!("NOTHING CAN BE WRITTEN: {why}\n\n")).unwrap_or_default();
     let clock = clock_words(status.clock_ahead_ms, status.log_ahead_ms).map(|note| format!("{note}\n"));
     let clock = clock.unwrap_or_default();

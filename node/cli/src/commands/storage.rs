@@ -75,7 +75,7 @@ fn text(rows: &[Row]) -> String {
                     storage.archive_dispute.iter().map(|why| format!("{node}: the archive is disputed: {why}\n")),
                 );
             }
-            None => notes += &format!("{node} is down, cannot write its log, or has an older version\n"),
+            None => notes += &format!("{node} is down, or cannot write its log\n"),
         }
     }
     if let Some(damaged @ 1..) = rows.iter().filter_map(|row| Some(row.storage.as_ref()?.damaged_objects)).max() {

@@ -1,9 +1,8 @@
 //! `evener timeline`
 
 use evener::{
-    codes,
     engine::{ShowTimeline, TimelineEntry},
-    error::{ApiError, Class},
+    error::ApiError,
 };
 
 use super::{
@@ -34,24 +33,18 @@ impl Args {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let mut request = ShowTimeline::default();
         (request.processor, request.limit) = (self.processor, self.limit);
-        let entries = self.server.get("failed to read the timeline", request).map_err(hint_at_age)?;
+        let entries = self.server.get("failed to read the timeline", request)?;
         self.server.format().show(&entries, || text(&entries))
     }
 }
 
 fn text(entries: &[TimelineEntry]) -> String {
     if entries.is_empty() {
-        return "the timeline is empty; it begins once all members run 0.5.0 or later\n".into();
+        return "the timeline is empty\n".into();
     }
     let line = |it: &TimelineEntry| {
         let processor = it.processor.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
         format!("{:<11} {processor}{}\n", ago(&it.time), happened(it))
     };
     wrapped(&entries.iter().map(line).collect::<String>())
-}
-
-/// Explains why a server may not understand a request for the timeline, or for the actors of one processor.
-pub(super) fn hint_at_age(error: ApiError) -> ApiError {
-    let is_unknown = error.class == Class::Invalid && !error.is(&codes::UNKNOWN_PROCESSOR) && !error.is(&codes::USAGE);
-    if is_unknown { error.hint("this needs a server of release 0.5.0 or later") } else { error }
 }

@@ -57,11 +57,10 @@ impl Args {
             block_on(async {
                 let mut interrupt = Interrupt::listen();
                 let polling = async {
-                    // A server before 0.5.0 has no timeline.
                     let ask = async || {
                         let (overview, activity) =
                             tokio::join!(client.get(GetOverview::default()), Activity::of(&client));
-                        Ok((overview?, activity.map_err(|error| error.message)))
+                        Ok((overview?, activity?))
                     };
                     while sender.send(ask().await).is_ok() {
                         tokio::time::sleep(interval).await;
@@ -88,10 +87,10 @@ impl Args {
     }
 }
 
-type Answer = Result<(Overview, Result<Activity, String>), ApiError>;
+type Answer = Result<(Overview, Activity), ApiError>;
 
 fn show(terminal: &mut DefaultTerminal, overview: Overview, answers: &mpsc::Receiver<Answer>) -> io::Result<()> {
-    let mut view = View { overview, activity: Ok(Activity::default()), shows_actors: false, error: None, scroll: 0 };
+    let mut view = View { overview, activity: Activity::default(), shows_actors: false, error: None, scroll: 0 };
     let mut has_changed = true;
     let keyboard = Keyboard::listen();
     loop {

@@ -22,7 +22,7 @@ use super::{
 use evener::{
     client::Client,
     codes,
-    engine::{AwaitHandled, Cluster, ClusterReport, Consistency, GetCluster, Member, Processor, Worker, ask},
+    engine::{AwaitHandled, Cluster, Consistency, Member, Processor, Worker, ask},
     error::ApiError,
     internal::printable::printable,
 };
@@ -235,10 +235,9 @@ async fn enough_voters(client: &Client, wanted: u64) -> Result<Condition, ApiErr
     if let Some(condition) = leaderless(client).await? {
         return Ok(condition);
     }
-    let ClusterReport { status, versions, .. } = *client.get(GetCluster::default()).await?;
-    // A server before 0.2.0 does not say which members answer.
-    let answers = |member: &Member| member.alive && (versions.is_empty() || versions.contains_key(&member.name));
-    let voters = status.members.iter().filter(|member| member.role != "learner" && answers(member)).count() as u64;
+    let Cluster { members, versions, .. } = *client.get(ask::ClusterStatus).await?;
+    let answers = |member: &Member| member.alive && versions.contains_key(&member.name);
+    let voters = members.iter().filter(|member| member.role != "learner" && answers(member)).count() as u64;
     if voters >= wanted {
         return Ok(Condition::Met);
     }
@@ -249,7 +248,7 @@ async fn enough_voters(client: &Client, wanted: u64) -> Result<Condition, ApiErr
             if answers(member) { member.why.as_deref()? } else { "it does not answer" }
         ))
     };
-    let reasons: String = status.members.iter().filter_map(why).collect();
+    let reasons: String = members.iter().filter_map(why).collect();
     Ok(Condition::Unmet(format!("{voters} of {wanted} voters{reasons}")))
 }
 
@@ -258,10 +257,8 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
         return Ok(condition);
     }
     let processors = client.get(ask::Processors).await?;
-    let ClusterReport { status: cluster, mut workers, versions, disallowed, drained, workers_balanced, .. } =
-        *client.get(GetCluster::default()).await?;
-    // Segments follow their workers only once all members are upgraded.
-    workers.retain(|_| versions.values().all(|version| !version.starts_with("0.1.")));
+    let Cluster { members, workers, disallowed, drained, workers_balanced, .. } =
+        *client.get(ask::ClusterStatus).await?;
     if let Some(missing) = names.iter().find(|name| processors.iter().all(|processor| processor.name != **name)) {
         return Err(ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {missing}")));
     }
@@ -286,7 +283,7 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
             None => {}
         }
         let embedded = ["exec", "webhook", "remote"].iter().all(|handler| processor.definition.get(handler).is_none());
-        let able = cluster.members.iter().filter(|member| member.alive && !drained.contains(&member.name));
+        let able = members.iter().filter(|member| member.alive && !drained.contains(&member.name));
         let has = |handler: &String| processor.definition.get(handler).is_some();
         let able = able.filter(|member| !disallowed.get(&member.name).is_some_and(|kinds| kinds.iter().any(has)));
         // Nodes announce each version by its own name, whichever is in place.

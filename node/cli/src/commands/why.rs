@@ -44,8 +44,7 @@ fn text(name: &str, explanation: &Explanation) -> String {
     let owners = if owners.is_empty() { "none".into() } else { owners.join(", ") };
     let detail = detail.as_ref().map(|detail| format!("  reported:  {detail}\n")).unwrap_or_default();
     let (ids, lag) = (segments(&explanation.segments), some(lag_events + set_aside.letters, "event"));
-    // A server before 0.5.0 has only the plain state.
-    let state = if explanation.display_state.is_empty() { &explanation.state } else { &explanation.display_state };
+    let state = &explanation.display_state;
     let facts = format!(
         "{name}, {ids}\n  owner:     {owners}\n  state:     {state}, {lag} to handle\n  \
          waits for: {waits_for}\n{detail}"

@@ -136,13 +136,7 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
 
 async fn look_up(node: &Node, key: Option<&FindDecision>) -> Result<Option<FoundDecision>, ApiError> {
     let Some(key) = key else { return Ok(None) };
-    match Box::pin(node.get(key.clone())).await {
-        Err(error) if error.message.contains("unknown field `fingerprint`") => {
-            let error = ApiError::new(&codes::NOT_YET, "the node is too old to compare the fingerprints of requests");
-            Err(error.hint("upgrade all nodes of the cluster"))
-        }
-        found => found.map(Some),
-    }
+    Box::pin(node.get(key.clone())).await.map(Some)
 }
 
 /// Returns the result of an earlier decision with the same key.

@@ -83,11 +83,8 @@ impl<A: Aggregate> Process<A> {
     /// the next event of the sequence begins with a fresh state.
     ///
     /// # Errors
-    /// If the node is too old for that.
+    /// None. The result lets a handler end with this call.
     pub fn end(self) -> Result {
-        if self.stream.as_of.get().is_none() {
-            return Err(Error::unavailable(READ_WAIT, "the node is too old to end a process: upgrade it"));
-        }
         self.emit.append_raw([RawEvent {
             kind: END_TYPE.into(),
             stream: Some(self.stream().into()),

@@ -2,10 +2,7 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use evener_core::{
-    processor::{Definition, Handler},
-    version,
-};
+use evener_core::processor::{Definition, Handler};
 use futures::future::BoxFuture;
 use futures::future::try_join_all;
 use tokio::time::sleep;
@@ -18,10 +15,7 @@ use crate::{
     codes,
     error::ApiError,
     handler::{self, Processor, Ready},
-    model::{
-        definition::{differs_for_programs, failure_policy_edit},
-        sequencing::functions,
-    },
+    model::{definition::differs_for_programs, sequencing::functions},
 };
 
 /// The wait between attempts to reach the first node.
@@ -129,14 +123,6 @@ impl Node {
         // The cluster refuses programs for other processors.
         if let Some(known) = known.as_ref().filter(|known| known.definition["remote"] == true) {
             check_compatible(known, &request.definition)?;
-            // Nodes before 0.3.0 ignore the declaration.
-            let target =
-                ["emit_to", "context"].iter().find_map(|it| known.definition[it].as_str()).unwrap_or("default");
-            if known.version == version::split(&name).1 && emit_to.as_deref().is_some_and(|own| own != target) {
-                let error = ApiError::new(&codes::EXISTS, format!("processor {name} exists without this `emit_to`"));
-                return Err(error.hint("give the processor of this program another version"));
-            }
-            stop.run_until_cancelled(self.apply_failure_policy(known, &request.definition)).await.transpose()?;
         }
         if known.is_none() {
             for (name, merges) in contexts {
@@ -158,30 +144,6 @@ impl Node {
         let servers = client.servers();
         let handling = servers.iter().map(|server| handle_events(client, server, work.clone(), stop.clone()));
         try_join_all(handling).await.map(drop)
-    }
-
-    /// Gives an existing processor the `retry` and `on_error` of this program. Waits for a majority without a timeout.
-    async fn apply_failure_policy(&self, known: &api::Processor, own: &Definition) -> Result<(), ApiError> {
-        // A name without a number stands for the present version, which may be that of a later program.
-        let is_own = known.version == version::split(&own.name).1;
-        let Some(edit) = failure_policy_edit(&known.definition, own).filter(|_| is_own) else { return Ok(()) };
-        let processor = own.name.as_str();
-        let handle = self.processor(processor).because(crate::model::definition::DECLARED_REASON);
-        loop {
-            match handle.edit(edit.clone()).await {
-                // An operator's edit holds, and the node says so once the program is connected.
-                Ok(done) if done.changed == Some(0) => return Ok(()),
-                Ok(done) => {
-                    tracing::warn!(processor, differences = done.why, "this program changes a processor's definition");
-                    return Ok(());
-                }
-                Err(error) if error.may_repeat() => {
-                    tracing::warn!(processor, "waiting for a majority of the cluster: {error}");
-                    sleep(SERVER_WAIT).await;
-                }
-                Err(error) => return Err(error.doing(format!("failed to edit processor {processor}"))),
-            }
-        }
     }
 
     /// Returns a processor, if it exists. Waits for the first node that can be reached: this program may have been

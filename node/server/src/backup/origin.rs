@@ -15,7 +15,7 @@ use evener_api::internal::Service;
 
 use super::{BackupOptions, Damage, Report, location::Location};
 use crate::{
-    api::{Ask, GetCluster, Member},
+    api::{Ask, Member, ask},
     codes,
     error::ApiError,
 };
@@ -43,11 +43,11 @@ impl Origin {
         options: &BackupOptions,
         is_for_bucket: bool,
     ) -> Result<Option<Self>, ApiError> {
-        let (report, has_servers) = (*GetCluster::default().send(service).await?, !options.servers.is_empty());
+        let (report, has_servers) = (*ask::ClusterStatus.send(service).await?, !options.servers.is_empty());
         if !has_servers && report.directories.is_empty() {
             return Ok(None);
         }
-        let (file, members) = (format!("{ORIGIN}{}", report.status.cluster), report.status.members);
+        let (file, members) = (format!("{ORIGIN}{}", report.cluster), report.members);
         let hosts = members.iter().flat_map(|member| [member.http.as_str(), member.peer.as_str()]);
         // Many machines reach a bucket, and each has its own loopback addresses.
         let machine = fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| is_for_bucket);

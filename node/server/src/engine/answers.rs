@@ -15,7 +15,7 @@ use super::{
     node_status, operations, peers, quotes, read, snapshots,
 };
 use crate::{
-    api::{self, Change, Erased, Operation, Page, StatusReport, ask},
+    api::{self, Change, Erased, Operation, Page, ask},
     error::{ApiError, Class},
     event::PackedEvents,
 };
@@ -230,14 +230,14 @@ impl Answer<ask::Contexts> for Engine {
     }
 }
 
-impl Answer<api::GetStatus> for Engine {
-    async fn answer(&self, _: &api::GetStatus) -> Result<Box<StatusReport>, ApiError> {
-        Ok(Box::new(StatusReport { status: node_status::status(self), security: self.security() }))
+impl Answer<ask::Status> for Engine {
+    async fn answer(&self, _: &ask::Status) -> Result<Box<api::Status>, ApiError> {
+        Ok(Box::new(api::Status { security: self.security(), ..node_status::status(self) }))
     }
 }
 
-impl Answer<api::GetCluster> for Engine {
-    async fn answer(&self, _: &api::GetCluster) -> Result<Box<api::ClusterReport>, ApiError> {
+impl Answer<ask::ClusterStatus> for Engine {
+    async fn answer(&self, _: &ask::ClusterStatus) -> Result<Box<api::Cluster>, ApiError> {
         Ok(Box::new(super::overview::cluster(self).await))
     }
 }

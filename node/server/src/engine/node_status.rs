@@ -23,7 +23,7 @@ use super::{
     votes, worker_shares,
 };
 use crate::{
-    api::{Cluster, ClusterReport, Context, Disk, Member, NodeActors, NodeStorage, StateHash, Status, Unowned, Vitals},
+    api::{Cluster, Context, Disk, Member, NodeActors, NodeStorage, StateHash, Status, Unowned, Vitals},
     process::usage,
     status::{SegmentsWanted, StatusBoard},
     text::describe::time_text,
@@ -114,7 +114,7 @@ pub(super) async fn reports(engine: &Engine) -> BTreeMap<NodeId, Arc<Report>> {
     reports
 }
 
-/// Returns the status of this node.
+/// Returns the status of this node, without its security.
 pub(super) fn status(engine: &Engine) -> Status {
     let (status, (index, chain)) =
         (engine.cluster().status(), engine.cluster().with_state(|state, index| (index, state.chain)));
@@ -141,6 +141,7 @@ pub(super) fn status(engine: &Engine) -> Status {
             damaged_chunks: status.damaged_chunks,
             appends_refused: status.append_refusal,
         },
+        security: None,
         state_hash: StateHash { index: index.0, hash: format!("{chain:016x}") },
         actors: super::actor_rows::rows(engine, &state),
         standstills: engine.board().standstills(),
@@ -168,7 +169,7 @@ fn role_word(role: Role, led: bool) -> &'static str {
 }
 
 /// Returns the status of the cluster from the [`reports`] of its members, without the bridges.
-pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report>>) -> ClusterReport {
+pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report>>) -> Cluster {
     let status = engine.cluster().status();
     let voters = status.voters.len();
     let leader = status.leadership.deciding_leader();
@@ -213,7 +214,11 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
     let zones =
         state.members.values().filter_map(|it| Some((it.name.clone(), state.zone_of(it.node)?.into()))).collect();
     let workers = reported.values().flat_map(|report| &report.details).flat_map(|it| it.workers.clone()).collect();
-    let status = Cluster {
+    let directory = |it: &Arc<Report>| Some((it.status.node.clone(), format!("{:x}", it.details.as_ref()?.directory?)));
+    let (directories, site) = (reported.values().filter_map(directory).collect(), engine.monitor().site.clone());
+    let disallowed = state.sessions.iter().map(|(node, it)| (state.name_of(*node), disallowed(&state, it))).collect();
+    let drained = state.drained.iter().map(|node| state.name_of(*node)).collect();
+    Cluster {
         cluster: status.cluster.to_string(),
         leader: leader.map(|leader| state.name_of(leader)),
         head: state.head(ContextId::DEFAULT).0,
@@ -223,21 +228,13 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
         members: members.collect(),
         unowned: unowned(&state),
         limits: state.limits,
-    };
-    let directory = |it: &Arc<Report>| Some((it.status.node.clone(), format!("{:x}", it.details.as_ref()?.directory?)));
-    let (directories, site) = (reported.values().filter_map(directory).collect(), engine.monitor().site.clone());
-    let disallowed = state.sessions.iter().map(|(node, it)| (state.name_of(*node), disallowed(&state, it))).collect();
-    let drained = state.drained.iter().map(|node| state.name_of(*node)).collect();
-    let (bridges, workers_balanced) = Default::default();
-    ClusterReport {
-        status,
         versions,
         zones,
         disallowed,
         drained,
         workers,
-        workers_balanced,
-        bridges,
+        workers_balanced: BTreeMap::new(),
+        bridges: Vec::new(),
         directories,
         site,
     }

@@ -23,19 +23,19 @@ use super::{
 };
 use crate::{
     api::{
-        ClusterReport, Finding, GetHealth, GetOverview, Health, ListSettings, Member, NodeSettings, NodeSummary,
-        Overview, Processor, ProcessorSummary,
+        Cluster, Finding, GetHealth, GetOverview, Health, ListSettings, Member, NodeSettings, NodeSummary, Overview,
+        Processor, ProcessorSummary,
     },
     error::ApiError,
     metrics::activity::total,
 };
 
 /// Returns the status of the cluster as this node sees it.
-pub(super) async fn cluster(engine: &Engine) -> ClusterReport {
+pub(super) async fn cluster(engine: &Engine) -> Cluster {
     let reports = reports(engine).await;
     let bridges = bridges::list(engine, &reports).await;
     let workers_balanced = super::worker_shares::balanced(engine, &reports);
-    ClusterReport { bridges, workers_balanced, ..cluster_of(engine, &reports) }
+    Cluster { bridges, workers_balanced, ..cluster_of(engine, &reports) }
 }
 
 impl Answer<GetHealth> for Engine {
@@ -66,11 +66,11 @@ async fn overview(engine: &Engine) -> Overview {
     let mut processors = lag::processors(engine, &owners).await;
     let (first_event, now) = (first_event(engine).await, engine.cluster().wall_time());
     let (last_backup, is_backup_refused) = backups(engine, &reports, now).await;
-    let ClusterReport { status, zones, workers, drained, .. } = cluster_of(engine, &reports);
+    let status = cluster_of(engine, &reports);
     let bridges = bridges::list(engine, &reports).await;
     let (mut members, mut nodes) = (Vec::new(), Vec::new());
     for Member { name, id, role, peer, http, alive, segments, .. } in status.members {
-        let (report, zone) = (reports.get(&NodeId(id)), zones.get(&name).cloned());
+        let (report, zone) = (reports.get(&NodeId(id)), status.zones.get(&name).cloned());
         let (votes, node) = (role != "learner", report.map(|report| facts::of_node(report, now)));
         // Sessions neither begin nor end without a leader.
         let is_alive = if status.trouble.is_some() { node.is_some() } else { alive };
@@ -87,7 +87,7 @@ async fn overview(engine: &Engine) -> Overview {
         };
         let vitals =
             report.map(|it| it.details.as_ref().map_or_else(|| basic_vitals(&it.status), |it| it.vitals.clone()));
-        let (alive, drained) = (member.is_up(), drained.contains(&name));
+        let (alive, drained) = (member.is_up(), status.drained.contains(&name));
         nodes.push(NodeSummary { name, role, http, alive, drained, segments, zone, vitals });
         members.push(member);
     }
@@ -131,7 +131,7 @@ async fn overview(engine: &Engine) -> Overview {
         health: shown(assessment),
         last_backup,
         nodes,
-        workers,
+        workers: status.workers,
         bridges,
         timers,
         samples: monitor.samples(),

@@ -30,9 +30,7 @@ use std::{
 };
 
 use evener_api::internal::{CREDITS_MAX, SequenceGuard, Tables, Timing, missed};
-use evener_core::{
-    id::SegmentId, process::EchoRule, processor::CONCURRENCY_MAX, replay::ReplayPhase, responsiveness::Standing,
-};
+use evener_core::{id::SegmentId, processor::CONCURRENCY_MAX, replay::ReplayPhase, responsiveness::Standing};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
@@ -261,7 +259,6 @@ impl Remote {
             }
             let program = self.taker(tasks[0].needed(), &tasks, timing).await?;
             program.abilities.check(&tasks[0]).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
-            program.abilities.adapt(&mut tasks).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
             let mut credits = None;
             if tasks[0].delivery().is_some() {
                 // Another program may take fewer than the one that was connected before.
@@ -385,10 +382,6 @@ impl Runner for RemoteRunner {
 
     fn has_manager(&self) -> Option<bool> {
         self.remote.pool.programs.borrow().iter().map(|it| it.abilities.has_own_streams(&self.component)).max()
-    }
-
-    fn echo_rule(&self) -> EchoRule {
-        self.remote.pool.programs.borrow().iter().filter_map(|it| it.abilities.echo_rule()).min().unwrap_or_default()
     }
 
     fn shares_transactions(&self) -> bool {

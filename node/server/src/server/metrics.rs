@@ -13,7 +13,7 @@ use super::{
     answer::{failed, typed},
 };
 use crate::{
-    api::{GetOverview, GetStatus, Processor, Room, Security, Status, StatusReport, ask},
+    api::{GetOverview, Processor, Room, Security, Status, ask},
     metrics::{Form, LimitLabels, Metrics, ProcessorLabels, RequestLabels, RouteLabels, SegmentLabels},
 };
 
@@ -36,8 +36,8 @@ pub(super) async fn show(Extension(caller): Extension<Caller>, headers: HeaderMa
         Err(error) => return failed(&error),
     };
     let mut me = String::new();
-    if let Ok(StatusReport { status, security, .. }) = caller.get(GetStatus::default()).await.map(|report| *report) {
-        security.iter().for_each(|security| measure_security(metrics, security));
+    if let Ok(status) = caller.get(ask::Status).await {
+        status.security.iter().for_each(|security| measure_security(metrics, security));
         measure(metrics, &status);
         me = status.node;
     }

@@ -65,8 +65,8 @@ impl Drop for Attempts {
 }
 
 impl Attempt {
-    /// Calls `handle` once no other handler of the worker has these sequences, one for each delivery; an earlier node
-    /// names none. Returns when the handler has ended, even if it was cancelled.
+    /// Calls `handle` once no other handler of the worker has these sequences, one for each delivery. Returns when the
+    /// handler has ended, even if it was cancelled.
     pub(super) async fn run<F: Future<Output = Verdict>>(
         self,
         mut batch: Vec<Delivery>,

@@ -26,13 +26,12 @@ pub struct Identity {
     pub(super) locks: SequenceLocks,
     /// Empty once a node has accepted it.
     declaration: Mutex<String>,
-    has_deadline: bool,
     logged: Mutex<BTreeSet<String>>,
 }
 
 impl Identity {
-    /// Returns a new worker of this processor. The order of its events is not declared, since the caller compares it
-    /// for nodes of every version; nor are defaults, except for those of the failure policy.
+    /// Returns a new worker of this processor. The order of its events is not declared, since the caller compares it;
+    /// nor are defaults, except for those of the failure policy.
     #[must_use]
     pub fn new(request: &CreateRequest, deadline: Option<Duration>, emit_to: Option<&str>) -> Self {
         let Fields { context, segments, start, stubs, promote, retry, on_error, .. } = Fields::from(request);
@@ -55,7 +54,6 @@ impl Identity {
             types: types_of(&request.definition.criteria).into_iter().collect(),
             locks: SequenceLocks::default(),
             declaration: Mutex::new(Value::from(declaration).to_string()),
-            has_deadline: deadline.is_some(),
             logged: Mutex::default(),
         }
     }
@@ -66,12 +64,8 @@ impl Identity {
 
     /// Logs what a node says about the declaration, each note once.
     pub(super) fn accepted(&self, processor: &str, accepted: Accepted) {
-        let is_ignored = self.has_deadline && !accepted.deadlines;
-        let too_old = is_ignored.then(|| format!("a node is too old for the deadline of {processor}; upgrade it"));
-        if accepted.deadlines {
-            self.declaration.lock().clear();
-        }
-        for note in accepted.notes.into_iter().chain(too_old).filter(|note| self.logged.lock().insert(note.clone())) {
+        self.declaration.lock().clear();
+        for note in accepted.notes.into_iter().filter(|note| self.logged.lock().insert(note.clone())) {
             if tracing::dispatcher::has_been_set() {
                 tracing::warn!(processor, "{note}");
             } else {

@@ -39,16 +39,6 @@ impl Failure {
         }
     }
 
-    /// Turns it into a conflict if its cause is one.
-    #[must_use]
-    pub fn or_conflict(self) -> Self {
-        match self {
-            Self::Handler(error) if error.is_conflict() => Self::Conflict(error.into()),
-            Self::Unknown(cause) if is_conflict(&*cause) => Self::Conflict(cause),
-            other => other,
-        }
-    }
-
     /// Blames the database if a transaction that took this long has failed in an outage. The next attempt then claims
     /// again, because the database may have failed over.
     #[must_use]

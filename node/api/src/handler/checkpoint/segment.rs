@@ -472,7 +472,11 @@ impl SegmentCheckpoint {
                 error.outage().into_iter().for_each(|outage| store.note_outage(&mut transaction, outage));
                 store.roll_back(transaction).await;
             }
-            return Err(Failure::Handler(error).or_conflict().or_outage(took));
+            return Err(if error.is_conflict() {
+                Failure::Conflict(error.into())
+            } else {
+                Failure::Handler(error).or_outage(took)
+            });
         }
         let Some(transaction) = transaction else {
             let kept = "the handler has returned, but its `Checkpoint` is still in use: drop it before returning";

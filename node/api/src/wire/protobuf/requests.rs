@@ -123,12 +123,7 @@ fn rest(request: &Request, basis: Option<Basis>) -> evener::AppendRequest {
 
 /// Encodes an event as a field of an append, without copying its texts first.
 fn put_event(event: &Event, out: &mut Vec<u8>) {
-    if event.is_erased() {
-        // An older server ignores `erased`. Invalid JSON makes it refuse the stub instead of storing an empty event.
-        let stub = evener::Event { data: Some(evener::event::Data::Json(Vec::new())), ..event.clone().into() };
-        return prost::encoding::message::encode(1, &stub, out);
-    }
-    if !event.extensions.is_empty() {
+    if event.is_erased() || !event.extensions.is_empty() {
         return prost::encoding::message::encode(1, &evener::Event::from(event.clone()), out);
     }
     let mut uuid = Uuid::encode_buffer();

@@ -109,8 +109,3 @@ pub(crate) fn emitted(TimerChange { key, set, .. }: TimerChange) -> evener::Time
     let (conditions, expectations) = (conditions.collect(), expectations.collect());
     evener::TimerChange { key, cancel: false, due, event, conditions, expectations }
 }
-
-/// Returns whether a node takes these changes, given the `timers` and `recurring_timers` with which it has accepted.
-pub(crate) fn are_taken(changes: &[TimerChange], (plain, all): (bool, bool)) -> bool {
-    all || (plain && changes.iter().flat_map(|it| &it.set).all(|it| matches!(it.due, Due::At(_) | Due::After(_))))
-}

@@ -140,7 +140,7 @@ fn required(name: &'static str, text: String) -> Result<String, cloudevent::Erro
 
 fn identified(mut message: evener::Event, id: String, source: String) -> Result<Event, cloudevent::Error> {
     if message.erased {
-        // See `requests::put_event`.
+        // The clients of 0.5.0 send a stub with empty JSON.
         message.data.take_if(|data| *data == Data::Json(Vec::new()));
         if message.data.is_some() || !message.extensions.is_empty() {
             return Err(cloudevent::Error::wrong("erased", "is set, but a stub has no data and no extensions"));

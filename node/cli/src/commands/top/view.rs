@@ -25,8 +25,8 @@ pub(super) const PROCESSOR_HEADS: [&str; 10] =
 /// What the screen shows.
 pub(super) struct View {
     pub overview: Overview,
-    /// The actors and the timeline, or why there are none.
-    pub activity: Result<Activity, String>,
+    /// The actors and the timeline.
+    pub activity: Activity,
     pub shows_actors: bool,
     /// Why the overview is out of date.
     pub error: Option<String>,
@@ -52,10 +52,7 @@ impl View {
             head,
         );
         if self.shows_actors {
-            match &self.activity {
-                Ok(activity) => self.scroll = activity.draw(self.scroll, list, frame.buffer_mut()),
-                Err(why) => frame.render_widget(Paragraph::new(printable(why)).wrap(Wrap { trim: false }), list),
-            }
+            self.scroll = self.activity.draw(self.scroll, list, frame.buffer_mut());
             let keys = format!("q quit  a overview  ↑↓ scroll the failures  as seen from {}", printable(node));
             return frame.render_widget(Line::from(keys).dim(), foot);
         }

@@ -13,7 +13,7 @@ use crate::commands::{args::number, block_on, output::some, processor::aside_tex
 use evener::{
     client::Client,
     codes,
-    engine::{Consistency, GetCluster, Processor, Segment, ask},
+    engine::{Consistency, Processor, Segment, ask},
     error::ApiError,
     internal::retried,
 };
@@ -58,7 +58,7 @@ impl Args {
                 }
                 // The token need not allow this.
                 let workers =
-                    if strict { client.get(GetCluster::default()).await.ok().map(|it| it.workers) } else { None };
+                    if strict { client.get(ask::ClusterStatus).await.ok().map(|it| it.workers) } else { None };
                 processors = ask(&client, &names).await?;
                 let lacks_worker = |it: &&Processor| {
                     it.definition["remote"] == true

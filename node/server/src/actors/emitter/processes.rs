@@ -12,7 +12,7 @@ use evener_core::{
     erasure::StorageChange,
     event::Event,
     id::Position,
-    process::{self, END_TYPE, EchoRule, Origin},
+    process::{self, END_TYPE, Origin},
     state::State,
     timer::Seen,
     version::{AddedPhase, split},
@@ -48,9 +48,6 @@ impl HandlingNode {
             if event.kind == END_TYPE {
                 return Err(Verdict::Handled);
             } else if self.services.look(|state, _| self.is_echo(state, event)) {
-                if self.runner.echo_rule() == EchoRule::Withheld {
-                    return Err(Verdict::Handled);
-                }
                 own.is_echo.store(true, Relaxed);
             }
         }
@@ -73,10 +70,7 @@ impl HandlingNode {
         });
         match found.await? {
             (true, Found::State(as_of)) if !as_of.is_repeated => return Err(Verdict::Handled),
-            (_, Found::State(as_of)) => {
-                own.is_copied.store(as_of.is_repeated && !was_passed, Relaxed);
-                own.as_of.set(as_of).expect("a delivery is prepared once");
-            }
+            (_, Found::State(as_of)) => own.as_of.set(as_of).expect("a delivery is prepared once"),
             (_, handled) => {
                 if let (Found::End(end), false) = (handled, was_passed) {
                     self.end_timers(&own, end, position).await?;

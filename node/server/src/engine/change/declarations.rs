@@ -47,28 +47,15 @@ impl Declarations<'_> {
     }
 
     /// Records a declaration that was applied, unless the log has it.
-    pub(crate) async fn declare(
-        &self,
-        name: &str,
-        policy: Policy,
-        types: Types,
-        instance: u32,
-    ) -> Result<(), ApiError> {
+    pub(crate) async fn declare(&self, name: &str, policy: Policy, types: Types) -> Result<(), ApiError> {
         let id = self.0.cluster().with_state(|state, _| {
             let id = state.id_of(name).filter(|_| state.takes_receipts())?;
             let known = state.declared.get(&id).cloned().unwrap_or_default();
             let mut wanted = known.clone();
-            wanted.add(policy, &types, instance);
+            wanted.add(policy, &types, 0);
             (wanted != known).then_some(id)
         });
         let Some(id) = id else { return Ok(()) };
-        propose(self.0, Command::Workers(WorkerChange::Declare(id, policy, types, instance))).await.map(drop)
-    }
-
-    /// Returns the types that a worker has declared to any node; none if it takes all.
-    pub(crate) async fn declared_types(&self, name: &str, instance: u32) -> Result<Types, ApiError> {
-        self.0.cluster().barrier().await.map_err(|error| self.0.api_error(error))?;
-        let state = self.0.cluster().state();
-        Ok(state.id_of(name).and_then(|id| state.declared.get(&id)?.types_of(instance)).cloned().unwrap_or_default())
+        propose(self.0, Command::Workers(WorkerChange::Declare(id, policy, types, 0))).await.map(drop)
     }
 }

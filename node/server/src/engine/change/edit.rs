@@ -34,7 +34,7 @@ pub(super) async fn declared(engine: &Engine, name: String, policy: Policy, chan
         edit_processor(engine, name.clone(), (edit, Kept::default()), None, change).await?
     };
     if !change.dry_run {
-        Declarations(engine).declare(&name, policy, Types::new(), 0).await?;
+        Declarations(engine).declare(&name, policy, Types::new()).await?;
     }
     Ok(done)
 }

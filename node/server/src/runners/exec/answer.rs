@@ -26,7 +26,7 @@ struct Answer<'l> {
     timers: Vec<TimerBody>,
 }
 
-/// The verdicts of a program. An earlier version would ignore `timers`, but refuses `handled`.
+/// The verdicts of a program.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Named {

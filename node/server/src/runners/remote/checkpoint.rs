@@ -44,9 +44,8 @@ impl Remote {
         match self.ask(task, guard).await {
             Ok(Reply::CommitBound) => Ok(true),
             Ok(Reply::Conflict(cause)) => Err(Failure::Conflict(cause.into())),
-            // Earlier clients do not mark conflicts.
-            Ok(Reply::Verdict(verdict)) => failure_of(verdict).map(Failure::or_conflict).map_or(Ok(false), Err),
-            Ok(Reply::Unknown(cause)) => Err(Failure::Unknown(cause.into()).or_conflict()),
+            Ok(Reply::Verdict(verdict)) => failure_of(verdict).map_or(Ok(false), Err),
+            Ok(Reply::Unknown(cause)) => Err(Failure::Unknown(cause.into())),
             Err(NoAnswer::Lost(cause)) => Err(Failure::Unknown(cause.into())),
             Ok(_) => Err(Failure::Unknown("the program gave no verdict".into())),
             Err(NoAnswer::Late(cause)) => Err(Failure::Late(cause.into())),

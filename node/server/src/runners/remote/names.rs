@@ -2,8 +2,8 @@
 //! which events belong to its segments. So it asks for those of all events that the processor handles, one block of the
 //! log at a time, and reads no further until a program has answered.
 //!
-//! A program is asked only if it has offered a function of this name. One of an earlier version, which offers none,
-//! handles events whose sequences others have named.
+//! A program is asked only if it has offered a function of this name. One that offers none handles events
+//! whose sequences others have named.
 
 use std::sync::Arc;
 

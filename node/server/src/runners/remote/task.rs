@@ -1,6 +1,6 @@
 //! What a node asks of a connected program, and the answers.
 
-use std::{collections::BTreeMap, sync::Arc, sync::atomic::Ordering::Relaxed};
+use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
     blame::PlaceId,
@@ -8,7 +8,6 @@ use evener_core::{
     coordinator::Hook,
     declaration::{NamedBy, Types},
     id::SegmentId,
-    process::EchoRule,
     segment::Segment,
 };
 
@@ -59,10 +58,6 @@ pub(crate) struct Abilities {
     pub passes_cancelled: bool,
     /// It has a process manager.
     pub own_streams: bool,
-    /// Its process managers read only the part of a stream that a delivery names.
-    pub own_ranges: bool,
-    /// Its process managers get their own records.
-    pub own_records: bool,
     /// It repeats a failing event itself, and reports only successes.
     pub hides_failures: bool,
     /// The types that it handles; none if it handles all.
@@ -100,30 +95,6 @@ impl Abilities {
         self.own_streams && !self.batches.contains_key(component)
     }
 
-    /// Returns the rule that its process managers expect, if it has any.
-    pub(super) fn echo_rule(&self) -> Option<EchoRule> {
-        self.own_streams.then_some(if self.own_ranges && !self.own_records {
-            EchoRule::Withheld
-        } else {
-            EchoRule::Guarded
-        })
-    }
-
-    /// Keeps a process manager that reads whole streams from getting a wrong state.
-    pub(super) fn adapt(&self, tasks: &mut [Task]) -> Result<(), &'static str> {
-        for task in tasks.iter_mut().take_while(|_| self.own_streams) {
-            let Task::Handle(delivery, ..) = task else { continue };
-            let Some(own) = &delivery.emitted.own_stream else { continue };
-            let Some(as_of) = own.as_of.get().filter(|_| !self.own_ranges) else { continue };
-            // It is not called in a replay. In a copy it must be, to set its timers.
-            delivery.replaying |= as_of.is_repeated && (as_of.from.0 > 0 || !own.is_copied.load(Relaxed));
-            if !delivery.replaying && as_of.from.0 > 0 {
-                return Err("a process has ended, which the worker's client library does not support; upgrade it");
-            }
-        }
-        Ok(())
-    }
-
     /// Checks that the program can do a task, which may have been made for one that was connected before.
     pub(super) fn check(&self, task: &Task) -> Result<(), &'static str> {
         match task {
@@ -134,12 +105,6 @@ impl Abilities {
                 if self.has_own_streams(component) && delivery.emitted.own_stream.is_none() =>
             {
                 Err("connected programs differ in whether they have a process manager")
-            }
-            Task::Handle(delivery, ..)
-                if self.echo_rule() == Some(EchoRule::Withheld)
-                    && delivery.emitted.own_stream.as_ref().is_some_and(|own| own.is_echo.load(Relaxed)) =>
-            {
-                Err("connected programs differ in whether their process manager gets its own records")
             }
             Task::Batch { component, .. } if self.shares(component) => Ok(()),
             Task::Batch { following, component, .. } if following.len() >= self.batch_events_max(component) => {

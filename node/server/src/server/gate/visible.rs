@@ -33,12 +33,11 @@ pub(super) fn filter(
         }
         AnyReply::Processor(processor) => view.processor(processor),
         AnyReply::Contexts(all) => all.retain(|context| rights.has(Role::ALL, Scope::ContextName(&context.name))),
-        AnyReply::Status(report) => view.status(&mut report.status),
-        AnyReply::ClusterStatus(report) => {
-            report.workers.retain(|worker| rights.processor(&[Role::Observe], &worker.processor).is_ok());
-            report.workers_balanced.retain(|processor, _| rights.processor(&[Role::Observe], processor).is_ok());
-            report.bridges.retain(|bridge| rights.has(&[Role::Observe], Scope::ContextName(&bridge.context)));
-            let cluster = &mut report.status;
+        AnyReply::Status(status) => view.status(status),
+        AnyReply::ClusterStatus(cluster) => {
+            cluster.workers.retain(|worker| rights.processor(&[Role::Observe], &worker.processor).is_ok());
+            cluster.workers_balanced.retain(|processor, _| rights.processor(&[Role::Observe], processor).is_ok());
+            cluster.bridges.retain(|bridge| rights.has(&[Role::Observe], Scope::ContextName(&bridge.context)));
             cluster.head = view.head(cluster.head);
             cluster.unowned.retain(|segment| view.sees(&segment.processor));
             cluster.members.iter_mut().for_each(|member| member.capabilities.retain(|name| view.sees(name)));

@@ -35,10 +35,7 @@ pub(super) async fn apply(
 ) -> Result<(Types, Vec<String>), ApiError> {
     let (name, offered) = (&known.name, Types::from_iter(offer.types.iter().cloned()));
     if offer.declaration.is_empty() {
-        let is_known = !offered.is_empty() || offer.instance == 0;
-        let types =
-            if is_known { offered } else { caller.declaring(name)?.declared_types(name, offer.instance).await? };
-        return Ok((types, compare(known, Map::new())?.notes));
+        return Ok((offered, compare(known, Map::new())?.notes));
     }
     let wrong = |error| ApiError::new(&codes::BAD_BODY, format!("the `declaration` is not a JSON object: {error}"));
     let (log, mut declared) = (caller.declaring(name)?, serde_json::from_str(&offer.declaration).map_err(wrong)?);
@@ -62,8 +59,7 @@ pub(super) async fn apply(
     ];
     let keeps = |field| format!("processor {name} keeps an operator's `{field}` until a worker declares another one");
     notes.extend(kept.into_iter().flatten().map(keeps));
-    // A worker that sends its types with every offer need not be remembered.
-    log.declare(name, policy, types.clone(), if offered.is_empty() { offer.instance } else { 0 }).await?;
+    log.declare(name, policy, types.clone()).await?;
     Ok((if offered.is_empty() { types } else { offered }, notes))
 }
 

@@ -13,7 +13,6 @@ use crate::{
 
 /// Answers a request as `POST /erasures` does.
 pub(super) async fn answer(caller: &Caller, request: EraseRequest) -> Result<EraseResponse, ApiError> {
-    // An older server ignores unknown fields, so it would erase all of `stream`.
     let (closed, keep_snapshot) = request.before_snapshot.map(|kept| (kept.stream, kept.name)).unzip();
     if closed.is_some() && request.stream.is_some() {
         return Err(ApiError::new(&codes::INVALID_CHANGE, "an erasure has either `stream` or `before_snapshot`"));

@@ -448,6 +448,10 @@ async fn a_program_that_breaks_the_contract_gets_the_reason() {
     };
     check(&[Asked::Stop(evener::Stop {})], "EV0100", "must be an offer").await;
     check(&[offer("remote"), offer("remote")], "EV0100", "after its offer").await;
+    let manager = evener::Offer { processor: "remote".into(), credits: 1, own_streams: true, ..Default::default() };
+    check(&[Asked::Offer(manager.clone())], "EV0100", "without `own_ranges`").await;
+    let manager = Asked::Offer(evener::Offer { own_ranges: true, ..manager });
+    check(&[manager, offer("remote")], "EV0100", "after its offer").await;
     let handled = answer(9, evener::answer::Verdict::Handled);
     check(&[offer("remote"), handled], "EV0100", "no delivery 9").await;
     let emit = vec![evener::Event::default()];

@@ -125,6 +125,13 @@ async fn connect(
     let Some(work_request::Request::Offer(offer)) = first else {
         return Err(ApiError::new(&codes::BAD_BODY, "the first message of `Work` must be an offer"));
     };
+    // It would read whole streams, including ended processes and the records of later events.
+    if offer.own_streams && !offer.own_ranges {
+        let message = "the offer has `own_streams` without `own_ranges`, so its process manager would get wrong states";
+        let hint = "upgrade the worker's client library, or read each state from `own_from` to `own_to` and offer \
+                    `own_ranges`";
+        return Err(ApiError::new(&codes::BAD_BODY, message).hint(hint));
+    }
     let (processor, known) = caller.offered(&offer.processor).await?;
     let (types, notes) = declaration::apply(caller, &known, &offer).await?;
     let Offer { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches, instance, cancels, .. } =
@@ -142,8 +149,6 @@ async fn connect(
         cancels,
         passes_cancelled: offer.row_credits > 0,
         own_streams: offer.own_streams,
-        own_ranges: offer.own_ranges,
-        own_records: offer.own_records,
         shares_transactions: checkpoint && offer.shares_transactions,
         hides_failures: false,
         types,

@@ -29,7 +29,6 @@ export const STATES = {
   moving: 'The segment is being handed over to another node, split or merged.',
   preparing: 'The segment waits for the hook of a replay, or for its database.',
   paused: 'An operator has paused the processor.',
-  unknown: 'The node runs an older release, which does not report this.',
   ejected: 'Calls fail on this node and succeed on others, so it gets no segments until it passes a trial.',
   'on-trial': 'This node was ejected, and has segments again to show that it works.',
   outage: 'No call succeeds on any node. Check what all handlers depend on.',

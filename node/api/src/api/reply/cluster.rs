@@ -2,19 +2,37 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evener_core::limits::Limits;
 use serde::{Deserialize, Serialize};
 
-use super::Cluster;
+use super::{Member, Unowned};
 
-/// The answer to `GET /status/cluster`.
-///
-/// Programs may construct a [`Cluster`], so new fields are added here.
+/// The status of the cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
-pub struct ClusterReport {
-    /// The members, the leader and the limits.
-    #[serde(flatten)]
-    pub status: Cluster,
-    /// The version of each member that answers, by name. A server before 0.2.0 reports none.
+#[schemars(rename = "ClusterReport")]
+pub struct Cluster {
+    /// Its id.
+    pub cluster: String,
+    /// The name of the leader, if known.
+    pub leader: Option<String>,
+    /// The position that the next event will get.
+    pub head: u64,
+    /// Why nothing can be committed, as far as the queried node knows, and which nodes do not answer; `None` if a
+    /// leader answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<String>,
+    /// The number of voters.
+    pub voters: u64,
+    /// The number of further voters that may fail without stopping the cluster.
+    pub may_lose: u64,
+    /// The members: nodes that were admitted and have not left.
+    pub members: Vec<Member>,
+    /// Segments without an owner, with the reasons.
+    pub unowned: Vec<Unowned>,
+    /// The limits in force.
+    #[schemars(with = "std::collections::BTreeMap<String, u32>")]
+    pub limits: Limits,
+    /// The version of each member that answers, by name.
     #[serde(default)]
     pub versions: BTreeMap<String, String>,
     /// The zone of each member that has one, by name.
@@ -29,8 +47,7 @@ pub struct ClusterReport {
     /// The workers that are connected to members that answer.
     #[serde(default)]
     pub workers: Vec<Worker>,
-    /// Whether the workers of each processor that has any have their final shares, by processor. It is empty while a
-    /// member runs 0.4.0 or older.
+    /// Whether the workers of each processor that has any have their final shares, by processor.
     #[serde(default)]
     pub workers_balanced: BTreeMap<String, bool>,
     /// The bridges to brokers.
