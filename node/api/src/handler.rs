@@ -28,7 +28,7 @@ mod function;
 pub(crate) mod function_runner;
 mod incomplete;
 pub(crate) mod inline;
-mod processor;
+pub(crate) mod processor;
 mod reset;
 
 pub(crate) mod letters;

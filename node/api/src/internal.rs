@@ -8,8 +8,12 @@ pub use crate::{
     },
     api::{
         borrowed_event::BorrowedEvent,
+        history::{check_history, continue_history, extend_history, history_has_hash, history_of_length},
+        idempotency::{
+            compare_with_stub, compare_with_timer, decision_request_ids, needs_fingerprint, search_decision,
+        },
         read_events::ReadEvents,
-        reply::Rewrites,
+        reply::{Rewrites, count_workers, security_risks},
         request::{HISTORY_OPERATIONS_MAX, PageSize},
         retried::{RETRIES_POLL, retried},
         retry::{RETRY_TIME, Retry},
@@ -31,10 +35,16 @@ pub use crate::{
         letters::{LetterHost, Letters, NextLetter},
         own_stream::{Loader, OwnStream, OwnStreams},
         pool::{CREDITS_MAX, Handlers, Running},
+        processor::assembly::{has_components, named_contexts, needs_segments, own_deadline},
         run::{Emitted, Host, Ran, Run, fault_of},
         sequence_lock::{SequenceGuard, SequenceLocks},
         spans::Spans,
         watch::{BlockedThread, HandlerWatch, LongCall},
+    },
+    model::{
+        promotion::{check_promotion, promoted_version},
+        reset::{reset_change, reset_needs_hook, reset_place},
+        snapshot::snapshot_of,
     },
     status::{
         blocker::Blocker,

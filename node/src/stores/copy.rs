@@ -3,6 +3,7 @@
 pub(super) mod erasures;
 pub(crate) mod timers;
 
+use evener_api::internal::{check_history, continue_history};
 use evener_core::{
     append::{Appended, Request},
     id::{ContextId, Position},
@@ -87,7 +88,9 @@ pub async fn copy_in_history(
     while left > 0 {
         read.limit = Some(left.min(EVENTS_MAX));
         let page = from.read_with_stubs(read.clone()).await.map_err(unread)?;
-        history = history.continued(page.to, read.context, |read| from.read_with_stubs(read)).await.map_err(unread)?;
+        history = continue_history(history, page.to, read.context, |read| from.read_with_stubs(read))
+            .await
+            .map_err(unread)?;
         let (read_events, erased) = (page.events.len() as u64, destination.erased);
         copied.new += destination.store(page.events, None).await?;
         copied.events += read_events - (destination.erased - erased);
@@ -150,7 +153,8 @@ impl<'s> Destination<'s> {
     pub(super) async fn observe(&mut self) -> Result<(), ApiError> {
         let Self { store, context, history, .. } = *self;
         let head = store.head(context).await.map_err(unstored)?;
-        self.history = history.continued(head, context, |read| store.read_with_stubs(read)).await.map_err(unstored)?;
+        self.history =
+            continue_history(history, head, context, |read| store.read_with_stubs(read)).await.map_err(unstored)?;
         Ok(())
     }
 
@@ -175,7 +179,7 @@ impl<'s> Destination<'s> {
         let is_tracked = tracking.is_some();
         if is_tracked {
             // A position that is recorded after a gap would hide the gap from a restarted copy.
-            history.check(context, |read| to.read_with_stubs(read)).await.map_err(unstored)?;
+            check_history(history, context, |read| to.read_with_stubs(read)).await.map_err(unstored)?;
         }
         let new = store(to, Request { context, events, tracking, ..Request::default() }, &mut self.erased).await?;
         match self.observe().await {

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use evener_api::internal::{continue_history, extend_history};
 use evener_core::{append::Request, hash::xxh64, id::Position, tracking::Tracking};
 use futures::{
     FutureExt,
@@ -315,7 +316,7 @@ impl Source<'_> {
 
     async fn next_page(&self, read: &Read, history: &mut History) -> Result<super::Page, ApiError> {
         let page = self.store.tail_with_stubs(read.clone()).await?;
-        *history = history.continued(page.to, read.context, |read| self.store.read_with_stubs(read)).await?;
+        *history = continue_history(*history, page.to, read.context, |read| self.store.read_with_stubs(read)).await?;
         Ok(page)
     }
 
@@ -371,8 +372,9 @@ impl Source<'_> {
         let Some(recorded) = to.tracked(context, source.clone()).await? else { return Ok((from, History::EMPTY)) };
         let tracking = Tracking { source, position: recorded };
         let head = self.store.head(context).await?;
-        let history =
-            History::EMPTY.extended(head, context, |read| self.store.read_with_stubs(read)).await.map_err(unread)?;
+        let history = extend_history(History::EMPTY, head, context, |read| self.store.read_with_stubs(read))
+            .await
+            .map_err(unread)?;
         let problem = match head {
             head if head.0 < recorded => format!("but this store has only {head} events"),
             _ if self.was_copied_up_to(to, tracking).await? => return Ok((Position(recorded), history)),

@@ -5,6 +5,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
+use evener_api::internal::needs_segments;
+
 use super::{Node, sequence};
 use crate::{
     ResetAt, ResetRequest,
@@ -175,5 +177,5 @@ fn a_processor_that_cannot_have_its_components_is_refused() {
     let by_policy = Processor::new("p").on_any(async |_: Raw| {}).sequencing(Sequencing::Components(vec![]));
     assert_eq!(refused(by_policy), others);
     assert_eq!(refused(two().component(Component::new("c"))), Incomplete::NoHandler("c".into()).to_string());
-    assert_eq!(two().needs_segments(), Some("components with sequencing policies of their own"));
+    assert_eq!(needs_segments(&two()), Some("components with sequencing policies of their own"));
 }

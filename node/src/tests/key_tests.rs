@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use evener_api::internal::decision_request_ids;
 use evener_cluster::sim_wire::{Settings, SimClock, SimNet};
 use evener_core::{append::Request, time::Timestamp, timer::TimerChange};
 use evener_store::{
@@ -134,7 +135,7 @@ async fn p3_a_decision_that_was_stored_without_a_fingerprint_matches_any() {
     let node = Node::ephemeral().start().await.unwrap();
     let tags = node.get(lookup("events")).await.unwrap().tags;
     node.append("s", [Noted {}]).tagged(&tags[..2]).await.unwrap();
-    let append = Request { request: lookup("timers").request_ids()[0], ..Request::default() };
+    let append = Request { request: decision_request_ids(&lookup("timers"))[0], ..Request::default() };
     node.get(TimedAppend { append, timers: vec![TimerChange::new("t".into(), None)] }).await.unwrap();
     for _ in 0..2 {
         for key in ["events", "timers"] {

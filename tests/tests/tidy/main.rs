@@ -166,7 +166,7 @@ fn integrations_use_no_hidden_module() {
 #[test]
 fn the_library_hides_items_only_in_internal() {
     // A release documented or recommended these names, or its integrations used them.
-    const RELEASED: &str = "actors ask client cloudevent database gateway masking metrics trace wire Environment \
+    const RELEASED: &str = "actors client cloudevent database gateway masking metrics trace wire Environment \
                             Incomplete Runner Setting StatusBoard TABLE";
     let strays = |text: &str| {
         let mut names = Vec::new();

@@ -40,72 +40,7 @@ pub struct History {
 
 impl History {
     /// The history of a reader that has seen nothing. Every store continues it. Its text is `0`.
-    pub const EMPTY: Self = Self::of_length(Position(0));
-
-    /// Returns a history of which only the number of events is known.
-    #[doc(hidden)]
-    pub const fn of_length(end: Position) -> Self {
-        Self { end, last: None }
-    }
-
-    /// Returns whether it says more than a position does.
-    #[doc(hidden)]
-    pub const fn has_hash(self) -> bool {
-        self.last.is_some()
-    }
-
-    /// Checks that the store behind `read` continues this history.
-    #[doc(hidden)]
-    pub async fn check<F>(self, context: ContextId, read: impl Fn(Read) -> F) -> Result<(), ApiError>
-    where
-        F: Future<Output = Result<Page, ApiError>>,
-    {
-        let found = match Self::up_to(self.end, context, read).await {
-            // A store that returns no stubs can only tell that the event exists.
-            Err(error) if error.is(&codes::ERASED) => return Ok(()),
-            found => found?,
-        };
-        if self.has_hash() && found != self { Err(changed(self.end, "was replaced by another one")) } else { Ok(()) }
-    }
-
-    /// Returns the history up to `end`, or this one if it is longer.
-    #[doc(hidden)]
-    pub async fn extended<F>(
-        self,
-        end: Position,
-        context: ContextId,
-        read: impl Fn(Read) -> F,
-    ) -> Result<Self, ApiError>
-    where
-        F: Future<Output = Result<Page, ApiError>>,
-    {
-        if end < self.end || (end == self.end && self.has_hash()) {
-            return Ok(self);
-        }
-        match Self::up_to(end, context, read).await {
-            // A last event that is damaged, archived or erased must not fail the reads of other events.
-            Err(error) if error.is(&codes::UNREADABLE) || error.is(&codes::BUCKET) || error.is(&codes::ERASED) => {
-                Ok(self)
-            }
-            found => found,
-        }
-    }
-
-    /// Extends the history after a request to a store that may be replaced at any time. The check comes last, so that
-    /// it covers both that request and the extension.
-    #[doc(hidden)]
-    pub async fn continued<F>(
-        self,
-        end: Position,
-        context: ContextId,
-        read: impl Fn(Read) -> F + Copy,
-    ) -> Result<Self, ApiError>
-    where
-        F: Future<Output = Result<Page, ApiError>>,
-    {
-        let extended = self.extended(end, context, read).await?;
-        self.check(context, read).await.map(|()| extended)
-    }
+    pub const EMPTY: Self = history_of_length(Position(0));
 
     /// Reads the history up to a position that the store is known to have reached.
     async fn up_to<F>(end: Position, context: ContextId, read: impl Fn(Read) -> F) -> Result<Self, ApiError>
@@ -129,11 +64,77 @@ impl History {
             }
             // The context was deleted, and its successor begins later.
             if page.to.min(page.marker) >= end {
-                return Ok(Self::of_length(end));
+                return Ok(history_of_length(end));
             }
         }
         Err(changed(end, "no longer exists"))
     }
+}
+
+/// Returns a history of which only the number of events is known.
+#[must_use]
+pub const fn history_of_length(end: Position) -> History {
+    History { end, last: None }
+}
+
+/// Returns whether a history says more than a position does.
+#[must_use]
+pub const fn history_has_hash(history: History) -> bool {
+    history.last.is_some()
+}
+
+/// Checks that the store behind `read` continues a history.
+pub async fn check_history<F>(history: History, context: ContextId, read: impl Fn(Read) -> F) -> Result<(), ApiError>
+where
+    F: Future<Output = Result<Page, ApiError>>,
+{
+    let found = match History::up_to(history.end, context, read).await {
+        // A store that returns no stubs can only tell that the event exists.
+        Err(error) if error.is(&codes::ERASED) => return Ok(()),
+        found => found?,
+    };
+    if history_has_hash(history) && found != history {
+        Err(changed(history.end, "was replaced by another one"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the history up to `end`, or the given one if it is longer.
+pub async fn extend_history<F>(
+    history: History,
+    end: Position,
+    context: ContextId,
+    read: impl Fn(Read) -> F,
+) -> Result<History, ApiError>
+where
+    F: Future<Output = Result<Page, ApiError>>,
+{
+    if end < history.end || (end == history.end && history_has_hash(history)) {
+        return Ok(history);
+    }
+    match History::up_to(end, context, read).await {
+        // A last event that is damaged, archived or erased must not fail the reads of other events.
+        Err(error) if error.is(&codes::UNREADABLE) || error.is(&codes::BUCKET) || error.is(&codes::ERASED) => {
+            Ok(history)
+        }
+        found => found,
+    }
+}
+
+/// Extends the history after a request to a store that may be replaced at any time. The check comes last, so that
+/// it covers both that request and the extension.
+pub async fn continue_history<F>(
+    history: History,
+    end: Position,
+    context: ContextId,
+    read: impl Fn(Read) -> F + Copy,
+) -> Result<History, ApiError>
+where
+    F: Future<Output = Result<Page, ApiError>>,
+{
+    let extended = extend_history(history, end, context, read).await?;
+    check_history(history, context, read).await.map(|()| extended)
 }
 
 fn changed(end: Position, how: &str) -> ApiError {
@@ -153,7 +154,7 @@ impl FromStr for History {
 
     fn from_str(text: &str) -> Result<Self, ApiError> {
         let parse = || match text.split_once('-') {
-            None => Some(Self::of_length(Position(text.parse().ok()?))),
+            None => Some(history_of_length(Position(text.parse().ok()?))),
             Some((end, hash)) => {
                 let end = Position(end.parse().ok().filter(|end| *end > 0 && hash.len() == 16)?);
                 Some(Self { end, last: Some(u64::from_str_radix(hash, 16).ok()?) })
@@ -187,15 +188,17 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_is_behind_has_the_same_history_and_one_with_a_repeated_event_has_not() {
         let context = ContextId::DEFAULT;
-        let seen = History::EMPTY.extended(Position(8), context, |_| ready(page(Some(5)))).await.unwrap();
+        let seen = extend_history(History::EMPTY, Position(8), context, |_| ready(page(Some(5)))).await.unwrap();
         assert_eq!((seen.to_string().as_str(), GOLDEN.parse()), (GOLDEN, Ok(seen)));
         let behind = |read: Read| ready(page((read.consistency == Consistency::Linearizable).then_some(5)));
-        seen.check(context, behind).await.unwrap();
+        check_history(seen, context, behind).await.unwrap();
         for recorded in [None, Some(6)] {
-            assert!(seen.check(context, |_| ready(page(recorded))).await.unwrap_err().is(&codes::HISTORY_CHANGED));
+            assert!(
+                check_history(seen, context, |_| ready(page(recorded))).await.unwrap_err().is(&codes::HISTORY_CHANGED)
+            );
         }
         let damaged = |_| ready(Err(ApiError::new(&codes::UNREADABLE, "a frame is damaged")));
-        assert_eq!(seen.extended(Position(9), context, damaged).await, Ok(seen));
+        assert_eq!(extend_history(seen, Position(9), context, damaged).await, Ok(seen));
     }
 
     #[test]

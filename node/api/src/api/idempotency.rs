@@ -73,90 +73,6 @@ impl FoundDecision {
 }
 
 impl FindDecision {
-    /// Searches the events of a store for the decision. `has_tag` tells whether any context has an event with this id
-    /// and this tag.
-    ///
-    /// A handler may copy the tags of its event to those that it emits, also to another context. Callers choose their
-    /// ids freely, so an event counts as such a copy only if the cause in its id exists and has the key.
-    #[doc(hidden)]
-    pub async fn search<F: Future<Output = Result<bool, ApiError>>>(
-        &self,
-        store: &dyn Service,
-        has_tag: impl Fn(Uuid, String) -> F,
-    ) -> Result<FoundDecision, ApiError> {
-        let (mut found, mut seen) = (self.undecided()?, BTreeSet::new());
-        let (context, key) = (context_of(self.context.as_ref()), found.tags[0].clone());
-        let mut read = Read { context, criteria: found.criteria(), ..Read::default() };
-        loop {
-            let page = ReadEvents::read(read.clone()).with_stubs().send(store).await?.unpack()?;
-            // Every read returns the stub that stands for dropped events, whatever its criteria.
-            for stored in page.events.iter().filter(|it| it.event.kind != DROPPED_TYPE || it.event.tags.contains(&key))
-            {
-                let (event, position) = (&stored.event, stored.position);
-                if found.decided && position.0 != found.next {
-                    return Ok(found);
-                }
-                let is_copy = match Origin::of(event).map(|origin| origin.cause) {
-                    Some(cause) => seen.contains(&cause) || has_tag(cause, key.clone()).await?,
-                    None => false,
-                };
-                seen.insert(event.id);
-                if is_copy {
-                    continue;
-                }
-                if !found.decided {
-                    let on = event.stream.as_ref().map_or("other tags".into(), |it| format!("the stream {it:?}"));
-                    if event.tags.contains(&key) {
-                        self.compare(&event.tags, &on, &format!("at position {position}"))?;
-                    } else {
-                        let only = Read { from: position, to: Some(position.next()), ..read.clone() };
-                        let tags = matching(store, only, &found.tags).await?;
-                        self.compare_hidden(tags, &on, &format!("at position {position}"))?;
-                    }
-                    (found.decided, found.first) = (true, position.0);
-                }
-                found.next = position.next().0;
-            }
-            if page.end {
-                let marker = page.marker.0;
-                return Ok(if found.decided { found } else { FoundDecision { first: marker, next: marker, ..found } });
-            }
-            (read.from, read.to) = (page.next, Some(page.to));
-        }
-    }
-
-    /// Returns the request ids that the decision may have: without a fingerprint, and with any.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn request_ids(&self) -> [Uuid; 2] {
-        [derived_id(&self.on_text(), &self.key), derived_id("request", &self.key)]
-    }
-
-    /// Compares the request with a stored decision that only changes timers, given the key of its first timer.
-    #[doc(hidden)]
-    pub fn compare_timer(&self, key: &str) -> Result<(), ApiError> {
-        let tags = Vec::from_iter(key.split(' ').map(String::from));
-        if tags.first() != Some(&self.key_tag()) {
-            return Ok(());
-        }
-        self.compare(&tags, "another stream or other tags", "which only changed timers")
-    }
-
-    /// Compares the request with a stored decision whose stub shows no tags, given those of the request that the index
-    /// has for it. The index cannot tell that a decision had no fingerprint, so only an equal one matches.
-    #[doc(hidden)]
-    pub fn compare_hidden(&self, mut tags: Vec<String>, on: &str, which: &str) -> Result<(), ApiError> {
-        tags.push(FINGERPRINT_TAG.into());
-        self.compare(&tags, on, which)
-    }
-
-    /// Returns the error of a key that is used without a fingerprint.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn needs_fingerprint() -> ApiError {
-        ApiError::new(&codes::NO_FINGERPRINT, "a decision with an idempotency key needs a `fingerprint` of its request")
-    }
-
     /// Refuses a request that differs from the stored decision with these tags. `on` and `which` describe that one.
     fn compare(&self, tags: &[String], on: &str, which: &str) -> Result<(), ApiError> {
         let has_fingerprint = tags.iter().any(|tag| tag.starts_with(FINGERPRINT_TAG));
@@ -165,7 +81,7 @@ impl FindDecision {
         } else if has_fingerprint && self.fingerprint_tag().is_some_and(|own| !tags.contains(&own)) {
             "a request with another fingerprint".to_owned()
         } else if has_fingerprint && self.fingerprint.is_none() && self.on.is_some() {
-            return Err(Self::needs_fingerprint());
+            return Err(needs_fingerprint());
         } else {
             return Ok(());
         };
@@ -181,7 +97,7 @@ impl FindDecision {
         }
         let tags = Vec::from_iter([self.key_tag(), self.on_tag()].into_iter().chain(self.fingerprint_tag()));
         let fingerprint_timer = self.fingerprint.as_ref().map(|_| tags.join(" "));
-        let request_id = self.request_ids()[usize::from(self.fingerprint.is_some())];
+        let request_id = decision_request_ids(self)[usize::from(self.fingerprint.is_some())];
         Ok(FoundDecision { tags, request_id, fingerprint_timer, ..FoundDecision::default() })
     }
 
@@ -202,6 +118,84 @@ impl FindDecision {
     fn on_text(&self) -> String {
         serde_json::json!(self.on).to_string()
     }
+}
+
+/// Searches the events of a store for the decision. `has_tag` tells whether any context has an event with this id
+/// and this tag.
+///
+/// A handler may copy the tags of its event to those that it emits, also to another context. Callers choose their
+/// ids freely, so an event counts as such a copy only if the cause in its id exists and has the key.
+pub async fn search_decision<F: Future<Output = Result<bool, ApiError>>>(
+    request: &FindDecision,
+    store: &dyn Service,
+    has_tag: impl Fn(Uuid, String) -> F,
+) -> Result<FoundDecision, ApiError> {
+    let (mut found, mut seen) = (request.undecided()?, BTreeSet::new());
+    let (context, key) = (context_of(request.context.as_ref()), found.tags[0].clone());
+    let mut read = Read { context, criteria: found.criteria(), ..Read::default() };
+    loop {
+        let page = ReadEvents::read(read.clone()).with_stubs().send(store).await?.unpack()?;
+        // Every read returns the stub that stands for dropped events, whatever its criteria.
+        for stored in page.events.iter().filter(|it| it.event.kind != DROPPED_TYPE || it.event.tags.contains(&key)) {
+            let (event, position) = (&stored.event, stored.position);
+            if found.decided && position.0 != found.next {
+                return Ok(found);
+            }
+            let is_copy = match Origin::of(event).map(|origin| origin.cause) {
+                Some(cause) => seen.contains(&cause) || has_tag(cause, key.clone()).await?,
+                None => false,
+            };
+            seen.insert(event.id);
+            if is_copy {
+                continue;
+            }
+            if !found.decided {
+                let on = event.stream.as_ref().map_or("other tags".into(), |it| format!("the stream {it:?}"));
+                if event.tags.contains(&key) {
+                    request.compare(&event.tags, &on, &format!("at position {position}"))?;
+                } else {
+                    let only = Read { from: position, to: Some(position.next()), ..read.clone() };
+                    let tags = matching(store, only, &found.tags).await?;
+                    compare_with_stub(request, tags, &on, &format!("at position {position}"))?;
+                }
+                (found.decided, found.first) = (true, position.0);
+            }
+            found.next = position.next().0;
+        }
+        if page.end {
+            let marker = page.marker.0;
+            return Ok(if found.decided { found } else { FoundDecision { first: marker, next: marker, ..found } });
+        }
+        (read.from, read.to) = (page.next, Some(page.to));
+    }
+}
+
+/// Returns the request ids that the decision may have: without a fingerprint, and with any.
+#[must_use]
+pub fn decision_request_ids(request: &FindDecision) -> [Uuid; 2] {
+    [derived_id(&request.on_text(), &request.key), derived_id("request", &request.key)]
+}
+
+/// Compares the request with a stored decision that only changes timers, given the key of its first timer.
+pub fn compare_with_timer(request: &FindDecision, key: &str) -> Result<(), ApiError> {
+    let tags = Vec::from_iter(key.split(' ').map(String::from));
+    if tags.first() != Some(&request.key_tag()) {
+        return Ok(());
+    }
+    request.compare(&tags, "another stream or other tags", "which only changed timers")
+}
+
+/// Compares the request with a stored decision whose stub shows no tags, given those of the request that the index
+/// has for it. The index cannot tell that a decision had no fingerprint, so only an equal one matches.
+pub fn compare_with_stub(request: &FindDecision, mut tags: Vec<String>, on: &str, which: &str) -> Result<(), ApiError> {
+    tags.push(FINGERPRINT_TAG.into());
+    request.compare(&tags, on, which)
+}
+
+/// Returns the error of a key that is used without a fingerprint.
+#[must_use]
+pub fn needs_fingerprint() -> ApiError {
+    ApiError::new(&codes::NO_FINGERPRINT, "a decision with an idempotency key needs a `fingerprint` of its request")
 }
 
 /// Returns those of the tags by which a read of one position finds an event.

@@ -3,7 +3,6 @@
 mod access;
 mod actors;
 mod archive;
-#[doc(hidden)]
 pub mod ask;
 pub(crate) mod borrowed_event;
 mod bridge;
@@ -14,7 +13,7 @@ mod erased;
 mod erasure;
 mod handling;
 pub(crate) mod history;
-mod idempotency;
+pub(crate) mod idempotency;
 mod listing;
 mod overview;
 pub(crate) mod read_events;

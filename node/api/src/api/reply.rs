@@ -22,9 +22,9 @@ mod status;
 
 pub use backup::Rewrites;
 pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
-pub use cluster::{Cluster, Worker};
+pub use cluster::{Cluster, Worker, count_workers};
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};
-pub use status::{Security, Status};
+pub use status::{Security, Status, security_risks};
 
 /// How far a source has been processed, as recorded by appends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]

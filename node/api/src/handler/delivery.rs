@@ -280,25 +280,21 @@ pub trait Runner: Send + Sync + 'static {
     }
 
     /// Returns whether a hook runs before a replay, or no handler gets it; `None` if the handlers have no database.
-    #[doc(hidden)]
     fn clears_tables(&self) -> Option<bool> {
         None
     }
 
     /// Returns the database in which the handlers' program stores its progress, if there is one.
-    #[doc(hidden)]
     fn store(&self) -> Option<Arc<dyn Store>> {
         None
     }
 
     /// Returns the tables of checkpoints as each program has them, beginning with the program of a segment.
-    #[doc(hidden)]
     fn tables(&self, _segment: SegmentId) -> Vec<Arc<dyn Tables>> {
         self.store().map(|store| store as Arc<dyn Tables>).into_iter().collect()
     }
 
     /// Returns these tables after a short wait for a program; an error if it is not known now whether there are any.
-    #[doc(hidden)]
     fn present_tables(&self) -> BoxFuture<'static, Result<Option<Arc<dyn Tables>>>> {
         Box::pin(std::future::ready(Ok(self.tables(SegmentId(0)).pop())))
     }

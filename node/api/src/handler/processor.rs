@@ -1,6 +1,6 @@
 //! The builder of a processor: its name, its handlers, and its settings.
 
-mod assembly;
+pub(crate) mod assembly;
 mod component;
 mod raw_batch;
 mod state;

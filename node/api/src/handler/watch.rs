@@ -165,7 +165,6 @@ impl HandlerWatch {
     }
 
     /// Returns the calls that have run for longer than this time, in the order in which their tasks began.
-    #[doc(hidden)]
     #[must_use]
     pub fn long_calls(&self, longer_than: Duration) -> Vec<LongCall> {
         let (now, mut found) = (self.now(), Vec::new());
@@ -198,14 +197,12 @@ impl HandlerWatch {
     }
 
     /// Returns whether a task that calls handlers is running.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_running(&self) -> bool {
         !self.0.running.lock().rows.is_empty()
     }
 
     /// Waits until such a task has begun since the last wait. Only one caller is woken.
-    #[doc(hidden)]
     pub async fn until_running(&self) {
         self.0.some_calling.notified().await;
     }

@@ -7,7 +7,7 @@ use evener_core::{
     context,
     criteria::{Criteria, Criterion},
     id::ContextId,
-    processor::{self, Definition, DefinitionEdit, Handler, OnError},
+    processor::{self, Definition, Handler, OnError},
     sequence::{Sequencing, component},
     version,
 };

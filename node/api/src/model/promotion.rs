@@ -31,36 +31,34 @@ impl Promotion {
     pub const fn of(version: u32) -> Self {
         Self { version: Some(version), force: false, leave_letters: false }
     }
+}
 
-    /// Returns the number of the version that it means for this name.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn meant(self, state: &State, name: &str) -> Option<u32> {
-        let (base, number) = split(name);
-        let latest = || state.all_versions(base).map(|it| split(&it.definition.name).1).max();
-        self.version.or((base != name).then_some(number)).or_else(latest)
-    }
+/// Returns the number of the version that a promotion means for this name.
+#[must_use]
+pub fn promoted_version(promotion: Promotion, state: &State, name: &str) -> Option<u32> {
+    let (base, number) = split(name);
+    let latest = || state.all_versions(base).map(|it| split(&it.definition.name).1).max();
+    promotion.version.or((base != name).then_some(number)).or_else(latest)
+}
 
-    /// Checks that the version has no dead [regression](State::regressions). The log waits for those that are retried.
-    ///
-    /// # Errors
-    /// If it has one.
-    #[doc(hidden)]
-    pub fn check(self, state: &State, name: &str) -> Result<(), ApiError> {
-        let meant = self.meant(state, name).and_then(|version| state.defined(&full_name(split(name).0, version)));
-        let Some(version) = meant else { return Ok(()) };
-        let dead = state.regressions(version.id).filter(|aside| aside.due().is_none()).count();
-        if dead == 0 {
-            return Ok(());
-        }
-        let (name, plural) = (state.address(version), if dead == 1 { "" } else { "s" });
-        let message =
-            format!("{name} has {dead} dead sequence{plural} with events that the current version has handled");
-        Err(ApiError::new(&codes::REGRESSION, message).hint(format!(
-            "see `evener dead-letter list {name}`; fix its handler and run `evener dead-letter retry {name} --all`, or \
-             skip those events"
-        )))
+/// Checks that the version has no dead [regression](State::regressions). The log waits for those that are retried.
+///
+/// # Errors
+/// If it has one.
+pub fn check_promotion(promotion: Promotion, state: &State, name: &str) -> Result<(), ApiError> {
+    let meant =
+        promoted_version(promotion, state, name).and_then(|version| state.defined(&full_name(split(name).0, version)));
+    let Some(version) = meant else { return Ok(()) };
+    let dead = state.regressions(version.id).filter(|aside| aside.due().is_none()).count();
+    if dead == 0 {
+        return Ok(());
     }
+    let (name, plural) = (state.address(version), if dead == 1 { "" } else { "s" });
+    let message = format!("{name} has {dead} dead sequence{plural} with events that the current version has handled");
+    Err(ApiError::new(&codes::REGRESSION, message).hint(format!(
+        "see `evener dead-letter list {name}`; fix its handler and run `evener dead-letter retry {name} --all`, or \
+         skip those events"
+    )))
 }
 
 impl From<Promotion> for Promote {

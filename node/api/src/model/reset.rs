@@ -87,13 +87,12 @@ impl ResetOptions {
     pub const fn tables_cleared(self) -> Self {
         Self { tables_cleared: true, ..self }
     }
+}
 
-    /// Returns whether an exact projection needs a hook before this reset.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn needs_hook(self, state: &State, id: ProcessorId, to: ResetTo) -> bool {
-        !self.tables_cleared && state.may_apply_again(id, to)
-    }
+/// Returns whether an exact projection needs a hook before a reset.
+#[must_use]
+pub fn reset_needs_hook(options: ResetOptions, state: &State, id: ProcessorId, to: ResetTo) -> bool {
+    !options.tables_cleared && state.may_apply_again(id, to)
 }
 
 impl ResetRequest {
@@ -109,28 +108,33 @@ impl ResetRequest {
         self.context = Some(context.into());
         self
     }
+}
 
-    /// Returns the change of the processor with this name and role. `to` is the place that the request means.
-    ///
-    /// # Errors
-    /// If it asks to deliver events as new, and none would be.
-    #[doc(hidden)]
-    pub fn change(self, options: ResetOptions, name: String, role: Role, to: ResetTo) -> Result<Change, ApiError> {
-        let context = self.context.map(|context| context.to_string());
-        let (message, hint) = match to {
-            _ if !options.as_new => return Ok(Change::Reset(name, to, context)),
-            _ if role != Role::Present => (
-                format!("{name} is not the current version, so it cannot handle events as new"),
-                "promote it first, or reset the current version",
-            ),
-            ResetTo::Beginning | ResetTo::At(_) => return Ok(Change::ResetAsNew(name, to, context)),
-            ResetTo::Head | ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => (
-                "this reset delivers no event again, so it cannot deliver any as new".to_owned(),
-                "reset to the beginning, a position or a time",
-            ),
-        };
-        Err(ApiError::new(&codes::INVALID_CHANGE, message).hint(hint))
-    }
+/// Returns the change of the processor with this name and role. `to` is the place that the request means.
+///
+/// # Errors
+/// If it asks to deliver events as new, and none would be.
+pub fn reset_change(
+    request: ResetRequest,
+    options: ResetOptions,
+    name: String,
+    role: Role,
+    to: ResetTo,
+) -> Result<Change, ApiError> {
+    let context = request.context.map(|context| context.to_string());
+    let (message, hint) = match to {
+        _ if !options.as_new => return Ok(Change::Reset(name, to, context)),
+        _ if role != Role::Present => (
+            format!("{name} is not the current version, so it cannot handle events as new"),
+            "promote it first, or reset the current version",
+        ),
+        ResetTo::Beginning | ResetTo::At(_) => return Ok(Change::ResetAsNew(name, to, context)),
+        ResetTo::Head | ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => (
+            "this reset delivers no event again, so it cannot deliver any as new".to_owned(),
+            "reset to the beginning, a position or a time",
+        ),
+    };
+    Err(ApiError::new(&codes::INVALID_CHANGE, message).hint(hint))
 }
 
 impl ResetAt {
@@ -159,27 +163,26 @@ impl ResetAt {
             }
         }
     }
+}
 
-    /// Returns the place, or the time from which it follows.
-    ///
-    /// # Errors
-    ///
-    /// If the time is malformed or missing.
-    #[doc(hidden)]
-    pub fn place(&self, options: ResetOptions) -> Result<Place, ApiError> {
-        Ok(match self {
-            Self::Time(text) if options.producer_time => Place::ProducedAt(text.clone()),
-            _ if options.producer_time => {
-                return Err(ApiError::new(&codes::BAD_BODY, "`producer_time` needs a time in `to`"));
-            }
-            Self::Beginning => Place::Known(ResetTo::Beginning),
-            Self::Head => Place::Known(ResetTo::Head),
-            Self::ReplayEnd => Place::Known(ResetTo::ReplayEnd),
-            Self::TokensBeyondHead => Place::Known(ResetTo::TokensBeyondHead),
-            Self::Position(position) => Place::Known(ResetTo::At(Position(*position))),
-            Self::Time(text) => Place::At(time(text)?),
-        })
-    }
+/// Returns the place, or the time from which it follows.
+///
+/// # Errors
+///
+/// If the time is malformed or missing.
+pub fn reset_place(to: &ResetAt, options: ResetOptions) -> Result<Place, ApiError> {
+    Ok(match to {
+        ResetAt::Time(text) if options.producer_time => Place::ProducedAt(text.clone()),
+        _ if options.producer_time => {
+            return Err(ApiError::new(&codes::BAD_BODY, "`producer_time` needs a time in `to`"));
+        }
+        ResetAt::Beginning => Place::Known(ResetTo::Beginning),
+        ResetAt::Head => Place::Known(ResetTo::Head),
+        ResetAt::ReplayEnd => Place::Known(ResetTo::ReplayEnd),
+        ResetAt::TokensBeyondHead => Place::Known(ResetTo::TokensBeyondHead),
+        ResetAt::Position(position) => Place::Known(ResetTo::At(Position(*position))),
+        ResetAt::Time(text) => Place::At(time(text)?),
+    })
 }
 
 /// Returns the refusal of a reset that no hook is known to clear the tables for, with the reason.
@@ -231,10 +234,11 @@ mod tests {
     #[test]
     fn a_reset_as_new_keeps_its_context_and_is_refused_if_nothing_would_be_new() {
         let (plain, to) = (|| ResetRequest::to(ResetAt::Beginning), ResetTo::Beginning);
-        let change = plain().with_context(1).change(ResetOptions::default().as_new(), "p".into(), Role::Present, to);
+        let change =
+            reset_change(plain().with_context(1), ResetOptions::default().as_new(), "p".into(), Role::Present, to);
         assert_eq!(change.unwrap(), Change::ResetAsNew("p".into(), to, Some("1".into())));
         for (role, to) in [(Role::Next, to), (Role::Previous, to), (Role::Present, ResetTo::Head)] {
-            let refused = plain().change(ResetOptions::default().as_new(), "p".into(), role, to);
+            let refused = reset_change(plain(), ResetOptions::default().as_new(), "p".into(), role, to);
             assert!(refused.unwrap_err().is(&codes::INVALID_CHANGE));
         }
     }

@@ -77,15 +77,15 @@ impl Snapshot {
     pub fn json<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
         serde_json::from_slice(&self.data)
     }
+}
 
-    /// Reads a snapshot from the event that holds it; returns `None` if the event does not hold one.
-    #[doc(hidden)]
-    pub fn from_event(event: Event) -> Option<Self> {
-        let (position, revision) = last_included(&event)?;
-        let shape = event.extensions.iter().find(|(name, _)| name == SHAPE);
-        let shape = shape.and_then(|(_, json)| serde_json::from_str(json).ok()).unwrap_or_default();
-        Some(Self { name: event.kind, position, revision, data_kind: event.data_kind, data: event.data, shape })
-    }
+/// Reads a snapshot from the event that holds it; returns `None` if the event does not hold one.
+#[must_use]
+pub fn snapshot_of(event: Event) -> Option<Snapshot> {
+    let (position, revision) = last_included(&event)?;
+    let shape = event.extensions.iter().find(|(name, _)| name == SHAPE);
+    let shape = shape.and_then(|(_, json)| serde_json::from_str(json).ok()).unwrap_or_default();
+    Some(Snapshot { name: event.kind, position, revision, data_kind: event.data_kind, data: event.data, shape })
 }
 
 /// Returns the context that snapshots are stored in.
@@ -187,18 +187,18 @@ mod tests {
     fn golden_extension_of_a_shape() {
         let shaped = event(SaveSnapshot { shape: r#"{"types":["a"]}"#.into(), ..request() }, Revision(3));
         assert_eq!(shaped.extensions[3], ("shape".to_owned(), r#""{\"types\":[\"a\"]}""#.to_owned()));
-        assert_eq!(Snapshot::from_event(shaped).unwrap().shape, r#"{"types":["a"]}"#);
+        assert_eq!(snapshot_of(shaped).unwrap().shape, r#"{"types":["a"]}"#);
     }
 
     #[test]
     fn a_snapshot_is_read_from_its_event_and_from_no_other() {
-        let found = Snapshot::from_event(event(request(), Revision(3))).unwrap();
+        let found = snapshot_of(event(request(), Revision(3))).unwrap();
         assert_eq!((&*found.name, found.position, found.revision), ("account.v1", Position(41), Revision(3)));
         assert_eq!(found.json::<serde_json::Value>().unwrap(), serde_json::json!({"cents": 5}));
         let mut other = event(request(), Revision(3));
         other.extensions[0].1 = "\"41\"".into();
-        assert_eq!(Snapshot::from_event(other), None);
-        assert_eq!(Snapshot::from_event(Event::default()), None);
+        assert_eq!(snapshot_of(other), None);
+        assert_eq!(snapshot_of(Event::default()), None);
     }
 
     #[test]

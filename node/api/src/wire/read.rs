@@ -67,10 +67,6 @@ fn moment(text: &str, code: &'static codes::Code) -> Result<Timestamp, ApiError>
 }
 
 /// Parses a query, which has one item of criteria.
-pub fn from_query(text: &str) -> Result<Read, ApiError> {
-    Ok(parse_query(text, false)?.read)
-}
-
 pub(super) fn parse_query(text: &str, is_tail: bool) -> Result<ReadEvents, ApiError> {
     let mut query = Query::parse(text)?;
     let context = query.text("context")?.map_or(ContextId::DEFAULT, |name| context::of(&name));
@@ -142,11 +138,6 @@ pub fn to_query(read: &Read) -> String {
     query
 }
 
-/// Parses a body.
-pub fn from_body(body: &[u8]) -> Result<Read, ApiError> {
-    Ok(parse_body(None, body)?.read)
-}
-
 /// Parses the body of a request whose query may name the context.
 pub(super) fn parse_body(of_query: Option<ContextId>, body: &[u8]) -> Result<ReadEvents, ApiError> {
     let body: Body = super::json(body)?;
@@ -205,6 +196,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn from_query(text: &str) -> Result<Read, ApiError> {
+        Ok(parse_query(text, false)?.read)
+    }
+
+    fn from_body(body: &[u8]) -> Result<Read, ApiError> {
+        Ok(parse_body(None, body)?.read)
+    }
 
     prop_compose! {
         /// Generates any read that a query can express, with all kinds of characters.

@@ -176,7 +176,7 @@ fn member_url(text: &str) -> Result<(String, String), String> {
 
 /// Returns a client of each member: at its URL in `urls`, or else at its own address.
 fn member_clients(server: &Server, urls: &[(String, String)]) -> Result<Vec<(String, Client)>, ApiError> {
-    let members = read_status(server)?.status.members;
+    let members = read_status(server)?.members;
     if let Some((name, _)) = urls.iter().find(|(name, _)| members.iter().all(|member| member.name != *name)) {
         let error = ApiError::new(&codes::UNKNOWN_NODE, format!("--member names {name:?}, which is not a member"));
         return Err(error.hint("`evener cluster status` lists the members"));

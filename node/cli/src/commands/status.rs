@@ -8,6 +8,7 @@ use evener::{
     engine::{Security, Status, ask},
     error::ApiError,
     internal::clock_words,
+    internal::security_risks,
     status::ActorStatus,
 };
 
@@ -30,7 +31,7 @@ impl Args {
 fn security_text(security: &Security) -> String {
     let expires = security.certificate_expires.iter().map(|time| format!("; the certificate expires at {time}"));
     let expires = expires.chain(security.ca_expires.iter().map(|time| format!("\nits CA expires at {time}")));
-    let risks = security.risks().into_iter().filter(|(_, applies, _)| *applies);
+    let risks = security_risks(security).into_iter().filter(|(_, applies, _)| *applies);
     let notes: String =
         expires.chain(risks.map(|(name, _, warning)| format!("\nwarning ({name}): {warning}"))).collect();
     format!("security: {}{notes}\n", security.mode)

@@ -15,7 +15,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use evener_api::internal::inline;
+use evener_api::internal::{inline, needs_fingerprint};
 use evener_core::{append::Appended, basis::Basis as Unconfirmed, id::Position};
 use futures::future::join;
 
@@ -75,7 +75,7 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
 ) -> Result<Appended, DecisionError<D::Refusal>> {
     if key.is_some_and(|key| key.fingerprint.is_none()) {
         let hint = "call `.fingerprint(…)` after `idempotent(key)`, with the request's content or a hash of it";
-        return Err(FindDecision::needs_fingerprint().hint(hint).into());
+        return Err(needs_fingerprint().hint(hint).into());
     }
     let (mut attempts, mut turn) = (0, None);
     let mut unconfirmed = match load(node, &mut basis, *is_pure).await {

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use evener_api::internal::{AnyReply, AnyRequest, EmittedEvents, OpenTransaction, ReadEvents, SequenceGuard, inline};
+use evener_api::internal::{
+    AnyReply, AnyRequest, EmittedEvents, OpenTransaction, ReadEvents, SequenceGuard, inline, named_contexts,
+    needs_segments,
+};
 use evener_core::{
     append::{Appended, Request as AppendRequest},
     backoff::Backoff,
@@ -127,13 +130,13 @@ impl Node {
     pub async fn run_inline(&self, processor: impl Ready) -> Result<(), ApiError> {
         let processor = processor.ready();
         let refused = |why: String| ApiError::new(&codes::INVALID_CHANGE, why);
-        if let Some(what) = processor.needs_segments() {
+        if let Some(what) = needs_segments(&processor) {
             return Err(refused(format!("an inline processor cannot have {what}: give it to a node as it is built")));
         }
         if processor.emits() {
             return Err(refused("an inline processor cannot have handlers that take `Emit`: give it to a node".into()));
         }
-        if processor.named_contexts().iter().any(|(_, merges)| !merges.is_empty()) {
+        if named_contexts(&processor).iter().any(|(_, merges)| !merges.is_empty()) {
             return Err(refused("an inline processor handles the events of one context: run one for each".into()));
         }
         let (request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;

@@ -2,7 +2,7 @@
 
 use std::{future::IntoFuture, time::SystemTime};
 
-use evener_api::internal::{PageSize, ReadEvents};
+use evener_api::internal::{PageSize, ReadEvents, continue_history};
 use evener_core::{
     basis::Basis,
     criteria::Criteria,
@@ -304,7 +304,7 @@ pub(super) fn continued(
     context: ContextId,
     end: Position,
 ) -> BoxFuture<'_, Result<History, ApiError>> {
-    Box::pin(history.continued(end, context, move |read| node.with_stubs(ReadEvents::read(read))))
+    Box::pin(continue_history(history, end, context, move |read| node.with_stubs(ReadEvents::read(read))))
 }
 
 /// Returns a page of a client, with at most `limit` events. A client reads everything that was requested into one page,

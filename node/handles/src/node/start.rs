@@ -3,6 +3,7 @@
 use std::{ffi::OsString, path::Path, sync::Arc};
 
 use axum::Router;
+use evener_api::internal::named_contexts;
 use evener_server::{
     internal::{
         node::{
@@ -282,7 +283,7 @@ impl NodeBuilder {
         let own = [Some(listen), advertise.as_ref(), Some(peer_listen), peer_advertise.as_ref()];
         let is_local = own.into_iter().chain(others).flatten().all(|address| address.is_loopback());
         let standalone = standalone && (is_local || environment.is_some());
-        let contexts = processors.iter().flat_map(Processor::named_contexts).cloned().collect();
+        let contexts = processors.iter().flat_map(named_contexts).cloned().collect();
         let embedded: Vec<_> = processors
             .into_iter()
             .map(Processor::into_parts)

@@ -2,6 +2,7 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
+use evener_api::internal::{named_contexts, own_deadline};
 use evener_core::processor::{Definition, Handler};
 use futures::future::BoxFuture;
 use futures::future::try_join_all;
@@ -107,8 +108,8 @@ impl Node {
             return Err(ApiError::new(&codes::INVALID_CHANGE, message));
         };
         let refused = |error: String| ApiError::new(&codes::INVALID_CHANGE, error);
-        let mut contexts: Vec<_> = processor.named_contexts().to_vec();
-        let (emits, deadline) = (processor.emits(), processor.own_deadline());
+        let mut contexts: Vec<_> = named_contexts(&processor).to_vec();
+        let (emits, deadline) = (processor.emits(), own_deadline(&processor));
         let (mut request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
         runner.read_from(&self.0.service);
         let name = request.definition.name.clone();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evener_api::internal::{AnyReply, AnyRequest, Pending, ReadEvents, Service};
+use evener_api::internal::{AnyReply, AnyRequest, Pending, ReadEvents, Service, search_decision};
 use evener_core::append::{self, Appended};
 use futures::future::{join_all, ok};
 
@@ -72,7 +72,7 @@ impl Service for StoreService {
                 }
                 AnyRequest::FindDecision(request) => {
                     // Only the handlers of a cluster emit to other contexts.
-                    request.search(self, |_, _| ok(false)).await.map(AnyReply::FindDecision)
+                    search_decision(request, self, |_, _| ok(false)).await.map(AnyReply::FindDecision)
                 }
                 AnyRequest::Processors(_)
                 | AnyRequest::Processor(_)

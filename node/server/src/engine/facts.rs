@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_api::internal::Blocker;
+use evener_api::internal::{Blocker, security_risks};
 use evener_core::{
     blame::Blame,
     checkpoint::ClaimError,
@@ -32,7 +32,7 @@ pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> No
     let until = |expires: fn(&Security) -> &Option<String>| {
         Some(time(expires(vitals.security.as_ref()?).as_ref()?).ok()?.since(now))
     };
-    let risks = vitals.security.iter().flat_map(Security::risks);
+    let risks = vitals.security.iter().flat_map(security_risks);
     NodeFacts {
         version: status.version.clone(),
         data: details.as_ref().map_or("", |details| &details.data).into(),

@@ -1,6 +1,9 @@
 //! Answers the request for the decision with an idempotency key.
 
-use evener_api::internal::{Answer, timers::context_of};
+use evener_api::internal::{
+    Answer, compare_with_stub, compare_with_timer, decision_request_ids, needs_fingerprint, search_decision,
+    timers::context_of,
+};
 use evener_cluster::SearchPhase;
 use evener_core::id::ContextId;
 use evener_store::events::{Query, ReadError};
@@ -14,12 +17,12 @@ use crate::{
 
 impl Answer<FindDecision> for Engine {
     async fn answer(&self, request: &FindDecision) -> Result<FoundDecision, ApiError> {
-        let mut found = request.search(self, |id, tag| self.has_tagged_event(id, tag)).await?;
+        let mut found = search_decision(request, self, |id, tag| self.has_tagged_event(id, tag)).await?;
         if !found.decided && self.cluster().events().head(ContextId::TIMERS).0 > 0 {
             found.decided = self.has_changed_timers(request, found.tags.clone()).await?;
         }
         if !found.decided && request.fingerprint.is_none() {
-            return Err(FindDecision::needs_fingerprint());
+            return Err(needs_fingerprint());
         }
         Ok(found)
     }
@@ -29,7 +32,7 @@ impl Engine {
     /// Returns whether the key has a decision that only changes timers, which has no event for these tags.
     async fn has_changed_timers(&self, request: &FindDecision, tags: Vec<String>) -> Result<bool, ApiError> {
         let context = context_of(request.context.as_ref());
-        let ids = request.request_ids().map(|id| self.cluster().own_record_id(context, id, 0));
+        let ids = decision_request_ids(request).map(|id| self.cluster().own_record_id(context, id, 0));
         let keys = self.cluster().key_space(context);
         let search = self.cluster().search(SearchPhase::Continue, move |events| -> Result<_, ReadError> {
             let by_id = || ids.into_iter().find_map(|id| events.with_id(ContextId::TIMERS, id).transpose()).transpose();
@@ -46,10 +49,10 @@ impl Engine {
             Ok((by_id()?, matching))
         });
         match search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)? {
-            (Some(record), _) => request.compare_timer(&record.event.source)?,
+            (Some(record), _) => compare_with_timer(request, &record.event.source)?,
             (None, tags) if tags.is_empty() => return Ok(false),
             (None, tags) => {
-                request.compare_hidden(tags, "another stream or other tags", "which only changed timers")?
+                compare_with_stub(request, tags, "another stream or other tags", "which only changed timers")?
             }
         }
         Ok(true)

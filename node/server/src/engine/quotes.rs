@@ -34,9 +34,9 @@ pub(super) fn hide(reply: &mut AnyReply) {
     match reply {
         AnyReply::Processors(all) => all.iter_mut().for_each(processor),
         AnyReply::Processor(shown) => processor(shown),
-        AnyReply::Status(report) => {
-            report.status.standstills.iter_mut().for_each(|it| it.reason = HIDDEN.into());
-            report.status.actors.iter_mut().for_each(|it| actor(&it.kind, &mut it.last_error));
+        AnyReply::Status(status) => {
+            status.standstills.iter_mut().for_each(|it| it.reason = HIDDEN.into());
+            status.actors.iter_mut().for_each(|it| actor(&it.kind, &mut it.last_error));
         }
         AnyReply::Actors(nodes) => {
             nodes.iter_mut().for_each(|node| hide_quotes(node, |_| true, HIDDEN));

@@ -3,6 +3,7 @@
 //! Snapshots are not saved in the order of their positions, so the search goes back from the last one. It usually ends
 //! after one or two, because a snapshot cannot include an event that was recorded after it.
 
+use evener_api::internal::snapshot_of;
 use evener_core::{
     append,
     event::{DataKind, Event},
@@ -112,7 +113,7 @@ pub async fn search<E, F: Future<Output = Result<Option<Stored>, E>>>(
             _ => None,
         };
         if let Some(last) = last.filter(|last| snapshot::was_taken_at(&saved, last)) {
-            (*best, from) = (Snapshot::from_event(saved.event), last.position.next());
+            (*best, from) = (snapshot_of(saved.event), last.position.next());
             let rest = Read { context, from, to: read.to, stream: Some(stream.clone()), ..Read::default() };
             let Some(next) = first(rest).await? else { break };
             // Times prove nothing if the snapshots were copied here before their events.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use evener_api::internal::count_workers;
 use evener_core::health::Code;
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -105,7 +106,7 @@ impl OverviewMetrics {
             set(&self.voter, "member", &node.name, (node.role != "learner").into());
         }
         for name in overview.processors.iter().map(|processor| &processor.name) {
-            set(&self.workers, "processor", name, crate::api::Worker::count(&overview.workers, name) as i64);
+            set(&self.workers, "processor", name, count_workers(&overview.workers, name) as i64);
         }
         self.measure_bridges(&overview.bridges);
         self.timers.set(overview.timers.pending as i64);

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_api::internal::Handlers;
+use evener_api::internal::{Handlers, security_risks};
 use evener_cluster::{Cluster, Config, StartError, error::StartRefusal};
 use futures::future::BoxFuture;
 use tokio::{task::JoinHandle, time::timeout};
@@ -268,7 +268,7 @@ impl RunningNode {
         if let Some(note) = self.engine.note() {
             tracing::warn!(node = self.name, "{note}");
         }
-        for (reason, _, warning) in self.engine.security().iter().flat_map(Security::risks).filter(|risk| risk.1) {
+        for (reason, _, warning) in self.engine.security().iter().flat_map(security_risks).filter(|risk| risk.1) {
             tracing::warn!(node = self.name, reason, "{warning}");
         }
     }

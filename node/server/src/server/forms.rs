@@ -1,6 +1,7 @@
 //! The forms in which the pages of a read or a tail are sent: lines of JSON, and server-sent events.
 
 use evener_api::History;
+use evener_api::internal::history_has_hash;
 use evener_core::id::Position;
 
 use crate::{api::Page, cloudevent, error::ApiError, wire::snapshot};
@@ -83,7 +84,7 @@ fn server_sent_events(page: &Page, requested: Option<History>) -> Vec<u8> {
 }
 
 fn event_id(next: Position, history: Option<History>) -> String {
-    match history.filter(|history| history.has_hash()) {
+    match history.filter(|history| history_has_hash(*history)) {
         Some(history) => format!("{next}@{history}"),
         None => next.to_string(),
     }

@@ -6,6 +6,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header::ACCEPT},
     response::Response,
 };
+use evener_api::internal::security_risks;
 use tokio::time::Instant;
 
 use super::{
@@ -53,7 +54,7 @@ pub(super) async fn show(Extension(caller): Extension<Caller>, headers: HeaderMa
 }
 
 fn measure_security(metrics: &Metrics, security: &Security) {
-    for (reason, applies, _) in security.risks() {
+    for (reason, applies, _) in security_risks(security) {
         metrics.insecure.get_or_create(&[("reason", reason)]).set(applies.into());
     }
     let expires = security.certificate_expires.as_ref().and_then(|time| time.parse().ok());

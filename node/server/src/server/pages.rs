@@ -1,6 +1,7 @@
 //! The pages of a read or a tail, in whatever form they are sent. Each is fetched when the client has taken the one
 //! before it, and counts against a budget ([`ANSWERS_BYTES_MAX`](super::body::ANSWERS_BYTES_MAX)).
 
+use evener_api::internal::{check_history, extend_history, history_of_length};
 use evener_api::{
     History,
     internal::{ReadEvents, Service},
@@ -75,7 +76,7 @@ impl Pages {
     /// Makes the pages fail if they begin beyond the head, for a protocol that resumes after an event and has no
     /// history.
     pub(super) fn resumed(mut self) -> Self {
-        self.request.history = Some(History::of_length(self.request.read.from));
+        self.request.history = Some(history_of_length(self.request.read.from));
         self
     }
 
@@ -113,7 +114,7 @@ impl Pages {
         let Some(history) = self.request.history else { return self.fetch(wait).await };
         let (caller, context) = (&self.caller, self.request.read.context);
         if !self.is_checked {
-            match history.check(context, |read| decoded_page(caller, read)).await {
+            match check_history(history, context, |read| decoded_page(caller, read)).await {
                 // A tail outlasts the loss of a majority if it gets its first page. The next one repeats the check.
                 Err(error) if error.is(&codes::NO_LEADER) && self.request.is_tail && wait == Wait::Not => {
                     return Ok(Page { next: self.request.read.from, ..Page::default() });
@@ -124,7 +125,8 @@ impl Pages {
         }
         let page = self.fetch(wait).await?;
         if caller.has_histories() {
-            self.request.history = Some(history.extended(page.to, context, |read| decoded_page(caller, read)).await?);
+            self.request.history =
+                Some(extend_history(history, page.to, context, |read| decoded_page(caller, read)).await?);
         }
         Ok(page)
     }

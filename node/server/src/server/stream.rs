@@ -10,6 +10,7 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
+use evener_api::internal::{history_has_hash, history_of_length};
 use evener_api::{
     History,
     internal::{AnyRequest, Verb, mismatch},
@@ -95,8 +96,8 @@ pub(super) async fn tail(caller: &Caller, call: &Call, headers: &HeaderMap) -> R
     };
     if let Some((next, seen)) = last_event_id(headers)? {
         // A tail may begin beyond the head, but it advances only over events that exist.
-        let length = (next > read.from).then_some(History::of_length(next));
-        (read.from, history) = (next, seen.or(history.filter(|given| given.has_hash())).or(length));
+        let length = (next > read.from).then_some(history_of_length(next));
+        (read.from, history) = (next, seen.or(history.filter(|given| history_has_hash(*given))).or(length));
     }
     request.history = Some(history.unwrap_or_default());
     let mut pages = Pages::new(caller, request)?;

@@ -34,7 +34,7 @@ mod server;
 
 use std::{sync::Arc, time::Duration};
 
-use evener_api::internal::Handlers;
+use evener_api::internal::{Handlers, has_components, named_contexts};
 use evener_core::processor::Start;
 use tokio::sync::OnceCell;
 
@@ -60,10 +60,10 @@ impl Processors {
 
     pub(super) async fn run(&self, processor: Processor, lease: Duration) -> Result<RunningProcessor, ApiError> {
         let refused = |error| ApiError::new(&codes::INVALID_CHANGE, error);
-        if processor.named_contexts().iter().any(|(_, merges)| !merges.is_empty()) {
+        if named_contexts(&processor).iter().any(|(_, merges)| !merges.is_empty()) {
             return Err(refused("a processor of several contexts needs a node of a cluster".to_owned()));
         }
-        if processor.has_components() {
+        if has_components(&processor) {
             return Err(refused(
                 "a processor with components needs a node of a cluster: run each of them as a separate \
                  processor"

@@ -83,12 +83,9 @@ pub struct Worker {
     pub ejected: bool,
 }
 
-impl Worker {
-    /// Returns the number of a processor's workers among these connections.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn count(all: &[Self], processor: &str) -> usize {
-        let names = all.iter().filter(|it| it.processor == processor).map(|it| &it.name);
-        names.collect::<BTreeSet<_>>().len()
-    }
+/// Returns the number of a processor's workers among these connections.
+#[must_use]
+pub fn count_workers(all: &[Worker], processor: &str) -> usize {
+    let names = all.iter().filter(|it| it.processor == processor).map(|it| &it.name);
+    names.collect::<BTreeSet<_>>().len()
 }

@@ -68,16 +68,13 @@ pub struct Security {
     pub ca_expires: Option<String>,
 }
 
-impl Security {
-    /// Returns each way in which a node can be open: its name, whether it applies, and a warning.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn risks(&self) -> [(&'static str, bool, &'static str); 3] {
-        let mode = |name, warning| (name, self.mode == name, warning);
-        [
-            mode("insecure-listen", "any client can read and change everything without --secure"),
-            mode("migrating", "peers need no certificate until every member has one"),
-            ("insecure-clients", self.insecure_clients, "clients without TLS need no token"),
-        ]
-    }
+/// Returns each way in which a node can be open: its name, whether it applies, and a warning.
+#[must_use]
+pub fn security_risks(security: &Security) -> [(&'static str, bool, &'static str); 3] {
+    let mode = |name, warning| (name, security.mode == name, warning);
+    [
+        mode("insecure-listen", "any client can read and change everything without --secure"),
+        mode("migrating", "peers need no certificate until every member has one"),
+        ("insecure-clients", security.insecure_clients, "clients without TLS need no token"),
+    ]
 }

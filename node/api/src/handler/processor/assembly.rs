@@ -19,47 +19,10 @@ use crate::{
 };
 
 impl Processor {
-    /// Returns what an inline processor cannot have, if the processor has it.
-    #[doc(hidden)]
-    pub fn needs_segments(&self) -> Option<&'static str> {
-        if self.hooks.before.is_some() || self.hooks.after.is_some() {
-            return Some("hooks of a replay");
-        }
-        if self.has_components() {
-            return Some("components with sequencing policies of their own");
-        }
-        if self.handlers.iter().any(|handler| handler.loader.is_some()) {
-            return Some("handlers with a `Process`");
-        }
-        if self.sequence.is_some() {
-            return Some("a function that names the sequences of its events");
-        }
-        self.stores.iter().any(|store| store(&()).is_some()).then_some("handlers with a `Checkpoint`")
-    }
-
     /// Returns whether a handler can emit events.
     #[doc(hidden)]
     pub fn emits(&self) -> bool {
         self.emits || self.components.iter().any(Self::emits)
-    }
-
-    /// Returns the time for one attempt in a worker, if it is set.
-    #[doc(hidden)]
-    pub fn own_deadline(&self) -> Option<std::time::Duration> {
-        self.deadline.map(|deadline| deadline.min(*DEADLINES.end()))
-    }
-
-    /// Returns whether it has components with sequencing policies of their own.
-    #[doc(hidden)]
-    pub fn has_components(&self) -> bool {
-        !self.components.is_empty()
-    }
-
-    /// Returns the contexts that must exist, in the order in which they are created: the name of each, and the contexts
-    /// that it merges.
-    #[doc(hidden)]
-    pub fn named_contexts(&self) -> &[(String, Vec<String>)] {
-        &self.contexts
     }
 
     /// Returns the request to create it in the cluster, and the runner of its handlers.
@@ -178,6 +141,43 @@ impl Processor {
         let runner = FunctionRunner::new(self.handlers, self.batch, self.hooks, store, emits_in_replay);
         runner.sequenced_by(self.sequence)
     }
+}
+
+/// Returns what an inline processor cannot have, if the processor has it.
+#[must_use]
+pub fn needs_segments(processor: &Processor) -> Option<&'static str> {
+    if processor.hooks.before.is_some() || processor.hooks.after.is_some() {
+        return Some("hooks of a replay");
+    }
+    if has_components(processor) {
+        return Some("components with sequencing policies of their own");
+    }
+    if processor.handlers.iter().any(|handler| handler.loader.is_some()) {
+        return Some("handlers with a `Process`");
+    }
+    if processor.sequence.is_some() {
+        return Some("a function that names the sequences of its events");
+    }
+    processor.stores.iter().any(|store| store(&()).is_some()).then_some("handlers with a `Checkpoint`")
+}
+
+/// Returns the time for one attempt in a worker, if it is set.
+#[must_use]
+pub fn own_deadline(processor: &Processor) -> Option<std::time::Duration> {
+    processor.deadline.map(|deadline| deadline.min(*DEADLINES.end()))
+}
+
+/// Returns whether a processor has components with sequencing policies of their own.
+#[must_use]
+pub fn has_components(processor: &Processor) -> bool {
+    !processor.components.is_empty()
+}
+
+/// Returns the contexts that must exist, in the order in which they are created: the name of each, and the contexts
+/// that it merges.
+#[must_use]
+pub fn named_contexts(processor: &Processor) -> &[(String, Vec<String>)] {
+    &processor.contexts
 }
 
 /// Returns the criteria of the handlers. A handler of every event matches all events, unless types were set.

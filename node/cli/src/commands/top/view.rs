@@ -128,7 +128,7 @@ pub(super) fn node_row(node: &NodeSummary) -> [String; 8] {
 
 pub(super) fn processor_rows(overview: &Overview) -> impl Iterator<Item = [String; 10]> {
     overview.processors.iter().map(|processor| {
-        let workers = evener::engine::Worker::count(&overview.workers, &processor.name);
+        let workers = evener::internal::count_workers(&overview.workers, &processor.name);
         [
             processor.name.clone(),
             processor.verdict.clone(),

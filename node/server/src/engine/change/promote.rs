@@ -1,5 +1,6 @@
 //! Promotions of versions, with what the previous version keeps.
 
+use evener_api::internal::{check_promotion, promoted_version};
 use evener_core::{
     command::{self, Command, Preview, WorkerChange},
     id::{FeatureLevel, ProcessorId},
@@ -32,11 +33,11 @@ pub(super) async fn promote(
         engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
     }
     if !is_known(&engine.cluster().state(), change.operation) {
-        promotion.check(&engine.cluster().state(), &name)?;
+        check_promotion(promotion, &engine.cluster().state(), &name)?;
     }
     let base = split(&name).0;
     let meant = engine.cluster().with_state(|state, _| {
-        let version = promotion.meant(state, &name)?;
+        let version = promoted_version(promotion, state, &name)?;
         Some((version, state.defined(&full_name(base, version))?.id))
     });
     let Some((version, id)) = meant else { return replace(engine, name, promotion, preview, change).await };

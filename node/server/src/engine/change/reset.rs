@@ -1,6 +1,6 @@
 //! Resets, and the number of events that a reset affects.
 
-use evener_api::internal::{PageSize, TimeRange};
+use evener_api::internal::{PageSize, TimeRange, reset_change, reset_place};
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::{self, Mark, Preview},
@@ -66,7 +66,7 @@ pub(super) async fn reset(
     as_of: Option<Mark>,
     change: &Change,
 ) -> Result<Done, ApiError> {
-    let to = match request.to.place(options)? {
+    let to = match reset_place(&request.to, options)? {
         Place::Known(to) => to,
         Place::At(time) => ResetTo::At(position_at(engine, processor(engine, &name)?.definition.context, time).await?),
         Place::ProducedAt(time) => {
@@ -75,7 +75,7 @@ pub(super) async fn reset(
         }
     };
     let role = engine.cluster().state().processor(&name).map(|processor| processor.role).unwrap_or_default();
-    let command = request.clone().change(options, name.clone(), role, to)?;
+    let command = reset_change(request.clone(), options, name.clone(), role, to)?;
     tables::check_cleared(engine, &name, to, options, change).await?;
     let marks = match command {
         _ if has_database(engine, &name) => EFFECTS,

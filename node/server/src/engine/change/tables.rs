@@ -2,6 +2,7 @@
 //! programs are connected know whether a hook clears the tables, so they are asked.
 
 use bytes::Bytes;
+use evener_api::internal::reset_needs_hook;
 use evener_core::{id::NodeId, processor::Handler, replay::ResetTo};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -30,7 +31,7 @@ pub(super) async fn check_cleared(
 ) -> Result<(), ApiError> {
     let asked = engine.cluster().with_state(|state, _| {
         let processor = state.processor(name).filter(|_| !is_known(state, change.operation));
-        let processor = processor.filter(|it| options.needs_hook(state, it.id, to))?;
+        let processor = processor.filter(|it| reset_needs_hook(options, state, it.id, to))?;
         let handler = &processor.definition.handler;
         let able = state.sessions.values().filter(|session| match handler {
             Handler::Remote => session.workers(processor.id) > 0,

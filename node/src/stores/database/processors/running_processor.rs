@@ -2,7 +2,9 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use evener_api::internal::{RETRIES_POLL, TimeRange, retried};
+use evener_api::internal::{
+    RETRIES_POLL, TimeRange, check_promotion, reset_change, reset_needs_hook, reset_place, retried,
+};
 use evener_core::{
     command::{Change, LetterChange, Selection},
     id::SegmentId,
@@ -96,7 +98,7 @@ impl RunningProcessor {
     /// The same as [`reset`](Self::reset).
     pub async fn reset_with(&self, request: ResetRequest, options: ResetOptions) -> Result<u64, ApiError> {
         let definition = self.table.definition();
-        let to = match request.to.place(options)? {
+        let to = match reset_place(&request.to, options)? {
             Place::Known(to) => to,
             Place::At(time) => ResetTo::At(page::position_at(&*self.table.database, definition.context, time).await?),
             Place::ProducedAt(time) => {
@@ -106,11 +108,11 @@ impl RunningProcessor {
             }
         };
         let reset = |name: String, state: &State| {
-            if self.lacks_hook && options.needs_hook(state, self.table.id, to) {
+            if self.lacks_hook && reset_needs_hook(options, state, self.table.id, to) {
                 return Err(not_cleared(&name, "its program has no hook that clears them before the replay"));
             }
             let role = state.processors.get(&self.table.id).map(|processor| processor.role).unwrap_or_default();
-            match request.change(options, name, role, to)? {
+            match reset_change(request, options, name, role, to)? {
                 Change::ResetAsNew(..) if !state.drains() => {
                     let message = "a program of an earlier release runs the processor, and would deliver replays";
                     Err(ApiError::new(&codes::OUTDATED, message).hint("upgrade all its programs first"))
@@ -164,7 +166,7 @@ impl RunningProcessor {
     /// current one has handled, or the database cannot be used.
     pub async fn promote(&self, promotion: Promotion) -> Result<u64, ApiError> {
         let promote = |name: String, state: &State| {
-            promotion.check(state, &name).map(|()| Change::Promote(name, promotion.into()))
+            check_promotion(promotion, state, &name).map(|()| Change::Promote(name, promotion.into()))
         };
         self.change_by(promote).await
     }

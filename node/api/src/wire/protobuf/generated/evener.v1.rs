@@ -323,7 +323,7 @@ pub struct ReadResponse {
     /// The history that the positions belong to, if the request has one. Store it with `next`.
     #[prost(string, optional, tag = "6")]
     pub history: ::core::option::Option<::prost::alloc::string::String>,
-    /// The node has applied `time_since` or `time_until`. One of an earlier version ignores them.
+    /// The node has applied `time_since` or `time_until`.
     #[prost(bool, tag = "7")]
     pub by_time: bool,
     /// The read is unconfirmed. Before anyone sees a result of it, pass this to a conditional append that stores new
@@ -501,7 +501,7 @@ pub struct FindDecisionResponse {
     /// The `request_id` of an append with timers.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
-    /// Present if the request has a `fingerprint`, unless the node is too old to compare it. An append with timers but no
+    /// Present if the request has a `fingerprint`. An append with timers but no
     /// events must cancel the timer with this key as its first change, which records the fingerprint.
     #[prost(string, optional, tag = "5")]
     pub fingerprint_timer: ::core::option::Option<::prost::alloc::string::String>,
@@ -853,7 +853,7 @@ pub struct Offer {
         u32,
     >,
     /// The node sends a `WorkResponse` without any field every 5 s, so that a proxy keeps the stream open. The program
-    /// answers each with an empty `WorkRequest`. Nodes of earlier versions send none.
+    /// answers each with an empty `WorkRequest`.
     #[prost(bool, tag = "10")]
     pub heartbeats: bool,
     /// The name of the worker in the status, the same for all nodes; by convention `HOST:PID`. At most 128 bytes are kept.
@@ -878,7 +878,7 @@ pub struct Offer {
     /// offer. An event of another type that the processor selects goes to another program, or waits.
     #[prost(string, repeated, tag = "16")]
     pub types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The program reads only the part of an `own_stream` from `own_from` to `own_to`.
+    /// The program reads only the part of an `own_stream` from `own_from` to `own_to`. Required with `own_streams`.
     #[prost(bool, tag = "17")]
     pub own_ranges: bool,
     /// With `checkpoint`: deliveries may have `following` events even without `batches`. The program then calls its handler
@@ -889,10 +889,10 @@ pub struct Offer {
     /// selects, unless another program has declared them.
     #[prost(bool, tag = "19")]
     pub takes_other_types: bool,
-    /// With `own_ranges`: its process managers also get their own records if the processor does not name their types.
+    /// Nodes ignore it: process managers always get their own records, unless the processor selects only other types.
     #[prost(bool, tag = "20")]
     pub own_records: bool,
-    /// With `own_ranges`: the components, or "", whose deliveries are to have an `own_state`, each with the name of the
+    /// With `own_streams`: the components, or "", whose deliveries are to have an `own_state`, each with the name of the
     /// snapshot that its process manager reads, or "". The program takes `DropStates`.
     #[prost(btree_map = "string, string", tag = "21")]
     pub own_states: ::prost::alloc::collections::BTreeMap<
@@ -900,7 +900,7 @@ pub struct Offer {
         ::prost::alloc::string::String,
     >,
     /// If not 0, it replaces `credits` and turns `in_order` on, and a cancelled handler that goes on holds up only its own
-    /// sequence, not its segment. A node of an earlier version ignores it: see `rows` in `Accepted`.
+    /// sequence, not its segment.
     #[prost(uint32, tag = "22")]
     pub row_credits: u32,
     /// With `checkpoint` and `hooks`: the program clears nothing before a replay. A reset then needs `tables_cleared`, as
@@ -1045,7 +1045,7 @@ pub struct Accepted {
     /// The maximum number of unanswered events.
     #[prost(uint32, tag = "1")]
     pub credits: u32,
-    /// What the offer was for, as far as the node knows it: one of an earlier version does not.
+    /// What the offer was for.
     #[prost(bool, tag = "2")]
     pub checkpoint: bool,
     #[prost(bool, tag = "3")]
@@ -1124,13 +1124,13 @@ pub struct Delivery {
     #[prost(fixed64, repeated, tag = "17")]
     pub sequence: ::prost::alloc::vec::Vec<u64>,
     /// The stream with the state of the event's sequence, and the name of that stream's context. Everything that was
-    /// emitted for earlier events of the sequence is stored. A node of an earlier version leaves both empty.
+    /// emitted for earlier events of the sequence is stored.
     #[prost(string, tag = "18")]
     pub own_stream: ::prost::alloc::string::String,
     #[prost(string, tag = "19")]
     pub own_context: ::prost::alloc::string::String,
     /// The state as of the event is that of the positions from `own_from` (inclusive) to `own_to` (exclusive; by default the
-    /// head). A node that sets no `own_from` cannot end a process.
+    /// head).
     #[prost(uint64, optional, tag = "20")]
     pub own_from: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "21")]
