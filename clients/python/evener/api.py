@@ -808,7 +808,7 @@ class CloudEvent(TypedDict):
 
 
 class ClusterReport(TypedDict):
-    """The answer to `GET /status/cluster`."""
+    """The status of the cluster as one node sees it."""
 
     #: The bridges to brokers.
     bridges: NotRequired[list[Bridge]]
@@ -836,13 +836,13 @@ class ClusterReport(TypedDict):
     trouble: NotRequired[str | None]
     #: Segments without an owner, with the reasons.
     unowned: list[Unowned]
-    #: The version of each member that answers, by name. A server before 0.2.0 reports none.
+    #: The version of each member that answers, by name.
     versions: NotRequired[dict[str, str]]
     #: The number of voters.
     voters: int
     #: The workers that are connected to members that answer.
     workers: NotRequired[list[Worker]]
-    #: Whether the workers of each processor that has any have their final shares, by processor. It is empty while a member runs 0.4.0 or older.
+    #: Whether the workers of each processor that has any have their final shares, by processor.
     workers_balanced: NotRequired[dict[str, bool]]
     #: The zone of each member that has one, by name.
     zones: NotRequired[dict[str, str]]
@@ -1259,7 +1259,7 @@ class NewToken(TypedDict):
 class NodeActors(TypedDict):
     """The actors of one node. Each list has at most 256 rows (`actors_max`)."""
 
-    #: Its supervision tree, by name; absent if it does not answer, or is older than 0.2.0.
+    #: Its supervision tree, by name; absent if it does not answer.
     actors: NotRequired[list[ActorStatus] | None]
     #: The coordinator of each processor that it runs or could run, those that need attention first.
     coordinators: NotRequired[list[CoordinatorStatus]]
@@ -1756,7 +1756,7 @@ class SegmentWorker(TypedDict):
     set_aside: SetAside
     #: `critical` if the whole segment stands still, `warning` if some sequences do, else `ok`.
     severity: str
-    #: The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `handling` and `idle`; `unknown` on a node before 0.5.0.
+    #: The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `handling` and `idle`.
     state: str
 
 
@@ -1821,7 +1821,7 @@ class StateHash(TypedDict):
 
 
 class StatusReport(TypedDict):
-    """The answer to `GET /status`."""
+    """The status of a node."""
 
     #: The actors of this node.
     actors: list[ActorStatus]
@@ -1843,7 +1843,7 @@ class StatusReport(TypedDict):
     node: str
     #: `leader`, `follower` or `learner`.
     role: str
-    #: The protection of its ports. An older server reports none.
+    #: The protection of its ports.
     security: NotRequired[Security | None]
     #: Processors for which this node's program requests a different number of segments than they were created with.
     segments_wanted: NotRequired[list[SegmentsWanted]]
@@ -1955,7 +1955,7 @@ class Used(TypedDict):
 
 
 class Vitals(TypedDict):
-    """What a node reports of itself. One before 0.2.0 reports only its version, uptime and disk."""
+    """What a node reports of itself."""
 
     #: The CPU time of its process.
     cpu_seconds: NotRequired[float | None]

@@ -665,7 +665,7 @@ export interface ClusterLeaveOptions {
   timeout?: number;
 }
 
-/** The answer to `GET /status/cluster`. */
+/** The status of the cluster as one node sees it. */
 export interface ClusterReport {
   /** The bridges to brokers. */
   bridges?: Array<Bridge>;
@@ -693,13 +693,13 @@ export interface ClusterReport {
   trouble?: string | null;
   /** Segments without an owner, with the reasons. */
   unowned: Array<Unowned>;
-  /** The version of each member that answers, by name. A server before 0.2.0 reports none. */
+  /** The version of each member that answers, by name. */
   versions?: Record<string, string>;
   /** The number of voters. */
   voters: number;
   /** The workers that are connected to members that answer. */
   workers?: Array<Worker>;
-  /** Whether the workers of each processor that has any have their final shares, by processor. It is empty while a member runs 0.4.0 or older. */
+  /** Whether the workers of each processor that has any have their final shares, by processor. */
   workers_balanced?: Record<string, boolean>;
   /** The zone of each member that has one, by name. */
   zones?: Record<string, string>;
@@ -1314,7 +1314,7 @@ export interface NewToken {
 
 /** The actors of one node. Each list has at most 256 rows (`actors_max`). */
 export interface NodeActors {
-  /** Its supervision tree, by name; absent if it does not answer, or is older than 0.2.0. */
+  /** Its supervision tree, by name; absent if it does not answer. */
   actors?: Array<ActorStatus> | null;
   /** The coordinator of each processor that it runs or could run, those that need attention first. */
   coordinators?: Array<CoordinatorStatus>;
@@ -2067,7 +2067,7 @@ export interface SegmentWorker {
   set_aside: SetAside;
   /** `critical` if the whole segment stands still, `warning` if some sequences do, else `ok`. */
   severity: string;
-  /** The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `handling` and `idle`; `unknown` on a node before 0.5.0. */
+  /** The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `handling` and `idle`. */
   state: string;
 }
 
@@ -2130,7 +2130,7 @@ export interface StatusOptions {
   timeout?: number;
 }
 
-/** The answer to `GET /status`. */
+/** The status of a node. */
 export interface StatusReport {
   /** The actors of this node. */
   actors: Array<ActorStatus>;
@@ -2152,7 +2152,7 @@ export interface StatusReport {
   node: string;
   /** `leader`, `follower` or `learner`. */
   role: string;
-  /** The protection of its ports. An older server reports none. */
+  /** The protection of its ports. */
   security?: Security | null;
   /** Processors for which this node's program requests a different number of segments than they were created with. */
   segments_wanted?: Array<SegmentsWanted>;
@@ -2469,7 +2469,7 @@ export interface Used {
   used: number;
 }
 
-/** What a node reports of itself. One before 0.2.0 reports only its version, uptime and disk. */
+/** What a node reports of itself. */
 export interface Vitals {
   /** The CPU time of its process. */
   cpu_seconds?: number | null;
