@@ -28,7 +28,7 @@ class Scripted(ProcessingServicer, EventsServicer):
     """A node that sends what a test gives it. `None` breaks the call."""
 
     def __init__(self):
-        self.accepted, self.pages, self.refusal = pb.Accepted(processor="p"), [], None
+        self.pages, self.refusal = [], None
         self.offers, self.kinds, self.answers, self.responses = [], [], queue.SimpleQueue(), queue.SimpleQueue()
 
     def Work(self, requests, context):
@@ -48,7 +48,7 @@ class Scripted(ProcessingServicer, EventsServicer):
             context.set_trailing_metadata([("evener-error-bin", self.refusal.SerializeToString())])
             context.abort(grpc.StatusCode.NOT_FOUND, self.refusal.message)
         threading.Thread(target=receive, daemon=True).start()
-        yield pb.WorkResponse(accepted=self.accepted)
+        yield pb.WorkResponse(accepted=pb.Accepted(processor=self.offers[-1].processor))
         while isinstance(response := self.responses.get(), pb.WorkResponse):
             yield response
         if response is None:
@@ -221,7 +221,7 @@ def test_heartbeats_are_answered_while_a_handler_blocks_the_event_loop(node):
 
 
 @pytest.mark.parametrize(("options", "name"), [({}, "p"), ({"batch": 2, "create": {"version": 2}}, "p@2")])
-def test_a_wrapper_learns_the_processor_even_if_the_node_does_not_name_it(kind, node, options, name):
+def test_a_wrapper_learns_the_processor(kind, node, options, name):
     names = []
     with Unlisted(kind, node.url, lambda _: None, wrap=lambda it: nullcontext(names.append(it.processor)), **options):
         node.deliver(1, sequence=7)

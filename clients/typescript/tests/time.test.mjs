@@ -1,9 +1,6 @@
 // Test nodes that run workers and skip time.
 
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 
 import { SetAside, Timer } from "evener";
 import { startNode } from "evener/testing";
