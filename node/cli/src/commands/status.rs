@@ -7,8 +7,7 @@ use super::{
 use evener::{
     engine::{Security, Status, ask},
     error::ApiError,
-    internal::clock_words,
-    internal::security_risks,
+    internal::{clock_words, security_risks},
     status::ActorStatus,
 };
 

@@ -72,7 +72,7 @@ impl Service for StoreService {
                 }
                 AnyRequest::FindDecision(request) => {
                     // Only the handlers of a cluster emit to other contexts.
-                    search_decision(request, self, |_, _| ok(false)).await.map(AnyReply::FindDecision)
+                    search_decision(&request, self, |_, _| ok(false)).await.map(AnyReply::FindDecision)
                 }
                 AnyRequest::Processors(_)
                 | AnyRequest::Processor(_)
