@@ -23,7 +23,7 @@ pub const LOG_AHEAD_MAX: Duration = Duration::from_secs(60);
 #[must_use]
 pub fn refined(previous: Option<i64>, measured: i64, round_trip: Duration) -> i64 {
     let error = i64::try_from(round_trip.as_millis() / 2).unwrap_or(i64::MAX);
-    previous.unwrap_or(measured).clamp(measured.saturating_sub(error), measured.saturating_add(error))
+    previous.unwrap_or(0).clamp(measured.saturating_sub(error), measured.saturating_add(error))
 }
 
 /// Returns the middle one of a majority of clocks that agree, given the offsets of the voters that have answered.
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn an_offset_follows_a_jump_but_not_a_slow_answer() {
         let (quick, slow) = (Duration::from_millis(2), Duration::from_millis(200));
-        assert_eq!(refined(None, -2_050, slow), -2_050);
+        assert_eq!(refined(None, -2_050, slow), -1_950);
         assert_eq!(refined(Some(-2_050), -1_950, quick), -1_951);
         assert_eq!(refined(Some(-1_950), -2_050, slow), -1_950);
         assert_eq!(refined(Some(-1_950), 60_000, slow), 59_900);

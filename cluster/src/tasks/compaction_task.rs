@@ -89,13 +89,18 @@ async fn next_floors(node: &Cluster) -> io::Result<Floors> {
         let index = node.applied_state.index.clone();
         let floor = blocking::run(move || floor_before(&index, context, before)).await?;
         let Some(floor) = floor.filter(|floor| node.state().may_drop(context, floor)) else { continue };
-        let Some(floor) = keep_causes(node, context, floor).await? else { continue };
-        match Box::pin(node.renew_for_floor(context, floor.position)).await {
-            Ok(is_renewed) => floors.extend(is_renewed.then_some((context, floor))),
-            Err(error) => failure = Some(io::Error::other(error)),
+        match Box::pin(prepare_floor(node, context, floor)).await {
+            Ok(floor) => floors.extend(floor.map(|floor| (context, floor))),
+            Err(error) => failure = Some(error),
         }
     }
     failure.filter(|_| floors.is_empty()).map_or(Ok(floors), Err)
+}
+
+/// Returns how far a context can rise towards a floor, after renewing what is still needed below it.
+async fn prepare_floor(node: &Cluster, context: ContextId, floor: Floor) -> io::Result<Option<Floor>> {
+    let Some(floor) = keep_causes(node, context, floor).await? else { return Ok(None) };
+    Ok(node.renew_for_floor(context, floor.position).await.map_err(io::Error::other)?.then_some(floor))
 }
 
 /// Lowers a floor to the first event for which a process manager has a readable record. An erasure finds records only
@@ -103,10 +108,11 @@ async fn next_floors(node: &Cluster) -> io::Result<Floors> {
 async fn keep_causes(node: &Cluster, context: ContextId, floor: Floor) -> io::Result<Option<Floor>> {
     let live = node.state().processes.get(&context).filter(|live| !live.managers.is_empty()).cloned();
     let Some(live) = live else { return Ok(Some(floor)) };
-    let (events, index) = (node.events.clone(), node.applied_state.index.clone());
-    blocking::run(move || match first_cause(&events, context, &live, floor.position).map_err(io::Error::other)? {
-        Some(entry) => floor_before(&index, context, entry),
-        None => Ok(Some(floor)),
+    let (events, index, cause_id) =
+        (node.events.clone(), node.applied_state.index.clone(), node.config.storage.cause_id);
+    blocking::run(move || {
+        let cause = first_cause(&events, context, &live, floor.position, cause_id).map_err(io::Error::other)?;
+        cause.map_or(Ok(Some(floor)), |entry| floor_before(&index, context, entry))
     })
     .await
 }

@@ -23,7 +23,7 @@ pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
         Finding::new(Code::TimersHeld, "cluster", message, "evener timer resume --dry-run")
     });
     let kept = facts.kept_stubs.iter().map(|(context, stream)| {
-        let message = "Events expire, but their stubs are kept from the first record of the oldest live process on. \
+        let message = "Events expire, but their stubs are kept from the start of the oldest live process on. \
                        Let the process manager end its processes. This command shows the oldest one.";
         let remedy = format!("evener read --context {} --stream {}", quoted(context), quoted(stream));
         Finding::new(Code::StubsKept, &format!("context/{context}"), message, remedy)

@@ -10,6 +10,7 @@ use evener_core::{
     id::{ContextId, LogIndex, Position},
     process::{END_TYPE, Origin},
 };
+use uuid::Uuid;
 
 use super::ProcessStream;
 use crate::{
@@ -58,16 +59,18 @@ pub fn search(
 }
 
 /// Returns the entry of the first event before `end` for which a manager has a readable record at or after `end`.
+/// `cause_id` returns the id by which records name an event.
 pub fn first_cause(
     events: &EventReader,
     context: ContextId,
     live: &LiveProcesses,
     end: Position,
+    cause_id: fn(ContextId, &Event) -> Uuid,
 ) -> Result<Option<LogIndex>, ReadError> {
     let query = Query { from: events.first(context), to: Some(end), limit: STEP_STREAMS_MAX, ..Query::all(context) };
     for cause in events.walk(query) {
         let cause = cause?;
-        let effects = events.effects(context, &cause.event.id.to_string(), EFFECTS_MAX)?;
+        let effects = events.effects(context, &cause_id(context, &cause.event).to_string(), EFFECTS_MAX)?;
         for position in effects.into_iter().filter(|position| *position >= end) {
             if let Some(effect) = events.get(context, position)?
                 && is_record(events, context, live, &effect.event)?
