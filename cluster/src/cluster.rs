@@ -523,12 +523,12 @@ impl Cluster {
         // Until the asker has said what it knows of earlier processes, this one's reports must not add to that.
         let has_answered = asker.is_some_and(|asker| self.responders.lock().contains(&asker));
         let entries = self.journal.last_final().filter(|_| has_answered).map_or(0, |last| last.next().0);
-        let replica = Some(Replica {
+        let replica = Replica {
             term: if has_answered { self.consensus.synced_term() } else { Term(0) },
             has_lost_tail: self.consensus.guard().lost_tail().is_some(),
             state_version: evener_store::checkpoint::VERSION,
             digests: self.applied_state.view.digests().newest(),
-        });
+        };
         Heartbeat { wall, leader, since_leader_answer, disk_low, silent: silent.unwrap_or_default(), entries, replica }
     }
 }

@@ -8,7 +8,6 @@ use evener_core::{
     limits::Limits,
 };
 use evener_store::index::{FILTER_BYTES_MAX, PART_EVENTS};
-use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
 use crate::net::handshake::Authenticator;
@@ -94,8 +93,6 @@ pub struct Storage {
     pub created: Option<evener_core::time::Timestamp>,
     /// How long a compaction waits for a member that is not ready.
     pub compaction_wait: Duration,
-    /// Where the leader asks whether backups are taken by a release that may read only full chunks.
-    pub older_backups: Option<mpsc::Sender<oneshot::Sender<bool>>>,
     /// Returns the id by which emitted events name an event of a context.
     pub cause_id: fn(evener_core::id::ContextId, &evener_core::event::Event) -> Uuid,
 }
@@ -113,7 +110,6 @@ impl Default for Storage {
             place: 0,
             created: None,
             compaction_wait: Duration::from_secs(60),
-            older_backups: None,
             cause_id: |_, event| event.id,
         }
     }

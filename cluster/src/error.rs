@@ -114,6 +114,15 @@ impl Error {
         Self::new(Class::Overloaded, message).reason(ErrorReason::NoLeader).retry_after(Duration::from_secs(1))
     }
 
+    /// Returns the error of a request that came before the log, at this level, was upgraded to this build.
+    pub(crate) fn not_upgraded(level: evener_core::id::FeatureLevel) -> Self {
+        let why = format!(
+            "this node's log is still at feature level {level}, so nothing was changed; start a majority of the voters \
+             with this build, or let this node catch up"
+        );
+        Self::new(Class::Refused, why).reason(ErrorReason::OlderMember).retry_after(RETRY_AFTER_MIN)
+    }
+
     /// Returns the error for a request that was not started because there is no majority or no leader.
     #[must_use]
     pub fn no_majority(no_decision: &NoDecision) -> Self {

@@ -68,7 +68,7 @@ fn heartbeat_samples() -> Vec<Vec<u8>> {
         disk_low: true,
         silent,
         entries: 8,
-        replica: Some(Default::default()),
+        replica: Default::default(),
     };
     vec![heartbeat.encode().to_vec(), Heartbeat { leader: None, ..heartbeat }.encode().to_vec()]
 }

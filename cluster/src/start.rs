@@ -330,10 +330,10 @@ impl Parts {
         // Raft completes the standing when it starts.
         let own = Standing { vote: vote_of(journal), ..Standing::default() };
         let (mut rule, mut responders) = (VoteGuard::new(identity.node, own, lost_tail.is_some()), BTreeSet::new());
-        for responder in answers.into_iter().filter_map(|answer| answer.responder) {
+        for responder in answers.into_iter().map(|answer| answer.responder) {
             if responder.cluster == identity.cluster && responder.node != identity.node {
                 responders.insert(responder.node);
-                rule.on_answer(responder.node, Some(responder.standing));
+                rule.on_answer(responder.node, responder.standing);
             }
         }
         Ok((Guard::closed(rule, lost_tail), responders))
@@ -365,7 +365,7 @@ impl Parts {
         let consensus = consensus.await.map_err(|why| StartError::Failed(journal.stopped().unwrap_or(why)))?;
         let leadership = watch::Sender::new(Leadership::default());
         let proposer = Proposer::start(
-            config.proposer,
+            &config,
             consensus.clone(),
             clock.clone(),
             links.clone(),

@@ -521,7 +521,7 @@ fn cut(segment: Segment, rows: &[Row], into: &mut Vec<Row>) {
 const BEYOND_HEAD_TAG: &str = "token beyond head: ";
 
 impl ClaimError {
-    /// Returns whether a cause in the log, or in the report of an older node, is [`Self::BeyondHead`].
+    /// Returns whether a cause in the log is [`Self::BeyondHead`].
     #[must_use]
     pub fn is_beyond_head(cause: &str) -> bool {
         cause.starts_with(BEYOND_HEAD_TAG)

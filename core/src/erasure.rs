@@ -38,7 +38,7 @@ pub use self::{
 };
 use crate::{
     event::EventContent,
-    id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
+    id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
     time::Timestamp,
 };
 
@@ -177,7 +177,7 @@ pub enum StorageChange {
     Complete(LogIndex),
     /// The archive is at this location, unless it has objects elsewhere.
     Archive(String),
-    /// Zeros that fill a chunk, so that it is sealed and can be rewritten, below [`FeatureLevel::SAFEGUARDS`].
+    /// Zeros that fill a chunk, so that it is sealed and can be rewritten. Only old logs have them.
     Pad(String),
     /// See [`retention`].
     Retention(retention::RetentionChange),
@@ -193,22 +193,8 @@ pub enum StorageChange {
     Loss(loss::LossChange),
 }
 
-impl StorageChange {
-    /// Returns the level that all members must understand before it may be proposed.
-    #[must_use]
-    pub const fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Retention(_) | Self::Orders(_) | Self::Custody(_) | Self::Compaction(_) => FeatureLevel::SAFEGUARDS,
-            Self::Erase(Erase { target: Target::Ordered(_), .. }) => FeatureLevel::SAFEGUARDS,
-            Self::Live(_) | Self::Loss(_) | Self::Erase(Erase { target: Target::Repeated(..), .. }) => {
-                FeatureLevel::PROCESSES
-            }
-            _ => FeatureLevel::ERASURE,
-        }
-    }
-}
-
-/// The replicated state that [`FeatureLevel::SAFEGUARDS`] adds. Below that level it has its default.
+/// The replicated state that [`SAFEGUARDS`](crate::id::FeatureLevel::SAFEGUARDS) adds. Below that level it has its
+/// default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Safeguards {
     /// When events may expire.

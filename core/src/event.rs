@@ -97,16 +97,6 @@ impl Event {
         id.get_version_num() == 5
     }
 
-    /// Returns the event as it was stored before ids were also derived from the source, which is the form that an older
-    /// member can read.
-    #[must_use]
-    pub fn into_bare(self) -> Self {
-        match self.bare_id() {
-            Some(id) => Self { id, given_id: None, ..self },
-            None => self,
-        }
-    }
-
     /// Returns the bytes of its attributes and payload together.
     #[must_use]
     pub fn size(&self) -> usize {

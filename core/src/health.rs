@@ -59,10 +59,6 @@ pub struct Facts {
     pub storage: StorageFacts,
     /// The age of the last backup.
     pub backup_age: Option<Duration>,
-    /// Whether release 0.3.0 or an earlier one has made that backup.
-    pub is_backup_by_older: bool,
-    /// Whether a command line has been too old for the log since that backup.
-    pub is_backup_refused: bool,
     /// The age of the first event.
     pub log_age: Option<Duration>,
     /// The members that are down and have erased bytes.
@@ -196,7 +192,6 @@ codes! {
     AddedEvents "added-events" Warning;
     TimersHeld "timers-held" Warning;
     StubsKept "stubs-kept" Warning;
-    BackupRefused "backup-refused" Warning;
     Bootstrap "bootstrap-enabled" Warning;
     Outage "outage" Critical;
     PlaceFailing "place-failing" Warning;
@@ -313,8 +308,7 @@ pub fn assess_with(facts: &Facts, thresholds: &Thresholds, of_applications: Vec<
     all.extend(facts.bridges.iter().filter(|_| facts.trouble.is_none()).filter_map(|it| it.finding(thresholds)));
     all.extend(facts.undecided.iter().map(|name| processors::added_events(name)));
     all.extend(facts.storage.findings());
-    all.extend(backup(facts, thresholds).or_else(|| facts.is_backup_by_older.then(older_backup)));
-    all.extend(facts.is_backup_refused.then(refused_backup));
+    all.extend(backup(facts, thresholds));
     all.extend(erasures(facts));
     all.extend(time::findings(facts));
     all.extend(time::timers(facts, thresholds));
@@ -340,29 +334,14 @@ fn fold(equal: &[Finding]) -> Finding {
 fn backup(facts: &Facts, thresholds: &Thresholds) -> Option<Finding> {
     let age = facts.backup_age.or(facts.log_age).filter(|age| *age > thresholds.backup_age_max)?;
     Some(if facts.backup_age.is_some() {
-        repeat_backup(Code::Backup, &format!("The last backup was made {} ago.", span(age)))
+        // A backup to a new target would clear the finding, and leave the usual target stale.
+        let remedy = "Back up with TARGET set to the usual target, and with the usual --keep, if any.";
+        let message = format!("The last backup was made {} ago. {remedy}", span(age));
+        Finding::new(Code::Backup, "cluster", message, r#"evener backup "${TARGET:?}""#)
     } else {
         let message = format!("No backup is known, and the first event was stored {} ago.", span(age));
         Finding::new(Code::Backup, "cluster", message, "evener backup evener-backup")
     })
-}
-
-fn older_backup() -> Finding {
-    let message = "The last backup was made by release 0.3.0 or earlier, so its target cannot tell this cluster from a \
-                   clone at the same addresses. Upgrade `evener` on the machine that runs the backups.";
-    repeat_backup(Code::Backup, message)
-}
-
-fn refused_backup() -> Finding {
-    let message = "A backup has failed because its command line is too old for this log. Upgrade `evener` on the \
-                   machine that runs the backups.";
-    repeat_backup(Code::BackupRefused, message)
-}
-
-/// Returns a finding that asks for the usual target. A backup to a new one would clear it, and leave that target stale.
-fn repeat_backup(code: Code, message: &str) -> Finding {
-    let message = format!("{message} Back up with TARGET set to the usual target, and with the usual --keep, if any.");
-    Finding::new(code, "cluster", message, r#"evener backup "${TARGET:?}""#)
 }
 
 fn summary(facts: &Facts, findings: &[Finding]) -> String {

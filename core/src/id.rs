@@ -94,6 +94,7 @@ impl ContextId {
     pub const TIMERS: Self = Self(2);
 }
 
+/// The levels that a rule or an encoding depends on.
 impl FeatureLevel {
     /// From this level on the id of every event also follows from its source.
     pub const SOURCE_IDS: Self = Self(2);
@@ -105,9 +106,6 @@ impl FeatureLevel {
     /// From this level on processors have versions and can be edited, programs can connect to handle events, and
     /// clusters can be restored.
     pub const VERSIONS: Self = Self(5);
-    /// From this level on segments can be split and merged automatically, contexts can be merged, webhooks can receive
-    /// batches, functions can name sequences, and processors can have components.
-    pub const SCALING: Self = Self(6);
     /// From this level on a processor gets the events that any program of its nodes handles, and promotions of versions
     /// care for events that were set aside meanwhile.
     pub const PROGRAMS: Self = Self(7);
@@ -130,10 +128,6 @@ impl FeatureLevel {
     /// From this level on a reset waits for running handlers and can deliver events as new, and a change of a lent
     /// sequence does not renew the claim of its segment.
     pub const DRAINS: Self = Self(13);
-    /// From this level on a cluster can have access tokens and certificates.
-    pub const ACCESS: Self = Self(14);
-    /// From this level on nodes announce their connected workers, and segments go only to nodes that have one.
-    pub const WORKERS: Self = Self(15);
     /// From this level on events can be erased, and chunks can be archived.
     pub const ERASURE: Self = Self(16);
     /// From this level on the log records the evidence that deleting events and objects requires.
@@ -145,8 +139,6 @@ impl FeatureLevel {
     pub const TIMERS: Self = Self(19);
     /// From this level on an append can exceed 1,000,000 bytes, and an entry 1 MiB.
     pub const LARGE_APPENDS: Self = Self::TIMERS;
-    /// From this level on the host of applications stays until it leaves, and the youngest node succeeds it.
-    pub const LASTING_HOST: Self = Self::TIMERS;
     /// From this level on the log knows what the databases of processors have committed, what their programs have
     /// declared, and which events their versions add.
     pub const RECEIPTS: Self = Self(20);
@@ -160,6 +152,8 @@ impl FeatureLevel {
     pub const SAFE_DEFAULTS: Self = Self(23);
     /// The level of this build.
     pub const CURRENT: Self = Self::SAFE_DEFAULTS;
+    /// The level of the previous release, from which a rolling [upgrade](crate::upgrade) works.
+    pub const PREVIOUS: Self = Self::BLAME;
 }
 
 /// A cluster, chosen once when it is created.

@@ -96,6 +96,7 @@ pub mod coordinator;
 pub mod checkpoint;
 
 pub mod health;
+pub mod upgrade;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;

@@ -15,7 +15,7 @@ use evener_core::{
         snapshot_context, snapshot_of,
     },
     event::EventContent,
-    id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    id::{ContextId, LogIndex, Position, ProcessorId},
     state::State,
     timer::record,
 };
@@ -39,8 +39,6 @@ pub struct Eraser {
     rules: Rules,
     copies: Copies,
     compacted: Compacted,
-    /// Members of all versions must blank the same bytes.
-    level: FeatureLevel,
     /// Chunks that are known to have no erased event, so that the events quoted from them need not be read.
     untouched: BTreeSet<LogIndex>,
     /// Whether the events that have copies are erased.
@@ -58,20 +56,15 @@ impl Eraser {
     #[must_use]
     pub fn new(reader: EventReader, storage: &Storage) -> Self {
         let (rules, copies) = (storage.rules.clone(), storage.copies.clone());
-        let (compacted, level, untouched, known, has_erased, has_padding, left) = Default::default();
-        Self { reader, rules, copies, compacted, level, untouched, known, has_erased, has_padding, left }
+        let (compacted, untouched, known, has_erased, has_padding, left) = Default::default();
+        Self { reader, rules, copies, compacted, untouched, known, has_erased, has_padding, left }
     }
 
     /// Creates one for the current round, which also hollows out what is compacted.
     #[must_use]
     pub fn of(reader: EventReader, state: &State) -> Self {
         let compacted = state.safeguards.compaction.compacted.clone();
-        Self {
-            compacted,
-            level: state.level,
-            untouched: state.storage.untouched(),
-            ..Self::new(reader, &state.storage)
-        }
+        Self { compacted, untouched: state.storage.untouched(), ..Self::new(reader, &state.storage) }
     }
 
     /// Returns the record of the chunk that it has rewritten to this hash, without an object.
@@ -195,9 +188,8 @@ impl Blanking for InEntry<'_> {
     fn event(&mut self, command: usize, event: &EncodedEvent<'_>) -> io::Result<bool> {
         let (&Verdict { index, context, ref accepted, .. }, rules) = (self.verdict, &self.eraser.rules);
         let is_refused = accepted.binary_search(&(command as u32)).is_err();
-        let has_owner = is_refused && self.eraser.level >= FeatureLevel::SAFEGUARDS;
         let owner = || snapshot_of(context, event).or_else(|| record::owner(context, event));
-        let owners = || [context].into_iter().chain(has_owner.then(owner).flatten());
+        let owners = || [context].into_iter().chain(is_refused.then(owner).flatten());
         let is_erased = rules.erases(context, index, event)
             || if is_refused { owners().any(|it| rules.erases_refused(it, index)) } else { self.is_superseded(event)? };
         if is_erased && self.eraser.copies.contested.contains(&event.id()) {

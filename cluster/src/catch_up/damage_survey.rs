@@ -2,8 +2,6 @@
 //! As long as one of them may have an intact copy, it keeps trying; if a majority is damaged, they refuse appends
 //! meanwhile. They keep voting, since the member with the intact copy may need a leader to catch up. If all are damaged
 //! there, it tells them so, because it cannot be asked once it has stopped, and all stop.
-//!
-//! A node of an older version refuses the question, and so counts as one that may have an intact copy.
 
 use std::{collections::BTreeSet, time::Duration};
 

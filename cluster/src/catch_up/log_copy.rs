@@ -110,12 +110,8 @@ pub(crate) async fn read_part(node: &Cluster, request: ReadLog) -> Result<LogPar
 
 /// Answers a request for the names of the index files.
 pub(crate) async fn index_files(node: &Cluster) -> Result<Vec<String>, Error> {
-    // An earlier build stops at a name that it does not know.
-    let (disk, knows_catalogs) = (node.disk.clone(), node.state().level >= evener_core::id::FeatureLevel::TIMERS);
-    let list = move || {
-        let catalogs = if knows_catalogs { derived::catalogs(&*disk)? } else { Vec::new() };
-        Ok([derived::index_files(&*disk)?, catalogs].concat())
-    };
+    let disk = node.disk.clone();
+    let list = move || Ok([derived::index_files(&*disk)?, derived::catalogs(&*disk)?].concat());
     let listed = node.file_requests.copy_reads.run(blocking::run(list)).await?;
     listed.map_err(|error| Error::new(Class::Refused, format!("failed to list the index files: {error}")))
 }

@@ -229,7 +229,7 @@ impl StartingNode<'_> {
         if !tail.has_frames() {
             return true;
         }
-        let responders = rollback::ask_all(self.links, members).await.into_iter().filter_map(|answer| answer.responder);
+        let responders = rollback::ask_all(self.links, members).await.into_iter().map(|answer| answer.responder);
         let mut voters = responders.filter(|it| it.cluster == self.identity.cluster && it.standing.has_voter(it.node));
         let has_voter = KnownMembers::read(&**self.disk).is_some_and(|known| known.has_voter);
         (has_voter && tail.committed < Some(tail.next))

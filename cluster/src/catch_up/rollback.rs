@@ -62,7 +62,7 @@ pub(crate) fn answer(node: &Cluster, from: &PeerIdentity, question: &[u8]) -> By
     let Held { entries, term } = member.map(|member| node.heartbeats.held_by(member)).unwrap_or_default();
     let responder =
         Responder { cluster: node.id(), node: node.me(), askers_term: term, standing: node.consensus.standing() };
-    PeerReport { entries, responder: Some(responder) }.encode()
+    PeerReport { entries, responder }.encode()
 }
 
 /// Asks the nodes at these addresses, before this one takes part. Returns the answers that arrive in time.

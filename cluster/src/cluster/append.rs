@@ -10,8 +10,8 @@ use evener_core::{
     basis::Basis,
     command::{Outcome, RefusalReason},
     context,
-    event::{Event, EventContent},
-    id::{ContextId, FeatureLevel, LogIndex, Position},
+    event::EventContent,
+    id::{ContextId, LogIndex, Position},
     idempotency::key_tag,
     limits::Limits,
     reason::{Invalid, NotFound},
@@ -66,29 +66,13 @@ impl Cluster {
         let deadline = Instant::now() + self.config.proposer.deadline;
         // Rare waits are boxed: an append's future is moved several times on its way to a task, and would be
         // kilobytes long if it held all of them in place.
-        let level = match self.level_for(request.context)? {
-            Some(level) => level,
-            None => Box::pin(self.wait_for_context(request.context, deadline)).await?,
-        };
-        if basis.is_some() && level < FeatureLevel::PROCESSES {
-            // The node of the load has applied the raise of the level, unless it belongs to another cluster.
-            Box::pin(self.barrier()).await?;
-            self.check_level(FeatureLevel::PROCESSES).map_err(|_| outdated())?;
-        }
-        if request.tracking.is_some() {
-            self.check_level(FeatureLevel::VERSIONS)?;
+        if !self.knows_context(request.context)? {
+            Box::pin(self.wait_for_context(request.context, deadline)).await?;
         }
         // The marker may come from a read on a node that has applied more of the log than this one.
         let marker = request.conditions.iter().map(|condition| condition.marker).max();
         if marker.is_some_and(|marker| marker > self.events.head(request.context)) {
             Box::pin(self.barrier()).await?;
-        }
-        if level < FeatureLevel::SOURCE_IDS {
-            let bare = Box::pin(async move {
-                let events = request.events.iter().map(EventContent::to_event).map(Event::into_bare).collect();
-                self.check_and_propose(&Request { events, ..request.owned() }, basis, deadline, None).await
-            });
-            return bare.await;
         }
         self.check_and_propose(request, basis, deadline, None).await
     }
@@ -143,26 +127,27 @@ impl Cluster {
         }
     }
 
-    /// Returns the feature level if events can be appended to this context; `None` if it is not known here.
-    pub(super) fn level_for(&self, context: ContextId) -> Result<Option<FeatureLevel>, Error> {
+    /// Returns whether a context is known here, or an error if events cannot be appended to it.
+    pub(super) fn knows_context(&self, context: ContextId) -> Result<bool, Error> {
         let state = self.applied_state.view.state();
         match state.contexts.get(&context).filter(|_| self.is_own(&state)) {
             // Its head depends on other contexts, so the log would record the refusal with a position that changes.
             Some(context) if !context.merges.is_empty() => {
                 Err(RefusalReason::Invalid(Invalid::MergedContext(context.name.clone())).into())
             }
-            known => Ok(known.map(|_| state.level)),
+            known => Ok(known.is_some()),
         }
     }
 
-    /// Waits for a context that may have been created on another node a moment ago; returns the feature level.
-    async fn wait_for_context(&self, context: ContextId, deadline: Instant) -> Result<FeatureLevel, Error> {
+    /// Waits for a context that may have been created on another node a moment ago.
+    async fn wait_for_context(&self, context: ContextId, deadline: Instant) -> Result<(), Error> {
         self.wait_bootstrapped(deadline).await?;
-        if let Some(level) = self.level_for(context)? {
-            return Ok(level);
+        if !self.knows_context(context)? {
+            self.barrier().await?;
         }
-        self.barrier().await?;
-        self.level_for(context)?.ok_or_else(|| RefusalReason::NotFound(NotFound::Context(context)).into())
+        self.knows_context(context)?
+            .then_some(())
+            .ok_or_else(|| RefusalReason::NotFound(NotFound::Context(context)).into())
     }
 
     /// Checks an append against the state applied here.

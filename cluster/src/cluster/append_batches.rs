@@ -9,7 +9,7 @@ use evener_core::{
     append::{Append, Appended, Checked, Request},
     command::{Command, Outcome},
     event::EventContent,
-    id::{ContextId, FeatureLevel, LogIndex},
+    id::{ContextId, LogIndex},
 };
 use futures::future::{self, BoxFuture, Either, FutureExt};
 use tokio::time::{Instant, timeout};
@@ -78,9 +78,7 @@ impl Cluster {
 
     /// Returns whether nothing but the content of an append to this context can refuse, delay or change it.
     fn accepts_as_usual(&self, context: ContextId) -> bool {
-        self.check_running().is_ok()
-            && self.level_for(context).is_ok_and(|level| level >= Some(FeatureLevel::SOURCE_IDS))
-            && self.append_refusal().is_none()
+        self.check_running().is_ok() && self.knows_context(context) == Ok(true) && self.append_refusal().is_none()
     }
 
     /// Finishes an append that its start has not stored, or returns why that has failed.

@@ -12,7 +12,7 @@ use crate::net::message::Kind;
 const NOTICE_TIME: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// The payload that makes a request for the status a notice. An older member ignores it.
+    /// The payload that makes a request for the status a notice.
     pub(crate) const AWAITED: &[u8] = b"awaited";
 
     /// Tells all members that a client waits for their progress. A lost notice only delays that progress.

@@ -25,9 +25,6 @@ use crate::{
     error::{Class, Error},
 };
 
-/// The longest payload of a frame that releases before 0.3.0 read.
-const FIRST_PAYLOAD_BYTES_MAX: usize = 1 << 20;
-
 /// The result of work on the disk, unless its queue has refused it.
 type Queued<T> = Result<io::Result<T>, Error>;
 
@@ -70,37 +67,6 @@ impl Cluster {
     #[must_use]
     pub fn directory_id(&self) -> Option<u64> {
         self.config.storage.directory
-    }
-
-    /// Returns whether a chunk is known to have ended before it was full, which releases before 0.3.0 take for damage.
-    #[must_use]
-    pub fn has_short_chunk(&self) -> bool {
-        self.chunks().iter().any(|chunk| chunk.hash.is_some() && chunk.bytes < self.chunk_bytes())
-    }
-
-    /// Returns whether a chunk has anything that an earlier release takes for damage. It reads the chunk, within the
-    /// bounds for verifications, and returns `false` if that fails.
-    pub async fn has_later_format(&self, first: LogIndex) -> bool {
-        let Some(chunk) = self.chunks().into_iter().find(|chunk| chunk.first == first) else { return false };
-        if self.state().time_resets().0.iter().any(|reset| (first..=chunk.last).contains(&reset.index)) {
-            return true;
-        }
-        let journal = self.journal.clone();
-        let scan = blocking::run(move || {
-            let mut next = first;
-            loop {
-                let frames = journal.read(next, chunk.last.next(), FIRST_PAYLOAD_BYTES_MAX)?;
-                if frames
-                    .iter()
-                    .any(|it| it.ends_chunk() || it.needs_base() || it.payload.len() > FIRST_PAYLOAD_BYTES_MAX)
-                {
-                    return io::Result::Ok(true);
-                }
-                let Some(last) = frames.last() else { return Ok(false) };
-                next = last.index.next();
-            }
-        });
-        matches!(self.file_requests.verifications.run(scan).await, Ok(Ok(true)))
     }
 
     /// Returns the bytes of this node's index files, which are neither backed up nor archived.

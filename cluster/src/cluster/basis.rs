@@ -2,10 +2,7 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use evener_core::{
-    basis::Basis,
-    id::{FeatureLevel, LogIndex},
-};
+use evener_core::{basis::Basis, id::LogIndex};
 use tokio::time::timeout;
 
 use super::Cluster;
@@ -16,11 +13,9 @@ const OWN_APPENDS_WAIT: Duration = Duration::from_millis(50);
 
 impl Cluster {
     /// Returns the basis of a local read that begins after this call. Returns `None` if the read has to be
-    /// linearizable: that costs nothing here, a member would ignore the basis, or this node is known to be behind.
+    /// linearizable: that costs nothing here, or this node is known to be behind.
     pub async fn basis(&self) -> Option<Basis> {
-        let is_useful = self.with_state(|state, _| {
-            self.is_own(state) && state.members.len() > 1 && state.level >= FeatureLevel::PROCESSES
-        });
+        let is_useful = self.with_state(|state, _| self.is_own(state) && state.members.len() > 1);
         if !is_useful || self.leadership.borrow().deciding_leader().is_none() {
             return None;
         }

@@ -4,7 +4,7 @@ use evener_core::{
     append::{self, Append, Checked, History, Refusal, Request},
     command::{Command, Emit, Outcome, commands_of},
     event::Event,
-    id::{ContextId, FeatureLevel, LogIndex},
+    id::{ContextId, LogIndex},
     limits::Limits,
     timer::TimerChange,
 };
@@ -41,7 +41,6 @@ impl Cluster {
             }
         }
         if timers.iter().any(|timers| !timers.is_empty()) {
-            self.check_level(FeatureLevel::TIMERS)?;
             Box::pin(self.keep_schedules(context, timers.iter_mut().flatten().collect(), false)).await?;
             let (timers, deadline) = (Vec::from_iter(timers.iter().map(Vec::as_slice)), self.config.proposer.deadline);
             let effects = Box::pin(self.store_timers(context, &timers, Instant::now() + deadline)).await?;

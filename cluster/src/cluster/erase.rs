@@ -11,7 +11,7 @@ use evener_core::{
         Erase, RULES_MAX, StorageChange, Target,
         orders::{ERASURES_PENDING_MAX, Mark},
     },
-    id::{ContextId, FeatureLevel, Position},
+    id::{ContextId, Position},
 };
 use evener_store::{
     EventReader,
@@ -121,7 +121,6 @@ impl Cluster {
     }
 
     fn check_selector(&self, context: ContextId, selector: &Selector, as_of: Option<Mark>) -> Result<(), Error> {
-        self.check_level(FeatureLevel::ERASURE)?;
         let invalid = |why: String| Err(Error::new(Class::Invalid, why));
         if let Selector::Stream(name) | Selector::Tag(name) | Selector::BeforeSnapshot(name, _) = selector
             && !(1..=SELECTED_BYTES_MAX).contains(&name.len())

@@ -3,20 +3,14 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    erasure::{
-        StorageChange,
-        custody::{CustodyChange, Examination, ObjectId, Unrecorded},
-    },
-    id::{FeatureLevel, LogIndex},
+    erasure::custody::{CustodyChange, Examination, ObjectId, Unrecorded},
+    id::LogIndex,
 };
 use evener_store::{ChunkInfo, chunk::is_full};
-use tokio::{sync::oneshot, time::sleep};
+use tokio::time::sleep;
 
 use super::Cluster;
 use crate::unique_id::{IdPurpose, unique_id};
-
-/// The bytes of padding in one entry, which appends may have to wait for.
-const PAD_BYTES: u64 = 64 << 10;
 
 /// How often and for how long the leader waits for the footer of a chunk that it has ended.
 const FOOTER_POLLS: u32 = 100;
@@ -39,19 +33,15 @@ impl Cluster {
     }
 
     async fn examine_alone(&self, first: LogIndex, uploads: bool) -> io::Result<()> {
-        // Before the round is read: below this level, the state does not know which later rounds wait for a chunk.
-        let may_be_late = self.check_level(FeatureLevel::SAFEGUARDS).is_ok();
         let sealed = || self.chunk(first).filter(|chunk| chunk.hash.is_some());
         let clean = if sealed().is_none() { self.examine_open(first).await? } else { None };
         let (found, bytes) = match (clean, sealed()) {
             (None, Some(chunk)) => (self.examine_sealed(first, uploads).await?, chunk.bytes),
             (clean, _) => (clean, 0),
         };
-        match found {
-            Some(found) if may_be_late => self.report_custody(CustodyChange::Examined(found)).await,
-            Some(found) => self.report(StorageChange::Examined(first, found.round, found.record)).await,
-            None => false,
-        };
+        if let Some(found) = found {
+            self.report_custody(CustodyChange::Examined(found)).await;
+        }
         self.pace(bytes).await;
         Ok(())
     }
@@ -76,28 +66,9 @@ impl Cluster {
 
     async fn end_chunk(&self, first: LogIndex) {
         let is_open = |it: &ChunkInfo| it.first == first && it.hash.is_none() && !is_full(it.bytes, self.chunk_bytes());
-        let pads = self.backups_need_full_chunks().await;
-        if pads {
-            tracing::info!(chunk = first.0, "filling the open chunk, because an earlier release takes backups");
+        if self.leads_storage() && self.journal.chunks().last().is_some_and(is_open) {
+            let _ = self.seal_chunk().await;
         }
-        while let Some(chunk) = self.journal.chunks().pop().filter(|chunk| self.leads_storage() && is_open(chunk)) {
-            if !pads && self.check_level(FeatureLevel::SAFEGUARDS).is_ok() {
-                return drop(self.seal_chunk().await);
-            }
-            // For older members and command lines, a chunk ends only when it is full.
-            let bytes = PAD_BYTES.min(self.chunk_bytes() - chunk.bytes);
-            if !self.report(StorageChange::Pad("\0".repeat(bytes as usize))).await {
-                break;
-            }
-            self.pace(bytes).await;
-        }
-    }
-
-    /// Returns whether the first short chunk of the log could break scheduled backups.
-    async fn backups_need_full_chunks(&self) -> bool {
-        let Some(questions) = &self.config.storage.older_backups else { return false };
-        let (question, answer) = oneshot::channel();
-        !self.has_short_chunk() && questions.send(question).await.is_ok() && answer.await.unwrap_or(true)
     }
 
     /// Returns `None` if it has to be done again.

@@ -8,7 +8,7 @@ use evener_core::{
         custody::{CustodyChange, Examination, ObjectId},
         loss::LossChange,
     },
-    id::{ContextId, FeatureLevel, LogIndex},
+    id::{ContextId, LogIndex},
 };
 use evener_store::{
     archive::Unavailable,
@@ -51,7 +51,6 @@ impl Cluster {
     /// The object is not known to be lost, a member may have its chunk, or the bucket or the leader cannot be reached.
     pub async fn abandon_object(&self, chunk: LogIndex, dry_run: bool) -> Result<Loss, Error> {
         self.barrier().await?;
-        self.check_level(FeatureLevel::PROCESSES)?;
         let invalid = |why: &str| Error::new(Class::Invalid, format!("chunk {chunk} cannot be abandoned: {why}"));
         let outage = |error: io::Error| ReadError::Index(io::Error::other(Unavailable(error.to_string())));
         let (id, object) = self.object(chunk).ok_or_else(|| invalid("the archive has no such chunk"))?;

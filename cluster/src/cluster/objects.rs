@@ -8,7 +8,7 @@ use evener_core::{
         Object, StorageChange,
         custody::{CustodyChange, ObjectId, Unrecorded},
     },
-    id::{FeatureLevel, LogIndex},
+    id::LogIndex,
 };
 use evener_store::{chunk::chunk_file_bytes_max, chunk_disk::Packed, repair, verify};
 use tokio::time::timeout;
@@ -168,7 +168,7 @@ impl Cluster {
     pub(crate) async fn verified_head(&self, id: ObjectId, object: &Object) -> io::Result<Option<Bytes>> {
         self.reach_bucket().await?;
         let head = self.download_head(id, object).await?;
-        if head.is_none() && self.check_level(FeatureLevel::SAFEGUARDS).is_ok() {
+        if head.is_none() {
             self.report_damaged(vec![id]).await?;
         }
         Ok(head)

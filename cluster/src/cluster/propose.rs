@@ -44,6 +44,15 @@ impl Cluster {
         self.proposer.propose(Group::new(ContextId::DEFAULT, commands)).await
     }
 
+    /// Waits until the log has a feature level that this build supports.
+    ///
+    /// # Errors
+    ///
+    /// It has not reached one in time.
+    pub async fn wait_upgraded(&self) -> Result<(), Error> {
+        self.proposer.wait_upgraded().await
+    }
+
     /// Refuses commands that a member may not understand.
     pub(super) fn check_levels(&self, commands: &[Command]) -> Result<(), Error> {
         commands.iter().map(Command::level).max().map_or(Ok(()), |needed| self.check_level(needed))

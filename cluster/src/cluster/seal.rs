@@ -14,7 +14,7 @@ use crate::{error::Error, propose::proposal::Group};
 
 impl Cluster {
     /// Ends the last chunk, unless it has ended already. Each node writes the footer a moment after it has applied and
-    /// synced the entry. Fails if this node does not lead, or if a member is too old.
+    /// synced the entry. Fails if this node does not lead.
     pub(crate) async fn seal_chunk(&self) -> Result<(), Error> {
         if self.journal.has_open_chunk() {
             self.propose_in(SEALING, CompactionChange::Seal).await?;
@@ -26,7 +26,6 @@ impl Cluster {
     pub(crate) async fn propose_in(&self, context: ContextId, change: CompactionChange) -> Result<LogIndex, Error> {
         let commands = [Command::Storage(StorageChange::Compaction(change))];
         self.check_running()?;
-        self.check_levels(&commands)?;
         let (index, mut outcomes) = self.proposer.propose_as_leader(Group::new(context, &commands)).await?;
         match outcomes.pop() {
             Some(Outcome::Refused(why)) => Err(why.into()),

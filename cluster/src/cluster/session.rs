@@ -115,7 +115,7 @@ impl Cluster {
         let mut moves = balance::plan(&self.balance_view(&after, self.clock.wall()));
         moves.truncate(balance::MOVES_MAX);
         let mut commands = vec![expire];
-        if !moves.is_empty() {
+        if !moves.is_empty() && self.proposer.is_upgraded() {
             commands.push(Command::Assign(Assign { generation: after.generation, moves }));
         }
         commands

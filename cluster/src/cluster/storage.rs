@@ -16,7 +16,7 @@ use evener_core::{
         ChunkRecord, Object, StorageChange,
         custody::{CustodyChange, Dispute, ObjectId},
     },
-    id::{ContextId, FeatureLevel, LogIndex, Position, Term},
+    id::{ContextId, LogIndex, Position, Term},
 };
 use evener_store::{
     archive::{Archive, Bucket, Reply},
@@ -167,7 +167,6 @@ impl Cluster {
 
     /// Returns the bucket of the archive, unless this node must not use it.
     pub(crate) fn bucket(&self) -> io::Result<&Arc<dyn Bucket>> {
-        self.check_level(FeatureLevel::ERASURE).map_err(io::Error::other)?;
         let (state, own) = (self.state(), self.config.storage.bucket.as_ref());
         let is_used = state.storage.has_objects();
         let location = state.storage.archive.as_deref().unwrap_or_default();
@@ -252,9 +251,10 @@ impl Cluster {
         }
     }
 
-    /// Returns whether this node has applied the log up to its own session, so that the state is that of its cluster.
+    /// Returns whether this node has applied the log up to its own session, so that the state is that of its cluster,
+    /// and whether that state is upgraded.
     pub(crate) fn is_current(&self) -> bool {
-        let session = *self.session.borrow();
+        let session = if self.proposer.is_upgraded() { *self.session.borrow() } else { None };
         session.is_some() && self.state().sessions.get(&self.me()).map(|known| known.session) == session
     }
 }

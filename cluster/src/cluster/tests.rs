@@ -30,6 +30,7 @@ mod sealing;
 mod seeded;
 mod sharing;
 mod sim_cluster;
+mod upgrades;
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 

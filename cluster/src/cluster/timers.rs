@@ -60,14 +60,13 @@ impl Cluster {
         let deadline = Instant::now() + self.config.proposer.deadline;
         let conditions = changes.iter().flat_map(|change| &change.set).flat_map(|timer| &timer.conditions);
         let marker = conditions.clone().chain(&request.conditions).map(|condition| condition.marker).max();
-        let is_known = self.level_for(request.context)?.is_some_and(|level| level >= FeatureLevel::TIMERS);
+        let is_known = self.knows_context(request.context)?;
         // These records are stored before the log can refuse the append. So a node that lags must first learn whether
         // it is a repetition, or it would store a timer again that has been erased since.
         let stores_first = !request.events.is_empty() && changes.iter().any(|change| change.set.is_some());
         if stores_first || !is_known || marker.is_some_and(|marker| marker > self.events.head(request.context)) {
             self.barrier().await?;
         }
-        self.check_level(FeatureLevel::TIMERS)?;
         timer::within(&self.state().limits, &request.events, changes)?;
         let head = self.events.head(request.context);
         if let Some((condition, it)) = (0..).zip(conditions.clone()).find(|(_, condition)| condition.marker > head) {

@@ -21,8 +21,7 @@
 //! ```
 //!
 //! Numbers are little-endian, and ages are in milliseconds. The answer age is the time since the leader's last answer.
-//! Older versions end after it, or after a later field. A decoder ignores bytes after the fields that it knows, so that
-//! later versions can add fields.
+//! A decoder ignores bytes after the fields that it knows, so that later versions can add fields.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,8 +42,8 @@ use tokio::time::Instant;
 use crate::raft::RaftStatus;
 
 const VERSION: u8 = 1;
-/// The length of the fields that every version has, in bytes.
-const HEARTBEAT_BYTES: usize = 21;
+/// The length of a heartbeat without silent members, in bytes.
+const HEARTBEAT_BYTES: usize = 75;
 
 /// The state that a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,8 +60,8 @@ pub(crate) struct Heartbeat {
     pub silent: Vec<(NodeId, Duration)>,
     /// The number of entries that the node has synced and knows to be committed, see [`crate::catch_up::rollback`].
     pub entries: u64,
-    /// What older versions do not report.
-    pub replica: Option<Replica>,
+    /// What the node holds.
+    pub replica: Replica,
 }
 
 /// The part of a heartbeat by which nodes check each other's data.
@@ -90,7 +89,7 @@ impl Replica {
 impl Heartbeat {
     /// Encodes the heartbeat.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut to = BytesMut::with_capacity(HEARTBEAT_BYTES + 54);
+        let mut to = BytesMut::with_capacity(HEARTBEAT_BYTES);
         to.put_u8(VERSION);
         to.put_u64_le(self.wall.0);
         to.put_u64_le(self.leader.map_or(0, |leader| leader.0));
@@ -103,12 +102,11 @@ impl Heartbeat {
             to.put_u32_le(u32::try_from(age.as_millis()).unwrap_or(u32::MAX));
         }
         to.put_u64_le(self.entries);
-        if let Some(Replica { term, has_lost_tail, state_version, digests }) = self.replica {
-            to.put_u64_le(term.0);
-            to.put_u8(u8::from(has_lost_tail));
-            to.put_u16_le(state_version);
-            digests.into_iter().flat_map(|(index, hash)| [index.0, hash]).for_each(|number| to.put_u64_le(number));
-        }
+        let Replica { term, has_lost_tail, state_version, digests } = self.replica;
+        to.put_u64_le(term.0);
+        to.put_u8(u8::from(has_lost_tail));
+        to.put_u16_le(state_version);
+        digests.into_iter().flat_map(|(index, hash)| [index.0, hash]).for_each(|number| to.put_u64_le(number));
         to.freeze()
     }
 
@@ -119,13 +117,13 @@ impl Heartbeat {
         }
         let (wall, leader) = (Timestamp(from.get_u64_le()), from.get_u64_le());
         let since_leader_answer = Duration::from_millis(u64::from(from.get_u32_le()));
-        let disk_low = from.try_get_u8().is_ok_and(|low| low != 0);
-        let silent = (0..from.try_get_u16_le().unwrap_or(0)).map(|_| {
+        let disk_low = from.get_u8() != 0;
+        let silent = (0..from.get_u16_le()).map(|_| {
             Some((NodeId(from.try_get_u64_le().ok()?), Duration::from_millis(from.try_get_u32_le().ok()?.into())))
         });
         let silent = silent.collect::<Option<_>>()?;
-        let (leader, entries) = ((leader != 0).then_some(NodeId(leader)), from.try_get_u64_le().unwrap_or(0));
-        Some(Self { wall, leader, since_leader_answer, disk_low, silent, entries, replica: Replica::decode(from) })
+        let (leader, entries) = ((leader != 0).then_some(NodeId(leader)), from.try_get_u64_le().ok()?);
+        Some(Self { wall, leader, since_leader_answer, disk_low, silent, entries, replica: Replica::decode(from)? })
     }
 }
 
@@ -156,7 +154,7 @@ impl Heartbeats {
         let mut answers = self.0.lock();
         let offset_ms = clocks::refined(answers.get(&member).map(|answer| answer.offset_ms), measured, sent.elapsed());
         let before = answers.get(&member).map(|answer| answer.held).unwrap_or_default();
-        let term = heartbeat.replica.unwrap_or_default().term;
+        let term = heartbeat.replica.term;
         let held = Held { entries: before.entries.max(heartbeat.entries), term: before.term.max(term) };
         answers.insert(member, Answer { sent, received: Instant::now(), offset_ms, heartbeat, held });
     }
@@ -197,11 +195,6 @@ impl Heartbeats {
         self.0.lock().get(&member).map(|answer| answer.held).unwrap_or_default()
     }
 
-    /// Returns whether the last answer of a member was that of a version without [`Replica`].
-    pub(crate) fn is_older_version(&self, member: NodeId) -> bool {
-        self.0.lock().get(&member).is_some_and(|answer| answer.heartbeat.replica.is_none())
-    }
-
     /// Returns how far the wall clocks of these members are ahead of this node's, in milliseconds, for each member that
     /// has answered a request sent after `since`.
     pub(crate) fn offsets(&self, of: &[NodeId], since: Instant) -> BTreeMap<NodeId, i64> {
@@ -235,7 +228,7 @@ impl Heartbeats {
         let answers = self.0.lock();
         let leader = raft_status.leader.filter(|leader| *leader != me && raft_status.voters.contains(&me))?;
         let unanswered_for = |sent: Instant| now.saturating_duration_since(sent.max(awake));
-        // A leader that has never answered is not unresponsive: an older version does not know the request.
+        // A leader that has never answered is left to Raft's timeouts.
         answers.get(&leader).filter(|last| unanswered_for(last.sent) >= timeout)?;
         let misses = |voter: &NodeId| match answers.get(voter) {
             _ if *voter == me => true,
@@ -267,6 +260,7 @@ mod tests {
     fn a_heartbeat_has_the_documented_layout_and_a_longer_one_can_be_decoded() {
         let since_leader_answer = Duration::from_millis(0x0405);
         let silent = vec![(NodeId(6), Duration::from_millis(7))];
+        let digests = [(LogIndex(11), 12), (LogIndex(13), 14)];
         let heartbeat = Heartbeat {
             wall: Timestamp(0x0102),
             leader: Some(NodeId(3)),
@@ -274,28 +268,16 @@ mod tests {
             disk_low: true,
             silent,
             entries: 8,
-            replica: None,
+            replica: Replica { term: Term(9), has_lost_tail: true, state_version: 10, digests },
         };
         let golden = [1, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 5, 4, 0, 0, 1];
         let golden = [&golden[..], &[1, 0, 6, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0], &[8, 0, 0, 0, 0, 0, 0, 0]].concat();
-        assert_eq!(heartbeat.encode()[..], golden);
-        let later: Vec<u8> = golden.iter().copied().chain([9, 9]).collect();
-        assert_eq!(Heartbeat::decode(&later), Some(heartbeat.clone()));
-        assert_eq!(
-            Heartbeat::decode(&golden[..HEARTBEAT_BYTES]),
-            Some(Heartbeat { disk_low: false, silent: Vec::new(), entries: 0, ..heartbeat.clone() }),
-            "a heartbeat of an older version"
-        );
-        for cut in 0..HEARTBEAT_BYTES {
-            assert_eq!(Heartbeat::decode(&golden[..cut]), None);
-        }
-        let digests = [(LogIndex(11), 12), (LogIndex(13), 14)];
-        let replica = Some(Replica { term: Term(9), has_lost_tail: true, state_version: 10, digests });
         let numbers = [11_u64, 12, 13, 14].map(u64::to_le_bytes).concat();
         let golden = [&golden[..], &[9, 0, 0, 0, 0, 0, 0, 0, 1, 10, 0], &numbers].concat();
-        let newest = Heartbeat { replica, ..heartbeat.clone() };
-        assert_eq!(newest.encode()[..], golden);
-        assert_eq!(Heartbeat::decode(&[&golden[..], &[9]].concat()), Some(newest));
+        assert_eq!(heartbeat.encode()[..], golden);
+        assert_eq!(Heartbeat::decode(&[&golden[..], &[9]].concat()), Some(heartbeat.clone()));
+        assert!((0..golden.len()).all(|cut| Heartbeat::decode(&golden[..cut]).is_none()));
+        assert_eq!(Heartbeat::decode(&Heartbeat::default().encode()), Some(Heartbeat::default()));
         let without_leader = Heartbeat { leader: None, ..heartbeat };
         assert_eq!(Heartbeat::decode(&without_leader.encode()), Some(without_leader));
     }

@@ -10,7 +10,7 @@
 //!   until a quarter of it ago, and the leader itself none since.
 //!
 //! Two majorities have a voter in common, so the node has stopped its handlers a quarter of the timeout before its
-//! session ends. A node that has promised nothing, such as one of an older version, keeps its whole lease.
+//! session ends. A node that has promised nothing keeps its whole lease.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,8 +1,8 @@
 //! The handshake: the first exchange on every connection, in which both sides identify themselves.
 //!
 //! A connection easily reaches the wrong node: an address in a script points at an old cluster, a data directory was
-//! emptied while its node kept its name, or one node runs a newer build. The handshake detects each of these before
-//! any other exchange and reports it to *both* sides.
+//! emptied while its node kept its name, or one node runs a build that is too old. The handshake detects each of these
+//! before any other exchange and reports it to *both* sides.
 //!
 //! ```text
 //! hello (from the side that connects)              reply (from the side that accepts)
@@ -30,6 +30,7 @@ use std::{io, time::Duration};
 use evener_core::{
     id::{ClusterId, FeatureLevel, Incarnation, NodeId},
     principal::Principal,
+    upgrade,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -133,7 +134,7 @@ pub trait Admission: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Reason {
-    /// A different protocol version: one of the two nodes must be upgraded first.
+    /// A different protocol version, or a feature level that is too low: one of the two nodes must be upgraded first.
     Protocol = 1,
     /// A different cluster.
     Cluster = 2,
@@ -213,6 +214,14 @@ impl Refused {
     fn protocol(theirs: u16) -> Self {
         let text = format!(
             "peer protocol {theirs} does not match peer protocol {PROTOCOL_VERSION}: upgrade the older build first"
+        );
+        Self::new(Reason::Protocol, text)
+    }
+
+    fn level(older: FeatureLevel, newer: FeatureLevel) -> Self {
+        let text = format!(
+            "a node with feature level {older} cannot work with one of level {newer}, because a rolling upgrade works \
+             only from the previous release: stop all nodes, and start them with the newer build"
         );
         Self::new(Reason::Protocol, text)
     }
@@ -423,6 +432,9 @@ fn check(
 ) -> Result<(), Refused> {
     if version != PROTOCOL_VERSION {
         return Err(Refused::protocol(version));
+    }
+    if them.identity.level < upgrade::oldest_supported(me.level) {
+        return Err(Refused::level(them.identity.level, me.level));
     }
     match (me.cluster, them.identity.cluster) {
         (Some(mine), Some(theirs)) if mine != theirs => return Err(Refused::cluster(mine, theirs)),

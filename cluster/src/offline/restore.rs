@@ -415,7 +415,8 @@ impl RestoredLog {
         let commands = commands.into_iter().chain(self.pauses(incarnation).filter(|_| paused));
         let hold = Command::Storage(StorageChange::Retention(RetentionChange::Hold));
         let is_held = paused && !self.replay.state().storage.retention.is_empty();
-        let commands = commands.chain([Command::RaiseLevel(hold.level()), hold].into_iter().filter(|_| is_held));
+        let commands =
+            commands.chain([Command::RaiseLevel(FeatureLevel::SAFEGUARDS), hold].into_iter().filter(|_| is_held));
         let has_timers = self.replay.state().timers.count() > 0;
         let commands = commands.chain((paused && has_timers).then(|| Command::pause_timers(true)));
         let restore = encode_entry(&Entry { proposed, context, commands: commands.collect() });

@@ -8,8 +8,6 @@
 //!  +---------+--------+------------------------+------ - -
 //!   u64 LE    u32 LE
 //! ```
-//!
-//! Older versions send and read only the first field.
 
 use bytes::{Buf, Bytes};
 use evener_core::{
@@ -24,8 +22,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct PeerReport {
     /// The most entries that the asker has reported to hold; 0 if that is not known.
     pub entries: u64,
-    /// `None` from an older version.
-    pub responder: Option<Responder>,
+    pub responder: Responder,
 }
 
 /// The member that answers.
@@ -41,26 +38,20 @@ pub(crate) struct Responder {
 impl PeerReport {
     /// Returns what the asker has reported to hold.
     pub(crate) fn reported(&self) -> Held {
-        Held { entries: self.entries, term: self.responder.as_ref().map_or(Term(0), |responder| responder.askers_term) }
+        Held { entries: self.entries, term: self.responder.askers_term }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut to = self.entries.to_le_bytes().to_vec();
-        if let Some(responder) = self.responder.as_ref().and_then(|responder| encode_message(responder).ok()) {
-            to.extend(u32::try_from(responder.len()).expect("a message has a limit").to_le_bytes());
-            to.extend(responder);
-        }
-        to.into()
+        let responder = encode_message(&self.responder).expect("a standing is shorter than a message");
+        let length = u32::try_from(responder.len()).expect("a message has a limit");
+        [&self.entries.to_le_bytes()[..], &length.to_le_bytes(), &responder].concat().into()
     }
 
     /// Decodes an answer; returns `None` if the bytes are malformed.
     pub(crate) fn decode(mut from: &[u8]) -> Option<Self> {
         let entries = from.try_get_u64_le().ok()?;
-        if from.is_empty() {
-            return Some(Self { entries, responder: None });
-        }
         let length = from.try_get_u32_le().ok()? as usize;
-        Some(Self { entries, responder: Some(decode_message(from.get(..length)?).ok()?) })
+        Some(Self { entries, responder: decode_message(from.get(..length)?).ok()? })
     }
 
     #[cfg(any(test, feature = "testing"))]
@@ -75,7 +66,7 @@ impl PeerReport {
             may_campaign: true,
         };
         let cluster = ClusterId(uuid::Uuid::from_u128(2));
-        Self { entries: 1, responder: Some(Responder { cluster, node: NodeId(3), askers_term: Term(4), standing }) }
+        Self { entries: 1, responder: Responder { cluster, node: NodeId(3), askers_term: Term(4), standing } }
     }
 }
 
@@ -84,13 +75,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_has_the_documented_layout_and_shorter_and_longer_ones_can_be_decoded() {
+    fn a_report_has_the_documented_layout_and_a_longer_one_can_be_decoded() {
         let (entries, cluster) = ([1, 0, 0, 0, 0, 0, 0, 0], [&[16], &2_u128.to_be_bytes()[..]].concat());
         let golden =
             [&entries[..], &[32, 0, 0, 0], &cluster, &[3, 4, 1, 5, 6, 1, 7, 8, 9, 1, 2, 10, 11, 0, 1]].concat();
         assert_eq!(PeerReport::sample().encode()[..], golden);
         assert_eq!(PeerReport::decode(&[&golden[..], &[9]].concat()), Some(PeerReport::sample()));
-        assert_eq!(PeerReport::decode(&entries), Some(PeerReport { entries: 1, responder: None }));
+        assert_eq!(PeerReport::decode(&entries), None);
         assert_eq!(PeerReport::decode(&golden[..golden.len() - 1]), None);
     }
 }

@@ -12,11 +12,12 @@ use evener_core::{
     fairness::Tenant,
     id::{FeatureLevel, NodeId},
     spacing::Spacing,
+    upgrade,
 };
 use evener_store::{
     Journal,
-    codec::{self, ENTRY_BYTES_MAX, SMALL_ENTRY_BYTES_MAX},
-    payload::EntryBuilder,
+    codec::{self, ENTRY_BYTES_MAX},
+    payload::{EncodedCommand, EntryBuilder},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -35,7 +36,7 @@ use super::{
 };
 use crate::{
     applied::log_clock::LogClock,
-    config::Proposer as Settings,
+    config::{Config, Proposer as Settings},
     error::{Class, Error},
     liveness::leadership::{Leadership, NoDecision},
     net::{message::HEAD_BYTES, transport::Clock},
@@ -62,6 +63,8 @@ const SLOT_PERMITS: u32 = 2;
 pub(crate) struct Proposer {
     journal: Journal,
     settings: Settings,
+    /// The feature level that the log needs for ordinary proposals.
+    level_min: FeatureLevel,
     consensus: Consensus,
     clock: Arc<LogClock>,
     links: Arc<Links>,
@@ -75,7 +78,7 @@ pub(crate) struct Proposer {
 impl Proposer {
     /// Starts the proposer on the current runtime.
     pub(crate) fn start(
-        settings: Settings,
+        config: &Config,
         consensus: Consensus,
         clock: Arc<LogClock>,
         links: Arc<Links>,
@@ -85,8 +88,9 @@ impl Proposer {
     ) -> Arc<Self> {
         let proposer = Arc::new(Self {
             journal,
-            slots: Arc::new(Semaphore::new(settings.entries_max * SLOT_PERMITS as usize)),
-            settings,
+            slots: Arc::new(Semaphore::new(config.proposer.entries_max * SLOT_PERMITS as usize)),
+            settings: config.proposer,
+            level_min: upgrade::oldest_supported(config.level),
             consensus,
             clock,
             links,
@@ -115,8 +119,24 @@ impl Proposer {
         self.decide(group, true).await
     }
 
+    /// Returns whether the log, as far as it is applied here, has a level that this build [supports](upgrade).
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.clock.view.state().level >= self.level_min
+    }
+
+    /// Waits until it has, for at most the deadline of a proposal.
+    pub(crate) async fn wait_upgraded(&self) -> Result<(), Error> {
+        let (mut applied, deadline) = (self.clock.view.applied(), Instant::now() + self.settings.deadline);
+        let _ = timeout_at(deadline, applied.wait_for(|_| self.is_upgraded())).await;
+        if self.is_upgraded() { Ok(()) } else { Err(Error::not_upgraded(self.clock.view.state().level)) }
+    }
+
     async fn decide(&self, group: Group, local_only: bool) -> Result<Decided, Error> {
         let deadline = Instant::now() + self.settings.deadline;
+        let may_precede = |command: &EncodedCommand| command.decode().is_ok_and(|it| upgrade::may_precede_raise(&it));
+        if !self.is_upgraded() && !group.commands.iter().all(may_precede) {
+            Box::pin(self.wait_upgraded()).await?;
+        }
         let mut waiting = self.enqueue(group, local_only)?;
         let answer = match timeout_at(deadline, &mut waiting.result).await {
             Ok(Ok(ProposalResult::Decided(decided))) => Ok(decided),
@@ -192,11 +212,9 @@ impl Proposer {
 
     fn enqueue(&self, group: Group, local_only: bool) -> Result<PendingProposal, Error> {
         let (commands, bytes) = (group.commands.len(), group.bytes());
-        let is_large = bytes + ENTRY_HEAD_BYTES > SMALL_ENTRY_BYTES_MAX;
-        let may_be_large = is_large && self.clock.view.state().level >= FeatureLevel::LARGE_APPENDS;
-        let max = if may_be_large { ENTRY_BYTES_MAX } else { SMALL_ENTRY_BYTES_MAX };
-        if bytes + ENTRY_HEAD_BYTES > max {
-            let message = format!("the command has {bytes} bytes, but entry_bytes_max is {max}; make it smaller");
+        if bytes + ENTRY_HEAD_BYTES > ENTRY_BYTES_MAX {
+            let message =
+                format!("the command has {bytes} bytes, but entry_bytes_max is {ENTRY_BYTES_MAX}; make it smaller");
             return Err(Error::new(Class::Invalid, message));
         }
         // Every node has to decode the group in the log, so it is decoded before it is written, even if it came from

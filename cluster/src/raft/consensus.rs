@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     command::Outcome,
-    election::{Standing, succession::Candidacies},
+    election::Standing,
     id::{LogIndex, NodeId, Term},
 };
 use evener_store::journal::Journal;
@@ -31,7 +31,7 @@ use tokio::{
 
 use super::{
     contradiction::{contradicted_entry, is_second_leader},
-    guard::{Guard, candidate_of},
+    guard::Guard,
     layout::{Appended, Layout},
     leader_changes::LeaderChanges,
     log::{Log, vote_of},
@@ -104,7 +104,6 @@ pub(crate) struct Consensus {
     journal: Journal,
     /// The committed entry that a leader has contradicted.
     diverged: Arc<watch::Sender<Option<LogIndex>>>,
-    candidacies: Arc<Mutex<Candidacies>>,
     leader_changes: LeaderChanges,
     /// The last term in which this node has begun a transfer.
     transferred: Arc<Mutex<Term>>,
@@ -137,23 +136,12 @@ impl Consensus {
         // Until the core runs, the status has no members.
         let running = raft.with_raft_state(|_| ()).await;
         running.map_err(|fatal| format!("failed to start consensus: {}", describe(&fatal)))?;
-        let (diverged, candidacies, transferred) = Default::default();
+        let (diverged, transferred) = Default::default();
         let leader_changes = LeaderChanges::of(raft.server_metrics());
-        let consensus = Self {
-            raft,
-            me,
-            seed,
-            network,
-            polling,
-            sync_times,
-            journal,
-            diverged,
-            candidacies,
-            leader_changes,
-            transferred,
-        };
+        let consensus =
+            Self { raft, me, seed, network, polling, sync_times, journal, diverged, leader_changes, transferred };
         let own = consensus.standing();
-        consensus.guard().update(|rule| rule.on_answer(me, Some(own)));
+        consensus.guard().update(|rule| rule.on_answer(me, own));
         let members = consensus.status().raft_members.into_keys().collect();
         consensus.guard().update(|rule| rule.on_members(members));
         consensus.apply_guard();
@@ -184,11 +172,6 @@ impl Consensus {
             has_lost_tail: self.guard().lost_tail().is_some(),
             may_campaign: self.guard().objection(self.me, end).is_none(),
         }
-    }
-
-    /// Returns the last campaign in which each member has asked for this node's vote.
-    pub(crate) fn candidacies(&self) -> Candidacies {
-        self.candidacies.lock().clone()
     }
 
     /// Returns the term of the last vote that is synced.
@@ -399,10 +382,6 @@ impl Consensus {
             }
             Call::Vote | Call::PreVote => {
                 let mut request = VoteRequest::<Types>::from_bytes(bytes).map_err(io::Error::other)?;
-                if matches!(call, Call::Vote) {
-                    let (candidate, end) = candidate_of(&request);
-                    self.candidacies.lock().insert(candidate, (Term(request.vote.leader_id.term), end));
-                }
                 self.guard().admit(&request).await?;
                 if let Some(former) = &mut request.leadership_transfer_from {
                     // Overriding the lease of any leader is safe, because no read relies on it.

@@ -87,7 +87,7 @@ impl Guard {
 }
 
 /// Returns the candidate of a request, and the end of its log.
-pub(super) fn candidate_of(request: &VoteRequest<Types>) -> (NodeId, LogEnd) {
+fn candidate_of(request: &VoteRequest<Types>) -> (NodeId, LogEnd) {
     let end = request.last_log_id.map(|id| (Term(id.leader_id.term), LogIndex(id.index)));
     (NodeId(request.vote.leader_id.voted_for), end)
 }

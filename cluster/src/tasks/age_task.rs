@@ -9,7 +9,7 @@ use evener_core::{
         StorageChange,
         retention::{Mark, RetentionChange, measure_interval},
     },
-    id::{FeatureLevel, LogIndex},
+    id::LogIndex,
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -63,7 +63,7 @@ impl Stopwatch {
 
     /// Returns the measurement to record now.
     fn due(&self, node: &Cluster) -> Option<RetentionChange> {
-        if !node.leads() || !node.is_current() || node.state().level < FeatureLevel::SAFEGUARDS {
+        if !node.leads() || !node.is_current() {
             return None;
         }
         let ((since, seen), state) = (self.measured?, node.state());

@@ -6,7 +6,7 @@ use evener_core::{
     append::Request,
     erasure::{ChunkCopies, Stage, Storage, StorageChange, loss::LossChange},
     event::Event,
-    id::{ContextId, FeatureLevel, LogIndex},
+    id::{ContextId, LogIndex},
     state::State,
 };
 use evener_store::eraser::{Managers, Survey, may_concern};
@@ -167,7 +167,7 @@ fn managers(node: &Cluster) -> Managers {
 
 /// Returns whether erasures may wait for an operator, so that others have to overtake them.
 fn has_losses(node: &Cluster) -> bool {
-    node.with_state(|state, _| state.level >= FeatureLevel::PROCESSES && !state.safeguards.custody.damaged.is_empty())
+    !node.state().safeguards.custody.damaged.is_empty()
 }
 
 /// Keeps only those erasures up to an entry whose copies can be found now, and returns their entries.

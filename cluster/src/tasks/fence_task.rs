@@ -8,7 +8,7 @@ use evener_core::{
         StorageChange,
         custody::{CustodyChange, Dispute, Markers, ObjectId},
     },
-    id::{FeatureLevel, LogIndex, Term},
+    id::{LogIndex, Term},
 };
 use tokio::time::Instant;
 
@@ -30,7 +30,7 @@ const GRACE_AFTER_FAILURE: Duration = Duration::from_secs(15);
 pub(crate) async fn run(node: Cluster) {
     let mut writer = Writer::default();
     loop {
-        let is_used = node.config.storage.bucket.is_some() && node.check_level(FeatureLevel::SAFEGUARDS).is_ok();
+        let is_used = node.config.storage.bucket.is_some();
         let term = node.leadership.borrow().term;
         let overruled = node.state().safeguards.custody.overruled;
         if !node.leads_in(term) || (writer.term, writer.overruled) != (term, overruled) {

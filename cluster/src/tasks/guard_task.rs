@@ -31,7 +31,7 @@ pub(crate) async fn run(node: Cluster, held: Held) {
                     return rollback::stop_to_rejoin(&node).await;
                 }
                 node.responders.lock().insert(member);
-                guard.update(|rule| rule.on_answer(member, answer.responder.map(|responder| responder.standing)));
+                guard.update(|rule| rule.on_answer(member, answer.responder.standing));
             }
             () = sleep_until(next_round) => {
                 if guard.is_closed() {
@@ -76,7 +76,7 @@ async fn update(node: &Cluster, logged: &mut Option<String>) {
     let is_grace_over = node.begun.elapsed() >= node.config.raft.election_max * 2;
     let (exited, own) = (node.links.exited().borrow().clone(), node.consensus.standing());
     guard.update(|rule| {
-        rule.on_answer(node.me(), Some(own));
+        rule.on_answer(node.me(), own);
         rule.on_tick(exited, is_grace_over);
     });
     let why = node.withheld_vote().filter(|_| is_grace_over && node.leadership.borrow().no_decision.is_some());

@@ -45,7 +45,6 @@ async fn ask(node: &Cluster, member: NodeId) {
         let replica = heartbeat.replica;
         node.heartbeats.record(member, heartbeat, sent.steady, wall);
         node.confirm_contact();
-        let Some(replica) = replica else { return };
         divergence::compare(node, member, &replica);
         // It has not asked this node yet. If it was down when this node joined, it needs the address to do so.
         if replica.term == Term(0) && node.leadership.borrow().no_decision.is_some() {

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use evener_core::{
     command::Command,
     id::{NodeId, SessionId, Term},
+    upgrade,
 };
 use tokio::time::{Instant, sleep};
 
@@ -120,12 +121,17 @@ async fn step(node: &Cluster, term: Term, dead: &[NodeId]) -> Result<bool, Strin
         node.propose(Command::Elected(node.me(), term)).await.map_err(|error| error.to_string())?;
     }
     let raft_status = node.consensus.status();
-    let (step, replaced, least, level) = {
+    let (step, replaced, next_level, level) = {
         let state = node.applied_state.view.state();
         let step = membership::plan(node.me(), &raft_status, &state, dead, node.config.voters_max);
         let replaced = membership::replaced(&raft_status, &state);
-        (step, replaced, state.members.values().map(|member| member.level).min(), state.level)
+        (step, replaced, upgrade::next_level(&state, node.config.level, &raft_status.quorums), state.level)
     };
+    if let Some(next) = next_level {
+        node.propose(Command::RaiseLevel(next)).await.map_err(|error| error.to_string())?;
+        tracing::info!("raised the feature level from {level} to {next}: builds with a lower one refuse this log");
+        return Ok(true);
+    }
     if let Some(step) = step {
         tracing::info!("{}", step.describe(&raft_status));
         match step {
@@ -142,11 +148,6 @@ async fn step(node: &Cluster, term: Term, dead: &[NodeId]) -> Result<bool, Strin
     if let Some(replaced) = replaced {
         tracing::info!("removing {}, which a new node has replaced", node.name_of(replaced));
         node.propose(Command::Remove(replaced)).await.map_err(|error| error.to_string())?;
-        return Ok(true);
-    }
-    if let Some(least) = least.filter(|least| *least > level) {
-        node.propose(Command::RaiseLevel(least)).await.map_err(|error| error.to_string())?;
-        tracing::info!("raised the feature level from {level} to {least}: builds with a lower one refuse this log");
         return Ok(true);
     }
     Ok(false)

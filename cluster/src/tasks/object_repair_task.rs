@@ -9,7 +9,7 @@ use evener_core::{
         custody::{CustodyChange, ObjectId},
         loss::LossChange,
     },
-    id::{FeatureLevel, LogIndex},
+    id::LogIndex,
 };
 use evener_store::{archive::Unavailable, chunk::chunk_file_bytes_max, disk::Form, verify};
 use tokio::time::Instant;
@@ -103,9 +103,7 @@ fn unless_unavailable(result: io::Result<()>) -> io::Result<()> {
 
 /// Returns whether the log has yet to learn that this node has only the head of a chunk.
 fn owes_report(node: &Cluster, chunk: LogIndex) -> bool {
-    node.check_level(FeatureLevel::PROCESSES).is_ok()
-        && node.journal.is_archived(chunk)
-        && !node.state().losses.lacking.contains(&(chunk, node.me()))
+    node.journal.is_archived(chunk) && !node.state().losses.lacking.contains(&(chunk, node.me()))
 }
 
 /// Replaces the objects that are given up, after a last attempt to repair each.

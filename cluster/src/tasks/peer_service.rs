@@ -11,7 +11,6 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     command::{Command, Outcome, RefusalReason},
-    id::FeatureLevel,
     reason::Existing,
 };
 use evener_store::codec::{self, decode_message, encode_message};
@@ -250,11 +249,7 @@ fn start_refusal(refused: &Refused) -> StartRefusal {
 /// Returns whether the member with this name has this address, and another process answers there: then a node that
 /// joins from there replaces it, as soon as the cluster knows that its process has ended.
 async fn has_exited(node: &Cluster, name: &str, peer: &str) -> bool {
-    let member = {
-        let state = node.applied_state.view.state();
-        let member = state.member(name).filter(|member| member.peer == peer).map(|member| member.node);
-        member.filter(|_| state.level >= FeatureLevel::ABILITIES)
-    };
+    let member = node.state().member(name).filter(|member| member.peer == peer).map(|member| member.node);
     let Some(member) = member else { return false };
     let answer = node.links.inquire(peer, Kind::NODE_INFO, Bytes::new(), INFO_TIMEOUT).await;
     let info = answer.ok().and_then(|answer| decode_message::<NodeInfo>(&answer).ok());

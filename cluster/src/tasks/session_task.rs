@@ -99,8 +99,7 @@ async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
             () = sleep_until(next), if !*node.suspended.borrow() => {
                 let (sent, boot) = (Instant::now(), node.wall.boot());
                 // A leader sends a lost tail again as soon as a heartbeat tells it of the loss.
-                let is_sent_again = node.consensus.guard().lost_tail().is_some()
-                    && !known.1.is_some_and(|leader| node.heartbeats.is_older_version(leader));
+                let is_sent_again = node.consensus.guard().lost_tail().is_some();
                 // The request to an unresponsive leader is abandoned once it has a successor.
                 let renewed = tokio::select! {
                     renewed = node.renew(lease.session, length / 5) => Some(renewed),

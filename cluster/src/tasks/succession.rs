@@ -40,11 +40,10 @@ async fn find_successor(node: &Cluster, term: Term, former: NodeId) {
         now.term > term && now.leader.is_some()
     };
     while begun.elapsed() < raft.election_max * 2 {
-        let mut survey = survey(node, term, former).await;
-        succession.complete(&mut survey, &node.consensus.candidacies());
+        let survey = survey(node, term, former).await;
         let own = node.consensus.standing();
         // A vote that was cast after the survey began makes it stale.
-        let is_current = survey[&node.me()].as_ref().is_some_and(|surveyed| surveyed.vote == own.vote);
+        let is_current = survey[&node.me()].vote == own.vote;
         match succession.step(begun.elapsed(), &survey) {
             _ if has_successor() => return,
             Step::GiveUp => return,
@@ -74,12 +73,12 @@ async fn survey(node: &Cluster, term: Term, former: NodeId) -> Survey {
     let others = node.consensus.status().voters.into_iter().filter(|voter| ![former, node.me()].contains(voter));
     let mut answers: FuturesUnordered<_> =
         others.map(async |voter| (voter, rollback::ask(node, voter).await)).collect();
-    let (quorums, mut survey) = (own.quorums.clone(), Survey::from([(node.me(), Some(own))]));
+    let (quorums, mut survey) = (own.quorums.clone(), Survey::from([(node.me(), own)]));
     let (mut deadline, mut quorum_at) = (Instant::now() + raft.election_min, None);
     while let Ok(Some((voter, answer))) = timeout_at(deadline, answers.next()).await {
-        survey.extend(answer.map(|answer| (voter, answer.responder.map(|responder| responder.standing))));
+        survey.extend(answer.map(|answer| (voter, answer.responder.standing)));
         if is_quorum(&quorums, |voter| survey.contains_key(&voter)) {
-            let latest = survey.values().flatten().map(|standing| standing.vote).max();
+            let latest = survey.values().map(|standing| standing.vote).max();
             let lacks_candidate = latest.is_some_and(|(its, candidate)| its > term && !survey.contains_key(&candidate));
             let grace = if lacks_candidate { raft.heartbeat * 2 } else { raft.heartbeat / 10 };
             deadline = *quorum_at.get_or_insert_with(Instant::now) + grace;

@@ -3,10 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{AccessToken, Authority, Sha256};
-use crate::{
-    id::{FeatureLevel, Incarnation},
-    time::Timestamp,
-};
+use crate::{id::Incarnation, time::Timestamp};
 
 /// A change of tokens, invitations or keys. The order of the variants is part of the log's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,17 +33,6 @@ pub enum AccessChange {
     PrepareCa(Sha256, Sha256),
     /// The CA that was prepared replaces the cluster's own.
     ActivateCa(Sha256),
-}
-
-impl AccessChange {
-    /// Returns the level that all members must understand before it may be proposed.
-    #[must_use]
-    pub const fn level(&self) -> FeatureLevel {
-        match self {
-            Self::PrepareCa(..) | Self::ActivateCa(_) => FeatureLevel::SAFEGUARDS,
-            _ => FeatureLevel::ACCESS,
-        }
-    }
 }
 
 /// Why a change of access is refused. The numbers are part of the state's digest.

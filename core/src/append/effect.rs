@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Condition, Expect};
 use crate::{
-    id::{ContextId, FeatureLevel, LogIndex, Position, Revision},
+    id::{ContextId, LogIndex, Position, Revision},
     time::Timestamp,
 };
 
@@ -38,21 +38,6 @@ pub enum Effect {
     Trust(Timestamp),
     /// A type of the append's context was [renamed](crate::timer::renames).
     Rename(Rename),
-}
-
-impl Effect {
-    /// Returns the level that all members must understand before it may be proposed.
-    #[must_use]
-    pub fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Change { steps, .. } if steps.iter().any(|it| matches!(it.1, Some((_, Record::Continuing(..))))) => {
-                FeatureLevel::SAFE_DEFAULTS
-            }
-            Self::Rename(_) => FeatureLevel::SAFE_DEFAULTS,
-            Self::Change { .. } | Self::Fire(_) | Self::Renew(..) | Self::Pause(_) => FeatureLevel::TIMERS,
-            Self::Drop(..) | Self::Recur(..) | Self::Trust(_) => FeatureLevel::PROCESSES,
-        }
-    }
 }
 
 /// The conditions of a change on another context than that of its append, as in an [`Append`](super::Append).

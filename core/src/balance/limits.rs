@@ -22,8 +22,7 @@ const STEPS: u64 = 1 << 16;
 const ROUNDS_MAX: usize = 16;
 
 impl State {
-    /// Returns the most segments that a process takes. Limits apply once every node that may become the leader knows
-    /// them; otherwise segments would move back and forth with the leadership.
+    /// Returns the most segments that a process takes. Older logs replay without limits, which decide on loans.
     pub(super) fn segments_max(&self, session: &Session) -> Option<u32> {
         session.segments_max().filter(|_| self.level >= FeatureLevel::BOUNDS)
     }

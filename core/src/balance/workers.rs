@@ -12,7 +12,7 @@ use super::{
     targets::{Demand, targets},
 };
 use crate::{
-    id::{FeatureLevel, NodeId, ProcessorId},
+    id::{NodeId, ProcessorId},
     processor::Processor,
     state::State,
     time::Timestamp,
@@ -38,17 +38,17 @@ pub(super) struct NodeLayout {
 pub type Quotas = Vec<(u32, u64)>;
 
 impl State {
-    /// Returns the instance numbers of a processor's workers on each node that has any; nothing while a member may not
-    /// know them. Workers count as distinct until their node has announced their numbers.
+    /// Returns the instance numbers of a processor's workers on each node that has any. Workers count as distinct
+    /// until their node has announced their numbers.
     pub(super) fn instances_of(&self, processor: ProcessorId) -> BTreeMap<NodeId, Vec<u32>> {
         let instances = |(node, workers): (NodeId, u32)| match self.instances_at(node, processor) {
             [] => (node, vec![0; workers as usize]),
             announced => (node, announced.into()),
         };
-        self.workers(processor).filter(|_| self.level >= FeatureLevel::BLAME).map(instances).collect()
+        self.workers(processor).map(instances).collect()
     }
 
-    /// Returns the layout of a processor's workers; `None` if it has none, or while a member may not know them.
+    /// Returns the layout of a processor's workers; `None` if it has none.
     #[must_use]
     pub fn layout(&self, processor: &Processor) -> Option<Layout> {
         let of = |(node, instances)| {

@@ -10,7 +10,7 @@ use super::{Receipts, Repair};
 use crate::{
     blame::{Crash, Trouble},
     declaration::{Policy, Types},
-    id::{ContextId, FeatureLevel, NodeId, ProcessorId, SessionId},
+    id::{ContextId, NodeId, ProcessorId, SessionId},
 };
 
 /// The deadlines that a processor can have, and by how much a handler can extend one at a time.
@@ -58,19 +58,6 @@ pub enum WorkerChange {
     Trouble(NodeId, SessionId, ProcessorId, Trouble),
     /// A node reports the calls that were in flight when its previous process ended.
     Crash(NodeId, ProcessorId, Crash),
-}
-
-impl WorkerChange {
-    /// Returns the level that all members must understand.
-    #[must_use]
-    pub const fn level(&self) -> FeatureLevel {
-        match self {
-            Self::Deadline { .. } | Self::Announce(..) => FeatureLevel::DEADLINES,
-            Self::Receipts(..) | Self::Repair(..) | Self::Declare(..) | Self::HandleAdded(_) => FeatureLevel::RECEIPTS,
-            Self::EmitTo { .. } => FeatureLevel::PROCESSES,
-            Self::AnnounceInstances(..) | Self::Trouble(..) | Self::Crash(..) => FeatureLevel::BLAME,
-        }
-    }
 }
 
 /// What a node knows of the workers of a processor that are connected to it.

@@ -22,8 +22,8 @@ pub struct VoteGuard {
     me: NodeId,
     /// The latest term of which this node may have lost acknowledged entries.
     lost_term: Option<Term>,
-    /// The last answer of each member, and of this node. A member of an older version answers without a standing.
-    answers: BTreeMap<NodeId, Option<Standing>>,
+    /// The last answer of each member, and of this node.
+    answers: BTreeMap<NodeId, Standing>,
     /// The shortest log that each member has shown. It has all that the member held when this node started, unless the
     /// member has lost that too.
     ends: BTreeMap<NodeId, LogEnd>,
@@ -55,16 +55,14 @@ impl VoteGuard {
     #[must_use]
     pub fn new(me: NodeId, own: Standing, has_lost_tail: bool) -> Self {
         let lost_term = has_lost_tail.then_some(own.vote.0);
-        let answers = BTreeMap::from([(me, Some(own))]);
+        let answers = BTreeMap::from([(me, own)]);
         let (ends, silent, exited, members) = Default::default();
         Self { me, lost_term, answers, ends, silent, exited, members, is_grace_over: false }
     }
 
     /// Records the answer of a member that has not found this node's directory to be an older copy.
-    pub fn on_answer(&mut self, member: NodeId, standing: Option<Standing>) {
-        if let Some(standing) = &standing {
-            self.on_log(member, standing.end);
-        }
+    pub fn on_answer(&mut self, member: NodeId, standing: Standing) {
+        self.on_log(member, standing.end);
         self.answers.insert(member, standing);
         self.silent.remove(&member);
     }
@@ -79,7 +77,7 @@ impl VoteGuard {
         self.silent.insert(member);
     }
 
-    /// Records the end of a member's log. Members of older versions show it only when they ask for a vote.
+    /// Records the end of a member's log, which a request for a vote shows too.
     pub fn on_log(&mut self, member: NodeId, end: LogEnd) {
         self.ends.entry(member).and_modify(|known| *known = end.min(*known)).or_insert(end);
     }
@@ -116,11 +114,11 @@ impl VoteGuard {
 
     fn answering(&self) -> impl Iterator<Item = (NodeId, &Standing)> {
         let answers = self.answers.iter().filter(|(member, _)| !self.silent.contains(member));
-        answers.filter_map(|(member, answer)| Some((*member, answer.as_ref()?)))
+        answers.map(|(member, standing)| (*member, standing))
     }
 
     fn newest(&self) -> &Standing {
-        self.answers.values().flatten().max_by_key(|standing| standing.end).expect("this node's own is among them")
+        self.answers.values().max_by_key(|standing| standing.end).expect("this node's own is among them")
     }
 
     fn unanswered(&self, candidate: NodeId) -> Option<Objection> {
@@ -151,8 +149,7 @@ impl VoteGuard {
             return Some(Objection::Unheard(unheard));
         }
         // A node that is no voter according to its own log never campaigns.
-        let campaigns =
-            |voter: &NodeId| self.answers.get(voter).and_then(Option::as_ref).is_none_or(|it| it.has_voter(*voter));
+        let campaigns = |voter: &NodeId| self.answers.get(voter).is_none_or(|it| it.has_voter(*voter));
         let best = heard.into_iter().filter(campaigns).max_by_key(|voter| self.ends[voter])?;
         (self.ends[&best] > end).then_some(Objection::Behind(best))
     }
@@ -168,7 +165,7 @@ impl VoteGuard {
     }
 
     fn lacks_committed(&self, end: LogEnd) -> Option<Objection> {
-        let known = self.answers.iter().filter_map(|(member, answer)| Some((answer.as_ref()?.committed?, *member)));
+        let known = self.answers.iter().filter_map(|(member, answer)| Some((answer.committed?, *member)));
         let (committed, member) = known.max()?;
         end.is_none_or(|(_, last)| last < committed).then_some(Objection::LacksCommitted(committed, member))
     }
@@ -188,9 +185,7 @@ impl Held {
     /// a member. A lost tail explains missing entries, and its guard covers them; nothing explains a missing vote.
     #[must_use]
     pub fn is_older_than(self, reported: Self, has_lost_tail: bool) -> bool {
-        // Members of older versions remember no term, and their leaders do not take back a node that has lost entries.
-        let is_explained = has_lost_tail && reported.term > Term(0);
-        self.term < reported.term || (self.entries < reported.entries && !is_explained)
+        self.term < reported.term || (self.entries < reported.entries && !has_lost_tail)
     }
 }
 
@@ -214,7 +209,7 @@ mod tests {
         let mut guard = VoteGuard::new(ME, standing(3, 2, 10), false);
         guard.on_tick(nodes([2, 3]), true);
         assert_eq!(guard.objection(ME, end(2, 10)), Some(Objection::Unanswered(nodes([2, 3]))));
-        guard.on_answer(NodeId(2), None);
+        guard.on_answer(NodeId(2), standing(3, 2, 10));
         guard.on_tick(nodes([]), false);
         assert_eq!(guard.objection(ME, end(2, 10)), Some(Objection::Unanswered(nodes([3]))));
         for (exited, is_grace_over) in [(nodes([3]), false), (nodes([]), true)] {
@@ -228,12 +223,12 @@ mod tests {
         let mut guard = VoteGuard::new(ME, standing(5, 2, 10), false);
         guard.on_tick(nodes([]), true);
         assert!(guard.objection(NodeId(2), end(2, 20)).is_some());
-        guard.on_answer(NodeId(2), Some(standing(3, 2, 20)));
+        guard.on_answer(NodeId(2), standing(3, 2, 20));
         assert_eq!(guard.objection(NodeId(2), end(2, 20)), None, "two of three are a majority");
         guard.on_log(NodeId(6), end(2, 30));
         assert_eq!(guard.objection(NodeId(6), end(2, 30)), Some(Objection::Unanswered(nodes([6]))));
         assert!(guard.members_to_ask().contains(&NodeId(6)));
-        guard.on_answer(NodeId(6), Some(Standing { quorums: [nodes([1, 6, 7])].into(), ..standing(3, 2, 30) }));
+        guard.on_answer(NodeId(6), Standing { quorums: [nodes([1, 6, 7])].into(), ..standing(3, 2, 30) });
         assert_eq!(guard.objection(NodeId(6), end(2, 30)), None);
     }
 
@@ -241,13 +236,13 @@ mod tests {
     fn p1_a_node_that_has_lost_its_tail_elects_only_the_best_log_of_all_voters() {
         let mut guard = VoteGuard::new(ME, standing(3, 2, 10), true);
         guard.on_tick(nodes([3]), true);
-        guard.on_answer(NodeId(2), Some(standing(3, 2, 11)));
+        guard.on_answer(NodeId(2), standing(3, 2, 11));
         assert_eq!(guard.objection(NodeId(2), end(2, 11)), Some(Objection::Unheard(nodes([3]))));
         assert_eq!(guard.objection(NodeId(2), end(3, 11)), None, "a later leader has written this log");
-        guard.on_answer(NodeId(3), Some(standing(3, 2, 13)));
+        guard.on_answer(NodeId(3), standing(3, 2, 13));
         assert_eq!(guard.objection(NodeId(2), end(2, 11)), Some(Objection::Behind(NodeId(3))));
         assert_eq!(guard.objection(NodeId(3), end(2, 13)), None);
-        guard.on_answer(NodeId(3), Some(standing(3, 2, 20)));
+        guard.on_answer(NodeId(3), standing(3, 2, 20));
         guard.on_silence(NodeId(3));
         assert_eq!(guard.objection(NodeId(2), end(2, 13)), None, "this node has not acknowledged the later entries");
         assert_eq!(guard.objection_to_all(), Some(Objection::Behind(NodeId(3))), "no voter that answers has entry 13");
@@ -256,8 +251,8 @@ mod tests {
     #[test]
     fn p1_no_log_is_elected_that_lacks_an_entry_known_to_be_committed() {
         let mut guard = VoteGuard::new(ME, standing(3, 2, 10), false);
-        guard.on_answer(NodeId(2), Some(standing(3, 2, 10)));
-        guard.on_answer(NodeId(3), Some(Standing { committed: Some(LogIndex(60)), ..standing(3, 2, 60) }));
+        guard.on_answer(NodeId(2), standing(3, 2, 10));
+        guard.on_answer(NodeId(3), Standing { committed: Some(LogIndex(60)), ..standing(3, 2, 60) });
         assert_eq!(guard.objection(NodeId(2), end(2, 59)), Some(Objection::LacksCommitted(LogIndex(60), NodeId(3))));
         assert_eq!(guard.objection(NodeId(3), end(2, 60)), None);
     }
@@ -266,8 +261,8 @@ mod tests {
     #[test]
     fn p1_a_long_log_of_an_old_term_is_not_elected_while_a_voter_with_a_better_one_answers() {
         let mut guard = VoteGuard::new(ME, standing(3, 2, 10), false);
-        guard.on_answer(NodeId(2), Some(standing(3, 2, 20)));
-        guard.on_answer(NodeId(3), Some(standing(3, 3, 15)));
+        guard.on_answer(NodeId(2), standing(3, 2, 20));
+        guard.on_answer(NodeId(3), standing(3, 3, 15));
         assert_eq!(guard.objection(NodeId(2), end(2, 20)), Some(Objection::Behind(NodeId(3))));
         assert_eq!(guard.objection(NodeId(3), end(3, 15)), None);
         guard.on_silence(NodeId(3));
@@ -280,7 +275,6 @@ mod tests {
         for has_lost_tail in [false, true] {
             assert!(!held(10, 2).is_older_than(held(10, 2), has_lost_tail));
             assert!(held(10, 2).is_older_than(held(10, 3), has_lost_tail));
-            assert!(held(10, 2).is_older_than(held(11, 0), has_lost_tail));
             assert_eq!(held(10, 2).is_older_than(held(11, 2), has_lost_tail), !has_lost_tail);
         }
     }

@@ -7,15 +7,11 @@
 use alloc::collections::BTreeMap;
 use core::{cmp::Reverse, time::Duration};
 
-use super::{LogEnd, Standing, is_quorum};
+use super::{Standing, is_quorum};
 use crate::id::{NodeId, Term};
 
-/// The answers of the voters that could be reached, this node among them. A member of an older version answers without
-/// a standing.
-pub type Survey = BTreeMap<NodeId, Option<Standing>>;
-
-/// The term and the log end of each member's last request for this node's vote.
-pub type Candidacies = BTreeMap<NodeId, (Term, LogEnd)>;
+/// The answers of the voters that could be reached, this node among them.
+pub type Survey = BTreeMap<NodeId, Standing>;
 
 /// One voter's part in replacing a leader.
 #[derive(Clone, Debug)]
@@ -54,22 +50,10 @@ impl Succession {
         Self { me, former, patience, phase: Phase::Watching }
     }
 
-    /// Infers the standings of older members from their campaigns. Otherwise a member that has voted for itself would
-    /// seem able to vote for this node in the same term.
-    pub fn complete(&self, survey: &mut Survey, candidacies: &Candidacies) {
-        let Some(Some(own)) = survey.get(&self.me).cloned() else { return };
-        for (&candidate, &(term, end)) in candidacies.iter().filter(|(_, (term, _))| *term > self.former.0) {
-            if let Some(answer @ None) = survey.get_mut(&candidate) {
-                let (vote, quorums) = ((term, candidate), own.quorums.clone());
-                *answer = Some(Standing { end, vote, quorums, may_campaign: true, ..Standing::default() });
-            }
-        }
-    }
-
     /// Decides on a survey that has ended at `now`, the time since the leader was lost.
     #[must_use]
     pub fn step(&mut self, now: Duration, survey: &Survey) -> Step {
-        let Some(Some(own)) = survey.get(&self.me) else { return Step::GiveUp };
+        let Some(own) = survey.get(&self.me) else { return Step::GiveUp };
         if !is_quorum(&own.quorums, |voter| survey.contains_key(&voter)) {
             return Step::GiveUp;
         }
@@ -82,12 +66,8 @@ impl Succession {
         if !can_win(self.me, own, survey) {
             return Step::Wait;
         }
-        let precedes = |(voter, answer): &(&NodeId, &Option<Standing>)| match answer {
-            Some(other) => {
-                can_win(**voter, other, survey) && (Reverse(other.end), **voter) < (Reverse(own.end), self.me)
-            }
-            // Older versions campaign in the order of their numbers.
-            None => **voter < self.me,
+        let precedes = |(voter, other): &(&NodeId, &Standing)| {
+            can_win(**voter, other, survey) && (Reverse(other.end), **voter) < (Reverse(own.end), self.me)
         };
         let rank = u32::try_from(survey.iter().filter(precedes).count()).unwrap_or(u32::MAX);
         if now.saturating_sub(since) >= self.patience.saturating_mul(rank) { Step::Campaign } else { Step::Wait }
@@ -95,10 +75,10 @@ impl Succession {
 
     /// Returns whether a candidate of the latest term has, or can still get, the votes of a majority.
     fn has_running_campaign(&self, survey: &Survey) -> bool {
-        let votes = || survey.values().flatten().map(|standing| standing.vote);
+        let votes = || survey.values().map(|standing| standing.vote);
         let Some((latest, _)) = votes().max().filter(|(term, _)| *term > self.former.0) else { return false };
         votes().filter(|(term, _)| *term == latest).any(|vote @ (_, candidate)| match survey.get(&candidate) {
-            Some(Some(its)) => {
+            Some(its) => {
                 // A voter with a better log has refused, even if it has taken over the vote to learn its term.
                 let may_agree = |voter: &Standing| {
                     let follows = voter.end.is_some_and(|(term, _)| term == latest);
@@ -106,7 +86,6 @@ impl Succession {
                 };
                 its.vote == vote && has_quorum(its, survey, may_agree)
             }
-            Some(None) => true,
             // The former leader is not surveyed, and may be back. Any other candidate is gone, too.
             None => candidate == self.former.1,
         })
@@ -119,7 +98,7 @@ fn can_win(voter: NodeId, its: &Standing, survey: &Survey) -> bool {
 }
 
 fn has_quorum(candidate: &Standing, survey: &Survey, agrees: impl Fn(&Standing) -> bool) -> bool {
-    is_quorum(&candidate.quorums, |voter| survey.get(&voter).is_some_and(|answer| answer.as_ref().is_none_or(&agrees)))
+    is_quorum(&candidate.quorums, |voter| survey.get(&voter).is_some_and(&agrees))
 }
 
 #[cfg(test)]
@@ -132,11 +111,11 @@ mod tests {
 
     /// Returns the survey of three voters whose leader, node 1, is gone: nodes 2 and 3 with their last indexes.
     fn survey(lasts: [u64; 2]) -> Survey {
-        [2, 3].into_iter().zip(lasts).map(|(node, last)| (NodeId(node), Some(standing(3, 1, last)))).collect()
+        [2, 3].into_iter().zip(lasts).map(|(node, last)| (NodeId(node), standing(3, 1, last))).collect()
     }
 
     fn change(survey: &mut Survey, node: u64) -> &mut Standing {
-        survey.get_mut(&NodeId(node)).unwrap().as_mut().unwrap()
+        survey.get_mut(&NodeId(node)).unwrap()
     }
 
     /// Returns the steps of a node at once, and after this time.
@@ -179,22 +158,8 @@ mod tests {
     }
 
     #[test]
-    fn a_term_that_an_older_member_has_spent_is_followed_by_another_at_once() {
-        for (own_term, step) in [(2, Step::Campaign), (3, Step::Wait)] {
-            let mut survey = survey([10, 11]);
-            let older = survey.insert(NodeId(2), None).flatten().unwrap();
-            change(&mut survey, 3).vote = (Term(own_term), NodeId(3));
-            let mut succession = Succession::new(NodeId(3), (Term(1), NodeId(1)), PATIENCE);
-            succession.complete(&mut survey, &[(NodeId(2), (Term(2), older.end))].into());
-            assert_eq!(succession.step(Duration::ZERO, &survey), step);
-        }
-    }
-
-    #[test]
-    fn a_voter_without_a_majority_gives_up_and_one_of_an_older_version_counts() {
+    fn a_voter_without_a_majority_gives_up() {
         let mut survey = survey([10, 10]);
-        survey.insert(NodeId(2), None);
-        assert_eq!(steps(3, &survey, PATIENCE), [Step::Wait, Step::Campaign]);
         survey.remove(&NodeId(2));
         assert_eq!(steps(3, &survey, LONG), [Step::GiveUp; 2]);
     }

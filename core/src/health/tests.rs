@@ -209,17 +209,9 @@ fn bootstrap_is_a_finding_only_if_other_members_would_outlive_the_disk() {
 }
 
 #[test]
-fn a_backup_that_is_overdue_or_refused_is_repeated_to_the_usual_target() {
-    let found = assessed(&[], |facts| (facts.backup_age, facts.is_backup_refused) = (Some(2 * LIMIT), true)).findings;
-    assert_eq!(Vec::from_iter(found.into_iter().map(|it| it.remedy)), [r#"evener backup "${TARGET:?}""#; 2]);
-}
-
-#[test]
-fn a_backup_by_an_earlier_release_is_one_finding_at_any_age() {
-    for (age, text) in [(LIMIT, "0.3.0 or earlier"), (2 * LIMIT, "2 minutes ago")] {
-        let found = assessed(&[], |facts| (facts.backup_age, facts.is_backup_by_older) = (Some(age), true)).findings;
-        assert!(matches!(&found[..], [only] if only.code == Code::Backup && only.message.contains(text)), "{found:?}");
-    }
+fn a_backup_that_is_overdue_is_repeated_to_the_usual_target() {
+    let found = assessed(&[], |facts| facts.backup_age = Some(2 * LIMIT)).findings;
+    assert_eq!(Vec::from_iter(found.into_iter().map(|it| it.remedy)), [r#"evener backup "${TARGET:?}""#]);
 }
 
 #[test]

@@ -293,21 +293,7 @@ impl Handler {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
-    use crate::{
-        command::{Change, Command, Operate},
-        id::FeatureLevel,
-    };
-
-    fn created(definition: Definition) -> FeatureLevel {
-        level_of(Change::Create(definition.into()))
-    }
-
-    fn level_of(change: Change) -> FeatureLevel {
-        Command::Operate(Operate { operation: Uuid::nil(), principal: None, reason: None, change }).level()
-    }
 
     fn defined(handler: Handler, sequencing: Sequencing) -> Definition {
         Definition {
@@ -325,13 +311,11 @@ mod tests {
     }
 
     #[test]
-    fn only_programs_have_functions_that_name_sequences_and_older_members_do_not_ask_them() {
+    fn only_programs_have_functions_that_name_sequences() {
         let by_function = |handler| defined(handler, Sequencing::Function("order".into()));
         let checked = |handler| by_function(handler).check_new();
         assert_eq!((checked(Handler::Remote), checked(Handler::Embedded)), (Ok(()), Ok(())));
         assert_eq!(checked(Handler::Exec("cat".into())), Err(InvalidDefinition::Function));
-        let level = |handler| created(by_function(handler));
-        assert_eq!([level(Handler::Embedded), level(Handler::Remote)], [FeatureLevel::SCALING, FeatureLevel::BOUNDS]);
     }
 
     #[test]
@@ -367,16 +351,5 @@ mod tests {
         let exec = || Some(Handler::Exec("cat".into()));
         assert_eq!([edited(None, None), edited(None, Some(9)), edited(webhook("b"), None)], [8, 9, 8]);
         assert_eq!([edited(exec(), None), edited(exec(), Some(4))], [1, 4]);
-    }
-
-    #[test]
-    fn older_members_are_not_asked_to_handle_several_events_at_the_same_time() {
-        let create = |concurrency| {
-            created(Definition { concurrency, ..defined(Handler::Webhook("http://h".into()), Sequencing::Stream) })
-        };
-        assert_eq!([create(1), create(2)], [FeatureLevel::PROCESSING, FeatureLevel::CONCURRENCY]);
-        let edit =
-            |concurrency| level_of(Change::Edit("p".into(), DefinitionEdit { concurrency, ..Default::default() }));
-        assert_eq!([edit(None), edit(Some(1))], [FeatureLevel::VERSIONS, FeatureLevel::CONCURRENCY]);
     }
 }

@@ -289,9 +289,15 @@ impl State {
         Outcome::Changed(given)
     }
 
-    /// Raises the level that all members understand.
+    /// Returns whether the log accepts this level although some members have a lower one. No release that had to wait
+    /// for all members proposes such a level, so their logs replay as before.
+    pub(crate) fn majority_may_raise(&self, level: FeatureLevel) -> bool {
+        self.level < FeatureLevel::BLAME && level >= FeatureLevel::SAFE_DEFAULTS
+    }
+
+    /// Raises the level that members must understand.
     pub(super) fn raise_level(&mut self, index: LogIndex, level: FeatureLevel) -> Outcome {
-        if self.members.values().any(|member| member.level < level) {
+        if !self.majority_may_raise(level) && self.members.values().any(|member| member.level < level) {
             return Outcome::Refused(RefusalReason::Outdated);
         }
         if self.level < level {

@@ -317,10 +317,6 @@ codes! {
         "The bucket of the archive or of a backup is slow or unreachable, refuses the credentials, or returns wrong \
          bytes. Events that a node has on its disk stay readable, and processors wait for archived ones. If an object \
          is missing, `evener storage repair` takes it from a backup, and `evener storage abandon` gives it up.";
-    OLD_CLIENT = "EV0412" Refused 422 "the command line is too old to back up this log",
-        "upgrade `evener` on this machine to the servers' release; it continues the same backups",
-        "A backup verifies each chunk that it copies, and this log has a chunk in a later format. The server's data \
-         and earlier backups are intact. The cluster reports `backup-refused` until a backup succeeds.";
     STILL_NEEDED = "EV0413" Refused 409 "the events to erase are still needed",
         "let the processor catch up, skip the events, or delete it; `evener why NAME` shows what it waits for",
         "Closing the books and erasing by time take no event that a processor has not handled or has set aside, and no \

@@ -6,7 +6,6 @@ pub use crate::{
     engine::{
         appends::given_ids,
         applications::{Applications, Host as ApplicationHost},
-        backup::report_older_backups,
         erasures::audit_erasures,
         lag::measure_paces,
         leader::clock_words,

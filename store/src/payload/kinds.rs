@@ -51,12 +51,15 @@
 //!   version 13, level 21 in version 14, level 22 in version 15, and level 23 in version 16.)
 
 use evener_core::{
+    access::AccessChange,
     append::Append,
-    command::{Change, Command, Emit, Handled, LetterMove, Selection},
+    command::{Change, Command, Emit, Handled, LetterMove, Selection, WorkerChange},
+    erasure::{self, StorageChange, Target},
     event::Event,
     id::{FeatureLevel, NodeId, ProcessorId, SessionId},
     processor::Handler,
     sequence::Sequencing,
+    timer::Effect,
 };
 
 use super::{
@@ -154,14 +157,14 @@ fn version_needed(command: &Command) -> u16 {
         Command::Bootstrap(bootstrap) => version_of_level(bootstrap.first.level),
         Command::RaiseLevel(level) => version_of_level(*level),
         Command::Append(_) | Command::Emit(_) if command.level() >= FeatureLevel::SAFE_DEFAULTS => 16,
-        Command::Append(_) if command.level() >= FeatureLevel::PROCESSES => 14,
-        Command::Storage(change) if change.level() >= FeatureLevel::PROCESSES => 14,
-        Command::Storage(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
-        Command::Access(change) if change.level() >= FeatureLevel::SAFEGUARDS => 10,
+        Command::Append(append) => match append.timers.as_deref() {
+            Some(Effect::Drop(..) | Effect::Recur(..) | Effect::Trust(_)) => 14,
+            _ => 0,
+        },
+        Command::Storage(change) => version_of_storage(change),
+        Command::Access(AccessChange::PrepareCa(..) | AccessChange::ActivateCa(_)) => 10,
         Command::Elected(..) => 15,
-        Command::Workers(change) if change.level() >= FeatureLevel::BLAME => 15,
-        Command::Workers(change) if change.level() >= FeatureLevel::PROCESSES => 14,
-        Command::Workers(change) if change.level() >= FeatureLevel::RECEIPTS => 13,
+        Command::Workers(change) => version_of_workers(change),
         Command::Operate(operate) => version_of_change(&operate.change),
         Command::Previewed(..) => 16,
         _ => 0,
@@ -180,6 +183,28 @@ fn version_of_level(level: FeatureLevel) -> u16 {
         _ if level >= FeatureLevel::DRAINS => 9,
         FeatureLevel::RECHECKS => 8,
         _ => 0,
+    }
+}
+
+const fn version_of_storage(change: &StorageChange) -> u16 {
+    use StorageChange::{Compaction, Custody, Erase, Live, Loss, Orders, Retention};
+    match change {
+        Live(_) | Loss(_) | Erase(erasure::Erase { target: Target::Repeated(..), .. }) => 14,
+        Erase(erasure::Erase { target: Target::Ordered(_), .. }) => 10,
+        Retention(_) | Orders(_) | Custody(_) | Compaction(_) => 10,
+        _ => 0,
+    }
+}
+
+const fn version_of_workers(change: &WorkerChange) -> u16 {
+    use WorkerChange::{
+        Announce, AnnounceInstances, Crash, Deadline, Declare, EmitTo, HandleAdded, Receipts, Repair, Trouble,
+    };
+    match change {
+        Deadline { .. } | Announce(..) => 0,
+        Receipts(..) | Repair(..) | Declare(..) | HandleAdded(_) => 13,
+        EmitTo { .. } => 14,
+        AnnounceInstances(..) | Trouble(..) | Crash(..) => 15,
     }
 }
 

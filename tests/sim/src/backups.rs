@@ -6,7 +6,7 @@ use evener::{
     codes,
     engine::{Ask, Cut},
     error::ApiError,
-    internal::{AnyReply, AnyRequest, BackupStep, Pending, Service, backup::on_disks},
+    internal::{AnyReply, AnyRequest, Pending, Service, backup::on_disks},
 };
 use evener_cluster::{
     Cluster, Config,
@@ -201,16 +201,6 @@ impl Service for Backups {
             }
             Err(last)
         })
-    }
-}
-
-/// The same nodes, which get the requests of release 0.3.0.
-pub(super) struct Released(pub Backups);
-
-impl Service for Released {
-    fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
-        let AnyRequest::Backup(step) = request else { return self.0.serve(request) };
-        Box::pin(AnyRequest::Backup(BackupStep { level: None, ..*step }).send(&self.0))
     }
 }
 

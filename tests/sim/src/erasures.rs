@@ -30,7 +30,7 @@ use uuid::Uuid;
 
 use self::{appends::personal, books::LEDGER, bursts::CROWD};
 use super::{
-    backups::{Backups, Released},
+    backups::Backups,
     client::{RunContext, read_log},
     fault_kind::{FaultKind, Recovery},
     operators, quoting,
@@ -107,10 +107,6 @@ impl Erasures {
     pub(super) async fn run(self, scenario: Option<FaultKind>) {
         let has_burst = scenario == Some(FaultKind::ErasureBurst);
         self.start_audit(if has_burst { AUDIT_LAG } else { Duration::ZERO });
-        if self.seed.is_multiple_of(4) {
-            // Erasures then fill their chunks, for as long as a node remembers this backup.
-            drop(Box::pin(in_bucket::backup(&Released(self.backups.clone()), self.vault.clone(), 0, None)).await);
-        }
         let backing_up = async {
             while !self.run.stop.is_cancelled() {
                 sleep(Duration::from_secs(3)).await;
@@ -340,8 +336,6 @@ impl Erasures {
         if nodes.iter().any(|(_, node)| node.state().clone() != *nodes[0].1.state()) {
             found.push(violation("the states of the nodes differ".into()));
         }
-        let is_padded = !erased.is_empty() && !nodes[0].1.has_short_chunk();
-        self.cluster.recoveries.lock().add(Recovery::Padded, is_padded.into());
         let mut cached = nodes.iter().flat_map(|(_, node)| node.events().cache().values());
         found.extend(cached.find_map(|value| check_file("a cache of loads", &value, &erased)));
         found.extend(nodes.iter().filter_map(|(_, node)| decisions::check_cache(node)));

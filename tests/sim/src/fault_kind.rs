@@ -268,8 +268,6 @@ pub enum Recovery {
     RestoredTimer,
     /// A restored node has set or cancelled the timers of an export.
     ImportedTimers,
-    /// All erasures of a run have filled their chunks, so that earlier releases can back them up.
-    Padded,
     /// A load without the quorum was confirmed.
     Decided,
     /// Such a load was not confirmed.

@@ -15,7 +15,6 @@ use evener_core::{
         StorageChange,
         compaction::{CompactionChange, Step},
     },
-    id::FeatureLevel,
     process::END_TYPE,
     processor::Definition,
     state::State,
@@ -75,9 +74,6 @@ pub(super) fn embedded() -> Embedded {
 /// Runs processes until the run stops, and waits until all of them have expired.
 pub(super) async fn feed(app: &Timers, mut rng: SimRng) {
     let (rng, id) = (&mut rng, context::of(NAME));
-    if app.ask(rng, async |node| Ok(node.state().level)).await < FeatureLevel::PROCESSES {
-        return;
-    }
     for change in [Change::CreateContext(NAME.into()), Change::Create(Box::new(embedded().0))] {
         operators::propose(&app.run, rng, change, u64::MAX).await;
     }

@@ -45,7 +45,7 @@ pub(super) async fn run(cluster: &SimCluster, mut rng: SimRng) -> Option<Violati
     let is_last_copy =
         |chunk| members.iter().all(|(it, _)| it.chunks().form(&chunk_file(chunk)).is_ok_and(Form::is_archived));
     let objects = Vec::from_iter(state.storage.objects().map(|(id, _)| id).filter(|id| is_last_copy(id.chunk)));
-    if objects.is_empty() || state.level < FeatureLevel::PROCESSES || state.members.len() != members.len() {
+    if objects.is_empty() || state.members.len() != members.len() {
         return None;
     }
     archive_open_chunk(&members[0].1.cluster, rng.uuid()).await?;

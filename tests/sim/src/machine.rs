@@ -13,7 +13,6 @@ use evener::{
         actors::{Actors, Embedded, NodeServices, Settings},
         measure_paces,
         metrics::Metrics,
-        report_older_backups,
     },
     settings::OperatingSettings,
     status::StatusBoard,
@@ -42,8 +41,6 @@ use super::{
 
 /// The power cuts among which one is sought that garbles synced bytes.
 const GARBLE_TRIES: u64 = 16;
-/// The largest chunks that are filled for the backups of earlier releases. Larger ones would take most of a run.
-const PADDED_BYTES_MAX: u64 = 128 << 10;
 /// The port that peers use.
 const PEER_PORT: u16 = 4751;
 
@@ -353,8 +350,6 @@ impl Machine {
             killed: killed.clone(),
         };
         disk.record();
-        let (older_backups, questions) = tokio::sync::mpsc::channel(1);
-        config.storage.older_backups = (config.journal.chunk_bytes <= PADDED_BYTES_MAX).then_some(older_backups);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let starting = Cluster::start(config, shared.clone(), Arc::new(transport), Arc::new(self.clock.clone()));
         let mut settings = Settings::default();
@@ -378,7 +373,6 @@ impl Machine {
                 let watch = self.monitor.clone().watch(cluster.clone(), disk);
                 tokio::spawn(killed.clone().run_until_cancelled_owned(watch));
                 tokio::spawn(killed.clone().run_until_cancelled_owned(measure_paces(engine.clone())));
-                tokio::spawn(killed.clone().run_until_cancelled_owned(report_older_backups(engine.clone(), questions)));
                 let process = Process { cluster, engine, actors, _reader, settings, killed };
                 self.inner.lock().slot = Slot::Up(process.clone());
                 Ok(Some(process))

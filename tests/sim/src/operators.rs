@@ -36,9 +36,8 @@ async fn drain_nodes(context: &RunContext, mut rng: SimRng) {
             return;
         }
         let Some(process) = rng.pick(&context.machines).process() else { continue };
-        let (level, members) =
-            process.cluster.with_state(|it, _| (it.level, Vec::from_iter(it.members.keys().copied())));
-        if level < FeatureLevel::BLAME || members.is_empty() {
+        let members = Vec::from_iter(process.cluster.state().members.keys().copied());
+        if members.is_empty() {
             continue;
         }
         let (node, time) = (rng.pick(&members), rng.time(Duration::ZERO, Duration::from_secs(4)));

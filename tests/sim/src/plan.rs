@@ -86,7 +86,7 @@ impl Plan {
         };
         let mut rng = SimRng::new(case.seed).derive("levels");
         if case.scenario.map_or_else(|| rng.once_in(4), |kind| kind == FaultKind::Upgrade) {
-            plan.levels = plan.older_levels(&mut rng);
+            plan.levels = vec![FeatureLevel::PREVIOUS; plan.founders];
         }
         if plan.large_events() > 0 {
             // A backup that has begun copies them at its low rate.
@@ -110,17 +110,6 @@ impl Plan {
             Some(kind) => Some(kind).filter(|kind| FaultKind::OF_HANDLERS.contains(kind)),
             None => rng.once_in(4).then(|| rng.pick(&FaultKind::OF_HANDLERS)),
         }
-    }
-
-    /// Draws the levels of the founders. The first has the lowest, since no older build could join it.
-    fn older_levels(&self, rng: &mut SimRng) -> Vec<FeatureLevel> {
-        // The oracles of erasure, retention and the archive need the safeguards, so these features wait for them.
-        let deletes = self.erases || self.local_chunks.is_some() || self.kinds.contains(&FaultKind::WrongYear);
-        let older = (FeatureLevel::DRAINS.0..FeatureLevel::CURRENT.0).map(FeatureLevel);
-        let older: Vec<_> = older.filter(|level| !deletes || *level != FeatureLevel::ERASURE).collect();
-        let mut levels: Vec<_> = (0..self.founders).map(|_| rng.pick(&older)).collect();
-        levels.sort();
-        levels
     }
 
     fn random(case: Case) -> Self {

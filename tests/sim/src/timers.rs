@@ -10,7 +10,7 @@ use evener_core::{
     criteria::Criteria,
     erasure::{Erase, Stage, StorageChange},
     event::{DataKind, Event},
-    id::{ContextId, FeatureLevel, Position},
+    id::{ContextId, Position},
     timer::{Due, NewTimer, Schedule, TimerChange},
 };
 use futures::future::join_all;
@@ -88,12 +88,6 @@ impl Timers {
 
     /// Works until the run stops, and then waits for its timers.
     pub(super) async fn run(self) {
-        let has_timers = |node: Cluster| node.state().level >= FeatureLevel::TIMERS;
-        let upgraded =
-            until(|| self.run.machines.iter().filter_map(|it| it.process()).any(|it| has_timers(it.cluster)));
-        if self.run.stop.run_until_cancelled(upgraded).await.is_none() {
-            return;
-        }
         let rng = &mut SimRng::new(self.seed);
         for name in CONTEXTS {
             operators::propose(&self.run, rng, Change::CreateContext(name.into()), u64::MAX).await;

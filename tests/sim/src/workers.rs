@@ -7,7 +7,6 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use evener::handler::Delivery;
 use evener_core::{
     command::{Change, LetterChange, Selection},
-    id::FeatureLevel,
     processor::{Definition, Handler},
 };
 use parking_lot::Mutex;
@@ -78,9 +77,6 @@ impl Workers {
             uncounted.take_if(|_| !duration.is_zero()).into_iter().for_each(|kind| self.count(kind));
             let mut history = self.handlers.history.lock();
             history.abandoned_epochs.extend((duration >= ANSWER_WAIT).then_some(delivery.epoch));
-            if process.cluster.state().level >= FeatureLevel::DEADLINES {
-                history.renews_from.get_or_insert(self.run.trace.now());
-            }
             async move {
                 let (began, key) = (self.run.trace.now(), (delivery.stored.position, delivery.attempt, delivery.epoch));
                 running.lock().insert(key);

@@ -16,7 +16,6 @@ mod erasure_cost;
 mod large_events;
 #[cfg(feature = "s3")]
 mod last_copy;
-mod older_clients;
 #[cfg(feature = "s3")]
 mod older_release;
 mod restores;

@@ -147,11 +147,6 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
         "One of several members was restarted with settings that would create a second cluster if it lost its disk.",
     ),
     (
-        Code::BackupRefused,
-        "reference/backups.md#older-command-lines",
-        "A backup has failed because its command line is too old for the log, and none has succeeded since.",
-    ),
-    (
         Code::Uploads,
         "operate/archive.md#settings",
         "A sealed chunk has waited for its upload for longer than {health.storage_lag_max}.",

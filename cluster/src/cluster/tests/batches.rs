@@ -93,7 +93,8 @@ async fn p3_an_event_that_was_stored_under_its_bare_id_is_found_from_a_batch() {
         let cluster = TestCluster::bootstrapped(92, 1).await;
         let (node, mut request) = (&cluster.nodes[&1], short([1]));
         request.events[0].given_id = Some(bare.to_string());
-        node.append(&Request { events: vec![request.events[0].clone().into_bare()], ..short([]) }).await.unwrap();
+        let stored = Event { id: bare, given_id: None, ..request.events[0].clone() };
+        node.append(&Request { events: vec![stored], ..short([]) }).await.unwrap();
         let answers = append_all(node, &[short([2]), request, short([3])]).await.into_iter().map(Result::unwrap);
         assert!(answers.map(|appended| appended.repeated).eq([false, true, false]), "{bare}");
     }

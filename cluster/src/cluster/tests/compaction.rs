@@ -320,7 +320,7 @@ async fn no_base_is_written_while_an_older_member_could_not_read_it() {
     let mixed = |config: &mut Config| {
         local(config);
         if config.name == "n1" {
-            config.level = evener_core::id::FeatureLevel::TIMERS;
+            config.level = evener_core::id::FeatureLevel::PREVIOUS;
         }
     };
     let mut cluster = TestCluster::dropping(61, 3, mixed).await;

@@ -4,10 +4,7 @@ mod cost;
 mod last_copy;
 mod orders;
 
-use evener_core::{
-    erasure::{Erase, Key, RULES_MAX, Stage, StorageChange},
-    id::FeatureLevel,
-};
+use evener_core::erasure::{Erase, Key, RULES_MAX, Stage, StorageChange};
 use evener_store::archive::{BucketFault, MemoryBucket};
 
 use super::*;
@@ -142,10 +139,8 @@ async fn p1_a_cluster_that_was_rolled_back_deletes_no_object() {
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
-async fn p10_erasures_are_refused_with_an_older_member_and_beyond_the_limit_of_rules() {
+async fn p10_erasures_are_refused_beyond_the_limit_of_rules() {
     let stream = || Selector::Stream("s".into());
-    let older = TestCluster::configured(5, 1, |config| config.level = FeatureLevel::WORKERS).await;
-    assert!(older.nodes[&1].prepare_erasure("default", stream()).await.unwrap_err().message.contains("upgrade"));
     let node = &TestCluster::bootstrapped(6, 1).await.nodes[&1];
     let keys: Vec<_> = (0..RULES_MAX as u128).map(|id| (ContextId::DEFAULT, Key::event(Uuid::from_u128(id)))).collect();
     for keys in keys.chunks(50_000) {

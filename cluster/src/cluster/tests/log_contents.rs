@@ -5,8 +5,6 @@ use evener_core::{
     command::{Change, Operate, Outcome, RefusalReason},
     criteria::{Criteria, Criterion},
     id::FeatureLevel,
-    processor::DefinitionEdit,
-    replay::ResetTo,
 };
 use evener_store::{
     codec,
@@ -109,11 +107,10 @@ async fn p3_events_of_older_members_are_recognized_after_the_level_is_raised() {
         Request { events: events.collect(), request, ..Request::default() }
     };
     let append = async |cluster: &TestCluster, source: &str| cluster.nodes[&1].append(&request(source)).await;
-    let first = append(&cluster, "s").await.unwrap();
+    // That release identified an event by its UUID alone.
+    let bare = Event { source: "s".into(), ..event(7).events.remove(0) };
+    let first = cluster.nodes[&1].append(&Request { events: vec![bare], ..event(7) }).await.unwrap();
     assert_eq!((first.first, first.repeated), (Position(0), false));
-    let stored = cluster.nodes[&1].events().get(ContextId::DEFAULT, Position(0)).unwrap().unwrap().event;
-    assert_eq!((stored.id, stored.given_id), (Uuid::from_u128(7), None), "an older member can read the event");
-    assert!(append(&cluster, "t").await.is_err(), "older versions identify an event by a UUID alone");
 
     cluster.kill(1).await;
     cluster.revive(1).await;
@@ -127,24 +124,21 @@ async fn p3_events_of_older_members_are_recognized_after_the_level_is_raised() {
 
 #[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_command_that_older_members_cannot_read_is_refused_until_they_are_upgraded() {
-    let older = FeatureLevel(FeatureLevel::RESET.0 - 1);
+    let older = FeatureLevel::PREVIOUS;
     let mut cluster = TestCluster::new(35);
     let config = cluster.config(1);
     cluster.start(Config { bootstrap: true, level: older, ..config }).await.unwrap();
-    let reset = || Change::Reset("p".into(), ResetTo::Beginning, None);
+    let edit = || Change::EditKeeping("p".into(), Default::default(), Default::default());
     let operate = |id, change| Operate { operation: Uuid::from_u128(id), principal: None, reason: None, change };
     let index = cluster.nodes[&1].applied().borrow().index;
-    let edit = DefinitionEdit { concurrency: Some(8), ..DefinitionEdit::default() };
-    for change in [reset(), Change::Edit("p".into(), edit)] {
-        let error = cluster.nodes[&1].propose(Command::Operate(operate(1, change))).await.unwrap_err();
-        assert_eq!(error.class, Class::Refused);
-        assert!(error.to_string().contains("upgrade all members"), "{error}");
-    }
+    let error = cluster.nodes[&1].propose(Command::Operate(operate(1, edit()))).await.unwrap_err();
+    assert_eq!(error.class, Class::Refused);
+    assert!(error.to_string().contains("upgrade all members"), "{error}");
     assert_eq!(cluster.nodes[&1].applied().borrow().index, index, "nothing was written");
     cluster.kill(1).await;
     cluster.revive(1).await;
     cluster.until("the level is raised", |cluster| cluster.nodes[&1].state().level == FeatureLevel::CURRENT).await;
-    let outcome = cluster.nodes[&1].propose(Command::Operate(operate(2, reset()))).await.unwrap();
+    let outcome = cluster.nodes[&1].propose(Command::Operate(operate(2, edit()))).await.unwrap();
     assert!(matches!(outcome, Outcome::Refused(RefusalReason::NotFound(_))), "{outcome:?}");
 }
 

@@ -1,6 +1,5 @@
 //! Chunks that end before they are full.
 
-use evener_core::id::FeatureLevel;
 use evener_store::{chunk::chunk_file, disk::Op};
 
 use super::*;
@@ -32,10 +31,4 @@ async fn chunks_that_ended_early_are_copied_and_repaired() {
             assert_eq!(cluster.disks[nth].len(&chunk_file(chunk.first)).unwrap(), Some(chunk.bytes));
         }
     }
-}
-
-#[tokio::test(start_paused = true, crate = "seeded")]
-async fn p10_no_chunk_ends_early_with_an_older_member() {
-    let older = TestCluster::configured(2, 1, |config| config.level = FeatureLevel::ERASURE).await;
-    assert!(older.nodes[&1].seal_chunk().await.unwrap_err().message.contains("upgrade"));
 }

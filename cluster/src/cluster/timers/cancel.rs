@@ -6,7 +6,7 @@
 use evener_core::{
     append::{Append, Checked, Request, Stamp},
     command::{Command, Outcome, RefusalReason},
-    id::{ContextId, FeatureLevel},
+    id::ContextId,
     timer::{self, Effect, Guard, Seen, TimerChange},
 };
 use evener_store::timer::to_record;
@@ -33,12 +33,6 @@ impl Cluster {
         self.check_running()?;
         let (deadline, change) = (Instant::now() + self.config.proposer.deadline, [TimerChange::new(key.into(), None)]);
         let mut last = self.barrier().await?;
-        if self.check_level(FeatureLevel::PROCESSES).is_err() {
-            // An older member cannot end a timer on a condition.
-            let was_pending = self.state().timers.get(context, key).is_some();
-            self.append_timed(&Request { context, request, ..Request::default() }, &change).await?;
-            return Ok(was_pending);
-        }
         timer::within(&self.state().limits, &[], &change)?;
         if let Some(Outcome::Refused(why)) = self.state().timers_refusal(context, [].into_iter()) {
             return Err(why.into());

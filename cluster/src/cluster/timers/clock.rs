@@ -6,7 +6,6 @@ use evener_core::{
     append::Append,
     clocks::{self, Bounds},
     command::Command,
-    id::FeatureLevel,
     time::Timestamp,
     timer::{Due, Effect, TimerChange, clock},
 };
@@ -79,7 +78,6 @@ impl Cluster {
     pub(crate) async fn trust_time(&self, is_confirmed: bool) -> Result<(), Error> {
         if let Some((now, trusted)) = self.reached_and_trusted()
             && (clock::should_record(trusted, now) || (is_confirmed && self.clock_step().is_some()))
-            && self.check_level(FeatureLevel::PROCESSES).is_ok()
         {
             self.propose(Command::Append(Append { timers: Some(Effect::Trust(now).into()), ..Append::default() }))
                 .await?;

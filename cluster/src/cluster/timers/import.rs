@@ -10,7 +10,7 @@ use evener_core::{
     append::{Append, Expected, Refusal},
     command::Outcome,
     conceal::{concealed, is_concealed},
-    id::{ContextId, FeatureLevel, LogIndex, Position, Revision},
+    id::{ContextId, LogIndex, Position, Revision},
     process::Origin,
     time::Timestamp,
     timer::{
@@ -67,7 +67,6 @@ impl Cluster {
     /// Those of [`Cluster::append`]. Some of the timers may have changed.
     pub async fn import_timers(&self, context: ContextId, mut timers: Vec<Transferred>) -> Result<TimerImport, Error> {
         self.barrier().await?;
-        self.check_level(FeatureLevel::PROCESSES)?;
         self.check_disk()?;
         if let Some(Outcome::Refused(why)) = self.state().timers_refusal(context, std::iter::empty()) {
             return Err(why.into());

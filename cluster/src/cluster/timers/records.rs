@@ -5,7 +5,7 @@ use std::{ops::Bound, sync::Arc};
 use evener_core::{
     append::Append,
     event::Event,
-    id::{ContextId, FeatureLevel, LogIndex},
+    id::{ContextId, LogIndex},
     timer::{
         Effect, Pending, Seen,
         dropped::{self, Dropped},
@@ -106,10 +106,6 @@ impl Cluster {
     /// Returns the append, to the context of the records, that ends a timer without its event.
     pub(crate) fn dropping(&self, context: ContextId, timer: &Keyed, as_of: LogIndex, why: Dropped) -> Append {
         let seen = seen(timer, as_of);
-        if self.check_level(FeatureLevel::PROCESSES).is_err() {
-            tracing::info!(key = seen.key, why.detail, "dropping a timer");
-            return Append { timers: Some(Effect::Renew(context, seen).into()), ..Append::default() };
-        }
         let event = why.into_event(self.new_record_id(), context, &seen.key, timer.1.due);
         let events = vec![Event { tags: vec![dropped::tag(seen.record)], ..event }];
         Append {

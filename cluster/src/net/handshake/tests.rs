@@ -75,6 +75,20 @@ fn hello_and_reply_have_the_documented_layout() {
 }
 
 #[tokio::test]
+async fn a_peer_older_than_the_previous_release_is_refused_in_both_directions() {
+    let at = |level, mut node: Fixed| {
+        node.me.level = level;
+        node
+    };
+    let new = || at(FeatureLevel::CURRENT, node(1, 1));
+    let old = || at(FeatureLevel(FeatureLevel::PREVIOUS.0 - 1), node(1, 2));
+    check_refused(old(), new(), None, Reason::Protocol, &["stop all nodes"]).await;
+    let error = meet(new(), old(), Purpose::Inquiry, None).await.0.unwrap_err().to_string();
+    assert!(error.starts_with("refused node 2 at far:1: a node with feature level"), "{error}");
+    assert!(meet(new(), at(FeatureLevel::PREVIOUS, node(1, 2)), Purpose::Peer, None).await.0.is_ok());
+}
+
+#[tokio::test]
 async fn two_members_exchange_their_identities() {
     let (near, far) = meet(node(1, 1), node(1, 2), Purpose::Peer, Some(2)).await;
     let (near, far) = (near.unwrap(), far.unwrap());

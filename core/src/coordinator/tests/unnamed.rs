@@ -4,22 +4,12 @@ use super::{
     Disturbance, assert_settled, disturb,
     test_cluster::{Faults, NODES, Step, TestCluster},
 };
-use crate::{
-    command::{Change, Command, Operate},
-    id::FeatureLevel,
-    limits::Limits,
-    processor::{Definition, Handler, OnError},
-    sequence::Sequencing,
-};
+use crate::{id::FeatureLevel, limits::Limits, processor::OnError};
 
 /// Returns whether the cluster can have a processor whose sequences only connected programs can name. No other
 /// processor gets events without names, and an edit cannot change who names them.
 pub(super) fn can_lack_names(cluster: &TestCluster) -> bool {
-    let (handler, sequencing) = (Handler::Remote, Sequencing::Function("f".into()));
-    let change =
-        Change::Create(Definition { handler, sequencing, ..Definition::clone(&cluster.processor().definition) }.into());
-    let create = Command::Operate(Operate { operation: Default::default(), principal: None, reason: None, change });
-    create.level() <= cluster.state.level
+    cluster.state.level >= FeatureLevel::BOUNDS
 }
 
 /// No letter reports the end of such a stall, and `Emit` may be the last command that moves the token.

@@ -32,27 +32,17 @@ fn p7_segments_are_shared_by_the_workers_of_the_nodes() {
 }
 
 #[test]
-fn a_worker_of_several_nodes_counts_once_if_all_members_know_instance_numbers() {
-    for (level, shares) in [(FeatureLevel::BLAME, [3, 3, 6]), (FeatureLevel::PROCESSES, [4, 4, 4])] {
-        let mut log = Log::of(3);
-        log.state.level = level;
-        let remote = Definition { handler: Handler::Remote, segments: 12, ..definition(OnError::SetAside) };
-        log.change(Change::Create(Box::new(remote)));
-        for (node, instance) in [(1, 7), (2, 7), (3, 8)] {
-            let (session, id) = (log.session(node).unwrap(), log.processor().id);
-            let one = Announcement { workers: 1, ..Announcement::default() };
-            log.apply(Command::Workers(WorkerChange::AnnounceInstances(
-                NodeId(node),
-                session,
-                id,
-                one,
-                vec![instance],
-            )));
-        }
-        let moves = plan(&log.state.balance_view(log.state.recorded));
-        assert_eq!([1, 2, 3].map(|node| moves.iter().filter(|it| it.to == NodeId(node)).count()), shares);
-        assert_eq!(log.state.layout(log.processor()).is_some(), level == FeatureLevel::BLAME);
+fn a_worker_of_several_nodes_counts_once() {
+    let mut log = Log::of(3);
+    let remote = Definition { handler: Handler::Remote, segments: 12, ..definition(OnError::SetAside) };
+    log.change(Change::Create(Box::new(remote)));
+    for (node, instance) in [(1, 7), (2, 7), (3, 8)] {
+        let (session, id) = (log.session(node).unwrap(), log.processor().id);
+        let one = Announcement { workers: 1, ..Announcement::default() };
+        log.apply(Command::Workers(WorkerChange::AnnounceInstances(NodeId(node), session, id, one, vec![instance])));
     }
+    let moves = plan(&log.state.balance_view(log.state.recorded));
+    assert_eq!([1, 2, 3].map(|node| moves.iter().filter(|it| it.to == NodeId(node)).count()), [3, 3, 6]);
 }
 
 #[test]

@@ -70,11 +70,6 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// Returns whether the log gives a claim a new epoch after an attempt was abandoned.
-    fn renews_claims(&self) -> bool {
-        false
-    }
-
     /// Returns where the timers of its handlers go.
     fn timers(&self) -> super::TimerSink {
         super::TimerSink::default()

@@ -8,6 +8,8 @@ use uuid::Uuid;
 pub trait Value: Sized {
     /// Its placeholder in `--help`.
     const KIND: &'static str;
+    /// Values that no longer exist, which a list skips.
+    const RETIRED: &'static [&'static str] = &[];
     /// Parses it, or returns a message with the expected form.
     fn parse(text: &str) -> Result<Self, String>;
     /// Formats it so that it can be parsed again; empty if it is unset.
@@ -30,7 +32,11 @@ impl<V: Value> Value for Vec<V> {
     const KIND: &'static str = V::KIND;
 
     fn parse(text: &str) -> Result<Self, String> {
-        text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(V::parse).collect()
+        text.split(',')
+            .map(str::trim)
+            .filter(|part| !part.is_empty() && !V::RETIRED.contains(part))
+            .map(V::parse)
+            .collect()
     }
 
     fn show(&self) -> String {
@@ -267,6 +273,7 @@ pub enum LogFormat {
 
 impl Value for evener_core::health::Code {
     const KIND: &'static str = "CODE";
+    const RETIRED: &'static [&'static str] = &["backup-refused"];
 
     fn parse(text: &str) -> Result<Self, String> {
         let names = || Self::ALL.iter().map(|code| code.name()).collect::<Vec<_>>().join(", ");

@@ -7,7 +7,7 @@ use evener_core::{
     balance::{Layout, Quotas},
     command::{Command, WorkerChange},
     erasure::StorageChange,
-    id::{FeatureLevel, NodeId, ProcessorId, SessionId},
+    id::{NodeId, ProcessorId, SessionId},
     processor::{Handler, Processor},
     session::Session,
     state::State,
@@ -84,18 +84,9 @@ fn reconcile(
         let (id, name) = (processor.id, &processor.definition.name);
         let quotas = quotas(state, me, processor, known);
         let own = remote.place(name, Placement { quotas, ..placement(state, live, processor) });
-        if state.level >= FeatureLevel::BLAME {
-            let instances: Vec<u32> = remote.shares(name).into_iter().map(|(instance, _)| instance).collect();
-            let is_news = live.announced(id) != own || state.instances_at(me, id) != instances;
-            let change = WorkerChange::AnnounceInstances(me, live.session, id, own, instances);
-            return is_news.then_some(Command::Workers(change));
-        }
-        if state.level >= FeatureLevel::DEADLINES {
-            let is_news = live.announced(id) != own;
-            return is_news.then_some(Command::Workers(WorkerChange::Announce(me, live.session, id, own)));
-        }
-        let is_news = state.level >= FeatureLevel::WORKERS && live.workers(id) != u32::from(own.workers);
-        is_news.then_some(Command::Announce(me, live.session, id, own.workers))
+        let instances: Vec<u32> = remote.shares(name).into_iter().map(|(instance, _)| instance).collect();
+        let is_news = live.announced(id) != own || state.instances_at(me, id) != instances;
+        is_news.then_some(Command::Workers(WorkerChange::AnnounceInstances(me, live.session, id, own, instances)))
     };
     state.processors.values().filter(|it| it.definition.handler == Handler::Remote).filter_map(announcement).collect()
 }
@@ -111,9 +102,7 @@ fn placement(state: &State, live: &Session, processor: &Processor) -> Placement 
     let mut placement = Placement { owned, has_peers, is_served_elsewhere, ..Placement::default() };
     for other in state.sessions.values().filter(|other| other.node != live.node) {
         let announced = other.announced(processor.id);
-        // Below that level, the log does not say which workers are hung.
-        let is_known = state.level >= FeatureLevel::DEADLINES;
-        placement.is_responsive_elsewhere |= is_known && announced.has_responsive() && state.takes_work(other);
+        placement.is_responsive_elsewhere |= announced.has_responsive() && state.takes_work(other);
         placement.hung_elsewhere.extend(announced.overdue);
     }
     placement

@@ -18,7 +18,7 @@ use evener_core::{
     causation::PROCESSOR_SOURCE,
     command::{Output, Right},
     event::Event,
-    id::{ContextId, FeatureLevel, Position, ProcessorId, SessionId},
+    id::{ContextId, Position, ProcessorId, SessionId},
     letter::SequenceKey,
     limits::Limits,
     unstored,
@@ -46,9 +46,6 @@ use crate::{
     text::describe,
     trace::{self, TraceContext},
 };
-
-/// From this level on, all members recognize an emitted event by the id of its cause.
-const CAUSE_IDS: FeatureLevel = FeatureLevel::DRAINS;
 
 /// A processor on this node, of which handlers run.
 #[derive(Clone)]
@@ -118,10 +115,6 @@ impl Host for HandlingNode {
 
     fn deadline(&self) -> Option<Duration> {
         self.services.look(|state, _| self.services.deadline(state, self.processor_id, &*self.runner))
-    }
-
-    fn renews_claims(&self) -> bool {
-        self.services.look(|state, _| state.level >= FeatureLevel::DEADLINES)
     }
 
     fn timers(&self) -> TimerSink {
@@ -215,19 +208,7 @@ impl HandlingNode {
             self.metrics.dropped_emits(events.len());
             return Verdict::Handled;
         }
-        let (limits, level) = self.services.look(|state, _| (state.limits, state.level));
-        let (what, needed) = if timers.is_empty() {
-            ("emitted events", FeatureLevel::PROCESSING)
-        } else if timers.iter().any(|change| change.recurrence().is_some()) {
-            ("recurring timers", FeatureLevel::PROCESSES)
-        } else {
-            ("timers", FeatureLevel::TIMERS)
-        };
-        if level < needed {
-            return Verdict::unable(format!(
-                "the cluster is at feature level {level}, and {what} need level {needed}: upgrade all members first"
-            ));
-        }
+        let limits = self.services.look(|state, _| state.limits);
         let Self { processor, version, component, .. } = self;
         let cause = Cause { processor, version: *version, component, context: self.context, event };
         self.mark_other_streams(&mut events, event);
@@ -241,11 +222,8 @@ impl HandlingNode {
         if let Err(failure) = self.check_timer_keys(&timers) {
             return failure;
         }
-        let events = self.unrecognized(events, event.position, level);
-        match events
-            .and_then(|events| self.scoped(events, &mut timers, event, level))
-            .map(|events| within(events, &limits))
-        {
+        let events = self.unrecognized(events, event.position);
+        match events.and_then(|events| self.scoped(events, &mut timers, event)).map(|events| within(events, &limits)) {
             Ok(Ok(events)) => {
                 let mut output = Output { events, timers };
                 add_cause(&mut output, &event.event, &limits, 0);
@@ -259,15 +237,10 @@ impl HandlingNode {
 
     /// Returns the events that are not stored under a [`PositionalId`], with the ids under which they are appended.
     /// This node has applied its claim, and therefore everything that former owners emitted.
-    fn unrecognized(
-        &self,
-        mut events: Vec<Event>,
-        cause: Position,
-        level: FeatureLevel,
-    ) -> Result<Vec<Event>, ReadError> {
+    fn unrecognized(&self, mut events: Vec<Event>, cause: Position) -> Result<Vec<Event>, ReadError> {
         let (reader, context) = (self.services.cluster().events(), self.context);
         if self.is_merged() {
-            // Its sources may use one id for different events, which older members tell apart by their positions.
+            // Its sources may use one id for different events, which their positions tell apart.
             events.iter_mut().for_each(|event| PositionalId::of(event, context, cause).assign(event));
             return Ok(events);
         }
@@ -275,9 +248,8 @@ impl HandlingNode {
             return Ok(events);
         }
         let history = HistorySearch::of(context, reader, SHORT_CHECK_PROBES_MAX);
-        events.retain_mut(|event| {
-            let id = PositionalId::of(event, context, cause);
-            id.reconcile(event, level < CAUSE_IDS, |id| history.event_id(context, id))
+        events.retain(|event| {
+            !PositionalId::of(event, context, cause).is_stored(event, |id| history.event_id(context, id))
         });
         history.checked(events)
     }

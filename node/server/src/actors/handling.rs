@@ -183,7 +183,7 @@ impl Handling {
             let (admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
             let Ran { handled, fault, later } = run.handle(&timer, works, attempt, &mut emitted).await;
             drop(admitted);
-            answer(marked(Input::Ran { handled, fault, later, emitted }, &run.timing, &run.host));
+            answer(marked(Input::Ran { handled, fault, later, emitted }, &run.timing));
         }));
     }
 
@@ -218,7 +218,7 @@ impl Handling {
         async move {
             let (_admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
             let (positions, fault) = letters.handle(&sequence, first, &mut emitted).await;
-            marked(Input::Tried { sequence, positions, fault, emitted }, &letters.timing, &letters.host)
+            marked(Input::Tried { sequence, positions, fault, emitted }, &letters.timing)
         }
     }
 
@@ -279,6 +279,6 @@ impl Handling {
 }
 
 /// Returns the result of a run or a try, marked if one of its handlers may still run.
-fn marked<T>(result: Input<T>, timing: &Timing, host: &impl Host) -> Input<T> {
-    if timing.is_abandoned() && host.renews_claims() { Input::Abandoned(Box::new(result)) } else { result }
+fn marked<T>(result: Input<T>, timing: &Timing) -> Input<T> {
+    if timing.is_abandoned() { Input::Abandoned(Box::new(result)) } else { result }
 }

@@ -11,7 +11,7 @@ use evener_api::internal::{Handlers, SegmentCheckpoint};
 use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock};
 use evener_core::{
     command::{Command, DEFAULT_DEADLINE, Emit, Outcome},
-    id::{ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SessionId},
+    id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SessionId},
     letter::{Payload, SequenceKey},
     segment::Segment,
     state::State,
@@ -152,12 +152,7 @@ impl NodeServices {
     /// Returns when routine progress is sent: at `earliest` if a client waits for it.
     pub(super) fn routine_slot(&self, earliest: Instant) -> Instant {
         let is_awaited = self.cluster.awaited().borrow().is_some_and(|until| until > earliest);
-        // An older member does not say so when a client waits.
-        if is_awaited || self.cluster.state().level < FeatureLevel::WORKERS {
-            earliest
-        } else {
-            self.slots.next(earliest)
-        }
+        if is_awaited { earliest } else { self.slots.next(earliest) }
     }
 
     /// Returns the node's id.

@@ -8,7 +8,7 @@ use evener_core::{
     blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, PlaceId, Trouble, is_crashing_place},
     command::{Change, Command, LetterChange, Operate, Selection, WorkerChange},
     evidence::Ejection,
-    id::{FeatureLevel, ProcessorId, SessionId},
+    id::{ProcessorId, SessionId},
     letter::SequenceKey,
     processor::Processor,
     state::State,
@@ -83,8 +83,7 @@ async fn report_crash(services: &NodeServices) {
         return;
     }
     let crashes = services.notes.left();
-    let is_understood = services.look(|state, _| state.level >= FeatureLevel::BLAME);
-    for (id, crash) in crashes.iter().filter(|_| is_understood) {
+    for (id, crash) in crashes.iter() {
         let processor = services.look(|state, _| state.processors.get(id).map(|it| state.address(it)));
         let (calls, position) = (crash.calls.len(), crash.calls.first().map(|call| call.first.0));
         tracing::warn!(processor, calls, position, "the previous process ended during calls; their events run alone");
@@ -93,7 +92,7 @@ async fn report_crash(services: &NodeServices) {
             sleep(REVIEW_EVERY).await;
         }
     }
-    let has_others = is_understood && services.look(|state, _| state.members.len() > 1);
+    let has_others = services.look(|state, _| state.members.len() > 1);
     for (id, all) in services.notes.add_crash().iter().filter(|(_, all)| has_others && is_crashing_place(all)) {
         services.evidence(*id).lock().crashed(services.now(), u32::try_from(all.len()).unwrap_or(u32::MAX));
     }
@@ -152,8 +151,7 @@ impl Review {
         let troubles = state.troubles.get(&id);
         let mut trouble = self.weigh(services, runners, state, processor);
         trouble.hung = self.find_hung(services, runners, (state, processor), calls);
-        let is_understood = state.level >= FeatureLevel::BLAME;
-        let has_turn = !is_understood || troubles.is_some_and(|it| it.turns.first() == Some(&me));
+        let has_turn = troubles.is_some_and(|it| it.turns.first() == Some(&me));
         if let Some(turn) = services.turn_if_used(id) {
             // The turn ends here before the log can give it to another node.
             turn.state.send_if_modified(|(calls, is_given)| {
@@ -162,7 +160,7 @@ impl Review {
             });
         }
         let known = troubles.and_then(|it| it.nodes.get(&me));
-        if let Some(session) = session.filter(|_| is_understood && *known.unwrap_or(&Trouble::default()) != trouble) {
+        if let Some(session) = session.filter(|_| *known.unwrap_or(&Trouble::default()) != trouble) {
             self.announcements.push(Command::Workers(WorkerChange::Trouble(me, session, id, trouble)));
         }
     }
@@ -176,7 +174,6 @@ impl Review {
         evidence.set_workers(now, &addresses);
         // The log has to know of an ejection, so that other nodes take the segments.
         let has_other = |place: PlaceId| match place {
-            _ if state.level < FeatureLevel::BLAME => false,
             PlaceId::NODE => state.sessions.keys().any(|node| *node != me && state.can_run(*node, processor)),
             worker => {
                 let others = state.sessions.keys().filter(|node| **node != me);
@@ -206,8 +203,7 @@ impl Review {
         }
         let reviewed = evidence.suspects_next_worker().then(|| workers.keys().copied().collect());
         remote.eject(name, Ejected { places: excluded, reviewed });
-        // Below that level, a node cannot tell an outage from its own failure.
-        if let Some(is_outage) = evidence.sees_outage(now).filter(|_| state.level >= FeatureLevel::BLAME) {
+        if let Some(is_outage) = evidence.sees_outage(now) {
             let kind = if is_outage { SuspicionKind::Outage } else { SuspicionKind::NoOutage };
             self.outages.extend(is_outage.then(|| name.clone()));
             self.suspect(id, kind, shared.error(None));

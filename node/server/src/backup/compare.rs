@@ -114,9 +114,8 @@ pub async fn compare(
     }
     for (name, service) in remaining {
         match verify_other_files(name, *service, &mut found).await {
-            // An older version refuses that request, and has verified its log.
-            Err(error) if !error.is(&codes::BAD_BODY) => drop(found.unanswered.insert(name.clone(), error.message)),
-            _ => found.nodes.push(name.clone()),
+            Ok(()) => found.nodes.push(name.clone()),
+            Err(error) => drop(found.unanswered.insert(name.clone(), error.message)),
         }
     }
     found.ok = found.damage.is_empty() && found.unanswered.is_empty();

@@ -76,7 +76,7 @@ impl Origin {
                 // They were not checked, and may have the only address under which a schedule reaches the cluster.
                 now.addresses = before.addresses;
             }
-            // Members that are down or of an earlier release report neither.
+            // Members that are down report neither.
             now.site = now.site.or(before.site);
             for (id, directory) in before.directories {
                 if self.members.iter().any(|member| member.id == id) {

@@ -55,17 +55,13 @@ pub(super) async fn rewrites(service: &dyn Service, last: Option<u64>) -> Result
     Ok((part, found.map_err(|error| odd(&error.to_string()))?))
 }
 
-/// Sends a request by which a node tells this release from earlier ones. A node of those gets it without the level.
+/// Sends a request with the feature level, without which a node of the previous release reports an old client.
 pub(super) async fn send_with_level(
     service: &dyn Service,
     purpose: BackupPurpose,
     part: BackupRequest,
 ) -> Result<BackupPart, ApiError> {
-    let step = BackupStep { purpose, part, level: Some(FeatureLevel::CURRENT.0.into()) };
-    match step.send(service).await {
-        Err(error) if error.is(&codes::BAD_QUERY) => BackupStep { level: None, ..step }.send(service).await,
-        answer => answer,
-    }
+    BackupStep { purpose, part, level: Some(FeatureLevel::CURRENT.0.into()) }.send(service).await
 }
 
 impl<'a> Source<'a> {

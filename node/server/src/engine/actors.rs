@@ -77,7 +77,7 @@ impl Answer<ListActors> for Engine {
                 let instead = if answers { WorkerState::Unknown } else { WorkerState::Unreachable };
                 describe::node(&state, node, request, now, &Source::Log(instead))
             };
-            if let Some(details) = report.and_then(|report| report.details.as_ref()) {
+            if let Some(details) = report.map(|report| &report.details) {
                 (shown.actors, shown.omitted) = (details.actors.actors.clone(), details.actors.omitted);
             }
             (shown.node, shown.leader) = (state.name_of(node), leader == Some(node));

@@ -53,12 +53,6 @@ impl Engine {
         }));
     }
 
-    /// Returns whether readers are given a history. During an upgrade they are not, because the node on which they
-    /// resume might refuse it.
-    pub(crate) fn has_histories(&self) -> bool {
-        read::has_histories(self)
-    }
-
     /// Collects what the owners of segments report about one processor, or about all.
     pub(super) async fn reported_by_owners(&self, of: Option<&str>) -> OfProcessors {
         let reported = self.status_of(|state, node| {
@@ -77,10 +71,13 @@ impl Engine {
         let there = |peers::Report { status, .. }: &peers::Report| {
             (status.node.clone(), status.standstills.clone(), status.segments_wanted.clone())
         };
-        let blockers = reported.values().flat_map(|report| report.blockers()).chain(self.board().blockers()).collect();
+        let blockers = reported
+            .values()
+            .flat_map(|report| report.details.blockers.clone())
+            .chain(self.board().blockers())
+            .collect();
         let mut of = OfProcessors { blockers, ..OfProcessors::default() };
-        let details =
-            reported.values().filter_map(|it| Some((&it.status.node, it.details.as_ref()?.suspicions.clone())));
+        let details = reported.values().map(|it| (&it.status.node, it.details.suspicions.clone()));
         for (node, suspicions) in details.chain([(&here.0, self.board().suspicions())]) {
             of.suspicions.extend(suspicions.into_iter().map(|suspicion| (node.clone(), suspicion)));
         }

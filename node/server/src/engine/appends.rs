@@ -44,8 +44,6 @@ impl From<Option<Basis>> for AppendOptions {
 /// What a valid append needs before the cluster gets it.
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Needs {
-    /// It has stubs, which some members may still take for events.
-    erasure_level: bool,
     /// It has concealed tags, which some members may not match yet.
     concealment_level: bool,
     /// Its events may be stored under a former source.
@@ -72,9 +70,6 @@ impl Engine {
                 owned.events.iter_mut().for_each(cloudevent::identify);
             }
             let needs = self.admit(&owned, &options)?;
-            if needs.erasure_level {
-                self.check_can_erase().await?;
-            }
             if needs.concealment_level {
                 self.wait_for_level(FeatureLevel::SAFE_DEFAULTS, "knows no hashes of erased tags").await?;
             }
@@ -112,13 +107,11 @@ impl Engine {
         if !options.may_be_empty {
             cloudevent::check_has_events(request)?;
         }
-        let has_stubs = request.events.iter().any(EventContent::is_erased);
         let mut items = request.conditions.iter().flat_map(|condition| &condition.criteria.0);
         let has_concealed = request.events.iter().any(|event| event.tags().any(is_concealed))
             || items.any(|item| item.tags.iter().any(is_concealed));
         Ok(Needs {
             concealment_level: has_concealed && self.cluster().state().level < FeatureLevel::SAFE_DEFAULTS,
-            erasure_level: has_stubs && self.cluster().state().level < FeatureLevel::ERASURE,
             stored_source: self.may_have_former_source(request),
             renames: request.events.iter().any(former_types::is_in),
         })

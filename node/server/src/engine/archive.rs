@@ -5,12 +5,7 @@ use std::{io, time::Duration};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_api::internal::Answer;
 use evener_cluster::{Adoption, Loss};
-use evener_core::{
-    erasure::Stage,
-    health::StorageFacts,
-    id::{FeatureLevel, LogIndex},
-    state::State,
-};
+use evener_core::{erasure::Stage, health::StorageFacts, id::LogIndex, state::State};
 use serde_json::json;
 
 use super::local::Engine;
@@ -94,11 +89,7 @@ impl Engine {
     /// Returns the URL of the archive.
     async fn archive(&self) -> Result<String, ApiError> {
         self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
-        let (level, archive) = self.cluster().with_state(|state, _| (state.level, state.storage.archive.clone()));
-        if level < FeatureLevel::SAFEGUARDS {
-            let error = ApiError::new(&codes::REFUSED_BY_CLUSTER, "a member runs an older version");
-            return Err(error.hint("upgrade all members first; `evener cluster status` shows their versions"));
-        }
+        let archive = self.cluster().state().storage.archive.clone();
         let none = || ApiError::new(&codes::INVALID_CHANGE, "the cluster has no archive");
         archive.ok_or_else(|| none().hint("`evener storage` shows each node's --archive, and any failure"))
     }

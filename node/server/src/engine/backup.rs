@@ -5,15 +5,10 @@ use std::io;
 
 use evener_api::internal::{BackupPurpose, BackupStep, Rewrites};
 use evener_cluster::Cluster;
-use evener_core::id::{FeatureLevel, LogIndex};
+use evener_core::id::LogIndex;
 use evener_store::{archive::Unavailable, journal::ChunkPart};
-use tokio::sync::{mpsc, oneshot};
 
-use super::{
-    local::Engine,
-    node_status::reports,
-    older_clients::{begins_first_release, is_expected, refusal},
-};
+use super::local::Engine;
 use crate::{
     api::{BackupPart, BackupRequest, Cut, VerifiedChunk, VerifiedFiles},
     codes,
@@ -55,7 +50,11 @@ pub(super) async fn part(engine: &Engine, step: BackupStep) -> Result<BackupPart
             ApiError::new(&codes::BAD_BODY, message).hint("ask for the chunk that `next` of the last part names")
         );
     };
-    let part = BackupPart {
+    if purpose == BackupPurpose::Completed {
+        let now = cluster.wall_time();
+        engine.monitor().last_backup.merge(vec![now.0], now).await;
+    }
+    Ok(BackupPart {
         cluster: id,
         chunk_bytes,
         cut,
@@ -67,41 +66,7 @@ pub(super) async fn part(engine: &Engine, step: BackupStep) -> Result<BackupPart
         others,
         bytes: at_cut.or_else(describe).unwrap_or(part.bytes).into(),
         verified,
-    };
-    observe(engine, step, last, &part).await.map(|()| part)
-}
-
-/// Records what a request shows about backups, and refuses a client that is too old for the log.
-async fn observe(engine: &Engine, step: BackupStep, last: LogIndex, part: &BackupPart) -> Result<(), ApiError> {
-    let (cluster, monitor) = (engine.cluster(), engine.monitor());
-    let (now, is_first_release) = (cluster.wall_time(), begins_first_release(&step.part));
-    let is_rewritten = cluster.state().storage.record(LogIndex(part.chunk)).is_some_and(|record| record.has_blanks);
-    // A client also rejects bytes that were damaged on their way, which an upgrade would not change.
-    let is_current = step.level >= Some(FeatureLevel::CURRENT.0.into());
-    let is_too_old = !is_current
-        && monitor.older_clients.is_stuck(last.0, &step.part, part, is_rewritten)
-        && (is_rewritten || cluster.has_later_format(LogIndex(part.chunk)).await);
-    // Release 0.1.0 does not try again if it writes a tar file, and does not report that it is done.
-    if is_too_old || is_first_release && cluster.has_short_chunk() {
-        monitor.last_backup.refuse(now).await;
-        return Err(refusal());
-    }
-    let is_completed = step.purpose == BackupPurpose::Completed;
-    if is_first_release || is_completed && step.level.is_none() {
-        monitor.last_backup.merge_older(Some(now.0), now).await;
-    }
-    if is_completed {
-        monitor.last_backup.merge(vec![now.0], now).await;
-    }
-    Ok(())
-}
-
-/// Tells the leader's erasures whether any member expects a backup by an earlier release.
-pub async fn report_older_backups(engine: Engine, mut questions: mpsc::Receiver<oneshot::Sender<bool>>) {
-    while let Some(question) = questions.recv().await {
-        let last = reports(&engine).await.values().filter_map(|report| report.details.as_ref()?.older_backup).max();
-        let _ = question.send(is_expected(last, engine.cluster().wall_time()));
-    }
+    })
 }
 
 /// Returns the encoded [`Rewrites`] of the erasures up to entry `last`.

@@ -103,7 +103,7 @@ pub(super) async fn list(engine: &Engine, reports: &BTreeMap<NodeId, Arc<Report>
         let bridge = Bridge { name, direction, state: "stopped".into(), ..Bridge::default() };
         Heard { context: *context, age_ms: unheard_ms, bridge }
     };
-    let mut heard: Vec<_> = reports.values().flat_map(|it| &it.details).flat_map(|it| it.bridges.clone()).collect();
+    let mut heard: Vec<_> = reports.values().flat_map(|it| it.details.bridges.clone()).collect();
     let is_stale = |it: &Heard| u128::from(it.age_ms) > BRIDGE_GRACE.as_millis();
     // The process that works stands for its bridge, and not a standby. The first of each key is taken.
     heard.sort_by_key(|it| (is_stale(it), !is_stale(it) && it.bridge.waits_for.is_some(), it.age_ms));

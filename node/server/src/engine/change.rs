@@ -162,10 +162,7 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
             check_sources(&engine.cluster().state(), &name, &sources, remove == Some(true))?;
             To::MergeContexts(name, sources)
         }
-        What::DeleteContext(name) => {
-            losses::check_tokens_end(&engine.cluster().state(), context::of(&name))?;
-            To::DeleteContext(name)
-        }
+        What::DeleteContext(name) => To::DeleteContext(name),
         What::SetLimit(name, value) => return limit::set_limit(engine, &name, value, change).await,
         What::Join(peer) => To::Expect(peer),
         What::Leave(node) => return members::leave(engine, &node, preview, change).await,

@@ -3,7 +3,7 @@
 use evener_core::{
     command::Outcome,
     erasure::{StorageChange, compaction::CompactionChange},
-    id::{ContextId, FeatureLevel},
+    id::ContextId,
 };
 
 use super::local::Engine;
@@ -34,9 +34,6 @@ impl Engine {
         if request.period == Retain::FOREVER {
             let error = ApiError::new(&codes::INVALID_CHANGE, "stubs are dropped only after a retention period");
             Err(error.hint("give a period such as 90d, or leave out --drop-stubs"))
-        } else if state.level < FeatureLevel::SAFEGUARDS {
-            let why = "a member runs an older version, which cannot drop stubs: upgrade all members first";
-            Err(ApiError::new(&codes::REFUSED_BY_CLUSTER, why))
         } else if let Some(Outcome::Refused(why)) = state.drop_refusal(context) {
             let merged = state.contexts.values().find(|it| it.merges.iter().any(|source| source.context == context));
             let or_delete = merged.map(|it| format!(", or delete the merged context {} first", it.name));

@@ -23,7 +23,6 @@ use uuid::Uuid;
 
 pub use self::audit::audit_erasures;
 use super::{
-    change::losses::check_tokens_end,
     local::{ANSWER_WAIT, Engine},
     peers, read,
 };
@@ -50,7 +49,7 @@ impl Answer<Erase> for Engine {
         if request.reason.as_ref().is_none_or(|reason| reason.trim().is_empty()) && !request.dry_run {
             return Err(invalid("an erasure needs a `reason`"));
         }
-        self.check_can_erase().await?;
+        self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
         let turn = timeout(TURN_WAIT, self.erasure_turns().acquire()).await.map_err(|_| {
             let why = "this node is preparing too many other erasures (erasures_preparing_max)";
             ApiError::new(&codes::OVERLOADED, why).retry_after(Duration::from_secs(1))
@@ -60,7 +59,7 @@ impl Answer<Erase> for Engine {
             let ordered = match self.prepare(id, request, &selected.1).await {
                 Ok(erase) if request.dry_run => {
                     let losses = losses::of(self, &erase).await?;
-                    let trial = requested(&self.for_all_members(erase));
+                    let trial = requested(&erase);
                     // Nothing is erased yet, and the operator has to recognize the tag.
                     let (stage, value) = ("dry-run".into(), request.tag.clone().or_else(|| trial.value.clone()));
                     return Ok(Erasure { stage, value, losses, ..trial });
@@ -68,7 +67,7 @@ impl Answer<Erase> for Engine {
                 // The state refuses an order only for earlier attempts that it has applied after the preparation.
                 _ if self.known_erasure(id).await?.is_some() => Ok(()),
                 Ok(erase) => {
-                    let change = StorageChange::Erase(self.for_all_members(erase));
+                    let change = StorageChange::Erase(erase);
                     self.cluster().change_storage(change).await.map_err(|error| self.api_error(error))
                 }
                 Err(error) => Err(error),
@@ -94,12 +93,6 @@ impl Answer<Erase> for Engine {
 }
 
 impl Engine {
-    /// Catches up with the log, and checks that all members know erasures and stubs.
-    pub(super) async fn check_can_erase(&self) -> Result<(), ApiError> {
-        self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
-        self.wait_for_level(FeatureLevel::ERASURE, "knows no erasures or stubs").await
-    }
-
     /// Waits briefly until the cluster has a feature level, without which an `older` member would go wrong.
     pub(super) async fn wait_for_level(&self, level: FeatureLevel, older: &str) -> Result<(), ApiError> {
         // The level rises a moment after the last member is upgraded.
@@ -117,9 +110,6 @@ impl Engine {
     async fn prepare(&self, id: Uuid, request: &Erase, selector: &Selector) -> Result<erasure::Erase, ApiError> {
         let wrong = || invalid("`as_of` must be the unchanged value of a dry run or of an earlier erasure");
         let as_of = request.as_of.as_deref().map(|text| Mark::parse(text).ok_or_else(wrong)).transpose()?;
-        if as_of.is_some() || matches!(selector, Selector::SupersededSnapshots | Selector::BeforeSnapshot(..)) {
-            self.wait_for_level(FeatureLevel::SAFEGUARDS, "could erase more than is meant").await?;
-        }
         let name = request.context.as_deref().unwrap_or("default");
         let context = self.check_context(name)?;
         let prepared = match self.moved_event(request, context).await? {
@@ -131,17 +121,10 @@ impl Engine {
         let prepared = prepared.map_err(|error| self.api_error(error))?;
         if prepared.target.unbounded() == Target::Context {
             self.check_unused_by_applications(name, context).await?;
-            check_tokens_end(&self.cluster().state(), context)?;
         }
         needs::check(self, &prepared).await?;
         let (principal, reason) = (request.principal.clone(), request.reason.clone().unwrap_or_default());
         Ok(erasure::Erase { id, principal, reason, ..prepared })
-    }
-
-    /// Returns an erasure in a form that all members know. Below level 17, only its own entry bounds it.
-    fn for_all_members(&self, erase: erasure::Erase) -> erasure::Erase {
-        let has_orders = self.cluster().state().level >= FeatureLevel::SAFEGUARDS;
-        if has_orders { erase } else { erasure::Erase { target: erase.target.unbounded(), ..erase } }
     }
 
     async fn check_unused_by_applications(&self, name: &str, context: ContextId) -> Result<(), ApiError> {

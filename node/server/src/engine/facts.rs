@@ -8,7 +8,7 @@ use evener_core::{
     checkpoint::ClaimError,
     claim::BarCause,
     health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
-    id::{FeatureLevel, Position, SegmentId},
+    id::{Position, SegmentId},
     letter::SetAside,
     processor::{self, Handler, OnError, Share},
     time::Timestamp,
@@ -28,20 +28,20 @@ use crate::{
 };
 
 pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> NodeFacts {
-    let (disk, vitals) = (&status.disk, details.as_ref().map(|details| details.vitals.clone()).unwrap_or_default());
+    let (disk, vitals) = (&status.disk, &details.vitals);
     let until = |expires: fn(&Security) -> &Option<String>| {
         Some(time(expires(vitals.security.as_ref()?).as_ref()?).ok()?.since(now))
     };
     let risks = vitals.security.iter().flat_map(security_risks);
     NodeFacts {
         version: status.version.clone(),
-        data: details.as_ref().map_or("", |details| &details.data).into(),
+        data: details.data.clone(),
         applied: status.applied,
         archive_failure: vitals.storage.as_ref().and_then(|storage| storage.archive_failure.clone()),
         erasure_failure: vitals.storage.as_ref().and_then(|storage| storage.erasure_failure.clone()),
         free_bytes: disk.free_bytes,
         reserve_bytes: disk.reserve_bytes,
-        is_full: details.as_ref().map_or(disk.free_bytes < disk.reserve_bytes, |details| details.is_full),
+        is_full: details.is_full,
         disk_time: vitals.days_left.map(|days| seconds(days * 86_400.0)),
         fsync: vitals.fsync_ms.map(|ms| seconds(ms / 1_000.0)),
         clock_ahead_ms: status.clock_ahead_ms,
@@ -49,7 +49,7 @@ pub(super) fn of_node(Report { status, details }: &Report, now: Timestamp) -> No
         restarts: vitals.restarts,
         certificate_time: until(|security| &security.certificate_expires),
         ca_time: until(|security| &security.ca_expires),
-        would_bootstrap: details.as_ref().is_some_and(|details| details.would_bootstrap),
+        would_bootstrap: details.would_bootstrap,
         risks: risks.filter_map(|(name, applies, effect)| applies.then_some((name, effect))).collect(),
     }
 }
@@ -59,9 +59,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     let state = &engine.cluster().state();
     let facts = ProcessorFacts { name: shown.name.clone(), dead: shown.set_aside.dead, ..ProcessorFacts::default() };
     let Some(known) = state.processor(&shown.name) else { return facts };
-    let lacks_worker = known.definition.handler == Handler::Remote
-        && state.level >= FeatureLevel::WORKERS
-        && state.workers(known.id).next().is_none();
+    let lacks_worker = known.definition.handler == Handler::Remote && state.workers(known.id).next().is_none();
     let facts = ProcessorFacts { conclusions: conclusions::of(state, known, &reported.suspicions), ..facts };
     // A stall uses no attempt if the handler could not be called, and skipping its event would be bad advice.
     let has_failed = |share: &Share| {

@@ -173,8 +173,6 @@ pub(super) struct GatewayState {
     pub claim: Mutex<Option<Claim>>,
     /// Another node that is the host, and its session.
     pub host: Mutex<Option<(SessionId, super::Host)>>,
-    /// The addresses that members have reported during their current sessions.
-    pub addresses: Mutex<BTreeMap<SessionId, Option<String>>>,
     /// The sessions in which members have shown that they have no gateway.
     pub without: Mutex<BTreeMap<NodeId, SessionId>>,
     /// Notified when an application reports a new processor.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use evener_api::internal::{Answer, LatelyHandled, PageSize, timers::context_of};
 use evener_cluster::SearchPhase;
 use evener_core::{
-    id::{ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId},
+    id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, ProcessorId},
     processor::{Handler, Processor},
     skips::Passed,
     state::{Fate, Routed, Standing, State},
@@ -37,9 +37,7 @@ const YES: &[u8] = b"handled";
 #[derive(Serialize, Deserialize)]
 struct Question {
     handled: Vec<u64>,
-    /// Members up to 0.4.0 leave it out.
-    #[serde(default)]
-    processor: Option<ProcessorId>,
+    processor: ProcessorId,
 }
 
 /// The events of one request, and how far they have come.
@@ -74,7 +72,8 @@ impl Answer<AwaitHandled> for Engine {
         let (begun, name) = (Instant::now(), request.name.as_str());
         let until = begun + request.wait_ms.map_or(HANDLED_WAIT_MAX, Duration::from_millis).min(HANDLED_WAIT_MAX);
         let (context, range) = (context_of(request.context.as_ref()), Position(request.first)..Position(request.next));
-        self.wait_for_level(FeatureLevel::PROCESSES, "does not record which events are skipped").await?;
+        // Older logs do not record which events are skipped.
+        self.cluster().wait_upgraded().await.map_err(|error| self.api_error(error))?;
         // An application's first request may overtake the start of its worker.
         if self.cluster().state().id_of(name).is_none() {
             let mut changes = self.cluster().changes();
@@ -196,7 +195,7 @@ impl Engine {
 
     /// Returns these marks once a node has handled their events, or never.
     async fn handled_by(&self, node: NodeId, processor: ProcessorId, marks: Vec<u64>) -> Vec<u64> {
-        let question = Question { handled: marks, processor: Some(processor) };
+        let question = Question { handled: marks, processor };
         let bytes = Bytes::from(serde_json::to_vec(&question).expect("it is plain values"));
         loop {
             let asked = Instant::now();
@@ -214,8 +213,7 @@ impl Engine {
 
     /// Waits until this node's handlers have handled events. Returns `false` if the log has to answer instead.
     async fn handles(&self, question: &Question) -> bool {
-        self.board().handled().wait(&question.handled).await
-            && !question.processor.is_some_and(|id| database::is_known_to_differ(self, id))
+        self.board().handled().wait(&question.handled).await && !database::is_known_to_differ(self, question.processor)
     }
 }
 

@@ -11,7 +11,7 @@ use evener_core::{health::Thresholds, id::ProcessorId, time::Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{bridge_reports::Bridges, last_backup::LastBackup, older_clients::OlderClients, standstills::Standstills};
+use super::{bridge_reports::Bridges, last_backup::LastBackup, standstills::Standstills};
 use crate::{
     api::{ActivitySample, NodeStorage, Sample},
     metrics::activity::Counts,
@@ -37,7 +37,6 @@ pub(crate) struct Monitor {
     pub(super) remote: RemotePrograms,
     pub(super) handlers: HandlerWatch,
     pub(super) last_backup: LastBackup,
-    pub(super) older_clients: OlderClients,
     /// What tells this node from a copy of its disk: `EVENER_SITE`.
     pub(super) site: Option<String>,
     pub(super) standstills: Standstills,

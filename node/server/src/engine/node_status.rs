@@ -65,7 +65,9 @@ pub(super) fn report(engine: &Engine) -> Report {
         memory_bytes: monitor.is_real.then(usage::memory_bytes).flatten(),
         restarts: monitor.recent_restarts(engine.board().restarts()),
         security: engine.security(),
-        ..basic_vitals(&status)
+        version: status.version.clone(),
+        uptime_s: status.uptime_s,
+        disk: status.disk.clone(),
     };
     let mut workers = monitor.remote.list(&status.node);
     engine.cluster().with_state(|state, _| {
@@ -80,29 +82,17 @@ pub(super) fn report(engine: &Engine) -> Report {
         data: monitor.data.clone(),
         directory: engine.cluster().directory_id(),
         last_backup: monitor.last_backup.time(),
-        older_backup: monitor.last_backup.older(),
-        refused_backup: monitor.last_backup.refused(),
         workers,
         shares: worker_shares::own(engine),
         bridges: monitor.bridges.heard(),
         gateway: engine.gateway().report(),
         actors: NodeActors { node: status.node.clone(), actors: Some(actors), omitted, ..NodeActors::default() },
         rates: super::actor_rows::rates(engine),
-        blockers: Some(engine.board().blockers()),
+        blockers: engine.board().blockers(),
         suspicions: engine.board().suspicions(),
         settings: monitor.values.clone(),
     };
-    Report { status, details: Some(details) }
-}
-
-/// Returns the vitals that nodes of all versions report.
-pub(super) fn basic_vitals(status: &Status) -> Vitals {
-    Vitals {
-        version: status.version.clone(),
-        uptime_s: status.uptime_s,
-        disk: status.disk.clone(),
-        ..Vitals::default()
-    }
+    Report { status, details }
 }
 
 /// Returns the reports of this node and of all members that answer.
@@ -213,8 +203,8 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
     let versions = reported.values().map(|it| (it.status.node.clone(), it.status.version.clone())).collect();
     let zones =
         state.members.values().filter_map(|it| Some((it.name.clone(), state.zone_of(it.node)?.into()))).collect();
-    let workers = reported.values().flat_map(|report| &report.details).flat_map(|it| it.workers.clone()).collect();
-    let directory = |it: &Arc<Report>| Some((it.status.node.clone(), format!("{:x}", it.details.as_ref()?.directory?)));
+    let workers = reported.values().flat_map(|it| it.details.workers.clone()).collect();
+    let directory = |it: &Arc<Report>| Some((it.status.node.clone(), format!("{:x}", it.details.directory?)));
     let (directories, site) = (reported.values().filter_map(directory).collect(), engine.monitor().site.clone());
     let disallowed = state.sessions.iter().map(|(node, it)| (state.name_of(*node), disallowed(&state, it))).collect();
     let drained = state.drained.iter().map(|node| state.name_of(*node)).collect();

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::{
     applications, bridges, facts, lag,
     local::{ANSWER_WAIT, Engine},
-    node_status::{basic_vitals, cluster_of, reports},
+    node_status::{cluster_of, reports},
     peers::Report,
     sampler::own_contexts,
 };
@@ -53,7 +53,7 @@ impl Answer<GetOverview> for Engine {
 impl Answer<ListSettings> for Engine {
     async fn answer(&self, _: &ListSettings) -> Result<NodeSettings, ApiError> {
         let reports = reports(self).await.into_values();
-        Ok(reports.filter_map(|it| Some((it.status.node.clone(), it.details.as_ref()?.settings.clone()))).collect())
+        Ok(reports.map(|it| (it.status.node.clone(), it.details.settings.clone())).collect())
     }
 }
 
@@ -65,7 +65,8 @@ async fn overview(engine: &Engine) -> Overview {
     let owners = engine.reported_by_owners(None).await;
     let mut processors = lag::processors(engine, &owners).await;
     let (first_event, now) = (first_event(engine).await, engine.cluster().wall_time());
-    let (last_backup, is_backup_refused) = backups(engine, &reports, now).await;
+    let backups = reports.values().filter_map(|it| it.details.last_backup).collect();
+    let last_backup = monitor.last_backup.merge(backups, now).await;
     let status = cluster_of(engine, &reports);
     let bridges = bridges::list(engine, &reports).await;
     let (mut members, mut nodes) = (Vec::new(), Vec::new());
@@ -85,8 +86,7 @@ async fn overview(engine: &Engine) -> Overview {
             is_embedded,
             node,
         };
-        let vitals =
-            report.map(|it| it.details.as_ref().map_or_else(|| basic_vitals(&it.status), |it| it.vitals.clone()));
+        let vitals = report.map(|it| it.details.vitals.clone());
         let (alive, drained) = (member.is_up(), status.drained.contains(&name));
         nodes.push(NodeSummary { name, role, http, alive, drained, segments, zone, vitals });
         members.push(member);
@@ -112,11 +112,9 @@ async fn overview(engine: &Engine) -> Overview {
         processors: processors.iter().map(|it| facts::of_processor(engine, it, &owners)).collect(),
         bridges: bridges.iter().map(bridges::facts).collect(),
         backup_age: last_backup.map(|time| now.since(Timestamp(time))),
-        is_backup_by_older: last_backup.is_some() && last_backup == monitor.last_backup.older(),
-        is_backup_refused,
         log_age: first_event.map(|time| now.since(time)),
     };
-    let calls = reports.values().filter_map(|it| it.gateway()).flat_map(|it| &it.refused_calls).collect();
+    let calls = reports.values().flat_map(|it| &it.details.gateway.refused_calls).collect();
     let found = applications::all_findings(&of_applications, &calls, &monitor.thresholds());
     let assessment = health::assess_with(&facts, &monitor.thresholds(), found);
     processors.extend(of_applications.into_iter().map(|(_, shown)| shown));
@@ -136,15 +134,6 @@ async fn overview(engine: &Engine) -> Overview {
         timers,
         samples: monitor.samples(),
     }
-}
-
-/// Records what the members know of backups. Returns the time of the last one, and whether one was refused since.
-async fn backups(engine: &Engine, reports: &BTreeMap<NodeId, Arc<Report>>, now: Timestamp) -> (Option<u64>, bool) {
-    let details: Vec<_> = reports.values().filter_map(|report| report.details.as_ref()).collect();
-    let known = &engine.monitor().last_backup;
-    known.merge_older(details.iter().filter_map(|it| it.older_backup).max(), now).await;
-    let last = known.merge(details.iter().filter_map(|it| it.last_backup).collect(), now).await;
-    (last, details.iter().any(|it| it.refused_backup > last))
 }
 
 /// Returns the members that are down and whose files may have erased bytes.
@@ -220,7 +209,7 @@ fn summaries(
     };
     processors.sort_by_cached_key(|processor| Reverse((verdict(processor), processor.set_aside.sequences)));
     let (now, state) = (engine.cluster().log_time(), engine.cluster().state());
-    let all_rates = || reports.values().filter_map(|it| it.details.as_ref()).flat_map(|it| &it.rates);
+    let all_rates = || reports.values().flat_map(|it| &it.details.rates);
     let summary = |processor: Processor| {
         let known = state.processor(&processor.name);
         let rates = all_rates().filter(|(id, _)| known.is_some_and(|it| it.id.0 == *id)).map(|(_, rates)| *rates);

@@ -14,7 +14,7 @@ use evener_core::{
     command::RefusalReason,
     criteria::Criteria,
     erasure::retention::TimeResets,
-    id::{ContextId, FeatureLevel, Position},
+    id::{ContextId, Position},
     interest::Interest,
     limits::Measured,
     process::manager_of,
@@ -187,11 +187,6 @@ impl Engine {
         metrics.cache_bytes.set(i64::try_from(cluster.events().cache().bytes()).unwrap_or(i64::MAX));
         metrics.read_confirmations.inner().fetch_max(cluster.read_confirmations(), Relaxed);
     }
-}
-
-/// Returns whether all members can check the history of a reader.
-pub(super) fn has_histories(engine: &Engine) -> bool {
-    engine.cluster().state().level >= FeatureLevel::DRAINS
 }
 
 /// Returns whether a tail has reached the requested end.

@@ -25,7 +25,7 @@ const PERIODS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::fro
 impl Answer<Retain> for Engine {
     async fn answer(&self, request: &Retain) -> Result<Retention, ApiError> {
         let period = period(&request.period)?;
-        self.check_can_erase().await?;
+        self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
         let context = self.check_context(&request.name)?;
         // A dry run is refused for the same contexts.
         if let Some(Outcome::Refused(why)) = self.cluster().state().refusal_unless_own(context) {

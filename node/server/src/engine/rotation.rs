@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_api::internal::Answer;
-use evener_core::{access::AccessChange, id::FeatureLevel};
+use evener_core::access::AccessChange;
 use tokio::time::{Instant, sleep};
 
 use super::local::Engine;
@@ -24,15 +24,10 @@ impl Answer<RotateCa> for Engine {
             return refused("this cluster has no CA of its own", "replace the files of --tls-ca; nodes reread them");
         };
         let _turn = files.turn().await;
-        let (authority, is_ready, members) = self.cluster().with_state(|state, _| {
-            let is_ready = state.access.is_secure && state.level >= FeatureLevel::SAFEGUARDS;
-            (state.access.authority, is_ready, state.members.len())
-        });
-        let Some((own, next)) = authority.filter(|_| is_ready).and_then(|it| Some((it.own()?, it.next()))) else {
-            return refused(
-                "some members run an earlier release, or have no certificate",
-                "upgrade or secure them first",
-            );
+        let (authority, is_secure, members) =
+            self.cluster().with_state(|state, _| (state.access.authority, state.access.is_secure, state.members.len()));
+        let Some((own, next)) = authority.filter(|_| is_secure).and_then(|it| Some((it.own()?, it.next()))) else {
+            return refused("some members have no certificate", "secure them first");
         };
         let failed = |why| ApiError::new(&codes::CREDENTIALS, why).hint("see `evener doctor`, and repeat the command");
         let mut certificates = files.certificate(own).await.map_err(failed)?;

@@ -10,7 +10,7 @@ use evener_core::{
         StorageChange,
         retention::{Confirmation, RetentionChange},
     },
-    id::{FeatureLevel, LogIndex},
+    id::LogIndex,
     time::Timestamp,
 };
 use serde_json::json;
@@ -83,12 +83,10 @@ impl Engine {
     /// Returns the last committed entry, and the time on which a majority agrees.
     async fn agreed_moment(&self) -> Result<(LogIndex, Timestamp), ApiError> {
         let last = self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
-        let refused = |why: &str, hint: &str| ApiError::new(&codes::REFUSED_BY_CLUSTER, why).hint(hint);
-        if self.cluster().state().level < FeatureLevel::SAFEGUARDS {
-            let hint = "`evener cluster status` shows each member's version";
-            return Err(refused("a member runs an older version: upgrade all members first", hint));
-        }
-        let disagree = || refused("no majority of the voters agrees on the time", "synchronize their clocks first");
+        let disagree = || {
+            ApiError::new(&codes::REFUSED_BY_CLUSTER, "no majority of the voters agrees on the time")
+                .hint("synchronize their clocks first")
+        };
         Ok((last, self.cluster().agreed_time().ok_or_else(disagree)?))
     }
 }

@@ -10,7 +10,7 @@ use evener_core::{
     conceal::concealed,
     criteria::Criteria,
     event::Event,
-    id::{ContextId, FeatureLevel, Position},
+    id::{ContextId, Position},
     reason::NotFound,
     timer::{
         Recurrence, TimerChange,
@@ -40,14 +40,10 @@ impl Answer<TimedAppend> for Engine {
     async fn answer(&self, request: &TimedAppend) -> Result<TimersChanged, ApiError> {
         let (TimedAppend { mut append, mut timers }, begun) = (request.clone().prepared()?, Instant::now());
         self.admit(&append, &AppendOptions { may_be_empty: true, ..AppendOptions::default() })?;
-        self.check_has_timers().await?;
         for (key, timer) in timers.iter().filter_map(|change| Some((&change.key, change.set.as_ref()?))) {
             let invalid = |why| ApiError::new(&codes::INVALID_APPEND, format!("timer {key:?}: {why}"));
             first_due(&timer.due, self.cluster().wall_time())
                 .map_err(|why| invalid(why).hint("correct the recurrence; nothing was stored"))?;
-        }
-        if timers.iter().any(|change| change.recurrence().is_some()) {
-            self.wait_for_level(FeatureLevel::PROCESSES, "has no recurring timers").await?;
         }
         let renames =
             former_types::take(append.events.iter_mut().chain(timers.iter_mut().filter_map(TimerChange::event_mut)));
@@ -83,7 +79,6 @@ impl Answer<CancelTimer> for Engine {
         let append = Request { context, request: request.request_id.unwrap_or_default(), ..Request::default() };
         let append = TimedAppend { append, timers: vec![TimerChange::new(key.clone(), None)] }.prepared()?.append;
         self.admit(&append, &AppendOptions { may_be_empty: true, ..AppendOptions::default() })?;
-        self.check_has_timers().await?;
         let cancelled = self.cluster().cancel_timer(context, &key, append.request).await;
         let was_pending = cancelled.map_err(|error| self.api_error(error))?;
         Ok(CancelledTimer { key, was_pending })
@@ -190,13 +185,8 @@ impl Engine {
         Ok((context, limit as usize))
     }
 
-    async fn check_has_timers(&self) -> Result<(), ApiError> {
-        self.wait_for_level(FeatureLevel::TIMERS, "has no timers").await
-    }
-
     async fn pause_timers(&self, is_paused: bool, dry_run: bool) -> Result<TimerSummary, ApiError> {
         self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
-        self.check_has_timers().await?;
         if !is_paused {
             self.await_imported().await?;
         }

@@ -31,7 +31,7 @@ pub(super) fn balanced(engine: &Engine, reports: &BTreeMap<NodeId, Arc<Report>>)
         )
     });
     let reported = |ProcessorId(id)| -> BTreeMap<NodeId, Quotas> {
-        let of = |report: &Report| Some(report.details.as_ref()?.shares.iter().find(|it| it.0 == id)?.1.clone());
+        let of = |report: &Report| Some(report.details.shares.iter().find(|it| it.0 == id)?.1.clone());
         reports.iter().filter_map(|(node, report)| Some((*node, of(report)?))).collect()
     };
     layouts.into_iter().map(|(name, id, layout, stays)| (name, stays && layout.quotas() == reported(id))).collect()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evener_api::internal::{RETRY_TIME, Retry};
 use evener_cluster::Cluster;
-use evener_core::{id::FeatureLevel, processor::Definition};
+use evener_core::processor::Definition;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -65,9 +65,6 @@ impl Definitions {
                 let name = &request.definition.name;
                 let differs = {
                     let state = cluster.state();
-                    if state.level < FeatureLevel::PROGRAMS {
-                        continue;
-                    }
                     let wanted = state.criteria_with(&request.definition);
                     state.defined(name).is_some_and(|known| known.definition.criteria != wanted)
                 };

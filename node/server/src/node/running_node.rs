@@ -18,8 +18,8 @@ use crate::{
     api::Security,
     codes,
     engine::{
-        Engine, EngineCell, Monitor, Permissions, audit_erasures, log_moves, measure_paces, report_older_backups,
-        report_system_events, segments_wanted, take_samples, watch_unowned,
+        Engine, EngineCell, Monitor, Permissions, audit_erasures, log_moves, measure_paces, report_system_events,
+        segments_wanted, take_samples, watch_unowned,
     },
     error::ApiError,
     handler::Runner,
@@ -115,8 +115,6 @@ async fn assemble(
     set_storage(&mut config, bucket, owns_threads.then_some(&settings.data));
     config.searches.is_inline = !owns_threads;
     let random_id = config.random_id;
-    let (older_backups, questions) = tokio::sync::mpsc::channel(1);
-    config.storage.older_backups = owns_threads.then_some(older_backups);
 
     let (cluster, duties) = start_cluster(config, &environment, setup, cluster_threads).await?;
     if let Some(notice) = settings.chunk_bytes.and_then(|asked| chunk_size_notice(asked, cluster.chunk_bytes())) {
@@ -136,7 +134,6 @@ async fn assemble(
         node_threads.spawn(watch_unowned(engine.clone())),
         node_threads.spawn(report_system_events(engine.clone())),
         node_threads.spawn(audit_erasures(engine.clone())),
-        node_threads.spawn(report_older_backups(engine.clone(), questions)),
         node_threads.spawn(measure_paces(engine.clone())),
         node_threads.spawn(log_moves(engine.clone())),
     ];

@@ -124,10 +124,8 @@ impl Pages {
             self.is_checked = true;
         }
         let page = self.fetch(wait).await?;
-        if caller.has_histories() {
-            self.request.history =
-                Some(extend_history(history, page.to, context, |read| decoded_page(caller, read)).await?);
-        }
+        self.request.history =
+            Some(extend_history(history, page.to, context, |read| decoded_page(caller, read)).await?);
         Ok(page)
     }
 

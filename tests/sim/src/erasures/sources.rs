@@ -6,7 +6,6 @@ use evener_cluster::Cluster;
 use evener_core::{
     command::{Change, Outcome},
     context,
-    id::FeatureLevel,
 };
 use uuid::Uuid;
 
@@ -25,12 +24,8 @@ use crate::{
 const MERGED: &str = "tenants";
 
 impl Erasures {
-    /// Adds or removes the tenant, unless the cluster's level would forbid its deletion afterwards.
+    /// Adds or removes the tenant.
     pub(super) async fn merge_tenant(&self, rng: &mut SimRng, is_source: bool) {
-        let node = self.ask(rng, async |node| node.barrier().await.map(|_| node)).await;
-        if node.state().level < FeatureLevel::PROCESSES {
-            return;
-        }
         let sources = [LEDGER].into_iter().chain(is_source.then_some(TENANT)).map(String::from).collect();
         let outcome = operators::propose(&self.run, rng, Change::MergeContexts(MERGED.into(), sources), u64::MAX).await;
         assert!(!matches!(outcome, Some(Outcome::Refused(_))), "{outcome:?}");

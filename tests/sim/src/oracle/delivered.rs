@@ -28,7 +28,7 @@ pub fn check(history: &History, log: &[LogEvent], processor: &str, sequencing: &
         if handling.done {
             handled_at.entry(*position).or_insert(during.end);
         }
-        if handling.is_abandoned && history.renews_from.is_some_and(|from| from <= during.start) {
+        if handling.is_abandoned {
             let is_beside = |it: &&Handling| {
                 (it.epoch, &it.processor) == (*epoch, &handling.processor)
                     && during.start < it.during.start
@@ -62,7 +62,7 @@ mod tests {
     /// The events at 0 and 2 have the same sequence.
     fn violations(handlings: &[Handling]) -> Vec<String> {
         let Sample { mut history, log } = Sample::of_two_appends();
-        (history.handlings, history.renews_from) = (handlings.into(), Some(Default::default()));
+        history.handlings = handlings.into();
         check(&history, &log, "p", &Sequencing::KeyElseStream).into_iter().map(|it| it.what).collect()
     }
 

@@ -34,8 +34,6 @@ pub struct History {
     pub abandoned_epochs: Vec<Epoch>,
     /// The epochs of the claims that have lent a sequence, each with its borrower.
     pub loans: Vec<(Epoch, NodeId)>,
-    /// When the cluster was first seen at the level from which on that renews a claim.
-    pub renews_from: Option<Duration>,
     now: LogicalTime,
 }
 

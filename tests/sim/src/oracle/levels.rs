@@ -13,16 +13,17 @@ pub fn check(node: &str, build: FeatureLevel, log: impl IntoIterator<Item = Comm
 
 #[cfg(test)]
 mod tests {
-    use evener_core::access::AccessChange;
+    use evener_core::command::{Change, Operate};
 
     use super::*;
 
     #[test]
     fn a_command_or_a_level_that_a_member_does_not_know_is_found() {
-        for command in [Command::Access(AccessChange::RevokeToken([0; 32])), Command::RaiseLevel(FeatureLevel::ACCESS)]
-        {
-            assert_eq!(check("n1", FeatureLevel::ACCESS, [command.clone()]), None);
-            assert!(check("n1", FeatureLevel::DRAINS, [command]).is_some());
+        let operate =
+            Operate { operation: Default::default(), principal: None, reason: None, change: Change::SetLimit(0, 1) };
+        for command in [Command::Operate(operate), Command::RaiseLevel(FeatureLevel::SAFE_DEFAULTS)] {
+            assert_eq!(check("n1", FeatureLevel::SAFE_DEFAULTS, [command.clone()]), None);
+            assert!(check("n1", FeatureLevel::BLAME, [command]).is_some());
         }
     }
 }

@@ -7,7 +7,6 @@ use evener_cluster::{Cluster, Config, Error, Selector};
 use evener_core::{
     context,
     erasure::{Erase, StorageChange},
-    id::FeatureLevel,
 };
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -28,7 +27,7 @@ pub(super) async fn run(
     mut rng: SimRng,
 ) -> Result<Option<Uuid>, String> {
     let (mut node, name) = (machine.process().ok_or("the restored node is down")?.cluster, CONTEXTS[0]);
-    if node.state().timers.count() == 0 || node.state().level < FeatureLevel::PROCESSES {
+    if node.state().timers.count() == 0 {
         return Ok(None);
     }
     let failed = |error: Error| error.message;

@@ -40,27 +40,16 @@ impl PositionalId {
         (event.id, event.given_id) = (self.id, Some(self.given));
     }
 
-    /// Returns whether the event is to be appended: `false` if it is stored under this id. Older members recognize no
-    /// other id, so while there are any, the event gets this one if possible. `find` returns the position and the
-    /// digest of a stored event.
-    pub fn reconcile(
-        self,
-        event: &mut Event,
-        has_older_members: bool,
-        find: impl Fn(Uuid) -> Option<(Position, u64)>,
-    ) -> bool {
+    /// Returns whether the event is stored under this id. `find` returns the position and the digest of a stored event.
+    pub fn is_stored(self, event: &Event, find: impl Fn(Uuid) -> Option<(Position, u64)>) -> bool {
         match find(self.id) {
-            Some(_) if self.context != ContextId::DEFAULT => false,
+            Some(_) if self.context != ContextId::DEFAULT => true,
             Some((position, digest)) if position > self.cause => {
                 self.warn_if_different(event, position, digest);
-                false
-            }
-            None if has_older_members && find(event.id).is_none() => {
-                self.assign(event);
                 true
             }
             // No event precedes its cause, so one that was found here comes from another log.
-            _ => true,
+            _ => false,
         }
     }
 
@@ -91,31 +80,18 @@ fn parts(event: &Event) -> [&str; 3] {
 mod tests {
     use super::*;
 
-    const BY_CAUSE: &str = "p/1/0/ID/2";
-    const POSITIONAL: &str = "p/1/0/7/2";
-
-    /// Returns the id under which an event is appended whose cause is at position 7, if these ids are stored.
-    fn appended(context: u32, has_older_members: bool, stored: &[(&str, u64)]) -> Option<String> {
-        let uuid = |given: &str| cloudevent::derived_id("", given);
-        let mut event = Event { id: uuid(BY_CAUSE), given_id: Some(BY_CAUSE.into()), ..Event::default() };
-        let find = |id| stored.iter().find(|(given, _)| uuid(given) == id).map(|(_, at)| (Position(*at), 0));
-        let id = PositionalId::of(&event, ContextId(context), Position(7));
-        id.reconcile(&mut event, has_older_members, find).then(|| event.given_id.unwrap())
+    /// Returns whether an event whose cause is at position 7 is recognized if this id is stored at this position.
+    fn is_stored(context: u32, stored: &str, at: u64) -> bool {
+        let (given, uuid) = ("p/1/0/ID/2", |given: &str| cloudevent::derived_id("", given));
+        let event = Event { id: uuid(given), given_id: Some(given.into()), ..Event::default() };
+        let find = |id| (id == uuid(stored)).then_some((Position(at), 0));
+        PositionalId::of(&event, ContextId(context), Position(7)).is_stored(&event, find)
     }
 
     #[test]
     fn a_positional_id_counts_only_if_it_can_have_the_same_cause() {
-        for has_older_members in [false, true] {
-            assert_eq!(appended(0, has_older_members, &[(POSITIONAL, 8)]), None);
-            assert_eq!(appended(0, has_older_members, &[(POSITIONAL, 7)]).unwrap(), BY_CAUSE);
-            assert_eq!(appended(9, has_older_members, &[("p/1/0/9/7/ID/2", 3)]), None);
-        }
-    }
-
-    #[test]
-    fn older_members_recognize_what_is_emitted_during_an_upgrade() {
-        assert_eq!(appended(0, true, &[]).unwrap(), POSITIONAL);
-        assert_eq!(appended(0, false, &[]).unwrap(), BY_CAUSE);
-        assert_eq!(appended(0, true, &[(BY_CAUSE, 8)]).unwrap(), BY_CAUSE, "the append recognizes it");
+        assert!(is_stored(0, "p/1/0/7/2", 8));
+        assert!(!is_stored(0, "p/1/0/7/2", 7));
+        assert!(is_stored(9, "p/1/0/9/7/ID/2", 3));
     }
 }

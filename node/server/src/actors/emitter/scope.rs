@@ -2,7 +2,6 @@
 
 use evener_core::{
     event::Event,
-    id::FeatureLevel,
     process::{Origin, Scope},
     state::State,
     timer::TimerChange,
@@ -22,13 +21,12 @@ impl HandlingNode {
         mut events: Vec<Event>,
         timers: &mut [TimerChange],
         cause: &LogEvent,
-        level: FeatureLevel,
     ) -> Result<Vec<Event>, ReadError> {
         let (reader, target) = (self.services.cluster().events(), self.emits_to());
         let has_moved = |state: &State| !state.read_before(self.processor_id).is_empty();
         let feed =
             self.services.look(|state, _| has_moved(state).then(|| Feed::of(state, self.processor_id, self.context)));
-        if level < FeatureLevel::BLAME || (target == self.context && feed.is_none()) {
+        if target == self.context && feed.is_none() {
             return Ok(events);
         }
         let context = reader.source_of(self.context, cause)?;

@@ -2,7 +2,7 @@
 
 use evener_core::{
     host::{self, Standing},
-    id::{FeatureLevel, NodeId, SessionId},
+    id::{NodeId, SessionId},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -32,12 +32,6 @@ pub(super) async fn choose(engine: &Engine) -> Option<Host> {
     let is_listed = |session: SessionId| sessions.iter().any(|(listed, _)| *listed == session);
     gateway.claim.lock().take_if(|claim| claim.session != own || !is_listed(own));
     gateway.host.lock().take_if(|(session, _)| !is_listed(*session));
-    if engine.cluster().state().level < FeatureLevel::LASTING_HOST {
-        let host = oldest(engine, own, sessions).await?;
-        // It stays the host when the level rises.
-        *gateway.claim.lock() = (host == Host::Here).then_some(Claim { session: own, is_confirmed: true });
-        return Some(host);
-    }
     if gateway.claim.lock().is_some() {
         return Some(Host::Here);
     }
@@ -81,10 +75,10 @@ async fn ask(engine: &Engine, own: SessionId, sessions: &Sessions) -> Option<Hos
             return (Standing::Free, Host::Here);
         }
         let Some(report) = engine.fresh_status(node).await else { return (Standing::Silent, Host::Unknown) };
-        let Some((address, claim)) = report.gateway().and_then(|it| Some((it.address.clone()?, it.claim))) else {
+        let Some(address) = report.details.gateway.address.clone() else {
             return (Standing::Unfit, Host::Unknown);
         };
-        let standing = match claim.filter(|claim| claim.session == session) {
+        let standing = match report.details.gateway.claim.filter(|claim| claim.session == session) {
             Some(Claim { is_confirmed: true, .. }) => Standing::Host,
             Some(_) => Standing::Candidate,
             None => Standing::Free,
@@ -98,25 +92,4 @@ async fn ask(engine: &Engine, own: SessionId, sessions: &Sessions) -> Option<Hos
         *engine.gateway().host.lock() = Some((chosen, host.clone()));
     }
     Some(host)
-}
-
-/// Returns the host that earlier builds choose: the node with the oldest session.
-async fn oldest(engine: &Engine, own: SessionId, sessions: Sessions) -> Option<Host> {
-    let known = &engine.gateway().addresses;
-    known.lock().retain(|session, _| sessions.iter().any(|(current, _)| current == session));
-    for (session, node) in sessions {
-        if session == own {
-            return Some(Host::Here);
-        }
-        // A gateway opens after its node's session has begun.
-        let is_known = known.lock().get(&session).is_some_and(Option::is_some);
-        if !is_known && let Some(report) = engine.status_of(|_, member| member == node).await.remove(&node) {
-            known.lock().insert(session, report.gateway().and_then(|it| it.address.clone()));
-        }
-        let address = known.lock().get(&session)?.clone();
-        if let Some(address) = address {
-            return Some(Host::Other { node: engine.cluster().state().name_of(node), address });
-        }
-    }
-    None
 }

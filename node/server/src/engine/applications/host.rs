@@ -90,7 +90,7 @@ impl Applications {
     pub async fn instances_of(&self, node: &str) -> Option<usize> {
         let engine = self.0.upgrade()?;
         let node = engine.cluster().state().member(node)?.node;
-        Some(engine.fresh_status(node).await?.gateway().map_or(0, |gateway| gateway.instances))
+        Some(engine.fresh_status(node).await?.details.gateway.instances)
     }
 
     /// Returns whether another member has a session, and is not draining.

@@ -57,7 +57,7 @@ pub(super) async fn outcome(engine: &Engine, host: NodeId, id: Uuid) -> Option<O
     if host == engine.cluster().me() {
         return engine.gateway().operations.lock().iter().find(is_meant).cloned();
     }
-    engine.fresh_status(host).await?.gateway()?.operations.iter().find(is_meant).cloned()
+    engine.fresh_status(host).await?.details.gateway.operations.iter().find(is_meant).cloned()
 }
 
 /// Returns the operation with this id, if a host remembers it.
@@ -98,7 +98,7 @@ pub(super) async fn fetch(engine: WeakEngine, mut notices: watch::Receiver<Optio
         let me = engine.cluster().me();
         let others: Vec<_> = engine.cluster().state().sessions.keys().copied().filter(|node| *node != me).collect();
         for report in join_all(others.into_iter().map(|node| engine.fresh_status(node))).await.into_iter().flatten() {
-            let orders = report.gateway().into_iter().flat_map(|it| &it.orders);
+            let orders = report.details.gateway.orders.iter();
             orders.filter(|order| order.host == me).for_each(|order| carry_out(&engine, order));
         }
     }

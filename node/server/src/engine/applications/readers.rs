@@ -12,7 +12,7 @@ use evener_core::{
         StorageChange,
         retention::{READERS_MAX, Reader, RetentionChange},
     },
-    id::{ContextId, FeatureLevel, Position},
+    id::{ContextId, Position},
     state::State,
 };
 use tokio::{
@@ -58,8 +58,7 @@ pub(super) async fn record(engine: WeakEngine, added: Arc<Notify>) {
 
 /// Removes a processor from the log.
 pub(super) async fn forget(engine: &Engine, id: String) -> Result<(), ApiError> {
-    let has_readers = engine.cluster().state().level >= FeatureLevel::SAFEGUARDS;
-    if has_readers { propose(engine, vec![(id, None)]).await } else { Ok(()) }
+    propose(engine, vec![(id, None)]).await
 }
 
 /// Returns the processors that only the log knows, each with one segment and no instance.
@@ -95,9 +94,6 @@ async fn propose(engine: &Engine, readers: Vec<(String, Option<Reader>)>) -> Res
 
 /// Returns what the log lacks.
 fn changes(state: &State, listed: &[ReportedProcessor], with_progress: bool) -> Vec<(String, Option<Reader>)> {
-    if state.level < FeatureLevel::SAFEGUARDS {
-        return Vec::new();
-    }
     let (readers, listed) = (&state.safeguards.retention.readers, &Vec::from_iter(listed));
     let changed = listed.iter().filter_map(|it| {
         let context = Some(context::of(&context_of(state, &it.name)?)).filter(|id| state.contexts.contains_key(id))?;

@@ -35,12 +35,12 @@ pub(super) async fn reports(engine: &Engine) -> Vec<(NodeId, GatewayReport)> {
     let others = engine.status_of(|_, node| sessions.contains_key(&node)).await;
     for (node, report) in &others {
         // A gateway opens late, so only the settings tell that there will be none.
-        let listen = report.details.as_ref().and_then(|it| it.settings.get("axon.listen"));
+        let listen = report.details.settings.get("axon.listen");
         if listen.is_none_or(|address| !address.contains(':')) {
             engine.gateway().without.lock().insert(*node, sessions[node]);
         }
     }
-    let others = others.iter().filter_map(|(node, report)| Some((*node, report.gateway()?.clone())));
+    let others = others.iter().map(|(node, report)| (*node, report.details.gateway.clone()));
     let mut all: Vec<_> = others.chain([(engine.cluster().me(), engine.gateway().report())]).collect();
     all.sort_by_cached_key(|(node, report)| {
         engine.cluster().state().sessions.get(node).map(|it| (it.draining, report.claim.is_none(), it.session))
@@ -68,7 +68,7 @@ pub(super) async fn find(engine: &Engine, name: &str) -> Result<(NodeId, Reporte
         return Ok((host, cached));
     }
     let latest = engine.fresh_status(host).await;
-    let latest = latest.and_then(|report| report.gateway()?.processors.iter().find(|it| it.name == name).cloned());
+    let latest = latest.and_then(|report| report.details.gateway.processors.iter().find(|it| it.name == name).cloned());
     Ok((host, latest.unwrap_or(cached)))
 }
 

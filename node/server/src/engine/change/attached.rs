@@ -6,7 +6,6 @@ use std::time::Duration;
 use evener_core::{
     command::{self, Command, Outcome, WorkerChange},
     erasure::StorageChange,
-    id::FeatureLevel,
     processor::Handler,
     version::split,
 };
@@ -26,12 +25,6 @@ pub(super) async fn deadline(
     deadline: Option<Duration>,
 ) -> Result<Option<Command>, ApiError> {
     let Some(deadline) = deadline else { return Ok(None) };
-    engine.wait_for_level(FeatureLevel::DEADLINES, "would ignore the deadline").await?;
-    let is_embedded =
-        |name| engine.cluster().state().processor(name).is_some_and(|it| it.definition.handler == Handler::Embedded);
-    if matches!(command, command::Change::Edit(name, _) | command::Change::EditKeeping(name, ..) if is_embedded(name)) {
-        engine.wait_for_level(FeatureLevel::BLAME, "would ignore the deadline of an embedded handler").await?;
-    }
     let state = engine.cluster().state();
     let (known, processor) = match command {
         command::Change::Create(definition) => {
@@ -66,7 +59,7 @@ pub(super) async fn stubs(
 ) -> Result<Option<Command>, ApiError> {
     let (What::Create(request), command::Change::Create(_)) = (&change.what, command) else { return Ok(None) };
     if request.stubs {
-        engine.check_can_erase().await?;
+        engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
     }
     let (state, name) = (engine.cluster().state(), &request.definition.name);
     let known = state.defined(name);

@@ -3,7 +3,7 @@
 use evener_api::internal::{Answer, Verb};
 use evener_core::{
     command::{Change, Command, Operate, Outcome},
-    id::{FeatureLevel, NodeId},
+    id::NodeId,
     principal::Principal,
     state::State,
 };
@@ -65,7 +65,6 @@ impl Request {
     }
 
     async fn make(&self, engine: &Engine) -> Result<Done, ApiError> {
-        engine.wait_for_level(FeatureLevel::BLAME, "cannot drain nodes").await?;
         let change = Change::Drain(self.node(&engine.cluster().state())?, self.is_drained);
         let said = |suffix| match self.is_drained {
             true => format!("{} {suffix} no segments until `evener cluster undrain {0}`", self.name),

@@ -4,7 +4,7 @@
 use evener_core::{
     command::{Command, WorkerChange},
     context,
-    id::{ContextId, FeatureLevel},
+    id::ContextId,
     processor::Definition,
     state::State,
     version::split,
@@ -20,7 +20,6 @@ pub(super) async fn command(
     change: &Change,
 ) -> Result<Option<Command>, ApiError> {
     if emit_to.is_some() {
-        engine.wait_for_level(FeatureLevel::PROCESSES, "would ignore `emit_to`").await?;
         engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
     }
     let state = engine.cluster().state();

@@ -3,15 +3,13 @@
 use evener_core::{
     command::{Change, LetterChange},
     context,
-    id::{ContextId, FeatureLevel, Position},
+    id::{ContextId, Position},
     letter::{LetterEdit, SetAside},
     plural::some,
     processor::{Definition, Processor, Start},
     state::State,
     version::split,
 };
-
-use crate::{codes, error::ApiError};
 
 /// The consequence of giving up events in a context with a retention period.
 pub(super) const EXPIRY: &str = "retention would stop waiting for these events, and erase those that have expired";
@@ -89,14 +87,6 @@ pub(in crate::engine) fn of_context(state: &State, id: ContextId) -> Vec<String>
     let sources = known.tracked.sources().map(|source| format!("the position of source {source} would be forgotten"));
     let merged = known.merges.first().map(|_| "its positions would be lost, but its sources keep their events".into());
     tokens.chain(period).chain(sources).chain(merged).collect()
-}
-
-/// Refuses to delete a context whose tokens an older member would keep.
-pub(in crate::engine) fn check_tokens_end(state: &State, id: ContextId) -> Result<(), ApiError> {
-    let kept = state.tokens_of(id).next().filter(|_| state.level < FeatureLevel::SAFEGUARDS);
-    let Some(((_, token), context)) = kept.zip(state.contexts.get(&id)) else { return Ok(()) };
-    let why = format!("token {} would outlast the context {} on members of an older version", token.name, context.name);
-    Err(ApiError::new(&codes::REFUSED_BY_CLUSTER, why).hint("revoke the token, or upgrade all members first"))
 }
 
 fn of_merge(state: &State, name: &str, wanted: &[String]) -> Vec<String> {

@@ -3,7 +3,7 @@
 use evener_api::internal::{check_promotion, promoted_version};
 use evener_core::{
     command::{self, Command, Preview, WorkerChange},
-    id::{FeatureLevel, ProcessorId},
+    id::ProcessorId,
     plural::some,
     state::State,
     version::{AddedPhase, Role, full_name, split},
@@ -29,7 +29,6 @@ pub(super) async fn promote(
     change: &Change,
 ) -> Result<Done, ApiError> {
     if handle_added {
-        engine.wait_for_level(FeatureLevel::RECEIPTS, "cannot deliver the added events").await?;
         engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
     }
     if !is_known(&engine.cluster().state(), change.operation) {

@@ -6,7 +6,7 @@ use evener_core::{
     criteria::Criteria,
     erasure::{self, StorageChange, orders::OrdersChange},
     event::Event,
-    id::{ClusterId, ContextId, FeatureLevel, LogIndex},
+    id::{ClusterId, ContextId, LogIndex},
     time::Timestamp,
 };
 use evener_store::history::HistorySearch;
@@ -74,8 +74,7 @@ async fn append_after(engine: &Engine, stored: &mut LogIndex) -> Result<(), ApiE
         answers.into_iter().filter_map(Result::err).find(is_missing).map_or(Ok(()), Err)?;
     }
     *stored = last.unwrap_or(*stored);
-    if node.with_state(|state, _| state.level >= FeatureLevel::SAFEGUARDS && state.safeguards.orders.audited < *stored)
-    {
+    if node.with_state(|state, _| state.safeguards.orders.audited < *stored) {
         node.change_storage(StorageChange::Orders(OrdersChange::Audited(*stored))).await?;
     }
     Ok(())

@@ -254,12 +254,3 @@ async fn an_edit_with_the_reason_of_a_worker_is_applied_whole() {
     because(&engine, What::EditProcessor("p".into(), edit), crate::model::definition::DECLARED_REASON).await;
     assert_eq!(engine.cluster().state().processor("p").unwrap().definition.handler, handler);
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_drain_is_refused_while_a_member_is_older() {
-    let config = Config { level: FeatureLevel::PROCESSES, bootstrap: true, ..Config::new("n1", "127.0.0.1:0") };
-    let engine = running(started(config, 1).await, true).await;
-    let error = evener_api::internal::Answer::answer(&engine, &crate::api::DrainNode::new("n1")).await.unwrap_err();
-    assert!(error.message.contains("cannot drain nodes: upgrade all members first"), "{error}");
-    assert!(engine.cluster().state().operations.is_empty());
-}

@@ -7,10 +7,7 @@ use evener_core::{checkpoint::ClaimError, replay::ResetTo};
 use tokio::time::Instant;
 
 use super::*;
-use crate::{
-    api::{Ask, GetHealth},
-    engine::{node_status, peers::Report},
-};
+use crate::api::{Ask, GetHealth};
 
 async fn advises_a_reset(engine: &Engine) -> bool {
     GetHealth::default().send(engine).await.unwrap().findings.iter().any(|it| it.code == "token-beyond-head")
@@ -59,14 +56,4 @@ async fn a_processor_that_stands_still_is_late_although_a_reset_is_pending() {
         let findings = GetHealth::default().send(&engine).await.unwrap().findings;
         assert!(findings.iter().any(|it| it.code == "segments-lagging"), "{to:?}: {findings:?}");
     }
-}
-
-#[tokio::test]
-async fn only_the_reasons_of_older_members_are_interpreted() {
-    let engine = alone().await;
-    let still = Standstill { epoch: 7, reason: "a limit is reached: letters_max".into(), ..Standstill::default() };
-    engine.board().set_standstills("p", vec![still]);
-    let report = node_status::report(&engine);
-    assert_eq!(report.blockers(), []);
-    assert_eq!(Report { details: None, ..report }.blockers(), [(7, Blocker::Limit)]);
 }

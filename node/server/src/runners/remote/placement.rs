@@ -1,6 +1,5 @@
 //! Which program gets a segment. A node announces the programs that it can use, the balancer gives it segments for
-//! them, and the node deals those out by their [quotas](evener_core::balance::Layout::quotas). Until all members know
-//! the instance numbers of workers, it deals them out in turn.
+//! them, and the node deals those out by their [quotas](evener_core::balance::Layout::quotas).
 //!
 //! A node also announces its [hung](evener_core::responsiveness) workers, so that no other node has to wait for them.
 

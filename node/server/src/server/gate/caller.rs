@@ -126,11 +126,6 @@ impl Caller {
         work_for(self.tenant(), done).await.map_err(|error| engine.api_error(error))
     }
 
-    /// Returns whether readers are given a history.
-    pub(crate) fn has_histories(&self) -> bool {
-        self.engine().is_some_and(Engine::has_histories)
-    }
-
     /// Returns the processor that a program offers itself for, with the name that it was created with. A plain name
     /// is that of version 1 here, whichever version is in place: a program has the handlers of one version.
     pub(crate) async fn offered(&self, processor: &str) -> Answer<(String, Box<Processor>)> {

@@ -1,7 +1,7 @@
 //! Stores the events that handlers have emitted.
 
 use evener_core::{
-    append::{Request, within},
+    append::Request,
     event::{Event, EventContent},
     id::{ContextId, Position},
 };
@@ -11,8 +11,8 @@ use crate::{
     error::ApiError,
     stores::database::{
         append::append_all,
-        events::{Events, Found, Keys},
-        facts::{Candidate, LIMITS},
+        events::{Events, Keys},
+        facts::Candidate,
     },
 };
 
@@ -24,16 +24,17 @@ pub(super) async fn append_new(
     events: &mut dyn Events,
     context: ContextId,
     emitted: &[Caused],
-    has_older_programs: bool,
 ) -> Result<(), ApiError> {
     let mut keys = Keys::default();
     for (cause, events) in emitted {
         keys.ids.extend(events.iter().flat_map(|event| [PositionalId::of(event, context, *cause).id, event.id]));
     }
     let (mut stored, mut group) = (events.lock(context, &keys).await?, Vec::new());
-    for caused in emitted {
-        let mut events = unrecognized(&stored, context, caused, has_older_programs);
-        events.retain(|event| !stored.ids.contains_key(&event.id));
+    for (cause, events) in emitted {
+        let (mut events, find) = (events.clone(), |id| stored.ids.get(&id).copied());
+        events.retain(|event| {
+            !PositionalId::of(event, context, *cause).is_stored(event, find) && find(event.id).is_none()
+        });
         for event in &events {
             stored.ids.insert(event.id, (stored.head, event.digest()));
             stored.head = stored.head.next();
@@ -44,23 +45,4 @@ pub(super) async fn append_new(
         tracing::error!(?refusal, "events that a handler emitted were not stored");
     }
     Ok(())
-}
-
-/// Returns the events that no program of version 0.1.0 has stored under a [`PositionalId`], with the ids under which
-/// they are appended.
-fn unrecognized(stored: &Found, context: ContextId, (cause, events): &Caused, has_older_programs: bool) -> Vec<Event> {
-    let find = |id| stored.ids.get(&id).copied();
-    let reconciled = |is_positional| {
-        let mut events = events.clone();
-        events.retain_mut(|event| PositionalId::of(event, context, *cause).reconcile(event, is_positional, find));
-        events
-    };
-    if has_older_programs {
-        let request = Request { events: reconciled(true), ..Request::default() };
-        // Positional ids can be longer than those with which the limits were checked.
-        if within(&LIMITS, &request).is_ok() {
-            return request.events;
-        }
-    }
-    reconciled(false)
 }

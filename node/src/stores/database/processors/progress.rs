@@ -199,14 +199,13 @@ impl Sender {
     }
 
     async fn append(&self, change: &mut Change<'_>, emitted: &[Caused]) -> Result<(), ApiError> {
-        let has_older = !change.state.sessions.values().all(rows::knows_drains);
         let (context, transaction) = (self.table.definition().context, &mut change.transaction);
         if !self.checks_each {
-            return append_new(transaction.events(), context, emitted, has_older).await;
+            return append_new(transaction.events(), context, emitted).await;
         }
         for one in emitted {
             let note = |error: &ApiError| self.refused.insert_if_refused(one.0, error);
-            append_new(transaction.events(), context, slice::from_ref(one), has_older).await.inspect_err(note)?;
+            append_new(transaction.events(), context, slice::from_ref(one)).await.inspect_err(note)?;
             transaction.check_constraints().await.inspect_err(note)?;
         }
         Ok(())
