@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener::{
     codes,
-    engine::{Ask, Cut},
+    engine::Cut,
     error::ApiError,
     internal::{AnyReply, AnyRequest, Pending, Service, backup::on_disks},
 };
