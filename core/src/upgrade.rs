@@ -38,12 +38,13 @@ pub const fn may_precede_raise(command: &Command) -> bool {
 /// Returns the level that a leader with this build should propose, if it is above that of the log.
 ///
 /// A member that last ran an unsupported build can only return with a newer one. So it does not hold the level back
-/// once a majority of the voters has this build.
+/// once a majority of the voters has this build. A member of the previous release does, because it may be running.
 #[must_use]
 pub fn next_level(state: &State, build: FeatureLevel, quorums: &[BTreeSet<NodeId>]) -> Option<FeatureLevel> {
     let least = state.members.values().map(|member| member.level).min()?;
     let has_build = |voter| state.members.get(&voter).is_some_and(|member| member.level >= build);
-    let is_by_majority = least < FeatureLevel::PREVIOUS && state.majority_may_raise(build);
+    let has_previous = state.members.values().any(|member| (FeatureLevel::PREVIOUS..build).contains(&member.level));
+    let is_by_majority = least < FeatureLevel::PREVIOUS && !has_previous && state.majority_may_raise(build);
     let level = if is_by_majority && is_quorum(quorums, has_build) { build } else { least };
     (level > state.level).then_some(level)
 }
@@ -68,7 +69,7 @@ mod tests {
     fn a_majority_of_the_voters_raises_an_unsupported_level() {
         assert_eq!(next(13, &[23, 23, 13]), Some(23));
         assert_eq!(next(21, &[23, 23, 21, 21, 21]), Some(23));
-        assert_eq!(next(21, &[23, 22, 21, 23, 23]), None, "learners do not count");
+        assert_eq!(next(21, &[23, 21, 21, 23, 23]), None, "learners do not count");
         assert_eq!(next(23, &[23, 23, 13]), None);
     }
 
@@ -76,6 +77,7 @@ mod tests {
     fn a_member_of_the_previous_release_holds_the_level_back() {
         assert_eq!(next(22, &[23, 23, 22]), None);
         assert_eq!(next(21, &[23, 23, 22]), Some(22));
+        assert_eq!(next(21, &[23, 23, 22, 21]), None);
         assert_eq!(next(22, &[23, 23, 23]), Some(23));
     }
 }
