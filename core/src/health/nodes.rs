@@ -11,7 +11,7 @@ use crate::clocks;
 pub struct NodeFacts {
     /// Its version.
     pub version: String,
-    /// Its data directory; empty if the node is too old to report it.
+    /// Its data directory.
     pub data: String,
     /// The last entry that it has applied.
     pub applied: u64,

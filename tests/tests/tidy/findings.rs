@@ -138,8 +138,7 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
     (
         Code::Backup,
         "operate/backup.md#schedule-backups",
-        "The last backup, or without one the first event, is older than {health.backup_age_max}; or release 0.3.0 or \
-         earlier made the last backup.",
+        "The last backup, or without one the first event, is older than {health.backup_age_max}.",
     ),
     (
         Code::Bootstrap,
