@@ -143,8 +143,8 @@ pub struct Inner {
     pub(crate) clock: Arc<LogClock>,
     /// How many milliseconds this machine's wall clock is ahead of the majority's, if known.
     pub(crate) ahead: Mutex<Option<i64>>,
-    /// When it last served a backup that ends before the next base.
-    pub(crate) backup_before_base: Mutex<Option<tokio::time::Instant>>,
+    /// When it last served a backup that ends before the next baseline.
+    pub(crate) backup_before_baseline: Mutex<Option<tokio::time::Instant>>,
     /// This machine's clock.
     pub(crate) wall: Arc<dyn Clock>,
     pub(crate) stop: CancellationToken,

@@ -282,9 +282,9 @@ impl Parts {
         let (Self { config, disk, .. }, node) = (self, self.starting_node(identity));
         heads::renew_at_rest(config, disk, identity.chunk_bytes).await;
         if origin == Origin::New && identity.node != FOUNDER {
-            node.with_base(node.copy_log()).await?;
+            node.with_baseline(node.copy_log()).await?;
         } else if origin == Origin::Known {
-            node.with_base(node.catch_up()).await?;
+            node.with_baseline(node.catch_up()).await?;
         }
         let mut repaired = Vec::new();
         loop {
@@ -411,7 +411,7 @@ impl Parts {
             clock,
             unrepaired: Mutex::default(),
             begun: Instant::now(),
-            backup_before_base: Mutex::default(),
+            backup_before_baseline: Mutex::default(),
             ahead: Mutex::default(),
             wall,
             stop,

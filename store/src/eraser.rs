@@ -107,7 +107,7 @@ impl Eraser {
     }
 
     fn blank(&mut self, frame: &Frame, verdict: &Verdict) -> io::Result<Vec<u8>> {
-        self.has_padding |= frame.needs_base();
+        self.has_padding |= frame.needs_baseline();
         blank(&frame.payload, &mut InEntry { eraser: self, verdict })
     }
 

@@ -21,7 +21,7 @@
 use bytes::Bytes;
 use evener_core::{
     erasure::{
-        compaction::{BASE_END, HOLLOW, SEALING},
+        compaction::{BASELINE_END, HOLLOW, SEALING},
         loss::{LOST, LOST_END},
     },
     id::{ContextId, LogIndex, Term},
@@ -125,14 +125,14 @@ impl Frame {
     /// Returns whether it is the last frame of its chunk, however short that is.
     #[must_use]
     pub fn ends_chunk(&self) -> bool {
-        matches!(self.context, SEALING | BASE_END | LOST_END) && self.count == 0
+        matches!(self.context, SEALING | BASELINE_END | LOST_END) && self.count == 0
     }
 
     fn version(&self) -> u8 {
-        if self.ends_chunk() || self.needs_base() { VERSION } else { 1 }
+        if self.ends_chunk() || self.needs_baseline() { VERSION } else { 1 }
     }
 
-    /// Returns what remains of an entry that a base replaces: a payload of this many zeros.
+    /// Returns what remains of an entry that a baseline replaces: a payload of this many zeros.
     #[must_use]
     pub fn hollow(index: LogIndex, term: Term, payload_bytes: usize) -> Self {
         Self {
@@ -159,7 +159,7 @@ impl Frame {
 
     /// Returns whether its commands are gone, so that it cannot be applied.
     #[must_use]
-    pub fn needs_base(&self) -> bool {
+    pub fn needs_baseline(&self) -> bool {
         self.is_hollow() || self.is_lost()
     }
 

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
-    base::Base,
+    baseline::Baseline,
     boot,
     checkpoint::{Checkpoint, SavedCheckpoint},
     chunk, codec,
@@ -53,7 +53,10 @@ pub fn decoders() -> Vec<Decoder> {
         Decoder::new("members", |bytes| _ = KnownMembers::read(&disk("members", bytes)), || golden("members")),
         Decoder::new("rejoin", |bytes| _ = Rejoin::read(&disk("rejoin", bytes)), || golden("rejoin")),
         Decoder::new("packed-chunk", packed_chunk, packed_chunks),
-        Decoder { memory: 4 * ACCEPTED_MAX, ..Decoder::new("base", |bytes| _ = Base::decode(bytes), bases) },
+        Decoder {
+            memory: 4 * ACCEPTED_MAX,
+            ..Decoder::new("baseline", |bytes| _ = Baseline::decode(bytes), baselines)
+        },
     ]
 }
 
@@ -284,11 +287,15 @@ fn packed_chunks() -> Vec<Vec<u8>> {
         packer.finish(&chunk_headers()[0], &footers()[0], object)
     };
     let (whole, archived) = (packed(""), packed("object"));
-    vec![whole.bytes.into(), archived.bytes[..archived.head_bytes].into(), from_hex(include_str!("base/packed-2.hex"))]
+    vec![
+        whole.bytes.into(),
+        archived.bytes[..archived.head_bytes].into(),
+        from_hex(include_str!("baseline/packed-2.hex")),
+    ]
 }
 
-fn bases() -> Vec<Vec<u8>> {
-    vec![from_hex(include_str!("base/base-1.hex"))]
+fn baselines() -> Vec<Vec<u8>> {
+    vec![from_hex(include_str!("baseline/base-1.hex"))]
 }
 
 /// Returns the bytes that these operations write to a file.

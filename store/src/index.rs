@@ -520,14 +520,14 @@ fn events_in(
     for (nth, part) in parts.iter().enumerate().rev() {
         match part {
             CompletePart::Memory(part) => {
-                let base = &part.revisions;
+                let baseline = &part.revisions;
                 let Some(part) = part.contexts.get(&context) else { continue };
                 let Some((events, known)) = part.stream_events(stream.text, within.end) else { continue };
                 if part.first().0 + u64::from(known.postings[events as usize - 1]) < within.start.0 {
                     break;
                 }
-                let in_base = || part.earlier_in_base(&base.lock(), context, &known.postings);
-                let earlier = match known.earlier().or_else(in_base) {
+                let in_baseline = || part.earlier_in_baseline(&baseline.lock(), context, &known.postings);
+                let earlier = match known.earlier().or_else(in_baseline) {
                     Some(earlier) => earlier,
                     None => events_in(&parts[..nth], context, stream, part.floor..Position(u64::MAX))?,
                 };

@@ -4,7 +4,7 @@
 //! A [`Journal`] is a handle; clones refer to the same journal. Appended frames can be read at once; they are durable
 //! when `done` is called. `crate::writer` documents the order of writes, [`crate::recovery`] the recovery at a start.
 
-mod bases;
+mod baselines;
 mod damage;
 mod part;
 mod read;

@@ -61,7 +61,7 @@ mod samples;
 pub mod stand_in;
 pub mod timer;
 
-pub mod base;
+pub mod baseline;
 pub mod effects;
 pub mod eraser;
 pub mod events;

@@ -62,7 +62,7 @@ pub fn committed(disk: &dyn Disk, chunk_bytes: u64) -> Result<Option<LogIndex>, 
 /// Returns whether two frames hold the same entry, of which either may be blanked, hollow or lost.
 #[must_use]
 pub fn is_same_frame(one: &Frame, other: &Frame) -> bool {
-    if one.needs_base() || other.needs_base() {
+    if one.needs_baseline() || other.needs_baseline() {
         // The footer, from which a lost frame is made, does not have its kind.
         let shape = |frame: &Frame| (frame.index, frame.term, frame.bytes(), frame.ends_chunk());
         return shape(one) == shape(other);

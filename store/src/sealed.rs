@@ -3,7 +3,7 @@
 use std::io;
 
 use evener_core::{
-    erasure::compaction::{BASE_END, SEALING},
+    erasure::compaction::{BASELINE_END, SEALING},
     id::{LogIndex, Term},
 };
 
@@ -82,6 +82,6 @@ pub(crate) fn read_footer_bytes(
     let Some(length) = footer::length(&disk.read(file, trailer_at, TRAILER_BYTES)?) else { return Ok(None) };
     let Some(end) = len.checked_sub(length as u64) else { return Ok(None) };
     let bytes = disk.read(file, end, length)?;
-    let ends_early = [SEALING, BASE_END].into_iter().any(|context| footer::has_context(&bytes, context));
+    let ends_early = [SEALING, BASELINE_END].into_iter().any(|context| footer::has_context(&bytes, context));
     Ok((is_full(end, chunk_bytes) || ends_early).then_some((end, bytes)))
 }

@@ -15,7 +15,7 @@ use evener_core::{
     append::Append,
     command::Command,
     erasure::{
-        compaction::{BASE_END, SEALING},
+        compaction::{BASELINE_END, SEALING},
         loss::{LOST, LOST_END, stub_id},
     },
     event::{DataKind, Event},
@@ -83,7 +83,7 @@ impl StandIn {
             let hollow = Frame::hollow(verdict.index, term, len);
             let frame = match lost.get_mut(&verdict.context).zip(remains.get_mut(&verdict.context)) {
                 _ if len == 0 => Frame { kind: FrameKind::Blank, context: ContextId::DEFAULT, ..hollow },
-                _ if end as u32 == ends[ends.len() - 1] && matches!(verdict.context, SEALING | BASE_END) => {
+                _ if end as u32 == ends[ends.len() - 1] && matches!(verdict.context, SEALING | BASELINE_END) => {
                     Frame { context: LOST_END, ..hollow }
                 }
                 _ if verdict.events == 0 => Frame { context: LOST, ..hollow },

@@ -77,8 +77,8 @@ pub fn verify_log(disk: &dyn Disk, chunk_bytes: u64, apply: &mut Apply<'_>) -> R
     verify_log_after(disk, chunk_bytes, None, apply)
 }
 
-/// Does what [`verify_log`] does, but passes on a frame up to a base only if it is hollow although the base has not
-/// `replaced` it.
+/// Does what [`verify_log`] does, but passes on a frame up to a baseline only if it is hollow although the baseline has
+/// not `replaced` it.
 ///
 /// # Errors
 ///
@@ -333,7 +333,7 @@ impl<'a, 'b> Verification<'a, 'b> {
         self.report.frames += 1;
         let location = FrameLocation { chunk, offset };
         let is_skipped = self.replaced.as_ref().zip(sealed).is_some_and(|(replaced, verdict)| {
-            frame.index <= replaced.base.at
+            frame.index <= replaced.baseline.at
                 && (!frame.is_hollow() || replaced.covers(frame.index, verdict.context, verdict.positions()))
         });
         let verdict = match (self.applies && !is_skipped).then(|| (self.apply)(location, frame)) {
@@ -354,7 +354,7 @@ impl<'a, 'b> Verification<'a, 'b> {
             }
             Some(Err(why)) => {
                 let damage = Damage::new(self.file_of(chunk), offset, why).with_frame(frame.index);
-                self.report.hollow = frame.needs_base().then(|| damage.clone());
+                self.report.hollow = frame.needs_baseline().then(|| damage.clone());
                 self.report.damage.push(damage.into());
                 self.applies = false;
                 sealed.cloned()

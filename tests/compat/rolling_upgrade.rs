@@ -136,7 +136,7 @@ async fn disturb(cluster: &mut TestCluster, load: &Load) {
     }
 }
 
-/// Gives the leader a reason to write a base.
+/// Gives the leader a reason to write a baseline.
 async fn expire_with_stubs(cluster: &TestCluster) {
     cluster.run_ok(&["context", "create", "clicks"]).await;
     cluster.run_ok(&["context", "retain", "clicks", "1s", "--drop-stubs", "--yes"]).await;

@@ -75,7 +75,7 @@ struct Pace {
 impl AppliedState {
     /// Opens the journal of a node of `cluster`. The applied state is that of the newest usable checkpoint, with an
     /// index of all events whose positions are known. Later entries are applied again when Raft reports them as
-    /// committed; if no checkpoint is usable, these are all entries after the latest base. For `check_layout` see
+    /// committed; if no checkpoint is usable, these are all entries after the latest baseline. For `check_layout` see
     /// [`StateView::recover`].
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
@@ -90,9 +90,9 @@ impl AppliedState {
             Ok(())
         };
         let (journal, recovered) = Journal::open_with(disk.clone(), journal, &mut accept)?;
-        let action = || OpenError::io("read the base of the log");
-        let view = match journal.skip_to_base().map_err(action())? {
-            Some(base) => StateView::recover(&base.checkpoint(), &check_layout).map_err(action())?,
+        let action = || OpenError::io("read the baseline of the log");
+        let view = match journal.skip_to_baseline().map_err(action())? {
+            Some(baseline) => StateView::recover(&baseline.checkpoint(), &check_layout).map_err(action())?,
             None => view.unwrap_or_default(),
         };
         let index = Index::open_for(&disk, cluster, &journal, &view.state(), settings.index_filter_bytes);

@@ -13,7 +13,7 @@ use evener_core::{
     log_match::Digests,
     state::State,
 };
-use evener_store::{Checkpoint, Verdict, base::Base, codec};
+use evener_store::{Checkpoint, Verdict, baseline::Baseline, codec};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{oneshot, watch};
 
@@ -65,8 +65,8 @@ pub(crate) struct StateView {
     /// The mark of the last entry that changed anything other than events and tokens, is to be reported, or began a
     /// term. Most tasks wait only for these, so an append does not wake them.
     changes: watch::Sender<Applied>,
-    /// Who waits for the state of the next base.
-    base_wanted: Mutex<Option<oneshot::Sender<Base>>>,
+    /// Who waits for the state of the next baseline.
+    baseline_wanted: Mutex<Option<oneshot::Sender<Baseline>>>,
 }
 
 impl Default for StateView {
@@ -91,7 +91,7 @@ impl StateView {
     fn new(inner: Inner) -> Self {
         let mark = mark(&inner);
         let ((applied, _), (changes, _)) = (watch::channel(mark), watch::channel(mark));
-        Self { inner: RwLock::new(inner), applied, changes, base_wanted: Mutex::default() }
+        Self { inner: RwLock::new(inner), applied, changes, baseline_wanted: Mutex::default() }
     }
 
     /// Returns a view of a copy of the state.
@@ -170,18 +170,18 @@ impl StateView {
         inner.record_applied(term, index);
         let verdict = verdict(index, entry.context, head, &inner.state, &outcomes);
         if inner.state.safeguards.compaction.step == Step::Writing(index)
-            && let Some(wanted) = self.base_wanted.lock().take()
+            && let Some(wanted) = self.baseline_wanted.lock().take()
         {
             let (membership, state) = (codec::encode_image(&inner.membership).into(), inner.state.clone());
-            drop(wanted.send(Base { at: index, term, membership, revisions: Default::default(), state }));
+            drop(wanted.send(Baseline { at: index, term, membership, revisions: Default::default(), state }));
         }
         (outcomes, verdict)
     }
 
-    /// Returns a receiver of the next base that an entry begins, without its revisions.
-    pub(crate) fn next_base(&self) -> oneshot::Receiver<Base> {
+    /// Returns a receiver of the next baseline that an entry begins, without its revisions.
+    pub(crate) fn next_baseline(&self) -> oneshot::Receiver<Baseline> {
         let (sender, receiver) = oneshot::channel();
-        *self.base_wanted.lock() = Some(sender);
+        *self.baseline_wanted.lock() = Some(sender);
         receiver
     }
 

@@ -1,7 +1,7 @@
 //! The log of this node, copied from other members before a start: the whole log for a new node, and what is damaged
 //! (P8).
 
-mod to_base;
+mod to_baseline;
 
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 

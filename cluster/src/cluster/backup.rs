@@ -117,24 +117,26 @@ impl Cluster {
         let read = blocking::run(move || node.read_chunk(chunk, offset, last, bytes_max));
         let part = self.file_requests.backup_reads.run(read).await?;
         if let Ok(Some(part)) = &part {
-            self.check_has_base(part, last)?;
+            self.check_has_baseline(part, last)?;
         }
         Ok(part)
     }
 
-    /// Refuses bytes that may be hollow to a backup up to entry `last` that would lack their base. Delays the next
-    /// compaction for a backup that ends before its base.
-    fn check_has_base(&self, part: &ChunkPart, last: LogIndex) -> Result<(), Error> {
+    /// Refuses bytes that may be hollow to a backup up to entry `last` that would lack their baseline. Delays the next
+    /// compaction for a backup that ends before its baseline.
+    fn check_has_baseline(&self, part: &ChunkPart, last: LogIndex) -> Result<(), Error> {
         let compaction = self.state().safeguards.compaction.clone();
-        let (base, refused) = (compaction.compacted.base, |why| Err(Error::new(Class::Refused, why)));
-        if last < base.end && part.chunk < base.at && !part.bytes.is_empty() {
+        let (baseline, refused) = (compaction.compacted.baseline, |why| Err(Error::new(Class::Refused, why)));
+        if last < baseline.end && part.chunk < baseline.at && !part.bytes.is_empty() {
             return refused("the log was compacted during the backup; run it again: it keeps what it has copied");
-        } else if !part.sealed && compaction.base().is_some_and(|base| (part.chunk..=last).contains(&base.end)) {
+        } else if !part.sealed
+            && compaction.baseline().is_some_and(|baseline| (part.chunk..=last).contains(&baseline.end))
+        {
             let why = format!("this node has not sealed chunk {} yet", part.chunk);
             return Err(Error::new(Class::Overloaded, why).retry_after(self.config.raft.heartbeat));
         }
         if !matches!(compaction.step, Step::Written(next, _) if next.end <= last) {
-            *self.backup_before_base.lock() = Some(Instant::now());
+            *self.backup_before_baseline.lock() = Some(Instant::now());
         }
         Ok(())
     }

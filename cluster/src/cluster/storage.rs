@@ -89,7 +89,7 @@ pub(crate) enum Duty {
     Complete,
     Expire,
     Compact,
-    CheckBase,
+    CheckBaseline,
     Trim,
 }
 

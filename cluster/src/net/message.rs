@@ -88,8 +88,8 @@ kinds! {
     INDEX_FILES = 17 "index-files",
     /// From such a member: returns a part of an index file or of the checkpoint.
     READ_DERIVED = 18 "read-derived",
-    /// From a member that starts: returns the last entry of the latest base in the log, if there is one.
-    BASE = 19 "base",
+    /// From a member that starts: returns the last entry of the latest baseline in the log, if there is one.
+    BASELINE = 19 "baseline",
 }
 
 /// The role of a message in its exchange. One side opens a link and sends requests; the other serves them.

@@ -7,18 +7,18 @@ use evener_core::{
     erasure::compaction::Compacted,
     state::State,
 };
-use evener_store::{Checkpoint, Frame, FrameKind, Verdict, base::Base, codec::EncodedEvent, payload};
+use evener_store::{Checkpoint, Frame, FrameKind, Verdict, baseline::Baseline, codec::EncodedEvent, payload};
 
 use crate::{applied::view::StateView, raft::check_membership};
 
 /// Why a hollow entry cannot be applied.
-const COMPACTED: &str = "the entry was compacted, and no intact base replaces it";
+const COMPACTED: &str = "the entry was compacted, and no intact baseline replaces it";
 
 /// The state after the entries applied so far, as every node has it.
 #[derive(Default)]
 pub(crate) struct Replay {
     view: StateView,
-    /// The entries that its base replaces, if it began with one.
+    /// The entries that its baseline replaces, if it began with one.
     pub replaced: Option<Compacted>,
 }
 
@@ -29,10 +29,13 @@ impl From<StateView> for Replay {
 }
 
 impl Replay {
-    /// Returns one that begins after a base, or else with the first entry.
-    pub(crate) fn after(base: Option<Base>) -> io::Result<Self> {
-        let Some(base) = base else { return Ok(Self::default()) };
-        Ok(Self { view: StateView::recover(&base.checkpoint(), check_membership)?, replaced: Some(base.replaced()) })
+    /// Returns one that begins after a baseline, or else with the first entry.
+    pub(crate) fn after(baseline: Option<Baseline>) -> io::Result<Self> {
+        let Some(baseline) = baseline else { return Ok(Self::default()) };
+        Ok(Self {
+            view: StateView::recover(&baseline.checkpoint(), check_membership)?,
+            replaced: Some(baseline.replaced()),
+        })
     }
 
     /// Applies the next frame.
@@ -53,7 +56,7 @@ impl Replay {
                 check_membership(payload).map_err(|error| error.to_string())?;
                 Ok((Vec::new(), self.view.apply_without_commands(*term, *index, Some(payload.clone()))))
             }
-            FrameKind::Commands if frame.needs_base() => Err(COMPACTED.into()),
+            FrameKind::Commands if frame.needs_baseline() => Err(COMPACTED.into()),
             FrameKind::Commands => {
                 let entry: Entry<EncodedEvent<'_>> = payload::read_entry(payload).map_err(|error| error.to_string())?;
                 Ok(self.view.apply(*term, *index, &entry))

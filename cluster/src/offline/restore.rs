@@ -5,8 +5,8 @@
 //! first started, because its name and addresses are known only then. A node that joins later replays the same log, and
 //! so has the same state; there is no second source of it.
 
+mod add_baseline;
 mod plan;
-mod rebase;
 mod upload;
 
 use std::{
@@ -26,7 +26,7 @@ use evener_core::{
 };
 use evener_store::{
     Disk, Done, Frame, FrameKind, Identity, Journal, JournalSettings, OpenError, Verdict,
-    base::Base,
+    baseline::Baseline,
     chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first},
     chunk_disk::pack,
     disk::{Form, Op},
@@ -42,8 +42,8 @@ use uuid::Uuid;
 
 use self::upload::Uploads;
 pub use self::{
+    add_baseline::add_baseline,
     plan::{Losses, Plan},
-    rebase::rebase,
 };
 use super::replay::Replay;
 use crate::raft::group_of_one;
@@ -163,7 +163,7 @@ fn complete(
     let settings = JournalSettings { chunk_bytes, ..JournalSettings::default() };
     adopt_chunks(&**target, settings)?;
     let (journal, _) = Journal::open(target.clone(), settings)?;
-    let replay = Replay::after(journal.skip_to_base()?)?;
+    let replay = Replay::after(journal.skip_to_baseline()?)?;
     // Otherwise the first start would download the archive to build it.
     let index = uploads
         .is_some()
@@ -191,8 +191,8 @@ struct Cut {
     end: Option<FrameLocation>,
     /// The first commands of that frame, if they are restored.
     rest: Option<Frame>,
-    /// The latest base before it.
-    base: Option<Base>,
+    /// The latest baseline before it.
+    baseline: Option<Baseline>,
 }
 
 impl Cut {
@@ -202,15 +202,15 @@ impl Cut {
             RestorePoint::Time(time) => super::time_reset::search_start(source, chunk_bytes, time)?,
             RestorePoint::End | RestorePoint::Position(..) => LogIndex(0),
         };
-        let base = Base::find(source, chunk_bytes, |verdict| match to {
+        let baseline = Baseline::find(source, chunk_bytes, |verdict| match to {
             RestorePoint::End => false,
             RestorePoint::Position(context, at) => verdict.context == context && verdict.positions().end > at,
             RestorePoint::Time(time) => verdict.index >= start && verdict.recorded > time,
         })?;
         if to == RestorePoint::End {
-            return Ok(Self { base, ..Self::default() });
+            return Ok(Self { baseline, ..Self::default() });
         }
-        let (replay, mut found) = (Replay::after(base.clone())?, None);
+        let (replay, mut found) = (Replay::after(baseline.clone())?, None);
         let report = verify_log_after(source, chunk_bytes, replay.replaced.clone(), &mut |location, frame| {
             if frame.index < start || !may_pass(&replay, frame, to) {
                 return replay.apply(frame).map(Some);
@@ -222,7 +222,7 @@ impl Cut {
             };
             // Its events are refused or were stored before.
             let Some(keep) = keep else { return replay.apply(frame).map(Some) };
-            found = Some(Self { end: Some(location), rest: first_commands(frame, keep)?, base: None });
+            found = Some(Self { end: Some(location), rest: first_commands(frame, keep)?, baseline: None });
             Ok(None)
         })?;
         check_applied(report)?;
@@ -232,12 +232,12 @@ impl Cut {
         let (head, recorded) = (state.head(context), state.recorded);
         match found {
             Some(_) if state.cluster == ClusterId::default() => Err(RestoreError::BeforeCreation),
-            Some(cut) => Ok(Self { base, ..cut }),
+            Some(cut) => Ok(Self { baseline, ..cut }),
             None if own().all(|(id, _)| *id != context) => {
                 Err(RestoreError::Context(own().map(|(_, known)| known.name.clone()).collect()))
             }
             None if [RestorePoint::Position(context, head), RestorePoint::Time(recorded)].contains(&to) => {
-                Ok(Self { base, ..Self::default() })
+                Ok(Self { baseline, ..Self::default() })
             }
             None => Err(RestoreError::AfterEnd { head, recorded }),
         }

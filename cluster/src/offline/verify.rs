@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use evener_core::id::{LogIndex, Position};
 use evener_store::{
     Checkpoint, Damage, Disk, Frame, Identity, JournalSettings, OpenError, TornWrite,
-    base::Base,
+    baseline::Baseline,
     frame::FrameLocation,
     index::verify_files,
     recovery,
@@ -106,9 +106,9 @@ pub fn verify_directory(disk: &dyn Disk) -> Result<Option<DirectoryReport>, Open
     Ok(Some(DirectoryReport { identity, log, events, checkpoints: compared, torn, end }))
 }
 
-/// Returns a replay that begins after the latest base. If that cannot be read, the verification finds out why.
+/// Returns a replay that begins after the latest baseline. If that cannot be read, the verification finds out why.
 fn replay_of(disk: &dyn Disk, chunk_bytes: u64) -> Replay {
-    Base::find(disk, chunk_bytes, |_| false).and_then(Replay::after).unwrap_or_default()
+    Baseline::find(disk, chunk_bytes, |_| false).and_then(Replay::after).unwrap_or_default()
 }
 
 fn other_state(file: &str, checkpoint: &Checkpoint) -> Damage {
@@ -144,9 +144,10 @@ fn examine(
 }
 
 impl DirectoryReport {
-    /// Returns whether the log has hollow entries without their base: see [`rebase`](super::restore::rebase).
+    /// Returns whether the log has hollow entries without their baseline: see
+    /// [`add_baseline`](super::restore::add_baseline).
     #[must_use]
-    pub fn lacks_base(&self) -> bool {
+    pub fn lacks_baseline(&self) -> bool {
         self.log.hollow.is_some()
     }
 }

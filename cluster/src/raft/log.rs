@@ -316,8 +316,8 @@ impl RaftLogStorage<Types> for Log {
             entries.into_iter().inspect(|entry| self.keep_own_membership(entry)).map(frame_of).collect();
         debug_assert!(frames.is_sorted_by_key(|frame| frame.term), "terms never decrease along the log");
         // Their results are only in the footers, which Raft does not send.
-        if frames.iter().any(Frame::needs_base) {
-            return Err(self.journal.lacks_base());
+        if frames.iter().any(Frame::needs_baseline) {
+            return Err(self.journal.lacks_baseline());
         }
         let (sync_times, begun) = (self.sync_times.clone(), Instant::now());
         let done = move |result| {

@@ -126,7 +126,7 @@ impl Machine {
 
     fn apply_entry(&self, term: Term, index: LogIndex, payload: &Payload) -> io::Result<(Vec<Outcome>, Verdict)> {
         if let (HOLLOW, 0, Some(journal)) = (payload.context, payload.count, &self.applied_state.journal) {
-            return Err(journal.lacks_base());
+            return Err(journal.lacks_baseline());
         }
         let entry: Entry<EncodedEvent<'_>> = payload::read_entry(&payload.bytes)
             .map_err(|error| io::Error::other(format!("failed to apply entry {index} of the log: {error}")))?;

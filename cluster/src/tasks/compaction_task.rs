@@ -1,18 +1,18 @@
-//! Runs the cycles of [`compaction`](evener_core::erasure::compaction): the leader drops stubs, writes a base and
-//! compacts the log. Every node checks the base, and trims its index.
+//! Runs the cycles of [`compaction`](evener_core::erasure::compaction): the leader drops stubs, writes a baseline and
+//! compacts the log. Every node checks the baseline, and trims its index.
 
 use std::{io, time::Duration};
 
 use evener_core::{
     erasure::{
         StorageChange,
-        compaction::{BASE_END, BASE_PART, BasePlace, CompactionChange, Floor, Floors, SEALING, Step},
+        compaction::{BASELINE_END, BASELINE_PART, BaselineLocation, CompactionChange, Floor, Floors, SEALING, Step},
     },
     id::{ContextId, LogIndex, Position},
     state::State,
 };
 use evener_store::{
-    base::{Base, PART_BYTES},
+    baseline::{Baseline, PART_BYTES},
     index::Index,
     process::live::first_cause,
     verify::hash,
@@ -24,7 +24,7 @@ use crate::{
     cluster::{Cluster, storage::Duty},
 };
 
-/// A base waits for this part of the shortest retention period. So far back a restore can always go.
+/// A baseline waits for this part of the shortest retention period. So far back a restore can always go.
 const CYCLES_PER_PERIOD: u32 = 2;
 /// The time after its last request in which a backup is assumed to run still.
 const BACKUP_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ pub(crate) async fn run(node: Cluster) {
     };
     let checking = async {
         loop {
-            node.rest(Duty::CheckBase, check_base(&node).await).await;
+            node.rest(Duty::CheckBaseline, check_baseline(&node).await).await;
         }
     };
     let trimming = async {
@@ -53,24 +53,24 @@ pub(crate) async fn run(node: Cluster) {
 async fn lead(node: &Cluster) -> io::Result<()> {
     let (step, leads) =
         (node.with_state(|state, _| state.safeguards.compaction.step), node.leads() && node.is_current());
-    // A base has this build's format, which the members of an earlier release could not read.
+    // A baseline has this build's format, which the members of an earlier release could not read.
     let writes = leads && node.state().level >= node.config.level;
     match step {
         Step::Idle if writes => {
-            // Between two cycles, the base covers exactly the events that the index has dropped.
+            // Between two cycles, the baseline covers exactly the events that the index has dropped.
             let replaced = Box::pin(replace_lost(node)).await;
             match next_floors(node).await? {
                 floors if floors.is_empty() => replaced,
-                floors => replaced.and(write_base(node, floors).await),
+                floors => replaced.and(write_baseline(node, floors).await),
             }
         }
         Step::Writing(_) if writes => {
             // Each attempt ends a chunk, so none is made while it would fail again.
             write_index(node).await?;
-            write_base(node, Floors::new()).await
+            write_baseline(node, Floors::new()).await
         }
-        Step::Written(base, _) if leads && is_due(node, base) => {
-            compact(node, base).await;
+        Step::Written(baseline, _) if leads && is_due(node, baseline) => {
+            compact(node, baseline).await;
             Ok(())
         }
         Step::Idle | Step::Writing(_) | Step::Written(..) => Ok(()),
@@ -127,82 +127,82 @@ fn floor_before(index: &Index, context: ContextId, entry: LogIndex) -> io::Resul
     Ok(last.map(|last| Floor { position, first_entry: first.index, last_entry: last.index, recorded: last.recorded }))
 }
 
-/// Raises floors, and writes the base. If a proposal fails, the next attempt begins another base.
-async fn write_base(node: &Cluster, floors: Floors) -> io::Result<()> {
-    let mut next = node.applied_state.view.next_base();
+/// Raises floors, and writes the baseline. If a proposal fails, the next attempt begins another baseline.
+async fn write_baseline(node: &Cluster, floors: Floors) -> io::Result<()> {
+    let mut next = node.applied_state.view.next_baseline();
     let at = node.propose_in(SEALING, CompactionChange::Drop(floors)).await.ok();
-    let Some(mut base) = next.try_recv().ok().filter(|base| Some(base.at) == at) else { return Ok(()) };
-    let Base { at, term, .. } = base;
+    let Some(mut baseline) = next.try_recv().ok().filter(|baseline| Some(baseline.at) == at) else { return Ok(()) };
+    let Baseline { at, term, .. } = baseline;
     let propose =
         async |context, change| node.consensus.status().term == term && node.propose_in(context, change).await.is_ok();
-    let (quotes, mut base) = blocking::run(move || Ok((base.take_quotes(), base))).await?;
+    let (quotes, mut baseline) = blocking::run(move || Ok((baseline.take_quotes(), baseline))).await?;
     for change in quotes {
-        if !propose(BASE_PART, change).await {
+        if !propose(BASELINE_PART, change).await {
             return Ok(());
         }
     }
     write_index(node).await?;
     let index = node.applied_state.index.clone();
     let encode = move || {
-        base.revisions = index.revisions_at_floors()?;
-        base.encode()
+        baseline.revisions = index.revisions_at_floors()?;
+        baseline.encode()
     };
     let bytes = node.applied_state.background.run(encode).await?;
     for part in bytes.chunks(PART_BYTES) {
-        if !propose(BASE_PART, CompactionChange::Part(at, part.to_vec())).await {
+        if !propose(BASELINE_PART, CompactionChange::Part(at, part.to_vec())).await {
             return Ok(());
         }
         node.pace(part.len() as u64).await;
     }
-    propose(BASE_END, CompactionChange::Written(at, hash(&bytes))).await;
+    propose(BASELINE_END, CompactionChange::Written(at, hash(&bytes))).await;
     Ok(())
 }
 
-/// Returns whether a base is old enough, and the members are ready. One that has missed the last cycle is not waited
-/// for again.
-fn is_due(node: &Cluster, base: BasePlace) -> bool {
+/// Returns whether a baseline is old enough, and the members are ready. One that has missed the last cycle is not
+/// waited for again.
+fn is_due(node: &Cluster, baseline: BaselineLocation) -> bool {
     // Measured ages count across restarts, and no jump of a clock raises them.
-    let known_for = node.clock.ages.lock().of(base.end);
+    let known_for = node.clock.ages.lock().of(baseline.end);
     let state = node.state();
     let Some(cycle) = state.compaction_period().map(|period| period / CYCLES_PER_PERIOD) else { return false };
-    let age = state.safeguards.retention.ages.of(base.end).max(known_for);
+    let age = state.safeguards.retention.ages.of(baseline.end).max(known_for);
     let (compaction, wait) = (&state.safeguards.compaction, node.config.storage.compaction_wait);
-    let is_awaited = |member| compaction.ready.get(member).is_none_or(|at| *at == compaction.compacted.base.at);
+    let is_awaited = |member| compaction.ready.get(member).is_none_or(|at| *at == compaction.compacted.baseline.at);
     age >= cycle
-        && compaction.ready.get(&node.me()) == Some(&base.at)
+        && compaction.ready.get(&node.me()) == Some(&baseline.at)
         && (!state.members.keys().any(is_awaited) || (age >= cycle + wait && known_for >= wait))
 }
 
-async fn compact(node: &Cluster, base: BasePlace) {
-    let affected = node.state().safeguards.compaction.affected(base);
+async fn compact(node: &Cluster, baseline: BaselineLocation) {
+    let affected = node.state().safeguards.compaction.affected(baseline);
     let mut chunks = node.journal.chunks();
     chunks.retain(|chunk| affected.iter().any(|entries| entries.start <= chunk.last && chunk.first < entries.end));
-    let change = CompactionChange::Compact(base.at, chunks.iter().map(|chunk| chunk.first).collect());
+    let change = CompactionChange::Compact(baseline.at, chunks.iter().map(|chunk| chunk.first).collect());
     node.report(StorageChange::Compaction(change)).await;
 }
 
-/// Reads a new base from this node's own files, and reports that.
-async fn check_base(node: &Cluster) -> io::Result<()> {
+/// Reads a new baseline from this node's own files, and reports that.
+async fn check_baseline(node: &Cluster) -> io::Result<()> {
     let due = node.with_state(|State { safeguards, .. }, _| {
-        let Step::Written(base, _) = safeguards.compaction.step else { return None };
-        (safeguards.compaction.ready.get(&node.me()) != Some(&base.at)).then_some(base)
+        let Step::Written(baseline, _) = safeguards.compaction.step else { return None };
+        (safeguards.compaction.ready.get(&node.me()) != Some(&baseline.at)).then_some(baseline)
     });
-    let Some(BasePlace { at, end }) = due.filter(|_| node.is_current()) else { return Ok(()) };
-    let has_backup = node.backup_before_base.lock().is_some_and(|last| last.elapsed() < BACKUP_PAUSE_MAX);
+    let Some(BaselineLocation { at, end }) = due.filter(|_| node.is_current()) else { return Ok(()) };
+    let has_backup = node.backup_before_baseline.lock().is_some_and(|last| last.elapsed() < BACKUP_PAUSE_MAX);
     if has_backup || node.journal.chunks().iter().any(|chunk| chunk.first <= end && chunk.hash.is_none()) {
         return Ok(());
     }
     let journal = node.journal.clone();
-    let base = node.applied_state.background.run(move || Ok(journal.base(at..at.next())?.map(drop))).await?;
-    base.ok_or_else(|| io::Error::other(format!("the base of entry {at} is incomplete")))?;
+    let baseline = node.applied_state.background.run(move || Ok(journal.baseline(at..at.next())?.map(drop))).await?;
+    baseline.ok_or_else(|| io::Error::other(format!("the baseline of entry {at} is incomplete")))?;
     node.report(StorageChange::Compaction(CompactionChange::Ready(node.me(), at))).await;
     Ok(())
 }
 
-/// Writes the index up to the latest step to files, so that it can be trimmed, and a start need not read a base.
+/// Writes the index up to the latest step to files, so that it can be trimmed, and a start need not read a baseline.
 async fn write_index(node: &Cluster) -> io::Result<()> {
     let last = node.with_state(|State { safeguards, .. }, _| {
-        safeguards.compaction.dropped_at.max(safeguards.compaction.compacted.base.end)
+        safeguards.compaction.dropped_at.max(safeguards.compaction.compacted.baseline.end)
     });
     let applied = &node.applied_state;
     if last == LogIndex(0) || applied.index.written_next() > last {

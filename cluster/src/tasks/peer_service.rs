@@ -131,9 +131,9 @@ impl Service for PeerService {
                     log_copy::check_reader(&node, &from)?;
                     encode(&damage_survey::answer(&node, read(&payload)?).await.map_err(refusal)?)
                 }
-                Kind::BASE => {
-                    encode(&node.with_state(|state, _| state.safeguards.compaction.base().map(|base| base.end)))
-                }
+                Kind::BASELINE => encode(
+                    &node.with_state(|state, _| state.safeguards.compaction.baseline().map(|baseline| baseline.end)),
+                ),
                 Kind::ENTRIES => Ok(rollback::answer(&node, &from, &payload)),
                 _ if from.purpose == Purpose::Inquiry => {
                     Err(Refusal::new(Code::Failed, format!("only members may send {kind}; join first")))

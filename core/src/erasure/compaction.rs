@@ -3,8 +3,8 @@
 //! The stubs of expired events are dropped in cycles of three steps, one cycle at a time:
 //!
 //! 1. [`Drop`](CompactionChange::Drop) raises the [floors](Floor). No read and no append sees an event below them.
-//! 2. The leader writes the *base* into the log: the state after that entry. A replay can begin there.
-//! 3. [`Compact`](CompactionChange::Compact) lets nodes make the entries before the base *hollow*, unless they have
+//! 2. The leader writes the *baseline* into the log: the state after that entry. A replay can begin there.
+//! 3. [`Compact`](CompactionChange::Compact) lets nodes make the entries before the baseline *hollow*, unless they have
 //!    events above the floors. A hollow entry keeps its length, takes almost no space, and is never applied.
 
 use alloc::{
@@ -24,10 +24,10 @@ use crate::{
 
 /// The context of an entry that ends its chunk. No name has this number, or the next three below it.
 pub const SEALING: ContextId = ContextId(0x7fff_ffff);
-/// The context of the last entry of a base, which also ends its chunk. So the footers show where the bases are.
-pub const BASE_END: ContextId = ContextId(0x7fff_fffe);
-/// The context of the other entries of a base.
-pub const BASE_PART: ContextId = ContextId(0x7fff_fffd);
+/// The context of the last entry of a baseline, which also ends its chunk. So the footers show where the baselines are.
+pub const BASELINE_END: ContextId = ContextId(0x7fff_fffe);
+/// The context of the other entries of a baseline.
+pub const BASELINE_PART: ContextId = ContextId(0x7fff_fffd);
 /// The context of a hollow entry.
 pub const HOLLOW: ContextId = ContextId(0x7fff_fffc);
 
@@ -47,7 +47,7 @@ pub struct Compaction {
     pub step: Step,
     /// What the last complete cycle lets nodes remove.
     pub compacted: Compacted,
-    /// The latest base that each member has reported as [ready](CompactionChange::Ready).
+    /// The latest baseline that each member has reported as [ready](CompactionChange::Ready).
     pub ready: BTreeMap<NodeId, LogIndex>,
 }
 
@@ -75,13 +75,13 @@ pub enum Step {
     Idle,
     /// The leader writes the state after this entry into the log.
     Writing(LogIndex),
-    /// The base is complete. At that moment, the shortest period of the contexts had this many milliseconds.
-    Written(BasePlace, u64),
+    /// The baseline is complete. At that moment, the shortest period of the contexts had this many milliseconds.
+    Written(BaselineLocation, u64),
 }
 
-/// Where a base is in the log.
+/// Where a baseline is in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BasePlace {
+pub struct BaselineLocation {
     /// It has the state after this entry.
     pub at: LogIndex,
     /// Its own last entry.
@@ -93,9 +93,9 @@ pub struct BasePlace {
 pub struct Compacted {
     /// The first entry with a dropped event. Earlier chunks are not worth rewriting.
     pub from: LogIndex,
-    /// The base that replaces them.
-    pub base: BasePlace,
-    /// The floors in that base.
+    /// The baseline that replaces them.
+    pub baseline: BaselineLocation,
+    /// The floors in that baseline.
     pub floors: Floors,
 }
 
@@ -104,7 +104,7 @@ impl Compacted {
     #[must_use]
     pub fn covers(&self, entry: LogIndex, context: ContextId, events: Range<Position>) -> bool {
         let is_dropped = |floor: &Floor| entry <= floor.last_entry && events.end <= floor.position;
-        (self.from..self.base.at).contains(&entry)
+        (self.from..self.baseline.at).contains(&entry)
             && (events.is_empty() || self.floors.get(&context).is_some_and(is_dropped))
     }
 }
@@ -116,35 +116,35 @@ pub fn first_position(floors: &Floors, context: ContextId) -> Position {
 }
 
 impl Compaction {
-    /// Returns the latest complete base.
+    /// Returns the latest complete baseline.
     #[must_use]
-    pub fn base(&self) -> Option<BasePlace> {
+    pub fn baseline(&self) -> Option<BaselineLocation> {
         match self.step {
-            Step::Written(base, _) => Some(base),
-            Step::Idle | Step::Writing(_) => Some(self.compacted.base).filter(|base| base.at > LogIndex(0)),
+            Step::Written(baseline, _) => Some(baseline),
+            Step::Idle | Step::Writing(_) => Some(self.compacted.baseline).filter(|baseline| baseline.at > LogIndex(0)),
         }
     }
 
-    /// Returns what is compacted at the end of the current cycle, which has this base.
+    /// Returns what is compacted at the end of the current cycle, which has this baseline.
     #[must_use]
-    pub fn with_base(&self, base: BasePlace) -> Compacted {
+    pub fn with_baseline(&self, baseline: BaselineLocation) -> Compacted {
         let earlier = (!self.compacted.floors.is_empty()).then_some(self.compacted.from);
-        let from = self.floors.values().map(|floor| floor.first_entry).chain(earlier).min().unwrap_or(base.at);
-        Compacted { from, base, floors: self.floors.clone() }
+        let from = self.floors.values().map(|floor| floor.first_entry).chain(earlier).min().unwrap_or(baseline.at);
+        Compacted { from, baseline, floors: self.floors.clone() }
     }
 
-    /// Returns the entries among which the current cycle, which has this base, makes further ones hollow.
+    /// Returns the entries among which the current cycle, which has this baseline, makes further ones hollow.
     #[must_use]
-    pub fn affected(&self, base: BasePlace) -> Vec<Range<LogIndex>> {
-        let (old, from) = (&self.compacted, self.with_base(base).from);
+    pub fn affected(&self, baseline: BaselineLocation) -> Vec<Range<LogIndex>> {
+        let (old, from) = (&self.compacted, self.with_baseline(baseline).from);
         let raised = self.floors.iter().filter(|(context, floor)| old.floors.get(context) != Some(floor));
         let of_events = raised.map(|(_, floor)| floor.first_entry..floor.last_entry.next());
-        let of_others = [from..old.from, from.max(old.base.at.next())..base.at];
+        let of_others = [from..old.from, from.max(old.baseline.at.next())..baseline.at];
         of_events.chain(of_others).filter(|entries| !entries.is_empty()).collect()
     }
 }
 
-/// What the state has of the content of an event. A base stores it apart, so that an erasure can blank it.
+/// What the state has of the content of an event. A baseline stores it apart, so that an erasure can blank it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quote {
     /// The processor whose handler has failed.
@@ -171,17 +171,17 @@ pub enum CompactionChange {
     Seal,
     /// Whether the stubs of a context are dropped from now on.
     DropStubs(ContextId, bool),
-    /// A cycle begins with these higher floors. Without any, it begins its base again, which a leader has left
+    /// A cycle begins with these higher floors. Without any, it begins its baseline again, which a leader has left
     /// unfinished.
     Drop(Floors),
-    /// The next quotes of the base of this entry.
+    /// The next quotes of the baseline of this entry.
     Quotes(LogIndex, Vec<Quote>),
-    /// The next bytes of the base of this entry.
+    /// The next bytes of the baseline of this entry.
     Part(LogIndex, Vec<u8>),
-    /// The base of this entry is complete, and its bytes have this XXH3-128.
+    /// The baseline of this entry is complete, and its bytes have this XXH3-128.
     Written(LogIndex, u128),
-    /// A member has read the base of this entry from its own files, and serves no backup that ends before it.
+    /// A member has read the baseline of this entry from its own files, and serves no backup that ends before it.
     Ready(NodeId, LogIndex),
-    /// The base of this entry replaces the entries before it. A round begins, in which these chunks are examined.
+    /// The baseline of this entry replaces the entries before it. A round begins, in which these chunks are examined.
     Compact(LogIndex, Vec<LogIndex>),
 }

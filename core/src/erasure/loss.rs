@@ -3,8 +3,8 @@
 //! Erasures that do not need such an object overtake those that do. An operator can abandon it, in these steps:
 //!
 //! 1. Every member reports that it [lacks](LossChange::Lacks) the chunk.
-//! 2. The operator [gives it up](LossChange::GiveUp). The leader writes a [base](super::compaction), so that no node
-//!    has to apply the chunk's entries again.
+//! 2. The operator [gives it up](LossChange::GiveUp). The leader writes a [baseline](super::compaction), so that no
+//!    node has to apply the chunk's entries again.
 //! 3. The leader [replaces](LossChange::Replaced) the object with a *stand-in*: a chunk with the same lengths and
 //!    outcomes, and with a stub for each event. If the object is repaired before that, nothing is lost.
 

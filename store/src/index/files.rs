@@ -29,7 +29,7 @@ use super::{
     write::{Sources, write_file},
 };
 use crate::{
-    base::{Base, Revisions},
+    baseline::{Baseline, Revisions},
     disk::{Disk, Op, Space},
     error::Damage,
     journal::Journal,
@@ -143,14 +143,14 @@ impl Index {
         Self(Arc::new(Shared { files, ..Shared::default() }), OnDamage::Repair)
     }
 
-    /// Adds the events of the applied entries `[from, to)`. Returns the revisions of the base, if it has used one.
+    /// Adds the events of the applied entries `[from, to)`. Returns the revisions of the baseline, if it has used one.
     fn index_entries(&self, mut from: LogIndex, to: LogIndex) -> io::Result<Arc<Revisions>> {
         let Some(Files { journal, sizes, .. }) = &self.0.files else { return Ok(Arc::default()) };
         let dropped_at = self.0.parts.read().compaction.dropped_at;
         let has_drops = dropped_at > LogIndex(0) && from <= dropped_at && from < to;
         let applied = LogIndex(0)..journal.applied_next().unwrap_or_default();
-        let base = if has_drops { journal.base(applied)?.unwrap_or_default() } else { Base::default() };
-        let (floors, revisions) = (base.state.safeguards.compaction.floors, Arc::new(base.revisions));
+        let baseline = if has_drops { journal.baseline(applied)?.unwrap_or_default() } else { Baseline::default() };
+        let (floors, revisions) = (baseline.state.safeguards.compaction.floors, Arc::new(baseline.revisions));
         let mut has_aliases = false;
         while from < to {
             let frames = journal.read_applied(from, to, READ_BYTES)?;
@@ -165,7 +165,7 @@ impl Index {
                 if verdict.events == 0 || verdict.first < first_position(&floors, verdict.context) {
                     continue;
                 } else if frame.is_hollow() {
-                    return Err(journal.lacks_base());
+                    return Err(journal.lacks_baseline());
                 } else if frame.index < dropped_at {
                     *self.0.parts.read().recent.revisions.lock() = revisions.clone();
                 }
@@ -535,11 +535,11 @@ impl Files {
     /// Writes a part that follows `earlier` ones.
     fn write_part(&self, part: &MemoryPart, earlier: &[CompletePart]) -> io::Result<FilePart> {
         let mut sorted: Vec<(ContextId, SortedContext<'_>)> = Vec::with_capacity(part.contexts.len());
-        let base = part.revisions.lock().clone();
+        let baseline = part.revisions.lock().clone();
         for (context, known) in &part.contexts {
             let before = |streams: &[NameKey]| stream_events(earlier, *context, known.floor, streams);
-            let in_base = |events: &[_]| known.earlier_in_base(&base, *context, events);
-            sorted.push((*context, SortedContext::new(known, before, in_base)?));
+            let in_baseline = |events: &[_]| known.earlier_in_baseline(&baseline, *context, events);
+            sorted.push((*context, SortedContext::new(known, before, in_baseline)?));
         }
         let contexts = sorted.iter().map(|(context, sorted)| (*context, vec![sorted as &dyn Source]));
         let sources =

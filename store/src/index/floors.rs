@@ -19,7 +19,7 @@ use super::{
     trimmed::KeptNames,
 };
 use crate::{
-    base::Revisions,
+    baseline::Revisions,
     disk::{Disk, Op},
     journal::Journal,
 };
@@ -75,7 +75,7 @@ impl Index {
         self.0.parts.write().end_part(next);
     }
 
-    /// Returns the revisions for a base with the present floors. The parts from before their rise must be in files.
+    /// Returns the revisions for a baseline with the present floors. The parts from before their rise must be in files.
     pub fn revisions_at_floors(&self) -> io::Result<Revisions> {
         let Compaction { floors, dropped_at, .. } = self.0.parts.read().compaction.clone();
         if self.written_next() <= dropped_at {
@@ -119,7 +119,7 @@ impl Parts {
         first_position(&self.compaction.floors, context)
     }
 
-    /// Returns the floor for the revisions in an entry. If it was lower in truth, the base has the difference.
+    /// Returns the floor for the revisions in an entry. If it was lower in truth, the baseline has the difference.
     pub(super) fn floor_at(&self, context: ContextId, entry: LogIndex) -> Position {
         let Compaction { floors, dropped_at, compacted, .. } = &self.compaction;
         first_position(if entry > *dropped_at { floors } else { &compacted.floors }, context)

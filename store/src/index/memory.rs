@@ -23,7 +23,7 @@ use super::{
     prefetch::prefetched,
     slots::Slots,
 };
-use crate::base::Revisions;
+use crate::baseline::Revisions;
 
 /// The names that an event is expected to have: its type, its stream and a few tags.
 const NAMES_PER_EVENT: usize = 6;
@@ -60,7 +60,7 @@ pub(super) struct MemoryPart {
     pub contexts: BTreeMap<ContextId, MemoryContext>,
     /// The checksums of its long entries, in order.
     pub checksums: Vec<BlockChecksum>,
-    /// The revisions in the base, if this part or an earlier one was built from a compacted log.
+    /// The revisions in the baseline, if this part or an earlier one was built from a compacted log.
     pub revisions: Mutex<Arc<Revisions>>,
 }
 
@@ -169,12 +169,17 @@ impl MemoryContext {
         (kind, text, Position(self.first.0 + u64::from(last)))
     }
 
-    /// Returns the number of events of a stream before these, its events in this part, if the base tells it.
-    pub(super) fn earlier_in_base(&self, base: &Revisions, context: ContextId, events: &[Ordinal]) -> Option<u64> {
-        if base.is_empty() {
+    /// Returns the number of events of a stream before these, its events in this part, if the baseline tells it.
+    pub(super) fn earlier_in_baseline(
+        &self,
+        baseline: &Revisions,
+        context: ContextId,
+        events: &[Ordinal],
+    ) -> Option<u64> {
+        if baseline.is_empty() {
             return None;
         }
-        let revision = |at: &Ordinal| base.get(&(context, Position(self.first.0 + u64::from(*at))));
+        let revision = |at: &Ordinal| baseline.get(&(context, Position(self.first.0 + u64::from(*at))));
         (0..).zip(events).find_map(|(nth, at)| revision(at)?.checked_sub(nth))
     }
 

@@ -67,11 +67,11 @@ impl KeyedName {
 
 impl<'p> SortedContext<'p> {
     /// Sorts a part. `earlier` returns the number of events of each of these streams before this part; their keys are
-    /// in ascending order. `in_base` overrides that number, given the events of the stream in this part.
+    /// in ascending order. `in_baseline` overrides that number, given the events of the stream in this part.
     pub(super) fn new(
         part: &'p MemoryContext,
         earlier: impl FnOnce(&[NameKey]) -> io::Result<Vec<u64>>,
-        in_base: impl Fn(&[Ordinal]) -> Option<u64>,
+        in_baseline: impl Fn(&[Ordinal]) -> Option<u64>,
     ) -> io::Result<Self> {
         let known = &part.names;
         let named = (0..).zip(known.names()).map(|(number, name)| {
@@ -103,7 +103,7 @@ impl<'p> SortedContext<'p> {
             let mut stream_events = 0;
             if name.is_stream() {
                 let earlier = earlier.next().expect("each stream has a number");
-                let earlier = in_base(events).unwrap_or(earlier);
+                let earlier = in_baseline(events).unwrap_or(earlier);
                 (earlier..).zip(events).for_each(|(nth, at)| revisions[*at as usize] = EventRevision(nth));
                 stream_events = earlier + events.len() as u64;
             }

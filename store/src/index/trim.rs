@@ -60,7 +60,7 @@ impl Index {
     /// Returns the floors below which files need no events. Unwritten parts still take their revisions from these.
     pub(super) fn removable(&self) -> Floors {
         let compacted = self.0.parts.read().compaction.compacted.clone();
-        if self.written_next() > compacted.base.at { compacted.floors } else { Floors::new() }
+        if self.written_next() > compacted.baseline.at { compacted.floors } else { Floors::new() }
     }
 
     pub(super) fn written(&self) -> Vec<Arc<FilePart>> {

@@ -1,7 +1,9 @@
 //! Samples of [`Compaction`], with every field and every change.
 
 use evener_core::{
-    erasure::compaction::{BasePlace, Compacted, Compaction, CompactionChange, Floor, Floors, Quote, Quoted, Step},
+    erasure::compaction::{
+        BaselineLocation, Compacted, Compaction, CompactionChange, Floor, Floors, Quote, Quoted, Step,
+    },
     event::DataKind,
     id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
     letter::Payload,
@@ -14,13 +16,13 @@ fn floors(position: u64) -> Floors {
 }
 
 pub(crate) fn state() -> Compaction {
-    let base = |at| BasePlace { at: LogIndex(at), end: LogIndex(at + 2) };
+    let baseline = |at| BaselineLocation { at: LogIndex(at), end: LogIndex(at + 2) };
     Compaction {
         contexts: [ContextId(2)].into(),
         floors: floors(7),
         dropped_at: LogIndex(20),
-        step: Step::Written(base(21), 8),
-        compacted: Compacted { from: LogIndex(3), base: base(10), floors: floors(6) },
+        step: Step::Written(baseline(21), 8),
+        compacted: Compacted { from: LogIndex(3), baseline: baseline(10), floors: floors(6) },
         ready: [(NodeId(1), LogIndex(10))].into(),
     }
 }

@@ -200,7 +200,7 @@ async fn disturb(cluster: &SimCluster, machines: &[Arc<Machine>], rng: &mut SimR
         *cluster.monitor.bucket.fault.lock() =
             rng.pick(&[None, Some(Unreachable), Some(WrongReads), Some(WrongWrites), Some(LostReplies)]);
         sleep(rng.time(Duration::ZERO, 3 * POLL)).await;
-        // A node that has missed the base needs the bucket for its start.
+        // A node that has missed the baseline needs the bucket for its start.
         *cluster.monitor.bucket.fault.lock() = None;
         let machine = rng.pick(machines);
         machine.cut_power();

@@ -30,8 +30,8 @@ use crate::oracle::Violation;
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// The error of a broken disk.
 const DISK_ERROR: &str = "the disk failed";
-/// The error of a node that needs archived entries to start, such as a base, while the bucket is unavailable.
-const BASE_ERROR: &str = "the archive cannot be read now";
+/// The error of a node that needs archived entries to start, such as a baseline, while the bucket is unavailable.
+const BASELINE_ERROR: &str = "the archive cannot be read now";
 
 /// The machines of a run and their network. Clones share them.
 #[derive(Clone)]
@@ -141,7 +141,8 @@ impl SimCluster {
         if machine.is_leaving() {
             return;
         }
-        let is_explained = [DISK_ERROR, BASE_ERROR, evener_store::base::BEHIND].iter().any(|it| why.contains(it));
+        let is_explained =
+            [DISK_ERROR, BASELINE_ERROR, evener_store::baseline::BEHIND].iter().any(|it| why.contains(it));
         if machine.data_loss().is_none() && !is_explained {
             return self.monitor.report([Violation::liveness(exit)]);
         }

@@ -1,4 +1,4 @@
-//! The timers, emitted events and bases that releases stored open whole, and work continues on them.
+//! The timers, emitted events and baselines that releases stored open whole, and work continues on them.
 //!
 //! `tests/compat/write-timer-fixtures` wrote the fixtures. Their timers are paused.
 
@@ -82,7 +82,7 @@ async fn p1_a_data_directory_opens_and_each_due_timer_fires_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p1_a_data_directory_opens_from_its_base_alone() {
+async fn p1_a_data_directory_opens_from_its_baseline_alone() {
     for release in RELEASES {
         let cluster = with_directory(release);
         for file in ["checkpoint", "checkpoint.previous"] {
@@ -108,7 +108,7 @@ async fn a_tree_has_the_effects_from_before_and_after_the_upgrade() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p1_a_backup_with_a_base_is_restored() {
+async fn p1_a_backup_with_a_baseline_is_restored() {
     for release in RELEASES {
         let cluster = TestCluster::new(EVENER);
         let (backup, data) = (fixture(release, "backup.tar"), cluster.folder().join("n1"));

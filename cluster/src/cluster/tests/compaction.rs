@@ -277,7 +277,7 @@ async fn a_follower_that_missed_a_compaction_stops_and_copies_it_without_a_quoru
     cluster.cycles(3).await;
     cluster.net.cut("n1", "n3");
     cluster.net.heal();
-    let is_behind = |why: &String| why.contains(evener_store::base::BEHIND);
+    let is_behind = |why: &String| why.contains(evener_store::baseline::BEHIND);
     cluster.until("it stops", |it| it.nodes[&3].stopped().borrow().as_ref().is_some_and(is_behind)).await;
     cluster.kill(3).await;
     cluster.kill(2).await;
@@ -289,7 +289,7 @@ async fn a_follower_that_missed_a_compaction_stops_and_copies_it_without_a_quoru
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
-async fn p1_a_compacted_log_is_verified_and_restored_from_its_base_on() {
+async fn p1_a_compacted_log_is_verified_and_restored_from_its_baseline_on() {
     let mut cluster = TestCluster::dropping(7, 1, local).await;
     cluster.cycles(1).await;
     let cut = cluster.nodes[&1].cut_log().await.unwrap().last;
@@ -316,7 +316,7 @@ async fn p1_a_compacted_log_is_verified_and_restored_from_its_base_on() {
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
-async fn no_base_is_written_while_an_older_member_could_not_read_it() {
+async fn no_baseline_is_written_while_an_older_member_could_not_read_it() {
     let mixed = |config: &mut Config| {
         local(config);
         if config.name == "n1" {
@@ -333,7 +333,7 @@ async fn no_base_is_written_while_an_older_member_could_not_read_it() {
     node.append(&event(1)).await.unwrap();
     cluster.until("it has expired", |_| node.state().storage.rules.all_before(CLICKS) > LogIndex(0)).await;
     pass(Duration::from_secs(30)).await;
-    assert_eq!(node.state().safeguards.compaction.base(), None);
+    assert_eq!(node.state().safeguards.compaction.baseline(), None);
 
     cluster.configure = local;
     cluster.kill(1).await;

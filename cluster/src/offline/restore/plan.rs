@@ -15,7 +15,7 @@ use evener_core::{
 use evener_store::{
     Disk, Frame, Verdict,
     archive::Bucket,
-    base::for_each_until,
+    baseline::for_each_until,
     chunk::chunk_file,
     codec::EncodedEvent,
     disk::{Form, Space},
@@ -98,9 +98,9 @@ impl Plan {
     /// The copy is damaged, or does not have the point to restore.
     pub fn new(source: Arc<dyn Disk>, chunk_bytes: u64, to: RestorePoint) -> Result<Self, RestoreError> {
         let mut cut = Cut::find(&*source, chunk_bytes, to)?;
-        let (whole, mut at_cut, mut sizes) = (Replay::after(cut.base.take())?, None, Sizes::default());
+        let (whole, mut at_cut, mut sizes) = (Replay::after(cut.baseline.take())?, None, Sizes::default());
         if let Some(replaced) = &whole.replaced {
-            for_each_until(&*source, chunk_bytes, replaced.base.at, |chunk, frame, verdict| {
+            for_each_until(&*source, chunk_bytes, replaced.baseline.at, |chunk, frame, verdict| {
                 if frame.index == chunk {
                     sizes.begin(&*source, chunk, true);
                 }
@@ -188,7 +188,7 @@ impl Sizes {
     fn add(&mut self, frame: &Frame, verdict: &Verdict) {
         let (first, chunk) = self.chunks.iter_mut().next_back().expect("a chunk's first frame has added it");
         self.last = frame.index;
-        if frame.needs_base() {
+        if frame.needs_baseline() {
             *self.stubs.entry(verdict.context).or_default() += u64::from(verdict.events);
         }
         if frame.is_hollow() && chunk.is_packed {

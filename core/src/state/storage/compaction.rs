@@ -6,7 +6,7 @@ use core::{mem, time::Duration};
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    erasure::compaction::{BasePlace, CompactionChange, Floor, Floors, Quote, Quoted, Step, first_position},
+    erasure::compaction::{BaselineLocation, CompactionChange, Floor, Floors, Quote, Quoted, Step, first_position},
     id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
     letter::{Letters, Payload},
     reason::Invalid,
@@ -34,15 +34,15 @@ impl State {
                 return Outcome::Done;
             }
             (CompactionChange::Written(of, _), Step::Writing(at)) if *of == at => {
-                compaction.step = Step::Written(BasePlace { at, end: index }, period_ms.unwrap_or(0));
+                compaction.step = Step::Written(BaselineLocation { at, end: index }, period_ms.unwrap_or(0));
             }
             (CompactionChange::Ready(node, at), _) => drop(compaction.ready.insert(*node, *at)),
-            (CompactionChange::Compact(at, chunks), Step::Written(base, _))
-                if may_compact && *at == base.at && compaction.ready.values().any(|ready| ready == at) =>
+            (CompactionChange::Compact(at, chunks), Step::Written(baseline, _))
+                if may_compact && *at == baseline.at && compaction.ready.values().any(|ready| ready == at) =>
             {
                 let ready = self.members.keys().map(|node| (*node, compaction.ready.get(node).copied()));
                 compaction.ready = ready.map(|(node, at)| (node, at.unwrap_or_default())).collect();
-                (compaction.compacted, compaction.step) = (compaction.with_base(base), Step::Idle);
+                (compaction.compacted, compaction.step) = (compaction.with_baseline(baseline), Step::Idle);
                 self.storage.round = index;
                 chunks.iter().for_each(|chunk| self.await_examination(*chunk));
             }
@@ -70,8 +70,8 @@ impl State {
         compaction.contexts.contains(&context) || compaction.floors.contains_key(&context)
     }
 
-    /// Returns the retention period that sets how long a complete base waits; `None` if there is no such base, or a
-    /// paused restore holds it. The base keeps its pace if the last context stops dropping its stubs.
+    /// Returns the retention period that sets how long a complete baseline waits; `None` if there is no such baseline,
+    /// or a paused restore holds it. The baseline keeps its pace if the last context stops dropping its stubs.
     #[must_use]
     pub fn compaction_period(&self) -> Option<Duration> {
         let compaction = &self.safeguards.compaction;
@@ -107,8 +107,8 @@ impl State {
         Outcome::Done
     }
 
-    /// Makes this the state of a base for an older copy of a log, whose events below these floors were dropped since.
-    /// Returns `false` if a merged context needs them.
+    /// Makes this the state of a baseline for an older copy of a log, whose events below these floors were dropped
+    /// since. Returns `false` if a merged context needs them.
     #[must_use]
     pub fn drop_hollow(&mut self, index: LogIndex, floors: &Floors) -> bool {
         if floors.keys().any(|id| self.contexts.contains_key(id) && self.drop_refusal(*id).is_some()) {

@@ -15,7 +15,7 @@ impl State {
         match change {
             LossChange::Lacks(node, id) if self.is_damaged(*id) => drop(self.losses.lacking.insert((id.chunk, *node))),
             LossChange::GiveUp(id) if self.is_damaged(*id) && self.may_have_chunk(id.chunk).is_empty() => {
-                // A base that is being written or checked may be in the lost chunk, so it begins again.
+                // A baseline that is being written or checked may be in the lost chunk, so it begins again.
                 if self.losses.given_up.insert(id.chunk) && !self.may_stand_in(*id) {
                     self.safeguards.compaction.step = Step::Writing(index);
                 }
@@ -54,12 +54,12 @@ impl State {
         self.members.keys().copied().filter(|node| !self.losses.lacking.contains(&(chunk, *node))).collect()
     }
 
-    /// Returns whether a stand-in may replace an object: it is given up, and a base replaces its entries.
+    /// Returns whether a stand-in may replace an object: it is given up, and a baseline replaces its entries.
     #[must_use]
     pub fn may_stand_in(&self, id: ObjectId) -> bool {
         self.is_damaged(id)
             && self.losses.given_up.contains(&id.chunk)
-            && id.chunk <= self.safeguards.compaction.compacted.base.at
+            && id.chunk <= self.safeguards.compaction.compacted.baseline.at
     }
 
     fn is_damaged(&self, id: ObjectId) -> bool {

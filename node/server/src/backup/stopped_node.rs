@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evener_cluster::{
-    restore::rebase,
+    restore::add_baseline,
     verify::{DirectoryReport, verify_directory},
 };
 use evener_store::{
@@ -25,7 +25,7 @@ pub(super) struct StoppedNode {
     pub report: Option<DirectoryReport>,
     /// The number of archived chunks that are read in later versions.
     pub replaced: usize,
-    /// The place of some of the files, if the log has needed a new base.
+    /// The place of some of the files, if the log has needed a new baseline.
     _scratch: Option<TempDir>,
 }
 
@@ -38,7 +38,7 @@ impl StoppedNode {
         let (files, replaced) = with_later_heads(files, archive);
         let report = verify(&files)?;
         let Some(identity) =
-            report.as_ref().filter(|it| replaced > 0 && it.lacks_base()).and_then(|it| it.identity.clone())
+            report.as_ref().filter(|it| replaced > 0 && it.lacks_baseline()).and_then(|it| it.identity.clone())
         else {
             return Ok(Self { files, report, replaced, _scratch: None });
         };
@@ -49,8 +49,8 @@ impl StoppedNode {
         };
         let scratch = TempDir::new().map_err(|error| failed(error.to_string()))?;
         let disk = Arc::new(FileDisk::open(scratch.path().join("data")).map_err(not_read)?);
-        let files =
-            waiting((), || rebase(&files, &identity, archive, disk)).map_err(|error| failed(error.to_string()))?;
+        let files = waiting((), || add_baseline(&files, &identity, archive, disk))
+            .map_err(|error| failed(error.to_string()))?;
         Ok(Self { report: verify(&files)?, files, replaced, _scratch: Some(scratch) })
     }
 }

@@ -76,7 +76,7 @@ fn rewrites(cluster: &Cluster, last: LogIndex) -> Vec<u8> {
         let blanked = state.storage.chunks.iter().filter(|(_, (_, record))| record.has_blanks);
         Rewrites {
             is_pending: erasures.any(|erasure| state.unswept(erasure).contains(&cluster.me())),
-            is_compacting: state.safeguards.compaction.base().is_some()
+            is_compacting: state.safeguards.compaction.baseline().is_some()
                 && (!state.storage.unexamined.is_empty()
                     || state.storage.swept.get(&cluster.me()) < Some(&state.storage.sweep_due)),
             chunks: blanked.map(|(first, (_, record))| (first.0, vec![format!("{:032x}", record.hash)])).collect(),

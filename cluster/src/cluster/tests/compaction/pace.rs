@@ -1,4 +1,4 @@
-//! When a base replaces the entries before it, after which no restore can go back to them.
+//! When a baseline replaces the entries before it, after which no restore can go back to them.
 
 use evener_core::erasure::retention::{Confirmation, RetentionChange};
 
@@ -8,11 +8,11 @@ const PERIOD: Duration = Duration::from_secs(100);
 
 impl TestCluster {
     /// Returns a node with a period, whose only event is erased and dropped.
-    async fn with_new_base() -> Self {
+    async fn with_new_baseline() -> Self {
         let cluster = Self::dropping(1, 1, local).await;
         cluster.change(StorageChange::Retain(CLICKS, Some(PERIOD.as_millis() as u64))).await;
         cluster.append_erased(1).await;
-        cluster.until("the base is written", Self::has_waiting_base).await;
+        cluster.until("the baseline is written", Self::has_waiting_baseline).await;
         cluster
     }
 
@@ -27,15 +27,15 @@ impl TestCluster {
         self.change(StorageChange::Erase(Erase { id: Uuid::from_u128(id), ..request })).await;
     }
 
-    fn has_waiting_base(&self) -> bool {
+    fn has_waiting_baseline(&self) -> bool {
         matches!(self.nodes[&1].state().safeguards.compaction.step, Step::Written(..))
     }
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
 async fn the_last_stubs_are_freed_although_the_node_keeps_restarting() {
-    let (mut cluster, begun) = (TestCluster::with_new_base().await, Instant::now());
-    while cluster.has_waiting_base() {
+    let (mut cluster, begun) = (TestCluster::with_new_baseline().await, Instant::now());
+    while cluster.has_waiting_baseline() {
         assert!(begun.elapsed() < 2 * PERIOD);
         cluster.kill(1).await;
         cluster.revive(1).await;
@@ -46,32 +46,32 @@ async fn the_last_stubs_are_freed_although_the_node_keeps_restarting() {
 
 #[tokio::test(start_paused = true, crate = "seeded")]
 async fn p9_a_jump_of_the_monotonic_clock_compacts_nothing() {
-    let cluster = TestCluster::with_new_base().await;
+    let cluster = TestCluster::with_new_baseline().await;
     pass(PERIOD / 10).await;
     tokio::time::advance(10 * PERIOD).await;
     pass(PERIOD / 5).await;
-    assert!(cluster.has_waiting_base());
+    assert!(cluster.has_waiting_baseline());
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
-async fn a_base_keeps_its_pace_when_the_last_context_opts_out() {
-    let cluster = TestCluster::with_new_base().await;
+async fn a_baseline_keeps_its_pace_when_the_last_context_opts_out() {
+    let cluster = TestCluster::with_new_baseline().await;
     cluster.change(StorageChange::Compaction(CompactionChange::DropStubs(CLICKS, false))).await;
     cluster.change(StorageChange::Retain(CLICKS, None)).await;
     pass(PERIOD * 2 / 5).await;
-    assert!(cluster.has_waiting_base());
-    cluster.until("the log is compacted", |it| !it.has_waiting_base()).await;
+    assert!(cluster.has_waiting_baseline());
+    cluster.until("the log is compacted", |it| !it.has_waiting_baseline()).await;
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_paused_restore_neither_compacts_nor_drops() {
-    let cluster = TestCluster::with_new_base().await;
+    let cluster = TestCluster::with_new_baseline().await;
     let confirm = RetentionChange::Confirm(vec![CLICKS], Confirmation::default());
     cluster.change(StorageChange::Retention(RetentionChange::Hold)).await;
     pass(PERIOD).await;
-    assert!(cluster.has_waiting_base());
+    assert!(cluster.has_waiting_baseline());
     cluster.change(StorageChange::Retention(confirm.clone())).await;
-    cluster.until("the log is compacted", |it| !it.has_waiting_base()).await;
+    cluster.until("the log is compacted", |it| !it.has_waiting_baseline()).await;
 
     cluster.change(StorageChange::Retention(RetentionChange::Hold)).await;
     cluster.append_erased(2).await;

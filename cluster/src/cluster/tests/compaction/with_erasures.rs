@@ -4,7 +4,7 @@ use evener_core::{context, id::ClusterId};
 use evener_store::{disk::Space, heads::Search};
 
 use super::*;
-use crate::offline::restore::{Plan, rebase};
+use crate::offline::restore::{Plan, add_baseline};
 
 async fn erase(node: &Cluster, name: &str, selector: Selector) -> Erase {
     let id = Uuid::from_u64_pair(9, node.status().applied.0);
@@ -111,10 +111,11 @@ async fn p1_a_disk_snapshot_is_restored_although_its_objects_were_compacted_sinc
             .perform(vec![Op::Write { file: file.clone(), offset: 0, bytes: head.bytes }, Op::Truncate { file, len }])
             .unwrap();
     }
-    assert!(verify_directory(&*at_rest(files.image())).unwrap().unwrap().lacks_base());
+    assert!(verify_directory(&*at_rest(files.image())).unwrap().unwrap().lacks_baseline());
     let archive = Archive::new(Some(BUCKET.with(Arc::clone) as _), 0);
-    let rebased = rebase(&(Arc::new(files) as _), &node.identity, &archive, Arc::new(MemoryDisk::new())).unwrap();
-    let mut copy = restored(Arc::new(ChunkDisk::new(rebased, archive))).await;
+    let with_baseline =
+        add_baseline(&(Arc::new(files) as _), &node.identity, &archive, Arc::new(MemoryDisk::new())).unwrap();
+    let mut copy = restored(Arc::new(ChunkDisk::new(with_baseline, archive))).await;
     assert_eq!(contents(&copy.nodes[&1]), contents(node));
     copy.join(2).await.unwrap();
     copy.cycles(2).await;

@@ -22,7 +22,7 @@ const FIRST: LogIndex = LogIndex(0);
 /// Compares bytes with a fixture. `EVENER_GOLDEN=1` writes a missing one; a released one never changes.
 #[allow(clippy::disallowed_methods, reason = "fixtures are real files")]
 fn check_fixture(name: &str, bytes: &[u8]) {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/base").join(name);
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/baseline").join(name);
     let line = |line: &[u8]| line.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}")) + "\n";
     let hex: String = bytes.chunks(48).map(line).collect();
     if std::env::var_os("EVENER_GOLDEN").is_some() && !path.exists() {
@@ -64,28 +64,29 @@ fn hollow_chunk(frames: u64) -> (Vec<u8>, Vec<u8>) {
 #[test]
 fn the_formats_have_their_fixtures() {
     let revisions = [((ContextId(2), Position(7)), 3)].into();
-    let mut base = Base { at: LogIndex(9), term: Term(2), membership: vec![1], revisions, state: State::default() };
-    base.state.safeguards.compaction = samples::compaction::state();
+    let mut baseline =
+        Baseline { at: LogIndex(9), term: Term(2), membership: vec![1], revisions, state: State::default() };
+    baseline.state.safeguards.compaction = samples::compaction::state();
     let decoded = |hex: &str| {
         let digits: String = hex.split_whitespace().collect();
         let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
-        Base::decode(&(0..digits.len()).step_by(2).map(byte).collect::<Vec<_>>()).unwrap()
+        Baseline::decode(&(0..digits.len()).step_by(2).map(byte).collect::<Vec<_>>()).unwrap()
     };
-    assert_eq!(decoded(include_str!("base-1.hex")), base);
-    base.state.deadlines.insert(evener_core::id::ProcessorId(1), 45_000);
-    assert_eq!(decoded(include_str!("base-2.hex")), base);
-    base.state.timers = samples::timers();
-    assert_eq!(decoded(include_str!("base-3.hex")), base);
-    samples::programs::add_to(&mut base.state);
-    assert_eq!(decoded(include_str!("base-4.hex")), base);
-    samples::processes::add_to(&mut base.state);
-    assert_eq!(decoded(include_str!("base-5.hex")), base);
-    samples::blame::add_to(&mut base.state);
-    assert_eq!(decoded(include_str!("base-6.hex")), base);
-    samples::safe_defaults::add_to(&mut base.state);
-    check_fixture("base-7.hex", &base.encode().unwrap());
+    assert_eq!(decoded(include_str!("base-1.hex")), baseline);
+    baseline.state.deadlines.insert(evener_core::id::ProcessorId(1), 45_000);
+    assert_eq!(decoded(include_str!("base-2.hex")), baseline);
+    baseline.state.timers = samples::timers();
+    assert_eq!(decoded(include_str!("base-3.hex")), baseline);
+    samples::programs::add_to(&mut baseline.state);
+    assert_eq!(decoded(include_str!("base-4.hex")), baseline);
+    samples::processes::add_to(&mut baseline.state);
+    assert_eq!(decoded(include_str!("base-5.hex")), baseline);
+    samples::blame::add_to(&mut baseline.state);
+    assert_eq!(decoded(include_str!("base-6.hex")), baseline);
+    samples::safe_defaults::add_to(&mut baseline.state);
+    check_fixture("base-7.hex", &baseline.encode().unwrap());
     check_fixture("packed-2.hex", &hollow_chunk(6).1);
-    assert!(Base::decode(b"EVNRBASE\x08\0").unwrap_err().to_string().contains("newer build"));
+    assert!(Baseline::decode(b"EVNRBASE\x08\0").unwrap_err().to_string().contains("newer build"));
 }
 
 #[test]
@@ -111,9 +112,9 @@ fn p8_damage_of_any_byte_of_a_hollow_chunk_is_found() {
 }
 
 #[test]
-fn p11_the_quotes_of_a_base_can_be_blanked() {
+fn p11_the_quotes_of_a_baseline_can_be_blanked() {
     let commands = samples::compaction::changes().into_iter().map(StorageChange::Compaction).map(Command::Storage);
-    let entry = encode_entry(&Entry { proposed: Timestamp(1), context: BASE_PART, commands: commands.collect() });
+    let entry = encode_entry(&Entry { proposed: Timestamp(1), context: BASELINE_PART, commands: commands.collect() });
     let mut blanked = entry.to_vec();
     for (text, blank) in [
         (&b"secret"[..], vec![0; 6]),

@@ -1,11 +1,12 @@
-//! A base: the replicated state after one entry, stored in later entries of the same log. So every copy of the log has
-//! it. A replay begins with the latest base, and takes the results of earlier entries from the footers.
+//! A baseline: a copy of the replicated state after one entry, stored in later entries of the same log, so every copy
+//! of the log has it. A replay begins with the latest baseline, and takes the results of earlier entries from the
+//! footers.
 //!
 //! ```text
-//! "EVNRBASE" · version of the format (2), 7 · the image of a `Base` whose causes and edited payloads are empty
+//! "EVNRBASE" · version of the format (2), 7 · the image of a `Baseline` whose causes and edited payloads are empty
 //! ```
 //!
-//! Unlike a checkpoint, a base cannot be computed again. Every later build has to read every version of it.
+//! Unlike a checkpoint, a baseline cannot be computed again. Every later build has to read every version of it.
 
 use std::{collections::BTreeMap, io, ops::RangeBounds};
 
@@ -13,7 +14,7 @@ use evener_core::{
     command::Command,
     erasure::{
         StorageChange,
-        compaction::{BASE_END, BASE_PART, BasePlace, Compacted, CompactionChange, Quote, Quoted},
+        compaction::{BASELINE_END, BASELINE_PART, BaselineLocation, Compacted, CompactionChange, Quote, Quoted},
     },
     id::{ContextId, LogIndex, Position, Term},
     state::State,
@@ -37,7 +38,7 @@ use crate::{
 };
 
 const MAGIC_AND_VERSION: &[u8; 10] = b"EVNRBASE\x07\0";
-/// The starts of older bases, each with the version of the checkpoints that have the same state.
+/// The starts of older baselines, each with the version of the checkpoints that have the same state.
 const OLDER: [(&[u8; 10], u16); 6] = [
     (b"EVNRBASE\x01\0", 20),
     (b"EVNRBASE\x02\0", 21),
@@ -47,9 +48,9 @@ const OLDER: [(&[u8; 10], u16); 6] = [
     (b"EVNRBASE\x06\0", 25),
 ];
 
-const _: () = assert!(checkpoint::VERSION == 26, "the state has changed: add a version of bases, and convert this one");
+const _: () = assert!(checkpoint::VERSION == 26, "the state has changed: add a baseline version; convert this one");
 
-/// The bytes of a base in one entry, which appends may have to wait for.
+/// The bytes of a baseline in one entry, which appends may have to wait for.
 pub const PART_BYTES: usize = 128 << 10;
 /// More than the bytes of a quote beside its content.
 const QUOTE_BYTES: usize = 32;
@@ -59,7 +60,7 @@ pub type Revisions = BTreeMap<(ContextId, Position), u64>;
 
 /// All that follows from the entries up to one, except for the index of the events that remain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Base {
+pub struct Baseline {
     /// That entry, which ends its chunk.
     pub at: LogIndex,
     /// Its term.
@@ -72,7 +73,7 @@ pub struct Base {
     pub state: State,
 }
 
-impl Base {
+impl Baseline {
     /// Removes the quotes from its state, and returns the commands that store them.
     pub fn take_quotes(&mut self) -> Vec<CompactionChange> {
         let (mut groups, mut bytes) = (Vec::<Vec<Quote>>::new(), 0);
@@ -92,12 +93,12 @@ impl Base {
         groups.into_iter().map(|quotes| CompactionChange::Quotes(self.at, quotes)).collect()
     }
 
-    /// Returns its bytes, once it has checked that they decode to the same base.
+    /// Returns its bytes, once it has checked that they decode to the same baseline.
     pub fn encode(&self) -> io::Result<Vec<u8>> {
         let mut bytes = MAGIC_AND_VERSION.to_vec();
         codec::put(&mut bytes, self);
         if Self::decode(&bytes)? != *self {
-            return Err(io::Error::other("a base does not decode to the same state; please report this bug"));
+            return Err(io::Error::other("a baseline does not decode to the same state; please report this bug"));
         }
         Ok(bytes)
     }
@@ -109,7 +110,8 @@ impl Base {
             checkpoint::extend_image(&mut image, version);
             return codec::decode_image(&image).map_err(io::Error::other);
         }
-        let newer = || io::Error::other("the format of the log's base is unknown to this build; start a newer build");
+        let newer =
+            || io::Error::other("the format of the log's baseline is unknown to this build; start a newer build");
         codec::decode_image(bytes.strip_prefix(MAGIC_AND_VERSION).ok_or_else(newer)?).map_err(io::Error::other)
     }
 
@@ -123,10 +125,10 @@ impl Base {
     /// Returns the entries that it replaces.
     #[must_use]
     pub fn replaced(&self) -> Compacted {
-        self.state.safeguards.compaction.with_base(BasePlace { at: self.at, end: self.at })
+        self.state.safeguards.compaction.with_baseline(BaselineLocation { at: self.at, end: self.at })
     }
 
-    /// Reads the latest base of a log at rest that is complete before any entry with a verdict that `is_late`.
+    /// Reads the latest baseline of a log at rest that is complete before any entry with a verdict that `is_late`.
     pub fn find(disk: &dyn Disk, chunk_bytes: u64, is_late: impl Fn(&Verdict) -> bool) -> io::Result<Option<Self>> {
         let mut chunks = sealed_chunks(disk, chunk_bytes)?;
         for (nth, chunk) in chunks.iter().enumerate() {
@@ -138,18 +140,18 @@ impl Base {
         Self::latest(disk, &chunks, ..)
     }
 
-    /// Reads the latest base of one of these entries in consecutive chunks. Returns `None` if there is none, or if it
-    /// is hollow because a later one has replaced it.
+    /// Reads the latest baseline of one of these entries in consecutive chunks. Returns `None` if there is none, or if
+    /// it is hollow because a later one has replaced it.
     pub(crate) fn latest(
         disk: &dyn Disk,
         chunks: &[SealedChunk],
         of: impl RangeBounds<LogIndex>,
     ) -> io::Result<Option<Self>> {
         for (nth, chunk) in chunks.iter().enumerate().rev() {
-            if !footer::has_context(&chunk.read_summary(disk)?.1, BASE_END) {
+            if !footer::has_context(&chunk.read_summary(disk)?.1, BASELINE_END) {
                 continue;
             }
-            let Some(CompactionChange::Written(at, hash)) = changes(disk, chunk, BASE_END)?.pop() else { continue };
+            let Some(CompactionChange::Written(at, hash)) = changes(disk, chunk, BASELINE_END)?.pop() else { continue };
             if of.contains(&at) {
                 return Self::read(disk, &chunks[..=nth], at, hash);
             }
@@ -160,7 +162,7 @@ impl Base {
     fn read(disk: &dyn Disk, chunks: &[SealedChunk], at: LogIndex, hash: u128) -> io::Result<Option<Self>> {
         let (mut bytes, mut quotes) = (Vec::new(), Vec::new());
         for chunk in chunks.iter().filter(|chunk| chunk.first > at) {
-            for change in changes(disk, chunk, BASE_PART)? {
+            for change in changes(disk, chunk, BASELINE_PART)? {
                 match change {
                     CompactionChange::Part(of, part) if of == at => bytes.extend(part),
                     CompactionChange::Quotes(of, more) if of == at => quotes.extend(more),
@@ -171,8 +173,8 @@ impl Base {
         if xxh3_128(&bytes) != hash {
             return Ok(None);
         }
-        let mut base = Self::decode(&bytes)?;
-        Ok(base.state.put_quotes(quotes).then_some(base))
+        let mut baseline = Self::decode(&bytes)?;
+        Ok(baseline.state.put_quotes(quotes).then_some(baseline))
     }
 }
 
@@ -207,7 +209,8 @@ fn sealed_chunks(disk: &dyn Disk, chunk_bytes: u64) -> io::Result<Vec<SealedChun
     Ok(chunks)
 }
 
-/// Visits the entries of a log at rest up to that of a base, each with its chunk and verdict. Damage is passed over.
+/// Visits the entries of a log at rest up to that of a baseline, each with its chunk and verdict. Damage is passed
+/// over.
 pub fn for_each_until(
     disk: &dyn Disk,
     chunk_bytes: u64,
@@ -229,14 +232,14 @@ pub fn first_unsealed(disk: &dyn Disk, chunk_bytes: u64) -> io::Result<LogIndex>
     Ok(sealed_chunks(disk, chunk_bytes)?.last().map_or(LogIndex(0), |last| last.next))
 }
 
-/// The mark of a directory whose node cannot continue before it has copied the chunks up to a base.
+/// The mark of a directory whose node cannot continue before it has copied the chunks up to a baseline.
 const NEEDED: SmallFile = SmallFile { file: "needs-base", magic: b"EVNRNEED", version: 1, body_bytes_max: 0 };
 
 /// Why a node stops that has marked its directory.
 pub const BEHIND: &str = "the other members have compacted entries that this node still needs; start it again: it \
     first copies their chunks";
 
-/// Returns whether a directory is marked as needing a base.
+/// Returns whether a directory is marked as needing a baseline.
 pub fn is_needed(disk: &dyn Disk) -> io::Result<bool> {
     Ok(disk.len(NEEDED.file)?.is_some())
 }

@@ -1,4 +1,4 @@
-//! Copies the chunks up to the latest base, before a start. Raft is no substitute, because hollow entries cannot
+//! Copies the chunks up to the latest baseline, before a start. Raft is no substitute, because hollow entries cannot
 //! be applied. Sealed chunks are committed, so it needs no quorum, which this node may be needed for.
 
 use std::time::Duration;
@@ -8,48 +8,52 @@ use evener_core::{
     election::guard::Held,
     id::{LogIndex, Term},
 };
-use evener_store::{OpenError, base, codec::decode_message, log_match, lost_tail::LostTail, repair};
+use evener_store::{OpenError, baseline, codec::decode_message, log_match, lost_tail::LostTail, repair};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{CATCH_UP_WAIT, Failure, StartingNode};
 use crate::{blocking, catch_up::rollback, error::StartError, net::message::Kind, peers::founding::RETRY_DELAY};
 
-/// How long a node that cannot start without a base waits for the members' answers.
+/// How long a node that cannot start without a baseline waits for the members' answers.
 const NEEDED_WAIT: Duration = Duration::from_secs(5);
 
 /// How often any other node tries a copy. A member refuses it until it has applied the admission of a new node.
 const ATTEMPTS: u64 = 10;
 
 impl StartingNode<'_> {
-    /// Runs the usual copy of a start, and then makes sure that the log has a base if it needs one. The members are
+    /// Runs the usual copy of a start, and then makes sure that the log has a baseline if it needs one. The members are
     /// asked meanwhile, so that a log without any is not opened later.
-    pub(crate) async fn with_base(&self, copy: impl Future<Output = Result<(), StartError>>) -> Result<(), StartError> {
+    pub(crate) async fn with_baseline(
+        &self,
+        copy: impl Future<Output = Result<(), StartError>>,
+    ) -> Result<(), StartError> {
         let members = self.members();
-        let (copied, ends) = tokio::join!(copy, join_all(members.iter().map(|at| self.base_end(at, CATCH_UP_WAIT))));
+        let (copied, ends) =
+            tokio::join!(copy, join_all(members.iter().map(|at| self.baseline_end(at, CATCH_UP_WAIT))));
         copied?;
-        if ends.iter().any(Option::is_some) || base::is_needed(&**self.disk).unwrap_or(true) {
-            self.copy_to_base().await?;
+        if ends.iter().any(Option::is_some) || baseline::is_needed(&**self.disk).unwrap_or(true) {
+            self.copy_to_baseline().await?;
         }
         Ok(())
     }
 
-    /// Copies what this node lacks up to the latest base of any member. Waits for a member only if the directory is
-    /// marked as needing a base.
-    async fn copy_to_base(&self) -> Result<(), StartError> {
-        let (disk, action) = (&**self.disk, || OpenError::io("mark the directory as needing a base"));
+    /// Copies what this node lacks up to the latest baseline of any member. Waits for a member only if the directory is
+    /// marked as needing a baseline.
+    async fn copy_to_baseline(&self) -> Result<(), StartError> {
+        let (disk, action) = (&**self.disk, || OpenError::io("mark the directory as needing a baseline"));
         let (members, mut logged) = (self.members(), String::new());
         'asking: for attempt in (1..).take_while(|_| !members.is_empty()) {
-            let is_needed = base::is_needed(disk).map_err(action())?;
+            let is_needed = baseline::is_needed(disk).map_err(action())?;
             let wait = if is_needed { NEEDED_WAIT } else { CATCH_UP_WAIT };
-            let ends = join_all(members.iter().map(|at| self.base_end(at, wait))).await;
-            let (latest, mut why) = (ends.iter().flatten().max(), "no member with a base answers".to_owned());
+            let ends = join_all(members.iter().map(|at| self.baseline_end(at, wait))).await;
+            let (latest, mut why) = (ends.iter().flatten().max(), "no member with a baseline answers".to_owned());
             for (at, end) in members.iter().zip(&ends) {
                 let Some(end) = end.filter(|end| Some(end) == latest) else { continue };
                 match self.copy_sealed(at, end).await {
                     // The member may have compacted its log again meanwhile.
                     Ok(true) if attempt < ATTEMPTS => continue 'asking,
-                    Ok(_) => return Ok(base::set_needed(disk, false).map_err(action())?),
+                    Ok(_) => return Ok(baseline::set_needed(disk, false).map_err(action())?),
                     Err(Failure::Permanent(error)) => return Err(error),
                     Err(Failure::Temporary(failure)) => why = format!("failed to copy it from {at}: {failure}"),
                 }
@@ -72,15 +76,15 @@ impl StartingNode<'_> {
         Ok(())
     }
 
-    async fn base_end(&self, at: &str, wait: Duration) -> Option<LogIndex> {
-        let answer = timeout(wait, self.links.inquire(at, Kind::BASE, Bytes::new(), wait)).await;
+    async fn baseline_end(&self, at: &str, wait: Duration) -> Option<LogIndex> {
+        let answer = timeout(wait, self.links.inquire(at, Kind::BASELINE, Bytes::new(), wait)).await;
         decode_message(&answer.ok()?.ok()?).ok()?
     }
 
     /// Copies the chunks up to entry `end` that are not sealed here. Returns whether there were any.
     async fn copy_sealed(&self, at: &str, end: LogIndex) -> Result<bool, Failure> {
         let (disk, chunk_bytes) = (self.disk.clone(), self.identity.chunk_bytes);
-        let first = blocking::run(move || base::first_unsealed(&*disk, chunk_bytes)).await;
+        let first = blocking::run(move || baseline::first_unsealed(&*disk, chunk_bytes)).await;
         let mut next = Some(first.map_err(OpenError::io("read the log"))?).filter(|first| *first <= end);
         if next.is_none() || self.is_older_copy().await? {
             return Ok(false);

@@ -1,7 +1,7 @@
-//! Gives a disk snapshot a base of its own, if its archived entries were compacted after it was taken.
+//! Gives a disk snapshot a baseline of its own, if its archived entries were compacted after it was taken.
 //!
-//! The base that replaces those entries lies beyond the snapshot's end. But a node drops a chunk only after its
-//! checkpoint and its index cover it, and these two have all that a base needs.
+//! The baseline that replaces those entries lies beyond the snapshot's end. But a node drops a chunk only after its
+//! checkpoint and its index cover it, and these two have all that a baseline needs.
 
 use std::{io, sync::Arc};
 
@@ -9,14 +9,14 @@ use evener_core::{
     command::Command,
     erasure::{
         StorageChange,
-        compaction::{BASE_END, BASE_PART, CompactionChange, Floor, Floors, HOLLOW, SEALING},
+        compaction::{BASELINE_END, BASELINE_PART, CompactionChange, Floor, Floors, HOLLOW, SEALING},
     },
     id::{ContextId, LogIndex},
 };
 use evener_store::{
     ChunkDisk, Disk, Identity, JournalSettings,
     archive::Archive,
-    base::{Base, PART_BYTES, first_unsealed, for_each_until},
+    baseline::{Baseline, PART_BYTES, first_unsealed, for_each_until},
     chunk::{CHUNK_DIR, chunk_file, chunk_first},
     derived::index_files,
     disk::Op,
@@ -31,12 +31,13 @@ use crate::{applied::recovery::AppliedState, offline::replay::Replay, raft::chec
 /// The small files that opening a journal reads, and may write.
 const COPIED: [&str; 5] = ["identity", "vote", "watermark", "checkpoint", "checkpoint.previous"];
 
-/// Returns the `files` of a node with a base at the end of the log. Whatever changes is on the empty disk `scratch`.
+/// Returns the `files` of a node with a baseline at the end of the log. Whatever changes is on the empty disk
+/// `scratch`.
 ///
 /// # Errors
 ///
 /// The checkpoint or the index does not cover the hollow entries, or a disk fails.
-pub fn rebase(
+pub fn add_baseline(
     files: &Arc<dyn Disk>,
     identity: &Identity,
     archive: &Archive,
@@ -56,21 +57,21 @@ pub fn rebase(
 
     let (last, state) = (log.replay.checkpoint(), log.replay.state().clone());
     let (at, term, membership) = (last.index, last.term, last.membership.into());
-    let mut base = Base { at, term, membership, state, ..Base::default() };
-    if !base.state.drop_hollow(at, &hollow_floors(&original, chunk_bytes, &index, at)?) {
+    let mut baseline = Baseline { at, term, membership, state, ..Baseline::default() };
+    if !baseline.state.drop_hollow(at, &hollow_floors(&original, chunk_bytes, &index, at)?) {
         return Err(RestoreError::Compacted);
     }
     index.end_part(at.next());
     index.write_complete_parts()?;
-    index.set_compaction(base.state.safeguards.compaction.clone());
-    base.revisions = index.revisions_at_floors()?;
+    index.set_compaction(baseline.state.safeguards.compaction.clone());
+    baseline.revisions = index.revisions_at_floors()?;
 
-    log.replay = Replay::after(Some(base.clone()))?;
-    let (quotes, bytes) = (base.take_quotes(), base.encode()?);
+    log.replay = Replay::after(Some(baseline.clone()))?;
+    let (quotes, bytes) = (baseline.take_quotes(), baseline.encode()?);
     let parts = bytes.chunks(PART_BYTES).map(|part| CompactionChange::Part(at, part.to_vec()));
-    quotes.into_iter().chain(parts).try_for_each(|change| commit(&log, BASE_PART, change))?;
-    commit(&log, BASE_END, CompactionChange::Written(at, hash(&bytes)))?;
-    // A base is found by its footer, which is written before any later entry.
+    quotes.into_iter().chain(parts).try_for_each(|change| commit(&log, BASELINE_PART, change))?;
+    commit(&log, BASELINE_END, CompactionChange::Written(at, hash(&bytes)))?;
+    // A baseline is found by its footer, which is written before any later entry.
     log.commit(Vec::new())?;
     wait(|done| log.journal.append(Vec::new(), done))?;
     Ok(files)
