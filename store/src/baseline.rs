@@ -141,7 +141,7 @@ impl Baseline {
     }
 
     /// Reads the latest baseline of one of these entries in consecutive chunks. Returns `None` if there is none, or if
-    /// it is hollow because a later one has replaced it.
+    /// it is compacted because a later one has replaced it.
     pub(crate) fn latest(
         disk: &dyn Disk,
         chunks: &[SealedChunk],

@@ -60,7 +60,7 @@ impl Eraser {
         Self { reader, rules, copies, compacted, untouched, known, has_erased, has_padding, left }
     }
 
-    /// Creates one for the current round, which also hollows out what is compacted.
+    /// Creates one for the current round, which also empties the compacted entries.
     #[must_use]
     pub fn of(reader: EventReader, state: &State) -> Self {
         let compacted = state.safeguards.compaction.compacted.clone();

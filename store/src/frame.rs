@@ -7,7 +7,7 @@
 //!       4      4  crc32c of: first index of the chunk (8), offset of the frame in it (8),
 //!                 bytes 0..4 and bytes 8..length of the frame
 //!       8      1  kind: 1 blank, 2 membership, 3 commands
-//!       9      1  version of the frame: 1, or 2 if it ends its chunk early, is hollow or is lost
+//!       9      1  version of the frame: 1, or 2 if it ends its chunk early, is compacted or is lost
 //!      10      2  0
 //!      12      4  context
 //!      16      8  Raft index
@@ -21,7 +21,7 @@
 use bytes::Bytes;
 use evener_core::{
     erasure::{
-        compaction::{BASELINE_END, HOLLOW, SEALING},
+        compaction::{BASELINE_END, COMPACTED, SEALING},
         loss::{LOST, LOST_END},
     },
     id::{ContextId, LogIndex, Term},
@@ -134,21 +134,21 @@ impl Frame {
 
     /// Returns what remains of an entry that a baseline replaces: a payload of this many zeros.
     #[must_use]
-    pub fn hollow(index: LogIndex, term: Term, payload_bytes: usize) -> Self {
+    pub fn compacted(index: LogIndex, term: Term, payload_bytes: usize) -> Self {
         Self {
             index,
             term,
             kind: FrameKind::Commands,
-            context: HOLLOW,
+            context: COMPACTED,
             count: 0,
             payload: vec![0; payload_bytes].into(),
         }
     }
 
-    /// Returns whether it is [hollow](Self::hollow).
+    /// Returns whether it is [compacted](Self::compacted).
     #[must_use]
-    pub fn is_hollow(&self) -> bool {
-        self.context == HOLLOW && self.count == 0
+    pub fn is_compacted(&self) -> bool {
+        self.context == COMPACTED && self.count == 0
     }
 
     /// Returns whether it belongs to the [stand-in](crate::stand_in) for a lost chunk.
@@ -160,7 +160,7 @@ impl Frame {
     /// Returns whether its commands are gone, so that it cannot be applied.
     #[must_use]
     pub fn needs_baseline(&self) -> bool {
-        self.is_hollow() || self.is_lost()
+        self.is_compacted() || self.is_lost()
     }
 
     /// Encodes it for `location`. The payload must be within [`PAYLOAD_BYTES_MAX`].

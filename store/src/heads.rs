@@ -13,10 +13,10 @@ use crate::{
     archive::{Bucket, wait_for_reply},
     checkpoint::SavedCheckpoint,
     chunk::{CHUNK_HEADER_BYTES, chunk_file},
+    compacted_frames::Restored,
     derived::index_files,
     disk::{Disk, Form},
     footer::{self, Footer},
-    hollow::Restored,
     index::entries_in,
     packed::{FIXED_BYTES, Layout, head_bytes, object_in},
     recovery::chunk_files,
@@ -134,7 +134,7 @@ impl Head {
     fn parse(chunk: LogIndex, bytes: Bytes) -> Option<Self> {
         let layout = Layout::parse(&bytes, bytes.len() as u64)?;
         let stored = &bytes[layout.header_at as usize..];
-        let restored = if layout.has_hollow { Some(Restored::decode(stored)?) } else { None };
+        let restored = if layout.has_compacted { Some(Restored::decode(stored)?) } else { None };
         let footer = restored.as_ref().map_or(&stored[CHUNK_HEADER_BYTES..], |restored| &restored.footer[..]);
         let footer = footer::decode(chunk, CHUNK_HEADER_BYTES as u64 + layout.frames_bytes, footer).ok()?;
         Some(Self { bytes, layout, footer })

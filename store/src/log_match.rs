@@ -59,7 +59,7 @@ pub fn committed(disk: &dyn Disk, chunk_bytes: u64) -> Result<Option<LogIndex>, 
     Ok(committed)
 }
 
-/// Returns whether two frames hold the same entry, of which either may be blanked, hollow or lost.
+/// Returns whether two frames hold the same entry, of which either may be blanked, compacted or lost.
 #[must_use]
 pub fn is_same_frame(one: &Frame, other: &Frame) -> bool {
     if one.needs_baseline() || other.needs_baseline() {

@@ -4,13 +4,13 @@
 //! ```text
 //!  offset  bytes
 //!       0      8  "EVNRPACK"
-//!       8      4  version of the format: 1, or 2 if it has hollow frames
+//!       8      4  version of the format: 1, or 2 if it has compacted frames
 //!      12      4  length of the head, which is all before the blocks
 //!      16      4  crc32c of the rest of the head
 //!      20      4  length of the chunk's frames
 //!      24         length (4) and name of its object; empty if it has none
 //!                 for each block: its packed length (4), and the XXH3-64 of those bytes (8)
-//!                 the chunk's header, and its footer: in version 2 as in `hollow.rs`
+//!                 the chunk's header, and its footer: in version 2 as in `compacted_frames.rs`
 //!                 blocks, each with 64 KiB of frames: repeatedly a count of bytes, these, and a count of zeros
 //! ```
 //! The counts are varints. A node keeps only the head of an archived chunk.
@@ -22,15 +22,15 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::{
     chunk::CHUNK_HEADER_BYTES,
+    compacted_frames::shorten,
     disk::{Disk, Form},
     frame::Frame,
-    hollow::shorten,
     small::{BodyReader, put_sized},
     varint,
 };
 
 const MAGIC_AND_VERSION: &[u8; 12] = b"EVNRPACK\x01\0\0\0";
-const WITH_HOLLOW: &[u8; 12] = b"EVNRPACK\x02\0\0\0";
+const WITH_COMPACTED: &[u8; 12] = b"EVNRPACK\x02\0\0\0";
 pub(crate) const FIXED_BYTES: usize = 20;
 
 /// The bytes of frames in a block: what a read of one event has to unpack.
@@ -65,15 +65,15 @@ pub(crate) struct Packer {
     frames_bytes: usize,
     table: Vec<u8>,
     blocks: Vec<u8>,
-    /// Whether each frame is hollow.
-    hollow: Vec<bool>,
+    /// Whether each frame is compacted.
+    compacted: Vec<bool>,
 }
 
 impl Packer {
     /// Adds the next frame, which has these bytes.
     pub(crate) fn add_frame(&mut self, frame: &Frame, bytes: &[u8]) {
-        self.hollow.push(frame.is_hollow());
-        if frame.is_hollow() { self.add(&vec![0; bytes.len()]) } else { self.add(bytes) }
+        self.compacted.push(frame.is_compacted());
+        if frame.is_compacted() { self.add(&vec![0; bytes.len()]) } else { self.add(bytes) }
     }
 
     pub(crate) fn add(&mut self, mut frames: &[u8]) {
@@ -106,10 +106,11 @@ impl Packer {
         if !self.unpacked.is_empty() {
             self.pack_block();
         }
-        let short = self.hollow.contains(&true).then(|| {
-            shorten(header, self.frames_bytes as u64, footer, &self.hollow).expect("the footer is that of the frames")
+        let short = self.compacted.contains(&true).then(|| {
+            shorten(header, self.frames_bytes as u64, footer, &self.compacted)
+                .expect("the footer is that of the frames")
         });
-        let (magic, footer) = short.as_deref().map_or((MAGIC_AND_VERSION, footer), |short| (WITH_HOLLOW, short));
+        let (magic, footer) = short.as_deref().map_or((MAGIC_AND_VERSION, footer), |short| (WITH_COMPACTED, short));
         let mut body = (self.frames_bytes as u32).to_le_bytes().to_vec();
         put_sized(object.as_bytes(), &mut body);
         body.extend([&self.table, header, footer].concat());
@@ -124,7 +125,7 @@ impl Packer {
 pub(crate) struct Layout {
     pub form: Form,
     pub object: String,
-    pub has_hollow: bool,
+    pub has_compacted: bool,
     /// The hash of the head, which identifies the content.
     pub hash: u128,
     /// The length of the unpacked chunk, and of its frames.
@@ -138,7 +139,7 @@ pub(crate) struct Layout {
 
 /// Returns the length of the head that begins with these bytes.
 pub(crate) fn head_bytes(fixed: &[u8]) -> Option<u32> {
-    BodyReader(fixed.strip_prefix(MAGIC_AND_VERSION).or_else(|| fixed.strip_prefix(WITH_HOLLOW))?).u32()
+    BodyReader(fixed.strip_prefix(MAGIC_AND_VERSION).or_else(|| fixed.strip_prefix(WITH_COMPACTED))?).u32()
 }
 
 /// Returns the name of the object in a file's head, without reading or checking the rest of the head.
@@ -176,11 +177,11 @@ impl Layout {
             _ if len == head.len() as u64 && !object.is_empty() => Form::Archived(len, hash),
             _ => return None,
         };
-        let (has_hollow, footer) = (head.starts_with(WITH_HOLLOW), &body.0[CHUNK_HEADER_BYTES..]);
-        let footer_bytes = if has_hollow { BodyReader(footer).u32()? as usize } else { footer.len() };
+        let (has_compacted, footer) = (head.starts_with(WITH_COMPACTED), &body.0[CHUNK_HEADER_BYTES..]);
+        let footer_bytes = if has_compacted { BodyReader(footer).u32()? as usize } else { footer.len() };
         let (len, header_at) =
             (frames_bytes + (CHUNK_HEADER_BYTES + footer_bytes) as u64, (head.len() - body.0.len()) as u64);
-        Some(Self { form, object, has_hollow, hash, len, frames_bytes, header_at, blocks })
+        Some(Self { form, object, has_compacted, hash, len, frames_bytes, header_at, blocks })
     }
 
     /// Returns the place of these blocks in the file.

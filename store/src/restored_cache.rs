@@ -1,10 +1,10 @@
-//! The footers of chunks with [hollow](crate::hollow) frames, which every read of such a chunk needs.
+//! The footers of chunks with [compacted](crate::compacted_frames) frames, which every read of such a chunk needs.
 
 use std::{collections::VecDeque, io, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::{disk::Disk, error::Damage, hollow::Restored, packed::Layout};
+use crate::{compacted_frames::Restored, disk::Disk, error::Damage, packed::Layout};
 
 /// The chunks whose restored footers are cached, each of up to a few megabytes.
 const CACHED_MAX: usize = 4;
@@ -14,9 +14,9 @@ const CACHED_MAX: usize = 4;
 pub(crate) struct RestoredCache(Mutex<VecDeque<(u128, Arc<Restored>)>>);
 
 impl RestoredCache {
-    /// Returns what a packed file leaves out; `None` if it has no hollow frames.
+    /// Returns what a packed file leaves out; `None` if it has no compacted frames.
     pub(crate) fn get(&self, disk: &dyn Disk, file: &str, layout: &Layout) -> io::Result<Option<Arc<Restored>>> {
-        let Some((first_block, _)) = layout.blocks.first().filter(|_| layout.has_hollow) else { return Ok(None) };
+        let Some((first_block, _)) = layout.blocks.first().filter(|_| layout.has_compacted) else { return Ok(None) };
         if let Some((_, known)) = self.0.lock().iter().find(|(hash, _)| *hash == layout.hash) {
             return Ok(Some(known.clone()));
         }

@@ -63,7 +63,7 @@ pub struct Lost {
 }
 
 impl StandIn {
-    /// Builds the stand-in for a chunk. The entries of dropped events become hollow.
+    /// Builds the stand-in for a chunk. The entries of dropped events are compacted.
     pub fn of(reader: &EventReader, chunk: LogIndex) -> io::Result<Self> {
         let (header, Footer { ends, terms, verdicts, .. }) = reader.journal.outline(chunk)?;
         let mut lost = BTreeMap::<_, Lost>::new();
@@ -80,17 +80,17 @@ impl StandIn {
         for (end, verdict) in ends.iter().map(|end| *end as usize).zip(&verdicts) {
             let (_, term) = terms[terms.partition_point(|(first, _)| *first <= verdict.index) - 1];
             let (len, mut bytes) = (end - offset - FRAME_HEADER_BYTES, Vec::new());
-            let hollow = Frame::hollow(verdict.index, term, len);
+            let compacted = Frame::compacted(verdict.index, term, len);
             let frame = match lost.get_mut(&verdict.context).zip(remains.get_mut(&verdict.context)) {
-                _ if len == 0 => Frame { kind: FrameKind::Blank, context: ContextId::DEFAULT, ..hollow },
+                _ if len == 0 => Frame { kind: FrameKind::Blank, context: ContextId::DEFAULT, ..compacted },
                 _ if end as u32 == ends[ends.len() - 1] && matches!(verdict.context, SEALING | BASELINE_END) => {
-                    Frame { context: LOST_END, ..hollow }
+                    Frame { context: LOST_END, ..compacted }
                 }
-                _ if verdict.events == 0 => Frame { context: LOST, ..hollow },
+                _ if verdict.events == 0 => Frame { context: LOST, ..compacted },
                 Some((lost, remains)) if lost.positions.contains(&verdict.first) => {
-                    Frame { context: LOST, payload: lost.payload(verdict, remains, len)?, ..hollow }
+                    Frame { context: LOST, payload: lost.payload(verdict, remains, len)?, ..compacted }
                 }
-                _ => hollow,
+                _ => compacted,
             };
             frame.encode(FrameLocation { chunk, offset: offset as u64 }, &mut bytes);
             assert_eq!(offset + bytes.len(), end, "a stand-in keeps the length of an entry");

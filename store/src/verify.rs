@@ -46,8 +46,8 @@ pub struct LogReport {
     pub tail: Option<Damaged>,
     /// The entries of `damage` that only mean that the archive could not be read.
     pub unavailable: Vec<Damage>,
-    /// The entry of `damage` that is a hollow frame which could not be applied.
-    pub hollow: Option<Damage>,
+    /// The entry of `damage` that is a compacted frame which could not be applied.
+    pub compacted: Option<Damage>,
 }
 
 /// Damage, and the events that it affects.
@@ -77,8 +77,8 @@ pub fn verify_log(disk: &dyn Disk, chunk_bytes: u64, apply: &mut Apply<'_>) -> R
     verify_log_after(disk, chunk_bytes, None, apply)
 }
 
-/// Does what [`verify_log`] does, but passes on a frame up to a baseline only if it is hollow although the baseline has
-/// not `replaced` it.
+/// Does what [`verify_log`] does, but passes on a frame up to a baseline only if it is compacted although the baseline
+/// has not `replaced` it.
 ///
 /// # Errors
 ///
@@ -334,7 +334,7 @@ impl<'a, 'b> Verification<'a, 'b> {
         let location = FrameLocation { chunk, offset };
         let is_skipped = self.replaced.as_ref().zip(sealed).is_some_and(|(replaced, verdict)| {
             frame.index <= replaced.baseline.at
-                && (!frame.is_hollow() || replaced.covers(frame.index, verdict.context, verdict.positions()))
+                && (!frame.is_compacted() || replaced.covers(frame.index, verdict.context, verdict.positions()))
         });
         let verdict = match (self.applies && !is_skipped).then(|| (self.apply)(location, frame)) {
             None => sealed.cloned(),
@@ -354,7 +354,7 @@ impl<'a, 'b> Verification<'a, 'b> {
             }
             Some(Err(why)) => {
                 let damage = Damage::new(self.file_of(chunk), offset, why).with_frame(frame.index);
-                self.report.hollow = frame.needs_baseline().then(|| damage.clone());
+                self.report.compacted = frame.needs_baseline().then(|| damage.clone());
                 self.report.damage.push(damage.into());
                 self.applies = false;
                 sealed.cloned()

@@ -122,7 +122,7 @@ impl Cluster {
         Ok(part)
     }
 
-    /// Refuses bytes that may be hollow to a backup up to entry `last` that would lack their baseline. Delays the next
+    /// Refuses to serve compacted bytes to a backup up to entry `last` that would lack their baseline. Delays the next
     /// compaction for a backup that ends before its baseline.
     fn check_has_baseline(&self, part: &ChunkPart, last: LogIndex) -> Result<(), Error> {
         let compaction = self.state().safeguards.compaction.clone();

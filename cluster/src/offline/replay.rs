@@ -11,7 +11,7 @@ use evener_store::{Checkpoint, Frame, FrameKind, Verdict, baseline::Baseline, co
 
 use crate::{applied::view::StateView, raft::check_membership};
 
-/// Why a hollow entry cannot be applied.
+/// Why a compacted entry cannot be applied.
 const COMPACTED: &str = "the entry was compacted, and no intact baseline replaces it";
 
 /// The state after the entries applied so far, as every node has it.

@@ -120,7 +120,7 @@ pub enum RestoreError {
     /// The cluster was created after the point to restore. Nothing was written.
     #[error("the cluster was created later")]
     BeforeCreation,
-    /// Entries before the point to restore are hollow. Nothing was written.
+    /// Entries before the point to restore are compacted. Nothing was written.
     #[error("the log was compacted beyond that point, because a context drops its stubs or an object was abandoned")]
     Compacted,
     /// The position is of a context that does not exist or is a merged one. Nothing was written.
@@ -247,7 +247,7 @@ impl Cut {
 /// Returns why not all entries of a log could be applied.
 fn check_applied(report: LogReport) -> Result<(), RestoreError> {
     match report.damage.into_iter().chain(report.tail).next() {
-        Some(damaged) if report.hollow.as_ref() == Some(&damaged.damage) => Err(RestoreError::Compacted),
+        Some(damaged) if report.compacted.as_ref() == Some(&damaged.damage) => Err(RestoreError::Compacted),
         Some(damaged) if report.unavailable.contains(&damaged.damage) => {
             let outage = std::io::Error::other(evener_store::archive::Unavailable(damaged.damage.found));
             Err(OpenError::io(format!("read {}", damaged.damage.file))(outage).into())

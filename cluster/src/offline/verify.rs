@@ -144,10 +144,10 @@ fn examine(
 }
 
 impl DirectoryReport {
-    /// Returns whether the log has hollow entries without their baseline: see
+    /// Returns whether the log has compacted entries without their baseline: see
     /// [`add_baseline`](super::restore::add_baseline).
     #[must_use]
     pub fn lacks_baseline(&self) -> bool {
-        self.log.hollow.is_some()
+        self.log.compacted.is_some()
     }
 }

@@ -12,7 +12,7 @@ use std::{collections::VecDeque, io, sync::Arc};
 use bytes::Bytes;
 use evener_core::{
     command::{Entry, Outcome},
-    erasure::compaction::HOLLOW,
+    erasure::compaction::COMPACTED,
     id::{LogIndex, Term},
 };
 use evener_store::{Checkpoint, Verdict, codec::EncodedEvent, payload};
@@ -125,7 +125,7 @@ impl Machine {
     }
 
     fn apply_entry(&self, term: Term, index: LogIndex, payload: &Payload) -> io::Result<(Vec<Outcome>, Verdict)> {
-        if let (HOLLOW, 0, Some(journal)) = (payload.context, payload.count, &self.applied_state.journal) {
+        if let (COMPACTED, 0, Some(journal)) = (payload.context, payload.count, &self.applied_state.journal) {
             return Err(journal.lacks_baseline());
         }
         let entry: Entry<EncodedEvent<'_>> = payload::read_entry(&payload.bytes)

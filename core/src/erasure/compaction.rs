@@ -4,8 +4,8 @@
 //!
 //! 1. [`Drop`](CompactionChange::Drop) raises the [floors](Floor). No read and no append sees an event below them.
 //! 2. The leader writes the *baseline* into the log: the state after that entry. A replay can begin there.
-//! 3. [`Compact`](CompactionChange::Compact) lets nodes make the entries before the baseline *hollow*, unless they have
-//!    events above the floors. A hollow entry keeps its length, takes almost no space, and is never applied.
+//! 3. [`Compact`](CompactionChange::Compact) lets nodes *compact* the entries before the baseline, unless they have
+//!    events above the floors. A compacted entry keeps its length, takes almost no space, and is never applied.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -28,8 +28,8 @@ pub const SEALING: ContextId = ContextId(0x7fff_ffff);
 pub const BASELINE_END: ContextId = ContextId(0x7fff_fffe);
 /// The context of the other entries of a baseline.
 pub const BASELINE_PART: ContextId = ContextId(0x7fff_fffd);
-/// The context of a hollow entry.
-pub const HOLLOW: ContextId = ContextId(0x7fff_fffc);
+/// The context of a compacted entry.
+pub const COMPACTED: ContextId = ContextId(0x7fff_fffc);
 
 /// The type of the stub that readers get in place of all dropped events.
 pub const DROPPED_TYPE: &str = "evener.events-dropped.v1";
@@ -88,7 +88,7 @@ pub struct BaselineLocation {
     pub end: LogIndex,
 }
 
-/// The entries that may be hollow. By default there are none.
+/// The entries that may be compacted. By default there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compacted {
     /// The first entry with a dropped event. Earlier chunks are not worth rewriting.
@@ -100,7 +100,7 @@ pub struct Compacted {
 }
 
 impl Compacted {
-    /// Returns whether an entry may be hollow that has stored the events at these positions of a context.
+    /// Returns whether the entry that stored the events at these positions of a context may be compacted.
     #[must_use]
     pub fn covers(&self, entry: LogIndex, context: ContextId, events: Range<Position>) -> bool {
         let is_dropped = |floor: &Floor| entry <= floor.last_entry && events.end <= floor.position;
@@ -133,7 +133,7 @@ impl Compaction {
         Compacted { from, baseline, floors: self.floors.clone() }
     }
 
-    /// Returns the entries among which the current cycle, which has this baseline, makes further ones hollow.
+    /// Returns the entries among which the current cycle, which has this baseline, compacts further ones.
     #[must_use]
     pub fn affected(&self, baseline: BaselineLocation) -> Vec<Range<LogIndex>> {
         let (old, from) = (&self.compacted, self.with_baseline(baseline).from);

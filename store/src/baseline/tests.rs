@@ -38,12 +38,12 @@ fn disk_with(bytes: &[u8]) -> ChunkDisk {
     ChunkDisk::new(Arc::new(disk), Archive::default())
 }
 
-/// Returns a chunk in which all frames but the last are hollow: plain, and packed.
-fn hollow_chunk(frames: u64) -> (Vec<u8>, Vec<u8>) {
+/// Returns a chunk in which all frames but the last are compacted: plain, and packed.
+fn compacted_chunk(frames: u64) -> (Vec<u8>, Vec<u8>) {
     let (mut plain, mut ends, mut verdicts) = (encode_header(FIRST, CHUNK_BYTES_DEFAULT).to_vec(), vec![], vec![]);
     for nth in 0..=frames {
         let (index, recorded) = (LogIndex(nth), Timestamp(nth + nth / 5 * 200));
-        let mut frame = Frame::hollow(index, Term(1 + nth.min(1)), 200 + nth as usize % 20);
+        let mut frame = Frame::compacted(index, Term(1 + nth.min(1)), 200 + nth as usize % 20);
         let mut verdict =
             Verdict { index, first: Position(nth), accepted: vec![0], events: 1, recorded, ..Verdict::default() };
         if nth == frames {
@@ -85,13 +85,13 @@ fn the_formats_have_their_fixtures() {
     assert_eq!(decoded(include_str!("base-6.hex")), baseline);
     samples::safe_defaults::add_to(&mut baseline.state);
     check_fixture("base-7.hex", &baseline.encode().unwrap());
-    check_fixture("packed-2.hex", &hollow_chunk(6).1);
+    check_fixture("packed-2.hex", &compacted_chunk(6).1);
     assert!(Baseline::decode(b"EVNRBASE\x08\0").unwrap_err().to_string().contains("newer build"));
 }
 
 #[test]
-fn hollow_frames_take_under_two_bytes_and_any_range_of_them_can_be_read() {
-    let (plain, packed) = hollow_chunk(5_000);
+fn compacted_frames_take_under_two_bytes_and_any_range_of_them_can_be_read() {
+    let (plain, packed) = compacted_chunk(5_000);
     assert!(packed.len() < 2 * 5_000, "{} bytes", packed.len());
     let disk = disk_with(&packed);
     assert_eq!(verify_chunk(&disk, FIRST, CHUNK_BYTES_DEFAULT), []);
@@ -102,8 +102,8 @@ fn hollow_frames_take_under_two_bytes_and_any_range_of_them_can_be_read() {
 }
 
 #[test]
-fn p8_damage_of_any_byte_of_a_hollow_chunk_is_found() {
-    let (_, packed) = hollow_chunk(6);
+fn p8_damage_of_any_byte_of_a_compacted_chunk_is_found() {
+    let (_, packed) = compacted_chunk(6);
     for at in 0..packed.len() {
         let mut damaged = packed.clone();
         damaged[at] ^= 3;

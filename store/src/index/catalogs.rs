@@ -83,7 +83,7 @@ impl Files {
             if self.stopped.load(Relaxed) {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            for (frame, verdict) in frames.iter().filter(|(frame, it)| it.events > 0 && !frame.is_hollow()) {
+            for (frame, verdict) in frames.iter().filter(|(frame, it)| it.events > 0 && !frame.is_compacted()) {
                 if verdict.first >= first_position(floors, verdict.context) {
                     add_names(&mut names, &frame.payload, verdict)?;
                 }

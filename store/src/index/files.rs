@@ -164,7 +164,7 @@ impl Index {
                 }
                 if verdict.events == 0 || verdict.first < first_position(&floors, verdict.context) {
                     continue;
-                } else if frame.is_hollow() {
+                } else if frame.is_compacted() {
                     return Err(journal.lacks_baseline());
                 } else if frame.index < dropped_at {
                     *self.0.parts.read().recent.revisions.lock() = revisions.clone();

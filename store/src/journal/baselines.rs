@@ -51,7 +51,7 @@ impl Journal {
         Ok(last)
     }
 
-    /// Marks the directory of a node that needs the content of a hollow entry, and returns why that node stops.
+    /// Marks the directory of a node that needs the content of a compacted entry, and returns why that node stops.
     #[must_use]
     pub fn lacks_baseline(&self) -> io::Error {
         baseline::set_needed(&*self.inner.disk, true).err().unwrap_or_else(|| io::Error::other(baseline::BEHIND))

@@ -66,7 +66,7 @@ impl Journal {
 
     /// Returns a sealed chunk with the payloads that `blank` returns, for the archive's `object` unless that is empty.
     /// With `mends`, frames are taken from the copy written by [`repair::write_copy`] where that has them. The
-    /// entries that are `compacted` become hollow.
+    /// entries that `compacted` covers are emptied.
     pub(crate) fn rewrite(
         &self,
         first: LogIndex,
@@ -103,7 +103,7 @@ impl Journal {
             let mut frame = scans.iter_mut().find_map(read).unwrap_or_else(lost)?;
             if frame.kind == FrameKind::Commands {
                 if !frame.ends_chunk() && compacted.covers(frame.index, verdict.context, verdict.positions()) {
-                    frame = Frame::hollow(frame.index, frame.term, frame.payload.len());
+                    frame = Frame::compacted(frame.index, frame.term, frame.payload.len());
                 }
                 frame.payload = blank(&frame, verdict)?.into();
             }

@@ -1,4 +1,4 @@
-//! Copies the chunks up to the latest baseline, before a start. Raft is no substitute, because hollow entries cannot
+//! Copies the chunks up to the latest baseline, before a start. Raft is no substitute, because compacted entries cannot
 //! be applied. Sealed chunks are committed, so it needs no quorum, which this node may be needed for.
 
 use std::time::Duration;

@@ -9,7 +9,7 @@ use evener_core::{
     command::Command,
     erasure::{
         StorageChange,
-        compaction::{BASELINE_END, BASELINE_PART, CompactionChange, Floor, Floors, HOLLOW, SEALING},
+        compaction::{BASELINE_END, BASELINE_PART, COMPACTED, CompactionChange, Floor, Floors, SEALING},
     },
     id::{ContextId, LogIndex},
 };
@@ -36,7 +36,7 @@ const COPIED: [&str; 5] = ["identity", "vote", "watermark", "checkpoint", "check
 ///
 /// # Errors
 ///
-/// The checkpoint or the index does not cover the hollow entries, or a disk fails.
+/// The checkpoint or the index does not cover the compacted entries, or a disk fails.
 pub fn add_baseline(
     files: &Arc<dyn Disk>,
     identity: &Identity,
@@ -58,7 +58,7 @@ pub fn add_baseline(
     let (last, state) = (log.replay.checkpoint(), log.replay.state().clone());
     let (at, term, membership) = (last.index, last.term, last.membership.into());
     let mut baseline = Baseline { at, term, membership, state, ..Baseline::default() };
-    if !baseline.state.drop_hollow(at, &hollow_floors(&original, chunk_bytes, &index, at)?) {
+    if !baseline.state.drop_compacted(at, &compacted_floors(&original, chunk_bytes, &index, at)?) {
         return Err(RestoreError::Compacted);
     }
     index.end_part(at.next());
@@ -94,19 +94,20 @@ fn writable(files: &Arc<dyn Disk>, unsealed: LogIndex, scratch: Arc<dyn Disk>) -
     Ok(Arc::new(Overlay::new(scratch, borrowed.map(|file| (file, files.clone())))))
 }
 
-/// Returns the floors that cover all hollow entries. That of [`HOLLOW`] only marks the first, which may have no events.
-fn hollow_floors(disk: &dyn Disk, chunk_bytes: u64, index: &Index, at: LogIndex) -> io::Result<Floors> {
+/// Returns the floors that cover all compacted entries. That of [`COMPACTED`] only marks the first, which may have no
+/// events.
+fn compacted_floors(disk: &dyn Disk, chunk_bytes: u64, index: &Index, at: LogIndex) -> io::Result<Floors> {
     let mut floors = Floors::new();
     for_each_until(disk, chunk_bytes, at, |_, frame, verdict| {
         let (position, recorded, entry) = (verdict.positions().end, verdict.recorded, frame.index);
-        if frame.is_hollow() {
-            floors.entry(HOLLOW).or_insert(Floor { first_entry: entry, ..Floor::default() });
+        if frame.is_compacted() {
+            floors.entry(COMPACTED).or_insert(Floor { first_entry: entry, ..Floor::default() });
         }
-        if frame.is_hollow() && verdict.events > 0 && position > index.first(verdict.context) {
+        if frame.is_compacted() && verdict.events > 0 && position > index.first(verdict.context) {
             floors.insert(verdict.context, Floor { position, first_entry: entry, last_entry: entry, recorded });
         }
     })?;
-    for (context, floor) in floors.iter_mut().filter(|(context, _)| **context != HOLLOW) {
+    for (context, floor) in floors.iter_mut().filter(|(context, _)| **context != COMPACTED) {
         floor.first_entry = index.location(*context, index.first(*context))?.map_or(floor.first_entry, |it| it.index);
     }
     Ok(floors)

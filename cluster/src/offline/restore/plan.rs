@@ -34,8 +34,8 @@ use crate::{liveness::disk_reserve::default_reserve, offline::replay::Replay};
 const INDEX_BYTES_PER_EVENT: u64 = 24;
 const FOOTER_BYTES_PER_ENTRY: u64 = 8;
 
-/// The most bytes that a packed chunk has of a hollow entry.
-const HOLLOW_ENTRY_BYTES: u64 = 3;
+/// The most bytes that a packed chunk has of a compacted entry.
+const COMPACTED_ENTRY_BYTES: u64 = 3;
 
 /// A restore that has not begun.
 pub struct Plan {
@@ -191,13 +191,13 @@ impl Sizes {
         if frame.needs_baseline() {
             *self.stubs.entry(verdict.context).or_default() += u64::from(verdict.events);
         }
-        if frame.is_hollow() && chunk.is_packed {
-            return chunk.bytes += HOLLOW_ENTRY_BYTES;
+        if frame.is_compacted() && chunk.is_packed {
+            return chunk.bytes += COMPACTED_ENTRY_BYTES;
         }
         let words = if chunk.is_packed { frame.payload.as_chunks::<8>().0 } else { &[] };
         chunk.bytes += (frame.bytes() - 8 * words.iter().filter(|word| **word == [0; 8]).count()) as u64;
         self.derived += FOOTER_BYTES_PER_ENTRY + INDEX_BYTES_PER_EVENT * u64::from(verdict.events);
-        if verdict.events == 0 || frame.is_hollow() {
+        if verdict.events == 0 || frame.is_compacted() {
             return;
         }
         self.indexed = *first;

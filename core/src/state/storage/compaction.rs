@@ -110,7 +110,7 @@ impl State {
     /// Makes this the state of a baseline for an older copy of a log, whose events below these floors were dropped
     /// since. Returns `false` if a merged context needs them.
     #[must_use]
-    pub fn drop_hollow(&mut self, index: LogIndex, floors: &Floors) -> bool {
+    pub fn drop_compacted(&mut self, index: LogIndex, floors: &Floors) -> bool {
         if floors.keys().any(|id| self.contexts.contains_key(id) && self.drop_refusal(*id).is_some()) {
             return false;
         }

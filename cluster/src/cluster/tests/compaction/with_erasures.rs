@@ -78,7 +78,7 @@ async fn p11_a_repetition_takes_its_events_from_a_backup_that_has_more_stubs() {
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
-async fn a_disk_snapshot_finds_the_later_versions_of_objects_with_hollow_entries() {
+async fn a_disk_snapshot_finds_the_later_versions_of_objects_with_compacted_entries() {
     let cluster = TestCluster::dropping(3, 1, archiving).await;
     cluster.cycles(3).await;
     pass(Duration::from_secs(45)).await;
