@@ -13,10 +13,10 @@
 
 pub mod compaction;
 mod copies;
-pub mod custody;
 pub mod live;
 pub mod loss;
 pub mod orders;
+pub mod ownership;
 pub mod retention;
 mod rules;
 mod spans;
@@ -183,8 +183,8 @@ pub enum StorageChange {
     Retention(retention::RetentionChange),
     /// See [`orders`].
     Orders(orders::OrdersChange),
-    /// See [`custody`].
-    Custody(custody::CustodyChange),
+    /// See [`ownership`].
+    Ownership(ownership::OwnershipChange),
     /// See [`compaction`].
     Compaction(compaction::CompactionChange),
     /// See [`live`].
@@ -202,7 +202,7 @@ pub struct Safeguards {
     /// The bounds and the audit of erasures.
     pub orders: orders::Orders,
     /// Who may write to the archive, and what may be deleted there.
-    pub custody: custody::Custody,
+    pub ownership: ownership::Ownership,
     /// The entries that nodes need not keep.
     pub compaction: compaction::Compaction,
 }
@@ -311,12 +311,12 @@ impl Storage {
 
     /// Returns the object of a chunk, if it is archived.
     #[must_use]
-    pub fn object(&self, chunk: LogIndex) -> Option<(custody::ObjectId, &Object)> {
+    pub fn object(&self, chunk: LogIndex) -> Option<(ownership::ObjectId, &Object)> {
         self.record(chunk)?.object_of(chunk)
     }
 
     /// Returns the objects of all archived chunks.
-    pub fn objects(&self) -> impl Iterator<Item = (custody::ObjectId, &Object)> {
+    pub fn objects(&self) -> impl Iterator<Item = (ownership::ObjectId, &Object)> {
         self.chunks.iter().filter_map(|(chunk, (_, record))| record.object_of(*chunk))
     }
 }
@@ -324,8 +324,8 @@ impl Storage {
 impl ChunkRecord {
     /// Returns its object, if it is the record of this chunk.
     #[must_use]
-    pub fn object_of(&self, chunk: LogIndex) -> Option<(custody::ObjectId, &Object)> {
+    pub fn object_of(&self, chunk: LogIndex) -> Option<(ownership::ObjectId, &Object)> {
         let object = self.object.as_ref()?;
-        Some((custody::ObjectId { chunk, round: self.round, upload: object.upload }, object))
+        Some((ownership::ObjectId { chunk, round: self.round, upload: object.upload }, object))
     }
 }

@@ -2,8 +2,8 @@
 
 pub(crate) mod blame;
 pub(crate) mod compaction;
-mod custody;
 mod orders;
+mod ownership;
 pub(crate) mod processes;
 pub(crate) mod programs;
 mod retention;
@@ -295,7 +295,7 @@ pub(crate) fn storage_changes() -> Vec<StorageChange> {
         .chain(others)
         .chain(retention::changes().into_iter().map(StorageChange::Retention))
         .chain(orders::changes())
-        .chain(custody::changes().into_iter().map(StorageChange::Custody))
+        .chain(ownership::changes().into_iter().map(StorageChange::Ownership))
         .chain(compaction::changes().into_iter().map(StorageChange::Compaction))
         .collect()
 }
@@ -305,7 +305,7 @@ pub(crate) fn safeguards() -> Safeguards {
     Safeguards {
         retention: retention::state(),
         orders: orders::state(),
-        custody: custody::state(),
+        ownership: ownership::state(),
         compaction: compaction::state(),
     }
 }

@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    erasure::custody::{CustodyChange, Examination, ObjectId, Unrecorded},
+    erasure::ownership::{Examination, ObjectId, OwnershipChange, Unrecorded},
     id::LogIndex,
 };
 use evener_store::{ChunkInfo, chunk::is_full};
@@ -40,7 +40,7 @@ impl Cluster {
             (clean, _) => (clean, 0),
         };
         if let Some(found) = found {
-            self.report_custody(CustodyChange::Examined(found)).await;
+            self.report_ownership(OwnershipChange::Examined(found)).await;
         }
         self.pace(bytes).await;
         Ok(())
@@ -76,7 +76,7 @@ impl Cluster {
         let (mut eraser, round) = self.eraser();
         let failed = uploads.then(|| self.storage.failed_uploads.lock().remove(&chunk)).flatten();
         let (failed, chain) = self.with_state(|state, _| {
-            let is_open = |id| state.safeguards.custody.unrecorded.get(&id) == Some(&Unrecorded::Announced);
+            let is_open = |id| state.safeguards.ownership.unrecorded.get(&id) == Some(&Unrecorded::Announced);
             (failed.filter(|(id, _)| id.round == round && is_open(*id)), state.chain)
         });
         // The chain differs after every announcement, and between copies of a running machine.
@@ -92,7 +92,7 @@ impl Cluster {
         if let Some(record) = record.as_mut().filter(|_| uploads) {
             let is_announced = match failed {
                 Some((_, tried)) => tried == hash,
-                None => self.report_custody(CustodyChange::Announce(id)).await,
+                None => self.report_ownership(OwnershipChange::Announce(id)).await,
             };
             if !is_announced {
                 return Ok(None);

@@ -1,5 +1,5 @@
 //! The markers by which copies of one cluster notice each other in the archive. The rules are in
-//! [`custody`](evener_core::erasure::custody).
+//! [`ownership`](evener_core::erasure::ownership).
 //!
 //! ```text
 //! CLUSTER/writers/NUMBER.fence       "evener fence 1 NONCE HASH\n": 32 and 16 hex digits, the XXH64 of the former
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use evener_core::{
     erasure::{
         StorageChange,
-        custody::{CustodyChange, Dispute, Fence, Markers, ObjectId, Site, Unrecorded},
+        ownership::{Dispute, Fence, Markers, ObjectId, OwnershipChange, Site, Unrecorded},
     },
     hash::xxh64,
     id::Term,
@@ -83,7 +83,7 @@ impl Cluster {
         if storage.created.is_some_and(|created| state.may_be_older_copy(created, recorded)) {
             return Some(Dispute::MaybeCopied);
         }
-        state.safeguards.custody.dispute((self.me(), self.site()), markers, unannounced)
+        state.safeguards.ownership.dispute((self.me(), self.site()), markers, unannounced)
     }
 
     pub(crate) fn site(&self) -> Option<Site> {
@@ -108,13 +108,13 @@ impl Cluster {
     /// Sets the next fence. Returns `None` if another writer was first, or the log has not recorded it.
     pub(crate) async fn set_fence(&self, markers: &Markers, term: Term) -> io::Result<Option<Fence>> {
         let (new, tried, overruled) = self.with_state(|state, _| {
-            let custody = &state.safeguards.custody;
+            let ownership = &state.safeguards.ownership;
             let nonce = unique_id(self.config.random_id, IdPurpose::Fence, state.chain).as_u128();
-            let new = Fence { number: custody.next_fence(markers), nonce };
-            let tried = custody.fences.last().filter(|last| (last.number, custody.term) == (new.number, term));
-            (new, tried.copied(), custody.overruled)
+            let new = Fence { number: ownership.next_fence(markers), nonce };
+            let tried = ownership.fences.last().filter(|last| (last.number, ownership.term) == (new.number, term));
+            (new, tried.copied(), ownership.overruled)
         });
-        if tried.is_none() && !self.report_custody(CustodyChange::Fence(new, term)).await {
+        if tried.is_none() && !self.report_ownership(OwnershipChange::Fence(new, term)).await {
             return Ok(None);
         }
         let (fence, bucket, name) = (tried.unwrap_or(new), self.bucket()?, self.marker(new.number, FENCE));
@@ -154,16 +154,16 @@ impl Cluster {
         let obsolete: Vec<_> = self.state().obsolete_objects().map(|(id, _)| id).collect();
         let dispute = self.dispute(&markers, found.unannounced.first().copied()).map(|it| self.describe_dispute(it));
         if !dry_run {
-            self.report_objects(CustodyChange::Foreign, &found.unannounced).await?;
-            let adopt = CustodyChange::Adopt(self.state().safeguards.custody.next_fence(&markers));
-            self.change_storage(StorageChange::Custody(adopt)).await.map_err(io::Error::other)?;
+            self.report_objects(OwnershipChange::Foreign, &found.unannounced).await?;
+            let adopt = OwnershipChange::Adopt(self.state().safeguards.ownership.next_fence(&markers));
+            self.change_storage(StorageChange::Ownership(adopt)).await.map_err(io::Error::other)?;
         }
         let state = self.state();
-        let is_known = |id: &ObjectId| state.safeguards.custody.unrecorded.get(id) == Some(&Unrecorded::Foreign);
+        let is_known = |id: &ObjectId| state.safeguards.ownership.unrecorded.get(id) == Some(&Unrecorded::Foreign);
         let mut foreign: Vec<_> =
             found.listed.into_keys().filter(|id| is_known(id) || !state.knows_object(*id)).collect();
         // After a rollback, such an object may be the only copy of a chunk until that is uploaded again.
-        let mut lost = state.safeguards.custody.damaged.clone();
+        let mut lost = state.safeguards.ownership.damaged.clone();
         lost.extend(found.missing.iter().map(|id| id.chunk));
         foreign.retain(|id| !lost.contains(&id.chunk));
         drop(state);

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, io, ops::Bound, time::Duration};
 use evener_core::{
     erasure::{
         ChunkCopies, ChunkRecord, Object, StorageChange,
-        custody::{CustodyChange, Examination, ObjectId},
         loss::LossChange,
+        ownership::{Examination, ObjectId, OwnershipChange},
     },
     id::{ContextId, LogIndex},
 };
@@ -107,7 +107,7 @@ impl Cluster {
         let (hash, entries) = (stand_in.hash, stand_in.entries.clone());
         // A retry has the same name only if it has the same bytes.
         let id = ObjectId { chunk, round, upload: old.upload.wrapping_add(hash as u64) };
-        if !self.report_custody(CustodyChange::Announce(id)).await {
+        if !self.report_ownership(OwnershipChange::Announce(id)).await {
             return Ok(());
         }
         let name = self.name_of_object(id);

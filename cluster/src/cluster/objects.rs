@@ -6,7 +6,7 @@ use bytes::Bytes;
 use evener_core::{
     erasure::{
         Object, StorageChange,
-        custody::{CustodyChange, ObjectId, Unrecorded},
+        ownership::{ObjectId, OwnershipChange, Unrecorded},
     },
     id::LogIndex,
 };
@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     pub(crate) fn has_damaged_object(&self, chunk: LogIndex) -> bool {
-        self.state().safeguards.custody.damaged.contains(&chunk)
+        self.state().safeguards.ownership.damaged.contains(&chunk)
     }
 
     /// Lists a small directory below the cluster's own.
@@ -80,11 +80,11 @@ impl Cluster {
     /// Proposes a change for any number of objects.
     pub(crate) async fn report_objects(
         &self,
-        change: fn(Vec<ObjectId>) -> CustodyChange,
+        change: fn(Vec<ObjectId>) -> OwnershipChange,
         ids: &[ObjectId],
     ) -> io::Result<()> {
         for ids in ids.chunks(ITEMS_MAX) {
-            self.change_storage(StorageChange::Custody(change(ids.to_vec()))).await.map_err(io::Error::other)?;
+            self.change_storage(StorageChange::Ownership(change(ids.to_vec()))).await.map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -96,7 +96,7 @@ impl Cluster {
             let (first, objects) = (self.name_of_object(*first), ids.len());
             tracing::error!(objects, first, "objects of the archive are missing or have wrong bytes");
         }
-        self.report_objects(CustodyChange::Damaged, &ids).await
+        self.report_objects(OwnershipChange::Damaged, &ids).await
     }
 
     /// Uploads an object that the log knows, and verifies it. Its name never gets other bytes than these.
@@ -109,7 +109,7 @@ impl Cluster {
         // It may have arrived after its deletion, with bytes that count as erased.
         if self.barrier().await.is_ok()
             && matches!(
-                self.with_state(|it, _| it.safeguards.custody.unrecorded.get(&id).copied()),
+                self.with_state(|it, _| it.safeguards.ownership.unrecorded.get(&id).copied()),
                 Some(Unrecorded::Deleted(_))
             )
         {
@@ -198,7 +198,7 @@ impl Cluster {
         if records {
             self.report_damaged(damaged.clone()).await?;
         }
-        let known = self.state().safeguards.custody.damaged.clone();
+        let known = self.state().safeguards.ownership.damaged.clone();
         damaged.extend(known.into_iter().filter_map(|chunk| Some(self.object(chunk)?.0)));
         Ok(damaged.into_iter().map(|id| (id.chunk, self.name_of_object(id))).collect())
     }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use evener_core::{
     erasure::{
         ChunkRecord, Object, StorageChange,
-        custody::{CustodyChange, Dispute, ObjectId},
+        ownership::{Dispute, ObjectId, OwnershipChange},
     },
     id::{ContextId, LogIndex, Position, Term},
 };
@@ -140,7 +140,7 @@ impl Cluster {
         let archived = |(_, record): &(_, ChunkRecord)| record.object.as_ref().map_or(0, |object| object.bytes);
         let archived_bytes = self.state().storage.chunks.values().map(archived).sum();
         let (damaged_objects, dispute) =
-            (self.state().safeguards.custody.damaged.len() as u64, *self.storage.dispute.lock());
+            (self.state().safeguards.ownership.damaged.len() as u64, *self.storage.dispute.lock());
         StorageStatus {
             damaged_objects,
             archive_dispute: dispute.map(|dispute| self.describe_dispute(dispute)),
@@ -223,9 +223,9 @@ impl Cluster {
         result.inspect_err(|error| tracing::debug!(%error, "failed to record a change of storage")).is_ok()
     }
 
-    /// Calls [`report`](Self::report) for a change of custody.
-    pub(crate) async fn report_custody(&self, change: CustodyChange) -> bool {
-        self.report(StorageChange::Custody(change)).await
+    /// Calls [`report`](Self::report) for a change of the archive's ownership.
+    pub(crate) async fn report_ownership(&self, change: OwnershipChange) -> bool {
+        self.report(StorageChange::Ownership(change)).await
     }
 
     /// Returns whether this node leads, and its state is that of its cluster.

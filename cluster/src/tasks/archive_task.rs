@@ -135,7 +135,7 @@ async fn complete(node: &Cluster) {
         let was_tried = state.storage.archive.is_some() && node.config.storage.bucket.is_some();
         let undeleted = match was_tried || state.storage.has_objects() {
             // Before the first fence, the log does not know what the bucket has.
-            true if state.safeguards.custody.fences.is_empty() => Some(LogIndex(0)),
+            true if state.safeguards.ownership.fences.is_empty() => Some(LogIndex(0)),
             true => state.obsolete_objects().map(|(_, since)| since).min(),
             false => None,
         };

@@ -72,7 +72,7 @@ fn acknowledged(node: &Cluster, by_most: &mut Option<(LogIndex, Instant)>) -> Lo
     *by_most = by_most.filter(waits).or(Some((state.hidden_by_most(), Instant::now()))).filter(waits);
     let overdue = by_most.filter(|(_, since)| since.elapsed() >= MINORITY_WAIT);
     // The first erasure may wait for a damaged object, so the later ones need a time of their own.
-    by_most.take_if(|_| overdue.is_some() && !state.safeguards.custody.damaged.is_empty());
+    by_most.take_if(|_| overdue.is_some() && !state.safeguards.ownership.damaged.is_empty());
     state.hidden_by_all().max(overdue.map_or(LogIndex(0), |(entry, _)| entry))
 }
 
@@ -167,7 +167,7 @@ fn managers(node: &Cluster) -> Managers {
 
 /// Returns whether erasures may wait for an operator, so that others have to overtake them.
 fn has_losses(node: &Cluster) -> bool {
-    !node.state().safeguards.custody.damaged.is_empty()
+    !node.state().safeguards.ownership.damaged.is_empty()
 }
 
 /// Keeps only those erasures up to an entry whose copies can be found now, and returns their entries.
@@ -190,7 +190,7 @@ async fn release_unaffected(node: &Cluster, checked: &mut LogIndex) -> io::Resul
         return Ok(());
     }
     let (storage, copies, last) =
-        node.with_state(|state, last| (state.storage.clone(), state.safeguards.custody.copies.clone(), last));
+        node.with_state(|state, last| (state.storage.clone(), state.safeguards.ownership.copies.clone(), last));
     // The index follows the state.
     node.applied_state.view.wait_applied(last).await;
     let (events, due, managers) = (node.events.clone(), storage.sweep_due, managers(node));

@@ -1,12 +1,12 @@
 //! The leader watches the archive for another copy of the cluster, sets fences, and deletes obsolete objects. The rules
-//! are in [`custody`](evener_core::erasure::custody).
+//! are in [`ownership`](evener_core::erasure::ownership).
 
 use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
     erasure::{
         StorageChange,
-        custody::{CustodyChange, Dispute, Markers, ObjectId},
+        ownership::{Dispute, Markers, ObjectId, OwnershipChange},
     },
     id::{LogIndex, Term},
 };
@@ -32,7 +32,7 @@ pub(crate) async fn run(node: Cluster) {
     loop {
         let is_used = node.config.storage.bucket.is_some();
         let term = node.leadership.borrow().term;
-        let overruled = node.state().safeguards.custody.overruled;
+        let overruled = node.state().safeguards.ownership.overruled;
         if !node.leads_in(term) || (writer.term, writer.overruled) != (term, overruled) {
             writer = Writer { term, overruled, ..Writer::default() };
             (*node.storage.writes_in.lock(), *node.storage.dispute.lock()) = (None, None);
@@ -56,11 +56,11 @@ async fn report_directory(node: &Cluster) {
     let Some(own) = node.site().map(|site| site.id(node.state().level)) else { return };
     let is_due = || {
         let term = node.leadership.borrow().term;
-        let custody = &node.state().safeguards.custody;
-        custody.term == term && custody.directories.get(&node.me()) != Some(&own)
+        let ownership = &node.state().safeguards.ownership;
+        ownership.term == term && ownership.directories.get(&node.me()) != Some(&own)
     };
     if is_due() && node.barrier().await.is_ok() && is_due() {
-        node.report_custody(CustodyChange::Directory(node.me(), own)).await;
+        node.report_ownership(OwnershipChange::Directory(node.me(), own)).await;
     }
 }
 
@@ -138,12 +138,12 @@ impl Writer {
 
     async fn take_inventory(&mut self, node: &Cluster) -> io::Result<()> {
         let Inventory { listed, mut unannounced, missing } = node.inventory().await?;
-        let (is_first, round) = node.with_state(|it, _| (it.safeguards.custody.fences.is_empty(), it.storage.round));
+        let (is_first, round) = node.with_state(|it, _| (it.safeguards.ownership.fences.is_empty(), it.storage.round));
         // Earlier releases announce nothing. What they have left is of chunks and rounds that this log has.
         if is_first && missing.is_empty() {
             let sealed: Vec<_> = node.journal.chunks().iter().filter_map(|it| it.hash.and(Some(it.first))).collect();
             if unannounced.iter().all(|id| id.round <= round && sealed.binary_search(&id.chunk).is_ok()) {
-                node.report_objects(CustodyChange::Inherit, &std::mem::take(&mut unannounced)).await?;
+                node.report_objects(OwnershipChange::Inherit, &std::mem::take(&mut unannounced)).await?;
             }
         }
         node.report_damaged(missing).await?;
@@ -193,6 +193,6 @@ impl Writer {
                 break;
             }
         }
-        node.report_objects(CustodyChange::Deleted, &deleted).await.and(result)
+        node.report_objects(OwnershipChange::Deleted, &deleted).await.and(result)
     }
 }

@@ -6,8 +6,8 @@ use evener_core::{
     backoff::doubled,
     erasure::{
         StorageChange,
-        custody::{CustodyChange, ObjectId},
         loss::LossChange,
+        ownership::{ObjectId, OwnershipChange},
     },
     id::LogIndex,
 };
@@ -44,7 +44,7 @@ pub(crate) async fn run(node: Cluster) {
         let (mut retries, mut overruled) = (Retries::new(), 0);
         loop {
             // An operator has ended the dispute that may have kept this node from uploading.
-            if std::mem::replace(&mut overruled, node.state().safeguards.custody.overruled) != overruled {
+            if std::mem::replace(&mut overruled, node.state().safeguards.ownership.overruled) != overruled {
                 retries.clear();
             }
             node.rest(Duty::Mend, mend_all(&node, &mut retries).await).await;
@@ -72,7 +72,7 @@ async fn probe(node: &Cluster, probed: &mut Option<Instant>) -> io::Result<()> {
 }
 
 async fn mend_all(node: &Cluster, retries: &mut Retries) -> io::Result<()> {
-    let damaged = node.state().safeguards.custody.damaged.clone();
+    let damaged = node.state().safeguards.ownership.damaged.clone();
     retries.retain(|(chunk, _), _| damaged.contains(chunk));
     if damaged.is_empty() {
         *node.storage.received.lock() = Default::default();
@@ -132,7 +132,7 @@ async fn mend(node: &Cluster, chunk: LogIndex, uploads: bool) -> io::Result<()> 
     let has_other_head = matches!(node.journal.form(chunk)?, Form::Archived(_, hash) if hash != object.head_hash);
     let uploads = uploads && !(has_other_head && node.state().losses.given_up.contains(&chunk));
     if is_intact || (uploads && put_again(node, id, object.head_hash).await?) {
-        node.report_custody(CustodyChange::Intact(id)).await;
+        node.report_ownership(OwnershipChange::Intact(id)).await;
     } else if uploads {
         node.examine(chunk, true).await?;
     }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, io, sync::atomic::Ordering::Relaxed};
 
 use evener_core::{
-    erasure::{ChunkRecord, Object, Stage, Storage, StorageChange, custody::ObjectId},
+    erasure::{ChunkRecord, Object, Stage, Storage, StorageChange, ownership::ObjectId},
     id::LogIndex,
 };
 use evener_store::{ChunkInfo, disk::Form, recovery::remove_unfinished, verify::verify_checkpoints};

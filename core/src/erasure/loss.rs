@@ -13,7 +13,7 @@ use alloc::{collections::BTreeSet, vec::Vec};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::custody::{Examination, ObjectId};
+use super::ownership::{Examination, ObjectId};
 use crate::{
     event::EventContent,
     id::{ContextId, LogIndex, NodeId, Position},

@@ -1,10 +1,10 @@
 //! The stages of erasures, and the records of chunks.
 
 mod compaction;
-mod custody;
 mod live;
 mod loss;
 mod orders;
+mod ownership;
 mod retention;
 
 use alloc::{collections::BTreeSet, vec::Vec};
@@ -28,7 +28,7 @@ impl State {
         match change {
             StorageChange::Retention(change) => return self.change_retention(index, change),
             StorageChange::Orders(change) => return self.change_orders(index, change),
-            StorageChange::Custody(change) => return self.change_custody(index, change),
+            StorageChange::Ownership(change) => return self.change_ownership(index, change),
             StorageChange::Compaction(change) => return self.change_compaction(index, change),
             StorageChange::Live(change) => return self.change_live(index, change),
             StorageChange::Loss(change) => return self.change_losses(index, change),
@@ -80,7 +80,7 @@ impl State {
                 }
                 storage.unexamined.remove(chunk);
                 if record.as_ref().is_some_and(|new| storage.record(*chunk).is_none_or(|old| old.hash != new.hash)) {
-                    self.safeguards.custody.copies.remove(chunk);
+                    self.safeguards.ownership.copies.remove(chunk);
                 }
                 storage.chunks.extend(record.clone().map(|record| (*chunk, (index, record))));
                 self.end_examinations(index);
@@ -186,7 +186,7 @@ impl State {
         (storage.round, storage.copies.as_of) = (index, as_of);
         chunks.iter().for_each(|chunk| self.await_examination(*chunk));
         // The survey has not seen these chunks, nor has their examination seen these erasures.
-        for (_, copies) in self.safeguards.custody.copies.range_mut(as_of.next()..) {
+        for (_, copies) in self.safeguards.ownership.copies.range_mut(as_of.next()..) {
             copies.is_due |= copies.quotes.ends().is_some();
         }
         self.contexts.values_mut().for_each(|context| context.tail.forget_digests());

@@ -5,10 +5,10 @@ use evener_core::{
     command::{Command, WorkerChange},
     erasure::{
         StorageChange, Target,
-        custody::Examination,
         live::{Found, LiveChange, LiveProcesses, Searched},
         loss::{LossChange, Losses},
         orders::{Selector, TimerEvents},
+        ownership::Examination,
     },
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
     replay::Span,
@@ -20,7 +20,7 @@ use evener_core::{
 };
 use uuid::Uuid;
 
-use super::custody::ID;
+use super::ownership::ID;
 
 const SEARCHED: Searched = Searched { records: Position(1), entries: LogIndex(2), ends: Position(3) };
 

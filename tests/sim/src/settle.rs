@@ -161,7 +161,7 @@ impl Settling<'_> {
         let (before, idle) = (last(), self.plan.idle);
         let mut nodes = self.cluster.members().into_iter().map(|(_, process)| process.cluster);
         let leader = nodes.find(|node| node.status().leadership.leader == Some(node.status().node));
-        let fence = || leader.as_ref().and_then(|node| node.state().safeguards.custody.fences.last().copied());
+        let fence = || leader.as_ref().and_then(|node| node.state().safeguards.ownership.fences.last().copied());
         let earlier_fence = fence();
         sleep(idle).await;
         let (after, has_fenced) = (last(), fence() != earlier_fence);
@@ -187,7 +187,7 @@ impl Settling<'_> {
         let archived = storage.chunks.values().filter(|(_, record)| record.object.is_some()).count();
         storage.erasures.iter().all(|erasure| matches!(erasure.stage, Stage::Complete(_)))
             && state.obsolete_objects().next().is_none()
-            && state.safeguards.custody.damaged.is_empty()
+            && state.safeguards.ownership.damaged.is_empty()
             && storage.unexamined.is_empty()
             && state.swept_by_all() >= storage.sweep_due
             && (self.plan.local_chunks.is_none() || archived + 2 >= chunks)

@@ -8,7 +8,7 @@ use evener_core::{
     command::Command,
     erasure::{
         ChunkRecord, Object, StorageChange,
-        custody::{CustodyChange, ObjectId},
+        ownership::{ObjectId, OwnershipChange},
     },
     id::{FeatureLevel, LogIndex},
     state::State,
@@ -65,7 +65,7 @@ impl<'u> Uploads<'u> {
         target.perform(vec![Op::SyncDir { dir: CHUNK_DIR.into() }])?;
         records.chunks(ENTRY_RECORDS).try_for_each(|records| log.commit(records.to_vec()))?;
         // The entries have the time of the backup, so the new directory would look like a copy.
-        let adopt = Command::Storage(StorageChange::Custody(CustodyChange::Adopt(1)));
+        let adopt = Command::Storage(StorageChange::Ownership(OwnershipChange::Adopt(1)));
         log.commit(vec![Command::RaiseLevel(FeatureLevel::SAFEGUARDS), adopt])?;
         let has_object = |chunk| log.replay.state().storage.record(chunk).is_some_and(|it| it.object.is_some());
         assert!(self.chunks.iter().copied().all(has_object), "the log records the object of every head");

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    erasure::{Stage, compaction::Step, custody::ObjectId, loss::LossChange},
+    erasure::{Stage, compaction::Step, loss::LossChange, ownership::ObjectId},
     id::{LogIndex, NodeId},
     state::State,
 };
@@ -63,13 +63,13 @@ impl State {
     }
 
     fn is_damaged(&self, id: ObjectId) -> bool {
-        self.safeguards.custody.damaged.contains(&id.chunk)
+        self.safeguards.ownership.damaged.contains(&id.chunk)
             && self.storage.object(id.chunk).is_some_and(|(recorded, _)| recorded == id)
     }
 
     /// Forgets the reports and decisions about objects that are not damaged any more.
     pub(super) fn forget_repaired(&mut self) {
-        let damaged = &self.safeguards.custody.damaged;
+        let damaged = &self.safeguards.ownership.damaged;
         self.losses.lacking.retain(|(chunk, _)| damaged.contains(chunk));
         self.losses.given_up.retain(|chunk| damaged.contains(chunk));
     }

@@ -1,6 +1,6 @@
 //! The stages of erasures, and that blanked commands have the outcomes of the originals.
 
-mod custody;
+mod ownership;
 
 use std::{string::String, vec, vec::Vec};
 

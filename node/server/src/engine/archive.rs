@@ -79,7 +79,7 @@ impl Engine {
         let unfinished = state.storage.erasures.iter().filter(|erasure| !matches!(erasure.stage, Stage::Complete(_)));
         StorageFacts {
             dispute: reports().find_map(|report| report.archive_dispute.clone()),
-            damaged_objects: state.safeguards.custody.damaged.len() as u64,
+            damaged_objects: state.safeguards.ownership.damaged.len() as u64,
             upload_lag: Duration::from_secs(reports().filter_map(|it| it.archive_backlog_seconds).max().unwrap_or(0)),
             erasure_lags: unfinished.map(|erasure| now.since(erasure.recorded).saturating_sub(grace)).collect(),
             lag_max: settings.storage_lag_max,

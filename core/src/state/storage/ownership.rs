@@ -1,4 +1,4 @@
-//! Applies the changes of [`Custody`], and decides which objects may be deleted.
+//! Applies the changes of [`Ownership`], and decides which objects may be deleted.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::mem;
@@ -8,7 +8,7 @@ use crate::{
     command::Outcome,
     erasure::{
         ChunkCopies,
-        custody::{Custody, CustodyChange, DELETED_KEPT, Examination, FENCES_KEPT, ObjectId, Unrecorded},
+        ownership::{DELETED_KEPT, Examination, FENCES_KEPT, ObjectId, Ownership, OwnershipChange, Unrecorded},
     },
     id::{FeatureLevel, LogIndex},
     state::State,
@@ -16,58 +16,61 @@ use crate::{
 };
 
 impl State {
-    pub(super) fn change_custody(&mut self, index: LogIndex, change: &CustodyChange) -> Outcome {
-        let (storage, custody) = (&self.storage, &mut self.safeguards.custody);
+    pub(super) fn change_ownership(&mut self, index: LogIndex, change: &OwnershipChange) -> Outcome {
+        let (storage, ownership) = (&self.storage, &mut self.safeguards.ownership);
         let is_recorded = |id: &&ObjectId| storage.object(id.chunk).is_some_and(|(recorded, _)| recorded == **id);
         match change {
-            CustodyChange::Fence(_, term) if *term < custody.term => return OUTDATED,
-            CustodyChange::Fence(fence, term) => {
-                if custody.fences.len() >= FENCES_KEPT {
+            OwnershipChange::Fence(_, term) if *term < ownership.term => return OUTDATED,
+            OwnershipChange::Fence(fence, term) => {
+                if ownership.fences.len() >= FENCES_KEPT {
                     // However many attempts fail, the fence before them is still the last one in the bucket.
                     let is_needless = |number: u64| number.saturating_add(1) != fence.number;
-                    custody.fences.remove(custody.fences.iter().position(|it| is_needless(it.number)).unwrap_or(0));
+                    ownership.fences.remove(ownership.fences.iter().position(|it| is_needless(it.number)).unwrap_or(0));
                 }
-                custody.fences.push(*fence);
-                custody.term = *term;
+                ownership.fences.push(*fence);
+                ownership.term = *term;
             }
-            CustodyChange::Directory(node, id) => {
-                custody.directories.insert(*node, *id);
-                custody.directories.retain(|node, _| self.members.contains_key(node));
+            OwnershipChange::Directory(node, id) => {
+                ownership.directories.insert(*node, *id);
+                ownership.directories.retain(|node, _| self.members.contains_key(node));
             }
-            CustodyChange::Announce(id) => {
+            OwnershipChange::Announce(id) => {
                 let is_late = is_recorded(&id) || storage.record(id.chunk).is_some_and(|known| known.round > id.round);
-                if is_late || *custody.unrecorded.entry(*id).or_insert(Unrecorded::Announced) != Unrecorded::Announced {
+                if is_late || *ownership.unrecorded.entry(*id).or_insert(Unrecorded::Announced) != Unrecorded::Announced
+                {
                     return OUTDATED;
                 }
             }
-            CustodyChange::Examined(found) => {
+            OwnershipChange::Examined(found) => {
                 if !self.may_record(found) {
                     return OUTDATED;
                 }
                 self.record(index, found);
             }
-            CustodyChange::Inherit(ids) => {
+            OwnershipChange::Inherit(ids) => {
                 for id in ids.iter().filter(|id| !is_recorded(id)) {
                     let later = storage.chunks.get(&id.chunk).filter(|(_, known)| known.round > id.round);
                     let status = later.map_or(Unrecorded::Inherited, |(since, _)| Unrecorded::Obsolete(*since));
-                    custody.unrecorded.entry(*id).or_insert(status);
+                    ownership.unrecorded.entry(*id).or_insert(status);
                 }
             }
-            CustodyChange::Foreign(ids) => {
+            OwnershipChange::Foreign(ids) => {
                 for id in ids.iter().filter(|id| !is_recorded(id)) {
-                    custody.unrecorded.entry(*id).or_insert(Unrecorded::Foreign);
+                    ownership.unrecorded.entry(*id).or_insert(Unrecorded::Foreign);
                 }
             }
-            CustodyChange::Deleted(ids) => mark_deleted(&mut custody.unrecorded, index, ids),
-            CustodyChange::Damaged(ids) => custody.damaged.extend(ids.iter().filter(is_recorded).map(|id| id.chunk)),
-            CustodyChange::Intact(id) => {
-                if is_recorded(&id) && custody.damaged.remove(&id.chunk) {
+            OwnershipChange::Deleted(ids) => mark_deleted(&mut ownership.unrecorded, index, ids),
+            OwnershipChange::Damaged(ids) => {
+                ownership.damaged.extend(ids.iter().filter(is_recorded).map(|id| id.chunk))
+            }
+            OwnershipChange::Intact(id) => {
+                if is_recorded(&id) && ownership.damaged.remove(&id.chunk) {
                     self.storage.sweep_due = index;
                 }
             }
-            CustodyChange::Adopt(number) => {
-                custody.overruled = custody.overruled.max(*number);
-                custody.directories.clear();
+            OwnershipChange::Adopt(number) => {
+                ownership.overruled = ownership.overruled.max(*number);
+                ownership.directories.clear();
             }
         }
         self.forget_repaired();
@@ -81,24 +84,24 @@ impl State {
         let is_late = self.storage.record(*chunk).is_some_and(|known| known.round > *round);
         let is_valid = record.as_ref().is_none_or(|record| match record.object_of(*chunk) {
             _ if record.round != *round => false,
-            Some((id, _)) => self.safeguards.custody.unrecorded.get(&id) == Some(&Unrecorded::Announced),
+            Some((id, _)) => self.safeguards.ownership.unrecorded.get(&id) == Some(&Unrecorded::Announced),
             None => self.storage.object(*chunk).is_none(),
         });
         is_valid && !is_late && *round <= self.storage.round
     }
 
     pub(super) fn record(&mut self, index: LogIndex, found: &Examination) {
-        let (storage, custody) = (&mut self.storage, &mut self.safeguards.custody);
+        let (storage, ownership) = (&mut self.storage, &mut self.safeguards.ownership);
         let Examination { chunk, round, record, copies } = found.clone();
         if let Some(mut copies) = copies {
             // A round that has begun meanwhile may not have known this chunk.
             copies.is_due |= round < storage.round && storage.record(chunk).is_none() && copies.quotes.ends().is_some();
-            custody.copies.insert(chunk, copies);
+            ownership.copies.insert(chunk, copies);
         }
         if let Some(record) = record {
             let new = record.object_of(chunk).map(|(id, _)| id);
-            custody.unrecorded.retain(|id, _| Some(*id) != new);
-            for (id, status) in custody.unrecorded.iter_mut().filter(|(id, _)| id.chunk == chunk) {
+            ownership.unrecorded.retain(|id, _| Some(*id) != new);
+            for (id, status) in ownership.unrecorded.iter_mut().filter(|(id, _)| id.chunk == chunk) {
                 let is_obsolete = match status {
                     Unrecorded::Announced => new.is_some() || id.round < round,
                     Unrecorded::Inherited => id.round < round,
@@ -106,15 +109,15 @@ impl State {
                 };
                 *status = if is_obsolete { Unrecorded::Obsolete(index) } else { *status };
             }
-            custody.unrecorded.extend(storage.object(chunk).map(|(old, _)| (old, Unrecorded::Obsolete(index))));
-            custody.damaged.remove(&chunk);
+            ownership.unrecorded.extend(storage.object(chunk).map(|(old, _)| (old, Unrecorded::Obsolete(index))));
+            ownership.damaged.remove(&chunk);
             storage.chunks.insert(chunk, (index, record));
         }
         match storage.unexamined.get_mut(&chunk) {
-            Some(first) if *first > round || custody.awaited.get(&chunk) > Some(&round) => {
+            Some(first) if *first > round || ownership.awaited.get(&chunk) > Some(&round) => {
                 *first = round.next().max(*first);
             }
-            _ => drop((storage.unexamined.remove(&chunk), custody.awaited.remove(&chunk))),
+            _ => drop((storage.unexamined.remove(&chunk), ownership.awaited.remove(&chunk))),
         }
         self.end_examinations(index);
     }
@@ -123,21 +126,21 @@ impl State {
     pub(super) fn await_examination(&mut self, chunk: LogIndex) {
         self.storage.unexamined.entry(chunk).or_insert(self.storage.round);
         if self.level >= FeatureLevel::SAFEGUARDS {
-            self.safeguards.custody.awaited.insert(chunk, self.storage.round);
+            self.safeguards.ownership.awaited.insert(chunk, self.storage.round);
         }
     }
 
     /// Forgets all that concerns one prefix of a bucket.
     pub(super) fn leave_archive(&mut self) {
-        let Custody { awaited, copies, .. } = mem::take(&mut self.safeguards.custody);
-        self.safeguards.custody = Custody { awaited, copies, ..Custody::default() };
+        let Ownership { awaited, copies, .. } = mem::take(&mut self.safeguards.ownership);
+        self.safeguards.ownership = Ownership { awaited, copies, ..Ownership::default() };
         self.forget_repaired();
     }
 
     /// Returns the copies in all examined chunks.
     #[must_use]
     pub fn chunk_copies(&self) -> BTreeMap<LogIndex, ChunkCopies> {
-        let (known, records) = (&self.safeguards.custody.copies, self.storage.chunks.iter());
+        let (known, records) = (&self.safeguards.ownership.copies, self.storage.chunks.iter());
         records.map(|(chunk, (_, it))| (*chunk, known.get(chunk).cloned().unwrap_or_else(|| it.into()))).collect()
     }
 
@@ -146,8 +149,8 @@ impl State {
     /// returns the time of an entry.
     #[must_use]
     pub fn may_be_older_copy(&self, created: Timestamp, recorded: impl FnOnce(LogIndex) -> Option<Timestamp>) -> bool {
-        let custody = &self.safeguards.custody;
-        if !custody.fences.is_empty() || custody.overruled > 0 {
+        let ownership = &self.safeguards.ownership;
+        if !ownership.fences.is_empty() || ownership.overruled > 0 {
             return false;
         }
         let uploads = self.storage.chunks.values().filter(|(_, record)| record.object.is_some());
@@ -157,7 +160,7 @@ impl State {
     /// Returns whether the log knows an object.
     #[must_use]
     pub fn knows_object(&self, id: ObjectId) -> bool {
-        self.safeguards.custody.unrecorded.contains_key(&id)
+        self.safeguards.ownership.unrecorded.contains_key(&id)
             || self.storage.object(id.chunk).is_some_and(|(recorded, _)| recorded == id)
     }
 
@@ -165,18 +168,18 @@ impl State {
     /// has another one, in which no damage is known.
     #[must_use]
     pub fn may_delete(&self, id: ObjectId) -> bool {
-        let custody = &self.safeguards.custody;
-        let is_unused = match custody.unrecorded.get(&id) {
+        let ownership = &self.safeguards.ownership;
+        let is_unused = match ownership.unrecorded.get(&id) {
             Some(Unrecorded::Obsolete(since)) => *since <= self.swept_by_all(),
             status => matches!(status, Some(Unrecorded::Deleted(_))),
         };
         let is_replaced = self.storage.object(id.chunk).is_some_and(|(recorded, _)| recorded != id);
-        is_unused && is_replaced && !custody.damaged.contains(&id.chunk)
+        is_unused && is_replaced && !ownership.damaged.contains(&id.chunk)
     }
 
     /// Returns the objects that wait for their deletion, each with the entry that made it obsolete.
     pub fn obsolete_objects(&self) -> impl Iterator<Item = (ObjectId, LogIndex)> {
-        self.safeguards.custody.unrecorded.iter().filter_map(|(id, status)| match status {
+        self.safeguards.ownership.unrecorded.iter().filter_map(|(id, status)| match status {
             Unrecorded::Obsolete(since) => Some((*id, *since)),
             _ => None,
         })

@@ -148,16 +148,16 @@ impl Dispute {
     }
 }
 
-/// The replicated state.
+/// The replicated state: which log owns the archive, and which objects it has there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Custody {
+pub struct Ownership {
     /// The latest fences that this log has set or tried to set, oldest first.
     pub fences: Vec<Fence>,
     /// The term of the last one.
     pub term: Term,
     /// An operator has overruled the markers below this number.
     pub overruled: u64,
-    /// See [`CustodyChange::Directory`].
+    /// See [`OwnershipChange::Directory`].
     pub directories: BTreeMap<NodeId, u64>,
     /// The objects that no record names.
     pub unrecorded: BTreeMap<ObjectId, Unrecorded>,
@@ -182,9 +182,9 @@ pub struct Examination {
     pub copies: Option<ChunkCopies>,
 }
 
-/// A change of [`Custody`].
+/// A change of [`Ownership`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CustodyChange {
+pub enum OwnershipChange {
     /// The leader of this term is about to set a fence.
     Fence(Fence, Term),
     /// A member is at the [`Site`] with this id.
@@ -207,7 +207,7 @@ pub enum CustodyChange {
     Adopt(u64),
 }
 
-impl Custody {
+impl Ownership {
     /// Returns why a node at this site must not delete, given the markers and an object that is unknown.
     /// The state must have all entries that were committed when those were listed.
     #[must_use]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    erasure::custody::{CustodyChange, DELETED_KEPT, Dispute, Examination, FENCES_KEPT, Fence, Markers, ObjectId},
+    erasure::ownership::{DELETED_KEPT, Dispute, Examination, FENCES_KEPT, Fence, Markers, ObjectId, OwnershipChange},
     id::{FeatureLevel, Term},
 };
 
@@ -13,20 +13,20 @@ fn guarded() -> Log {
     log
 }
 
-fn apply(log: &mut Log, it: CustodyChange) -> Outcome {
-    change(log, StorageChange::Custody(it))
+fn apply(log: &mut Log, it: OwnershipChange) -> Outcome {
+    change(log, StorageChange::Ownership(it))
 }
 
 fn announce(log: &mut Log, round: LogIndex, upload: u64) -> ObjectId {
     let id = ObjectId { chunk: CHUNK, round, upload };
-    assert_eq!(apply(log, CustodyChange::Announce(id)), Outcome::Done);
+    assert_eq!(apply(log, OwnershipChange::Announce(id)), Outcome::Done);
     id
 }
 
 fn record(log: &mut Log, ObjectId { chunk, round, upload }: ObjectId) -> Outcome {
     let object = Some(Object { upload, bytes: 2, head_bytes: 1, head_hash: 0 });
     let record = Some(ChunkRecord { round, hash: 0, has_blanks: true, has_copies: false, quotes: None, object });
-    apply(log, CustodyChange::Examined(Examination { chunk, round, record, copies: None }))
+    apply(log, OwnershipChange::Examined(Examination { chunk, round, record, copies: None }))
 }
 
 #[test]
@@ -35,8 +35,8 @@ fn p1_only_an_announced_object_with_an_intact_successor_may_be_deleted() {
     let round = erase(log, vec![]);
     let [abandoned, first] = [1, 2].map(|upload| announce(log, round, upload));
     let [unknown, inherited, foreign] = [3, 4, 5].map(|upload| ObjectId { upload, ..first });
-    apply(log, CustodyChange::Inherit(vec![inherited]));
-    apply(log, CustodyChange::Foreign(vec![foreign]));
+    apply(log, OwnershipChange::Inherit(vec![inherited]));
+    apply(log, OwnershipChange::Foreign(vec![foreign]));
     let all = [abandoned, first, unknown, inherited, foreign];
     let deletable = |log: &Log| all.into_iter().filter(|id| log.state.may_delete(*id)).collect::<Vec<_>>();
     assert_eq!(deletable(log), []);
@@ -46,9 +46,9 @@ fn p1_only_an_announced_object_with_an_intact_successor_may_be_deleted() {
     let round = erase(log, vec![CHUNK]);
     let second = announce(log, round, 6);
     record(log, second);
-    apply(log, CustodyChange::Damaged(vec![second]));
+    apply(log, OwnershipChange::Damaged(vec![second]));
     assert_eq!(deletable(log), []);
-    apply(log, CustodyChange::Intact(second));
+    apply(log, OwnershipChange::Intact(second));
     assert_eq!(deletable(log), [abandoned, first, inherited]);
     change(log, StorageChange::Swept(NodeId(1), round));
     assert_eq!(deletable(log), [abandoned], "a member may still refer to the others");
@@ -96,22 +96,22 @@ fn p10_the_oldest_unfinished_expiry_stays_listed_so_that_a_backlog_has_its_age()
 fn p10_fences_and_deleted_objects_are_bounded() {
     let log = &mut guarded();
     for nonce in 0..=DELETED_KEPT as u128 + 1 {
-        apply(log, CustodyChange::Fence(Fence { number: if nonce == 0 { 1 } else { 2 }, nonce }, Term(1)));
+        apply(log, OwnershipChange::Fence(Fence { number: if nonce == 0 { 1 } else { 2 }, nonce }, Term(1)));
         let upload = announce(log, LogIndex(0), nonce as u64);
         record(log, upload);
     }
     let obsolete = log.state.obsolete_objects().map(|(id, _)| id).collect();
-    apply(log, CustodyChange::Deleted(obsolete));
-    let custody = &log.state.safeguards.custody;
-    assert_eq!((custody.fences.len(), custody.unrecorded.len()), (FENCES_KEPT, DELETED_KEPT));
+    apply(log, OwnershipChange::Deleted(obsolete));
+    let ownership = &log.state.safeguards.ownership;
+    assert_eq!((ownership.fences.len(), ownership.unrecorded.len()), (FENCES_KEPT, DELETED_KEPT));
     let markers = |nonce| Markers { fences: [1].into(), nonce: Some(nonce), objections: vec![] };
-    let disputes = [0, 7].map(|nonce| custody.dispute((NodeId(1), None), &markers(nonce), None));
+    let disputes = [0, 7].map(|nonce| ownership.dispute((NodeId(1), None), &markers(nonce), None));
     assert_eq!(disputes, [None, Some(Dispute::Superseded(1))]);
 }
 
 #[test]
 fn p1_a_directory_that_is_newer_than_the_uploads_of_an_earlier_release_may_be_a_copy() {
-    for proof in [CustodyChange::Adopt(1), CustodyChange::Fence(Fence { number: 1, nonce: 1 }, Term(1))] {
+    for proof in [OwnershipChange::Adopt(1), OwnershipChange::Fence(Fence { number: 1, nonce: 1 }, Term(1))] {
         let log = &mut guarded();
         let copies = |log: &Log| {
             let recorded = |_| Some(crate::time::Timestamp(10));

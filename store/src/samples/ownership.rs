@@ -1,9 +1,9 @@
-//! Samples of the custody of the archive.
+//! Samples of the ownership of the archive.
 
 use evener_core::{
     erasure::{
         ChunkCopies,
-        custody::{Custody, CustodyChange, Examination, Fence, ObjectId, Unrecorded},
+        ownership::{Examination, Fence, ObjectId, Ownership, OwnershipChange, Unrecorded},
     },
     id::{ContextId, LogIndex, NodeId, Term},
 };
@@ -17,10 +17,10 @@ fn copies() -> ChunkCopies {
     ChunkCopies { refused: [ContextId(6)].into(), ..ChunkCopies::from(&chunk_record()) }
 }
 
-pub(crate) fn state() -> Custody {
+pub(crate) fn state() -> Ownership {
     use Unrecorded::{Announced, Deleted, Foreign, Inherited, Obsolete};
     let all = [Announced, Inherited, Obsolete(LogIndex(7)), Deleted(LogIndex(8)), Foreign];
-    Custody {
+    Ownership {
         fences: vec![FENCE],
         term: Term(9),
         overruled: 10,
@@ -32,18 +32,18 @@ pub(crate) fn state() -> Custody {
     }
 }
 
-pub(crate) fn changes() -> Vec<CustodyChange> {
+pub(crate) fn changes() -> Vec<OwnershipChange> {
     let found = Examination { chunk: ID.chunk, round: ID.round, record: Some(chunk_record()), copies: Some(copies()) };
     vec![
-        CustodyChange::Fence(FENCE, Term(9)),
-        CustodyChange::Directory(NodeId(1), 11),
-        CustodyChange::Announce(ID),
-        CustodyChange::Examined(found),
-        CustodyChange::Inherit(vec![ID]),
-        CustodyChange::Deleted(vec![ID]),
-        CustodyChange::Damaged(vec![ID]),
-        CustodyChange::Intact(ID),
-        CustodyChange::Foreign(vec![ID]),
-        CustodyChange::Adopt(10),
+        OwnershipChange::Fence(FENCE, Term(9)),
+        OwnershipChange::Directory(NodeId(1), 11),
+        OwnershipChange::Announce(ID),
+        OwnershipChange::Examined(found),
+        OwnershipChange::Inherit(vec![ID]),
+        OwnershipChange::Deleted(vec![ID]),
+        OwnershipChange::Damaged(vec![ID]),
+        OwnershipChange::Intact(ID),
+        OwnershipChange::Foreign(vec![ID]),
+        OwnershipChange::Adopt(10),
     ]
 }
