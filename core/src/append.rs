@@ -136,7 +136,7 @@ pub struct Append<E = Event> {
     pub tracking: Option<Tracking>,
     /// What it does to timers if it is stored.
     pub timers: Option<Box<Effect>>,
-    /// The entry of its [basis](crate::basis), if it confirms a load.
+    /// The entry of its [read version](crate::read_version), if it confirms a load.
     pub loaded: Option<LogIndex>,
 }
 

@@ -31,7 +31,7 @@ pub mod event;
 pub mod criteria;
 
 pub mod append;
-pub mod basis;
+pub mod read_version;
 pub mod tail;
 
 pub mod context;

@@ -21,7 +21,7 @@ use evener_core::{
 };
 
 pub use self::survey::{
-    Basis, Live, Managers, Snapshots, Survey, Taken, Unrepeatable, count_from, may_concern, selected_from,
+    Live, Managers, Planner, Snapshots, Survey, Taken, Unrepeatable, count_from, may_concern, selected_from,
 };
 use crate::{
     codec::{EncodedEvent, borrow_event},

@@ -11,7 +11,6 @@ from uuid import UUID
 from . import calls, http, listing
 from .aggregates import Loaded
 from .api import AsyncAdmin, Processor
-from .basis import SNAPSHOT_TIMEOUT, Basis
 from .calls import Appended, Criteria
 from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
 from .checkpoint.database import Database
@@ -19,6 +18,7 @@ from .client import Client
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision
 from .error import ErasedError, EvenerError
 from .event import Event
+from .fold import SNAPSHOT_TIMEOUT, Fold
 from .handled import HANDLED_TIMEOUT, HandledWait
 from .listing import ListedStream, ListedType, Listing
 from .reading import AsyncReading, Cursor, Erased, Reader
@@ -86,11 +86,11 @@ class AsyncClient(Reader[AsyncReading]):
         pure: bool = False,
     ) -> Appended:
         """Reads, decides and appends, and repeats that after a conflict. See `Client.decide`."""
-        basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
-        decision = Decision(basis, attempts, idempotency_key, fingerprint, is_pure=pure)
+        fold = Fold(aggregate, stream, types, tags, criteria, erased, context)
+        decision = Decision(fold, attempts, idempotency_key, fingerprint, is_pure=pure)
         while True:
             try:
-                await self._update(basis)
+                await self._update(fold)
             except ErasedError:
                 if decision.lookup and (first := await self._call(decision.lookup, None)):
                     return first
@@ -99,7 +99,7 @@ class AsyncClient(Reader[AsyncReading]):
                 return first
             if decision.is_due():
                 with decision.attempt():
-                    decision.decided(await resolved(decide(basis.copy())))
+                    decision.decided(await resolved(decide(fold.copy())))
             if decision.needs_read():
                 continue
             call = decision.outcome()
@@ -110,7 +110,7 @@ class AsyncClient(Reader[AsyncReading]):
                     return first
                 await asyncio.sleep(decision.failed(error))
             else:
-                await self._save_snapshot(basis)
+                await self._save_snapshot(fold)
                 return appended
 
     async def load[A](
@@ -125,7 +125,7 @@ class AsyncClient(Reader[AsyncReading]):
         context: str = "default",
     ) -> Loaded[A]:
         """Derives an `@aggregate` from the events of a stream, or from those that match."""
-        return await self._load(Basis(aggregate, stream, types, tags, criteria, erased, context))
+        return await self._load(Fold(aggregate, stream, types, tags, criteria, erased, context))
 
     async def save_snapshot(
         self,
@@ -244,28 +244,28 @@ class AsyncClient(Reader[AsyncReading]):
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def _load(self, basis: Basis) -> Loaded[Any]:
-        if not basis.take_given(self._servers):
-            await self._update(basis)
-        await self._save_snapshot(basis)
-        return basis.loaded()
+    async def _load(self, fold: Fold) -> Loaded[Any]:
+        if not fold.take_given(self._servers):
+            await self._update(fold)
+        await self._save_snapshot(fold)
+        return fold.loaded()
 
-    async def _update(self, basis: Basis) -> None:
+    async def _update(self, fold: Fold) -> None:
         while True:
-            cursor = basis.cursor(self._servers)
+            cursor = fold.cursor(self._servers)
             try:
-                if basis.update([page async for page in self._pages(cursor)], cursor):
+                if fold.update([page async for page in self._pages(cursor)], cursor):
                     return
             except Exception as error:
-                if not basis.start_over(error, cursor):
+                if not fold.start_over(error, cursor):
                     raise
 
-    async def _save_snapshot(self, basis: Basis) -> None:
-        if (call := basis.snapshot()) is not None:
+    async def _save_snapshot(self, fold: Fold) -> None:
+        if (call := fold.snapshot()) is not None:
             try:
                 await self._call(call, SNAPSHOT_TIMEOUT)
             except (EvenerError, Failure) as error:
-                basis.not_saved(error)
+                fold.not_saved(error)
 
     async def _list[Entry](self, pages: Listing[Entry], timeout: float | None) -> AsyncIterator[Entry]:
         while pages.call is not None:

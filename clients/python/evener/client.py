@@ -11,13 +11,13 @@ from uuid import UUID
 from . import calls, http, listing
 from .aggregates import Loaded
 from .api import Admin, Processor
-from .basis import SNAPSHOT_TIMEOUT, Basis
 from .calls import Appended, Criteria
 from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
 from .checkpoint.database import Database
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision
 from .error import ErasedError, EvenerError
 from .event import Event
+from .fold import SNAPSHOT_TIMEOUT, Fold
 from .handled import HANDLED_TIMEOUT, HandledWait
 from .listing import ListedStream, ListedType, Listing
 from .reading import Cursor, Erased, Reader, Reading
@@ -111,11 +111,11 @@ class Client(Reader[Reading]):
         function is not called. A refusal or an empty decision stores nothing, so its repetition is decided again.
         A key needs a `fingerprint`, any text that stands for the request's content: with another, it fails with EV0211.
         """
-        basis = Basis(aggregate, stream, types, tags, criteria, erased, context)
-        decision = Decision(basis, attempts, idempotency_key, fingerprint, is_pure=pure)
+        fold = Fold(aggregate, stream, types, tags, criteria, erased, context)
+        decision = Decision(fold, attempts, idempotency_key, fingerprint, is_pure=pure)
         while True:
             try:
-                self._update(basis)
+                self._update(fold)
             except ErasedError:
                 if decision.lookup and (first := self._call(decision.lookup, None)):
                     return first
@@ -124,7 +124,7 @@ class Client(Reader[Reading]):
                 return first
             if decision.is_due():
                 with decision.attempt():
-                    decision.decided(decide(basis.copy()))
+                    decision.decided(decide(fold.copy()))
             if decision.needs_read():
                 continue
             call = decision.outcome()
@@ -135,7 +135,7 @@ class Client(Reader[Reading]):
                     return first
                 time.sleep(decision.failed(error))
             else:
-                self._save_snapshot(basis)
+                self._save_snapshot(fold)
                 return appended
 
     def load[A](
@@ -150,7 +150,7 @@ class Client(Reader[Reading]):
         context: str = "default",
     ) -> Loaded[A]:
         """Derives an `@aggregate` from the events of a stream, or from those that match."""
-        return self._load(Basis(aggregate, stream, types, tags, criteria, erased, context))
+        return self._load(Fold(aggregate, stream, types, tags, criteria, erased, context))
 
     def save_snapshot(
         self,
@@ -288,28 +288,28 @@ class Client(Reader[Reading]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _load(self, basis: Basis) -> Loaded[Any]:
-        if not basis.take_given(self._servers):
-            self._update(basis)
-        self._save_snapshot(basis)
-        return basis.loaded()
+    def _load(self, fold: Fold) -> Loaded[Any]:
+        if not fold.take_given(self._servers):
+            self._update(fold)
+        self._save_snapshot(fold)
+        return fold.loaded()
 
-    def _update(self, basis: Basis) -> None:
+    def _update(self, fold: Fold) -> None:
         while True:
-            cursor = basis.cursor(self._servers)
+            cursor = fold.cursor(self._servers)
             try:
-                if basis.update(list(self._pages(cursor)), cursor):
+                if fold.update(list(self._pages(cursor)), cursor):
                     return
             except Exception as error:
-                if not basis.start_over(error, cursor):
+                if not fold.start_over(error, cursor):
                     raise
 
-    def _save_snapshot(self, basis: Basis) -> None:
-        if (call := basis.snapshot()) is not None:
+    def _save_snapshot(self, fold: Fold) -> None:
+        if (call := fold.snapshot()) is not None:
             try:
                 self._call(call, SNAPSHOT_TIMEOUT)
             except (EvenerError, Failure) as error:
-                basis.not_saved(error)
+                fold.not_saved(error)
 
     def _list[Entry](self, pages: Listing[Entry], timeout: float | None) -> Iterator[Entry]:
         while pages.call is not None:

@@ -18,9 +18,9 @@ from typing import Any
 from uuid import UUID
 
 from . import calls
-from .basis import Basis
 from .error import EvenerError
 from .event import Event, NewIds
+from .fold import Fold
 from .once import warn_once
 from .timer import Timer
 from .unrun import check_ran
@@ -29,7 +29,7 @@ from .values import text
 
 #: How often a decision is made if others append first.
 DECISION_ATTEMPTS_MAX = 32
-#: The codes of a condition and of an expected revision that do not hold, and of an outdated basis.
+#: The codes of a condition and of an expected revision that do not hold, and of an outdated read version.
 CONFLICTS = ("EV0200", "EV0201", "EV0210")
 #: The codes of events that a node does not accept.
 INVALID_EVENTS = ("EV0102", "EV0105", "EV0106", "EV0205")
@@ -43,16 +43,16 @@ class Decision:
 
     def __init__(
         self,
-        basis: Basis,
+        fold: Fold,
         attempts: int,
         key: str | UUID | None = None,
         fingerprint: str | None = None,
         *,
         is_pure: bool = False,
     ):
-        self._basis, self._attempts, self._failures = basis, attempts, 0
+        self._fold, self._attempts, self._failures = fold, attempts, 0
         # A stale state could use up the only attempt.
-        basis.allows_stale = is_pure and attempts > 1
+        fold.allows_stale = is_pure and attempts > 1
         self._outcome: calls.Call[calls.Appended] | BaseException | None = None
         self._has_outcome = self._confirms = False
         #: With an idempotency key, the call that returns the result of the first request, if that is stored.
@@ -68,13 +68,13 @@ class Decision:
                     "`idempotency_key` needs a `fingerprint`, so that the key cannot be reused for another request: "
                     "pass the request's content as a string, such as JSON or a hash"
                 )
-            on = [tag for item in basis.criteria for tag in item["tags"]] if basis.stream is None else [basis.stream]
-            request = pb.FindDecisionRequest(context=basis.context, key=text(key), on=on, fingerprint=fingerprint)
+            on = [tag for item in fold.criteria for tag in item["tags"]] if fold.stream is None else [fold.stream]
+            request = pb.FindDecisionRequest(context=fold.context, key=text(key), on=on, fingerprint=fingerprint)
             self.lookup = calls.Call("FindDecision", request, self._found)
 
     def is_due(self) -> bool:
         """Returns whether the function has to be called."""
-        return self._basis.has_changed or not self._has_outcome
+        return self._fold.has_changed or not self._has_outcome
 
     @contextmanager
     def attempt(self) -> Iterator[None]:
@@ -84,7 +84,7 @@ class Decision:
             with self._new:
                 yield
         except BaseException as error:
-            if self._basis.unconfirmed is None or _is_interruption(error):
+            if self._fold.unconfirmed is None or _is_interruption(error):
                 raise
             self._outcome = error
 
@@ -93,15 +93,15 @@ class Decision:
         self._outcome = call = self._append(decided)
         if call is not None and self._keyed is not None:
             self._add_key(call)
-        if self._basis.unconfirmed is None or call is None or call.method != "Append":
+        if self._fold.unconfirmed is None or call is None or call.method != "Append":
             return
         # A node answers a repeated append without checking its condition, so only new ids confirm the state.
         if all(event.id in self._new.ids for event in call.request.events):
-            self._confirms, call.request.basis = True, self._basis.unconfirmed
+            self._confirms, call.request.basis = True, self._fold.unconfirmed
 
     def needs_read(self) -> bool:
         """Returns whether a read has to confirm the outcome."""
-        return self._basis.unconfirmed is not None and not self._confirms
+        return self._fold.unconfirmed is not None and not self._confirms
 
     def outcome(self) -> calls.Call[calls.Appended] | None:
         """Returns the append, if there is one, or raises the exception of the attempt."""
@@ -111,7 +111,7 @@ class Decision:
 
     def unchanged(self) -> calls.Appended:
         """Returns the result of a decision without events."""
-        return calls.Appended(self._basis.marker, self._basis.marker, False)
+        return calls.Appended(self._fold.marker, self._fold.marker, False)
 
     def failed(self, error: EvenerError) -> float:
         """Returns the pause before the next read, or raises the error. It is random, so that rivals take turns."""
@@ -137,7 +137,7 @@ class Decision:
 
     def _append(self, decided: Decided) -> calls.Call[calls.Appended] | None:
         """Returns the conditional append; None if there are neither events nor timers."""
-        basis = self._basis
+        fold = self._fold
         # A generator runs when its events are listed.
         if not isinstance(decided, GeneratorType):
             check_ran("the decision's function", decided, awaits="await it, and decide with `AsyncClient`")
@@ -146,18 +146,18 @@ class Decision:
             return None
         if not events and self._keyed is not None:
             timers.insert(0, Timer.cancel(self._keyed.fingerprint_timer))
-        if basis.stream is None:
-            basis.tags.check(events)
-            return calls.append([*events, *timers], basis.criteria, basis.marker, None, None, basis.context)
-        events = [_in_stream(event, basis.stream) for event in events]
-        timers = [replace(it, event=_in_stream(event, basis.stream)) if (event := it._event()) else it for it in timers]
-        if events and all(str(event.subject) != basis.stream for event in events):
+        if fold.stream is None:
+            fold.tags.check(events)
+            return calls.append([*events, *timers], fold.criteria, fold.marker, None, None, fold.context)
+        events = [_in_stream(event, fold.stream) for event in events]
+        timers = [replace(it, event=_in_stream(event, fold.stream)) if (event := it._event()) else it for it in timers]
+        if events and all(str(event.subject) != fold.stream for event in events):
             warn_once(
                 ("decide", events[0].type),
-                f"a decision on the stream {basis.stream!r} appends to {str(events[0].subject)!r} only, so the same "
+                f"a decision on the stream {fold.stream!r} appends to {str(events[0].subject)!r} only, so the same "
                 "decision would not see its events",
             )
-        return calls.append([*events, *timers], None, None, {basis.stream: basis.revision}, None, basis.context)
+        return calls.append([*events, *timers], None, None, {fold.stream: fold.revision}, None, fold.context)
 
 
 def _is_interruption(error: BaseException) -> bool:

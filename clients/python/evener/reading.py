@@ -176,7 +176,7 @@ class LoadCursor(Cursor):
     """A read that usually has one page, and so begins with a unary call."""
 
     has_page = False
-    #: The `basis` of the first page, if that is unconfirmed.
+    #: The read version of the first page, if that is unconfirmed.
     unconfirmed: str | None = None
 
     def begin(self) -> tuple[Server, float | None]:
@@ -187,7 +187,7 @@ class LoadCursor(Cursor):
         if not self.has_page:
             self.has_page, self.request.for_decision = True, page.HasField("basis")
             if self.request.for_decision:
-                # The rest may come from a node that is further behind, and lacks an erasure that this basis includes.
+                # The rest may come from a node that is behind this read version, and so lacks an erasure.
                 self.unconfirmed = self.request.basis = page.basis
         return super().advance(server, page)
 

@@ -159,8 +159,8 @@ def test_a_retried_cancellation_spares_a_timer_that_was_set_again(evener_client,
     assert pending(evener_client) == ["k"]
 
 
-@pytest.mark.parametrize("basis", [{"stream": "s"}, {"tags": ["order=1"]}, {"stream": "s", "aggregate": Orders}])
-def test_only_the_timers_of_the_last_attempt_at_a_decision_are_set(evener_node, evener_client, kind, basis, caplog):
+@pytest.mark.parametrize("query", [{"stream": "s"}, {"tags": ["order=1"]}, {"stream": "s", "aggregate": Orders}])
+def test_only_the_timers_of_the_last_attempt_at_a_decision_are_set(evener_node, evener_client, kind, query, caplog):
     attempts = []
 
     def decide(_):
@@ -171,9 +171,9 @@ def test_only_the_timers_of_the_last_attempt_at_a_decision_are_set(evener_node, 
         return timer if key < "2" else [Event("placed", tags=["order=1"]), timer, Timer.cancel("1")]
 
     for keys, head in (["1"], 1), (["3"], 3):
-        assert run(kind, evener_node.url, lambda client: client.decide(decide, **basis)).next == head
+        assert run(kind, evener_node.url, lambda client: client.decide(decide, **query)).next == head
         assert pending(evener_client) == keys
-    assert evener_client.admin.timer_list()["timers"][0]["event"].get("subject") == basis.get("stream")
+    assert evener_client.admin.timer_list()["timers"][0]["event"].get("subject") == query.get("stream")
     assert not caplog.messages
 
 

@@ -3,7 +3,7 @@
 import type { Appended } from "./append.js";
 import { decide, type Decided } from "./decide.js";
 import type { NewEvent, StoredEvent } from "./event.js";
-import { type Aggregate, type Basis, type BasisInRange, Fold, type Loaded, type Owner } from "./fold.js";
+import { type Aggregate, Fold, type Loaded, type Owner, type Query, type QueryInRange } from "./fold.js";
 import { type EndingManager, handlerOf } from "./manager.js";
 import { refuseMore, refuseUnknown } from "./options.js";
 import { refuseTable } from "./table.js";
@@ -11,14 +11,14 @@ import type { Timer } from "./timer.js";
 import { refuseGenerator } from "./unrun.js";
 import type { EventHandler } from "./work.js";
 
-const BASIS_OPTIONS = ["stream", "types", "tags", "criteria", "context", "erased"];
-const DECIDE_OPTIONS = [...BASIS_OPTIONS, "attempts", "idempotencyKey", "fingerprint", "pure"];
+const QUERY_OPTIONS = ["stream", "types", "tags", "criteria", "context", "erased"];
+const DECIDE_OPTIONS = [...QUERY_OPTIONS, "attempts", "idempotencyKey", "fingerprint", "pure"];
 
 /** The calls for an aggregate. */
-export interface Aggregates<State, New = NewEvent, On = Basis> {
-  load(basis: Omit<On, "attempts" | "idempotencyKey" | "fingerprint" | "pure">): Promise<Loaded<State>>;
+export interface Aggregates<State, New = NewEvent, On = Query> {
+  load(query: Omit<On, "attempts" | "idempotencyKey" | "fingerprint" | "pure">): Promise<Loaded<State>>;
   /** As `Client.decide`, with the state instead of the events. The function must not change the state. */
-  decide(basis: On, decision: (state: State) => Decided<New>): Promise<Appended>;
+  decide(query: On, decision: (state: State) => Decided<New>): Promise<Appended>;
 }
 
 /** The call that makes an aggregate the state of a process manager. */
@@ -47,22 +47,22 @@ export function aggregateOn<State>(
   if (snapshots && !snapshots.types) refuseTable(evolve);
   if (!Array.isArray(snapshots?.types ?? [])) throw new TypeError("`types` of `snapshots` must be an array");
   return {
-    async load(basis, ...more: unknown[]) {
+    async load(query, ...more: unknown[]) {
       refuseMore("load", more);
-      refuseUnknown("an option of load", basis, BASIS_OPTIONS);
-      const fold = new Fold(owner, aggregate, basis);
+      refuseUnknown("an option of load", query, QUERY_OPTIONS);
+      const fold = new Fold(owner, aggregate, query);
       const loaded = await fold.update();
       await fold.saveSnapshot();
       return loaded;
     },
-    async decide(basis, decision, ...more: unknown[]) {
+    async decide(query, decision, ...more: unknown[]) {
       refuseMore("decide", more);
-      refuseUnknown("an option of decide", basis, DECIDE_OPTIONS);
-      return decide(new Fold(owner, aggregate, basis), decision);
+      refuseUnknown("an option of decide", query, DECIDE_OPTIONS);
+      return decide(new Fold(owner, aggregate, query), decision);
     },
     manager(manager, ...more: unknown[]) {
       refuseMore("manager", more);
-      const foldOf = (basis: BasisInRange, signal: AbortSignal) => new Fold(owner, aggregate, basis, signal);
+      const foldOf = (query: QueryInRange, signal: AbortSignal) => new Fold(owner, aggregate, query, signal);
       // The types of the events are checked at compile time only.
       return handlerOf(manager as never, foldOf, aggregate.snapshots?.name) as never;
     },

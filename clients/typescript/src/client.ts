@@ -14,7 +14,7 @@ import { type Credentials } from "./credentials.js";
 import { CONFIRMING, type Confirming, type Decide } from "./decide.js";
 import { EvenerError, isUnencodable, ownError } from "./error.js";
 import { identified, message, payload, timeText, type NewEvent, type StoredEvent } from "./event.js";
-import type { Aggregate, Basis } from "./fold.js";
+import type { Aggregate, Query } from "./fold.js";
 import { handled, type HandledOptions } from "./handled.js";
 import { sender } from "./http.js";
 import { parseExactly } from "./json.js";
@@ -102,7 +102,7 @@ export class Client {
     refuseUnknown("an option of append", options, [...APPEND_OPTIONS, ...(given.length === 0 ? ["requestId"] : [])]);
     const events = given.map((event) => message(event));
     const conditions = conditionFields(this.codec.upcasters.conditions(options));
-    const request: pb.AppendRequest = { events, ...conditions, tracking, context, basis: confirming?.basis };
+    const request: pb.AppendRequest = { events, ...conditions, tracking, context, basis: confirming?.readVersion };
     if (key?.condition) request.conditions!.push(key.condition);
     const changes = timers.map(timerMessage);
     const append: Call<pb.AppendResponse> = async (stub, limits) => {
@@ -138,10 +138,10 @@ export class Client {
    * Calls a function with the events of a stream, or those that match, and appends the events and timers that it
    * returns. If others have appended such events meanwhile, it reads them and calls the function again.
    */
-  decide<Data = any>(basis: Basis, decision: Decide<Data, NewEvent | Timer>, ...more: never[]): Promise<Appended> {
+  decide<Data = any>(query: Query, decision: Decide<Data, NewEvent | Timer>, ...more: never[]): Promise<Appended> {
     refuseMore("decide", more);
     const list: Aggregate<StoredEvent<Data>[]> = { initial: () => [], evolve: (all, event) => (all.push(event), all) };
-    return this.aggregate(list).decide(basis, (events) => decision([...events]));
+    return this.aggregate(list).decide(query, (events) => decision([...events]));
   }
 
   /** Returns the calls that load an aggregate, decide on it, and make it the state of a process manager. */

@@ -18,7 +18,7 @@ import { ran } from "./unrun.js";
 
 /** How often a decision is made if others append first. */
 const DECISION_ATTEMPTS_MAX = 32;
-/** The codes of a condition and of an expected revision that do not hold, and of an outdated basis. */
+/** The codes of a condition and of an expected revision that do not hold, and of an outdated read version. */
 const CONFLICTS = ["EV0200", "EV0201", "EV0210"];
 /** The codes of events that a node does not accept. */
 const INVALID_EVENTS = ["EV0102", "EV0105", "EV0106", "EV0205"];
@@ -27,7 +27,7 @@ const INVALID_EVENTS = ["EV0102", "EV0105", "EV0106", "EV0205"];
 export const CONFIRMING = Symbol("confirming");
 
 export interface Confirming {
-  basis?: string;
+  readVersion?: string;
   /** What the idempotency key adds to the append. */
   key?: pb.FindDecisionResponse;
   /** Set by an append that fails. */
@@ -44,7 +44,7 @@ export async function decide<State>(
   fold: Fold<State>,
   decision: (state: State) => Decided<NewEvent | Timer>,
 ): Promise<Appended> {
-  const { attempts = DECISION_ATTEMPTS_MAX, pure = false } = fold.basis;
+  const { attempts = DECISION_ATTEMPTS_MAX, pure = false } = fold.query;
   // A stale state could use up the only attempt.
   fold.allowsStale = Boolean(pure) && attempts > 1;
   try {
@@ -71,8 +71,8 @@ export async function decide<State>(
 }
 
 /** Asks the node about the idempotency key, if the decision has one. */
-async function lookUpKey<State>({ basis, criteria, owner }: Fold<State>) {
-  const { idempotencyKey: key, fingerprint, stream, context } = basis;
+async function lookUpKey<State>({ query, criteria, owner }: Fold<State>) {
+  const { idempotencyKey: key, fingerprint, stream, context } = query;
   if (key == null) return undefined;
   if (typeof key !== "string") throw new TypeError("`idempotencyKey` must be a string");
   if (typeof fingerprint !== "string") {
@@ -118,7 +118,7 @@ async function attempt<State>(
   if (!confirms && (await isStale())) return STALE;
   const { marker } = fold.loaded;
   if (changes.length === 0) return { first: marker, next: marker, alreadyStored: false };
-  const confirming: Confirming = { basis: fold.unconfirmed, key };
+  const confirming: Confirming = { readVersion: fold.unconfirmed, key };
   try {
     const appended = await append(fold, changes, confirming);
     if (confirms) await save?.();
@@ -134,23 +134,23 @@ async function attempt<State>(
 }
 
 /** Returns the events and timers of a decision, with its stream as their default subject. */
-function completed<State>({ basis, owner, unseenTags }: Fold<State>, decided: (NewEvent | Timer)[]) {
-  const { stream } = basis;
+function completed<State>({ query, owner, unseenTags }: Fold<State>, decided: (NewEvent | Timer)[]) {
+  const { stream } = query;
   const inStream = (event: NewEvent) => ({ ...event, subject: event.subject ?? stream });
   const events = decided.filter(isEvent).map(inStream);
   const timers = decided.filter(isTimer).map((it) => ({ ...it, event: it.event && inStream(it.event) }));
   if (stream === undefined && events.length > 0) {
-    checkDecided(events, owner.codec.upcasters.criteria(basis), unseenTags);
+    checkDecided(events, owner.codec.upcasters.criteria(query), unseenTags);
   }
   return [...events, ...timers];
 }
 
-function append<State>({ basis, owner, loaded }: Fold<State>, changes: (NewEvent | Timer)[], confirming: Confirming) {
+function append<State>({ query, owner, loaded }: Fold<State>, changes: (NewEvent | Timer)[], confirming: Confirming) {
   const condition =
-    basis.stream === undefined
-      ? { unless: owner.codec.upcasters.criteria(basis), marker: loaded.marker }
-      : { expect: { [basis.stream]: loaded.revision } };
-  const options = { ...condition, context: basis.context, [CONFIRMING]: confirming };
+    query.stream === undefined
+      ? { unless: owner.codec.upcasters.criteria(query), marker: loaded.marker }
+      : { expect: { [query.stream]: loaded.revision } };
+  const options = { ...condition, context: query.context, [CONFIRMING]: confirming };
   const { key } = confirming;
   const tagged = changes.map((it) => (key && isEvent(it) ? { ...it, tags: (it.tags ?? []).concat(key.tags) } : it));
   if (key?.fingerprintTimer && !changes.some(isEvent)) tagged.unshift(Timer.cancel(key.fingerprintTimer));

@@ -45,7 +45,7 @@ export interface Snapshots<State> {
 /** The state of an aggregate, and what an append needs to be conditional on it. */
 export interface Loaded<State> {
   state: State;
-  /** For `expect`: the revision of the stream's last event; null if it has none, or if the basis is not a stream. */
+  /** For `expect`: the revision of the stream's last event; null if it has none, or if the query has no stream. */
   revision: number | null;
   /** For `unless`. */
   marker: number;
@@ -54,7 +54,7 @@ export interface Loaded<State> {
 }
 
 /** What a decision is based on: a stream, or the events that match. */
-export interface Basis extends Selection {
+export interface Query extends Selection {
   stream?: string;
   context?: string;
   /** What to do at an erased event: by default the call fails with an `ErasedError`. */
@@ -69,8 +69,8 @@ export interface Basis extends Selection {
   fingerprint?: string | null;
 }
 
-/** A basis that may be limited to the positions from `from` (inclusive) to `to` (exclusive). */
-export type BasisInRange = Basis & {
+/** A query that may be limited to the positions from `from` (inclusive) to `to` (exclusive). */
+export type QueryInRange = Query & {
   from?: number;
   to?: number;
   /** Returns the whole answer to the first read, if a node has sent it already. */
@@ -102,7 +102,7 @@ export class Fold<State> {
   loaded: Loaded<State>;
   /** Whether the next read may be answered without a majority. */
   allowsStale = false;
-  /** Set while the state may be stale: the `basis` with which an append or the next read confirms it. */
+  /** Set while the state may be stale: the read version with which an append or the next read confirms it. */
   unconfirmed?: string;
   /** Whether the last `update` may have changed the state. */
   hasChanged = false;
@@ -117,15 +117,15 @@ export class Fold<State> {
   constructor(
     readonly owner: Owner,
     private readonly aggregate: Aggregate<State>,
-    readonly basis: BasisInRange,
+    readonly query: QueryInRange,
     private readonly signal?: AbortSignal,
   ) {
-    this.criteria = items(basis);
-    if ((basis.stream === undefined) === (this.criteria.length === 0)) {
+    this.criteria = items(query);
+    if ((query.stream === undefined) === (this.criteria.length === 0)) {
       throw new TypeError("a decision needs either `stream`, or `types`, `tags` or `criteria`");
     }
     this.unseenTags = new Set(this.criteria.flatMap(({ tags = [] }) => tags));
-    this.snapshots = basis.stream === undefined ? undefined : aggregate.snapshots;
+    this.snapshots = query.stream === undefined ? undefined : aggregate.snapshots;
     this.loaded = this.empty();
   }
 
@@ -147,12 +147,12 @@ export class Fold<State> {
 
   /** Applies the next event. */
   apply(event: StoredEvent): void {
-    const { loaded, basis } = this;
-    if (basis.stream !== undefined) loaded.revision = event.revision ?? null;
+    const { loaded, query } = this;
+    if (query.stream !== undefined) loaded.revision = event.revision ?? null;
     this.last = event.erased ? undefined : event.position;
     for (const tag of event.tags ?? []) this.unseenTags.delete(tag);
-    const isEnd = event.type === PROCESS_ENDED && basis.stream !== undefined;
-    if (event.erased && basis.erased === "skip" && !isEnd) return;
+    const isEnd = event.type === PROCESS_ENDED && query.stream !== undefined;
+    if (event.erased && query.erased === "skip" && !isEnd) return;
     loaded.state = isEnd ? this.aggregate.initial() : this.evolved(event);
     loaded.events++;
     this.unsaved++;
@@ -165,16 +165,16 @@ export class Fold<State> {
 
   /** Returns the function that saves the current state, if a snapshot is due. Neither fails. */
   takeSnapshot(): (() => Promise<unknown>) | undefined {
-    const { snapshots, last: position, basis, owner } = this;
+    const { snapshots, last: position, query, owner } = this;
     if (!snapshots || position === undefined || this.unsaved < Math.max(snapshots.every ?? SNAPSHOT_EVENTS, 1)) return;
     const { name, encode = (state) => state, decode = (data) => data } = snapshots;
-    const warn = (error: unknown) => console.warn(`failed to save the snapshot ${name} of ${basis.stream}: ${error}`);
+    const warn = (error: unknown) => console.warn(`failed to save the snapshot ${name} of ${query.stream}: ${error}`);
     const hint = "give them `encode` and `decode`";
     const changed = () => void warnOnce(`the snapshots ${name} are not saved: JSON would change the state; ${hint}`);
     try {
       const text = stringify(encode(this.loaded.state));
       if (!isEqual(decode(owner.codec.parse(text)), this.loaded.state)) return changed();
-      const { stream, context } = basis;
+      const { stream, context } = query;
       const request = { stream, context, name, position, json: Buffer.from(text), shape: shapeOf(this.aggregate).text };
       return () => {
         this.unsaved = 0;
@@ -193,7 +193,7 @@ export class Fold<State> {
 
   private async readNew(): Promise<void> {
     if (this.loaded.marker > 0) return void (await this.read());
-    for (let end = await this.read(new Past(0), this.basis.given?.()); end !== undefined; ) {
+    for (let end = await this.read(new Past(0), this.query.given?.()); end !== undefined; ) {
       const past = new Past(end);
       for await (const { events } of this.readPast(end)) {
         for (const { position, event } of events) past.see(position ?? 0, event?.type ?? "", Boolean(event?.erased));
@@ -205,11 +205,11 @@ export class Fold<State> {
   }
 
   private acceptsErased(): boolean {
-    return (this.basis.erased ?? "fail") !== "fail";
+    return (this.query.erased ?? "fail") !== "fail";
   }
 
   private readPast(to: number, snapshot?: string): AsyncIterable<pb.ReadResponse> {
-    const { basis: { stream, context, from = 0 }, owner, signal } = this;
+    const { query: { stream, context, from = 0 }, owner, signal } = this;
     return owner.load({ stream, context, from, to, snapshot, erased: "stubs", history: EMPTY_HISTORY }, signal);
   }
 
@@ -219,13 +219,13 @@ export class Fold<State> {
    */
   private async read(past?: Past, given?: pb.ReadResponse): Promise<number | undefined> {
     const snapshot = past && this.snapshots?.name;
-    const { basis, loaded, history, signal, owner: { codec, load } } = this;
-    const { stream, context } = basis;
+    const { query, loaded, history, signal, owner: { codec, load } } = this;
+    const { stream, context } = query;
     // The revision of a stream counts erased events, too.
-    const erased = basis.erased === "skip" ? "stubs" : basis.erased;
-    const [criteria, decode] = [codec.upcasters.criteria(basis), codec.decoder({ criteria: this.criteria })];
-    const from = Math.max(loaded.marker, basis.from ?? 0);
-    const request: pb.ReadRequest = { stream, criteria, context, erased, snapshot, history, from, to: basis.to };
+    const erased = query.erased === "skip" ? "stubs" : query.erased;
+    const [criteria, decode] = [codec.upcasters.criteria(query), codec.decoder({ criteria: this.criteria })];
+    const from = Math.max(loaded.marker, query.from ?? 0);
+    const request: pb.ReadRequest = { stream, criteria, context, erased, snapshot, history, from, to: query.to };
     [request.forDecision, request.basis] = [this.allowsStale, this.unconfirmed];
     let first: pb.ReadResponse | undefined;
     for await (const page of given ? [given] : load(request, signal)) {
@@ -242,7 +242,7 @@ export class Fold<State> {
 
   /** The revisions of a stream continue after the end of a process. */
   private async revisionBeforeRange(): Promise<number | null> {
-    const { basis: { stream, context, from: to }, owner, signal } = this;
+    const { query: { stream, context, from: to }, owner, signal } = this;
     if (!to) return null;
     const request = { stream, context, to, backwards: true, limit: 1, erased: "stubs", history: EMPTY_HISTORY };
     for await (const { events: [last] } of owner.load(request, signal)) if (last) return last.revision ?? null;
@@ -253,7 +253,7 @@ export class Fold<State> {
   private async restore(page: pb.ReadResponse, past: Past): Promise<boolean> {
     const { name, position, revision } = snapshotOf(page, this.owner.codec.parse)!;
     // A snapshot from before the range is that of a process that has ended.
-    if (position < (this.basis.from ?? 0)) return true;
+    if (position < (this.query.from ?? 0)) return true;
     const [saved, isExamined] = [page.snapshot?.shape, position + 1 === past.end];
     const isCurrent = saved === shapeOf(this.aggregate).text;
     if (!isCurrent && !isExamined) return false;
@@ -273,7 +273,7 @@ export class Fold<State> {
     }
     if ("state" in found) Object.assign(this.loaded, { state: found.state, revision });
     if ("state" in found || !isExamined) return "state" in found;
-    const message = `the snapshot ${name} of ${this.basis.stream} stands for erased events, but ${found.lack}`;
+    const message = `the snapshot ${name} of ${this.query.stream} stands for erased events, but ${found.lack}`;
     const hint =
       "save the complete state under that name at the last event, and close the books there; " +
       'or add a missing field in `decode`; or rename it, and load with `erased: "skip"`';
@@ -289,7 +289,7 @@ export class Fold<State> {
       const lack = saved === shape.text ? undefined : shape.lack(state, saved, stored);
       return lack ? { lack } : { state };
     } catch (error) {
-      console.warn(`the snapshot ${name} of ${this.basis.stream} cannot be decoded: ${kindOf(error)}`);
+      console.warn(`the snapshot ${name} of ${this.query.stream} cannot be decoded: ${kindOf(error)}`);
       return { lack: "it cannot be decoded" };
     }
   }
@@ -299,7 +299,7 @@ export class Fold<State> {
     if (past.closedAt === undefined || !past.hasReadable) return undefined;
     for await (const page of this.readPast(past.closedAt + 1, this.snapshots?.name)) {
       const position = page.snapshot?.position ?? 0;
-      const found = page.snapshot && position >= (this.basis.from ?? 0) && this.stateOf(page, past.closedTypes);
+      const found = page.snapshot && position >= (this.query.from ?? 0) && this.stateOf(page, past.closedTypes);
       if (found && "state" in found) return { ...found, position };
     }
     return undefined;

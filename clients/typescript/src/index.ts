@@ -14,7 +14,7 @@ export { type Criteria } from "./criteria.js";
 export { type Decide } from "./decide.js";
 export { ErasedError, EvenerError } from "./error.js";
 export { type Event, type NewEvent, type StoredEvent } from "./event.js";
-export type { Aggregate, Basis, Loaded, Snapshots } from "./fold.js";
+export type { Aggregate, Loaded, Query, Snapshots } from "./fold.js";
 export type { HandledOptions } from "./handled.js";
 export { ExactNumber } from "./json.js";
 export type { ListedStream, ListedType, ListOptions } from "./listing.js";

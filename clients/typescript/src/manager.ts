@@ -7,7 +7,7 @@
 
 import { hasCode } from "./error.js";
 import { identified, message, type NewEvent, PROCESS_ENDED, type StoredEvent } from "./event.js";
-import type { BasisInRange, Fold } from "./fold.js";
+import type { Fold, QueryInRange } from "./fold.js";
 import type * as pb from "./messages.js";
 import { isEvent, isTimer, type Timer } from "./timer.js";
 import { refuseGenerator } from "./unrun.js";
@@ -55,12 +55,12 @@ export type EndingManager<State, Recorded = NewEvent, Stored = StoredEvent, New 
 ) => void | Promise<void>;
 
 type Handler = EventHandler<StoredEvent, NewEvent | Timer>;
-type Delivered = Parameters<Handler>[0] & { [OWN_STREAM]?: BasisInRange & { stream: string } };
+type Delivered = Parameters<Handler>[0] & { [OWN_STREAM]?: QueryInRange & { stream: string } };
 
 /** Returns the handler that loads the state and calls a manager. */
 export function handlerOf<State>(
   manager: EndingManager<State>,
-  foldOf: (basis: BasisInRange, signal: AbortSignal) => Fold<State>,
+  foldOf: (query: QueryInRange, signal: AbortSignal) => Fold<State>,
   snapshot = "",
 ): Handler {
   if (typeof manager !== "function") throw new TypeError(`a process manager must be a function, not ${shown(manager)}`);
@@ -115,7 +115,7 @@ async function load<State>(fold: Fold<State>, signal: AbortSignal): Promise<void
     await within(fold.update().then(() => fold.saveSnapshot()), Infinity, signal);
   } catch (cause) {
     signal.throwIfAborted();
-    const why = `failed to load the state in the stream ${fold.basis.stream}: ${causeOf(cause)}`;
+    const why = `failed to load the state in the stream ${fold.query.stream}: ${causeOf(cause)}`;
     // These concern only one sequence, so its segment must not wait.
     const isOfSequence = cause instanceof UpcastError || hasCode(cause, "EV0111", "EV0113", "EV0408", "EV0411");
     if (fold.hasEvolveFailed || isOfSequence) throw new Error(why, { cause });
@@ -127,7 +127,7 @@ async function load<State>(fold: Fold<State>, signal: AbortSignal): Promise<void
 /** Returns an `emit` that also applies the events of the own stream, in the form in which the next load reads them. */
 function applying<State>(fold: Fold<State>, { emit, event: { recordedMs } }: Delivered): Delivered["emit"] {
   const decode = fold.owner.codec.decoder();
-  const isRecord = ({ subject, type }: NewEvent) => subject === fold.basis.stream && type !== PROCESS_ENDED;
+  const isRecord = ({ subject, type }: NewEvent) => subject === fold.query.stream && type !== PROCESS_ENDED;
   return (...items) => {
     for (const own of items.filter(isEvent).filter(isRecord)) {
       const event = { tags: [], ...message(identified(fold.owner.codec.outgoing(own) as NewEvent)) };

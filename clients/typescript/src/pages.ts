@@ -46,7 +46,7 @@ export async function* pages(
         ? [await stub.preferStream(EVENTS.ReadPages, EVENTS.ReadPage, request, limits)]
         : stub.stream(method === "tail" ? EVENTS.Tail : EVENTS.Read, request, limits);
       for await (const page of answers) {
-        // The rest may come from a node that is further behind, and lacks an erasure that this basis includes.
+        // The rest may come from a node that is behind this read version, and so lacks an erasure.
         if (isFirst && request.forDecision) Object.assign(request, { forDecision: !!page.basis, basis: page.basis });
         isFirst = false;
         attempts = undefined;

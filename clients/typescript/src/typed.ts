@@ -5,7 +5,7 @@ import type { Appended, AppendOptions } from "./append.js";
 import type { Database } from "./checkpoint/database.js";
 import type { Decided } from "./decide.js";
 import type { NewEvent, StoredEvent } from "./event.js";
-import type { Aggregate, Basis } from "./fold.js";
+import type { Aggregate, Query } from "./fold.js";
 import type { Options, TailOptions } from "./read-options.js";
 import type { Reading } from "./reading.js";
 import type { Timer } from "./timer.js";
@@ -90,7 +90,7 @@ export interface TypedCalls<Events extends EventType> {
   ): Reading<unknown, Selected<Events, Type, Mode>>;
 
   decide<Type extends Events["type"] = Events["type"], Mode extends Erased = "fail">(
-    basis: Selecting<Basis, Events, Type, Mode>,
+    query: Selecting<Query, Events, Type, Mode>,
     decision: (events: Selected<Events, Type, Mode>[]) => Decided<Change<Events>>,
   ): Promise<Appended>;
 
@@ -100,7 +100,7 @@ export interface TypedCalls<Events extends EventType> {
   ): Aggregates<
     State,
     Change<Events>,
-    Selecting<Basis, Events, Events["type"], StubOf<Events> extends Stored ? Erased : "fail" | "skip">
+    Selecting<Query, Events, Events["type"], StubOf<Events> extends Stored ? Erased : "fail" | "skip">
   > &
     Managers<State, NewOf<Events>, StoredOf<Events>>;
 

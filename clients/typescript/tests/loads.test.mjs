@@ -76,9 +76,9 @@ for (const paragraph of readFileSync(FILE, "utf8").trim().split("\n\n").slice(1)
 }
 
 for (const [form, decideOn] of Object.entries({
-  events: (client, basis, decide) => client.decide(basis, (all) => decide(all.map(({ type }) => type).join(""))),
-  aggregate: (client, basis, decide) => client.aggregate(TYPES).decide(basis, decide),
-  typed: (client, basis, decide) => client.typed().aggregate(TYPES).decide({ ...basis, pure: false }, decide),
+  events: (client, query, decide) => client.decide(query, (all) => decide(all.map(({ type }) => type).join(""))),
+  aggregate: (client, query, decide) => client.aggregate(TYPES).decide(query, decide),
+  typed: (client, query, decide) => client.typed().aggregate(TYPES).decide({ ...query, pure: false }, decide),
 })) {
   test(`${form}: unless it is pure, a function gets only confirmed states, once for each attempt`, async ({ t }) => {
     const script = [

@@ -52,14 +52,14 @@ test("`handled` repeats its call, on the next node if one fails", async ({ t }) 
 for (const [kind, on] of Object.entries({ stream: (stream) => ({ stream }), tags: (tag) => ({ tags: [tag] }) })) {
   test(`${kind}: a repeated decision returns the first result`, async ({ name }) => {
     await client.admin.contextCreate(name);
-    const [basis, event] = [{ ...on(name), context: name, ...keyed("k") }, { type: name, tags: [name] }];
-    const first = await client.decide(basis, () => [event, event, Timer.after(name, 3_600_000, event)]);
+    const [query, event] = [{ ...on(name), context: name, ...keyed("k") }, { type: name, tags: [name] }];
+    const first = await client.decide(query, () => [event, event, Timer.after(name, 3_600_000, event)]);
     assert.deepEqual([first, event.tags], [{ first: 0, next: 2, alreadyStored: false }, [name]]);
-    assert.equal((await client.decide({ ...basis, idempotencyKey: null }, () => event)).first, 2);
-    assert.deepEqual(await client.typed().decide(basis, never), { ...first, alreadyStored: true });
+    assert.equal((await client.decide({ ...query, idempotencyKey: null }, () => event)).first, 2);
+    assert.deepEqual(await client.typed().decide(query, never), { ...first, alreadyStored: true });
     await client.admin.erase({ context: name, position: 0, reason: "test" });
-    assert.deepEqual(await client.decide(basis, never), { ...first, alreadyStored: true });
-    await assert.rejects(client.decide({ ...basis, ...on("other") }, never), { code: "EV0211" });
+    assert.deepEqual(await client.decide(query, never), { ...first, alreadyStored: true });
+    await assert.rejects(client.decide({ ...query, ...on("other") }, never), { code: "EV0211" });
   });
 
   test(`${kind}: concurrent repetitions never see the refusal that the first has caused`, async ({ t, name }) => {
@@ -74,25 +74,25 @@ for (const [kind, on] of Object.entries({ stream: (stream) => ({ stream }), tags
 }
 
 test("a repetition that loses its only attempt gets the result, even of events in another stream", async ({ name }) => {
-  const [basis, event] = [{ stream: name, ...keyed(name), attempts: 1 }, { type: name, subject: "elsewhere" }];
+  const [query, event] = [{ stream: name, ...keyed(name), attempts: 1 }, { type: name, subject: "elsewhere" }];
   let first;
-  const second = await client.decide(basis, async () => ((first = await client.decide(basis, () => event)), event));
+  const second = await client.decide(query, async () => ((first = await client.decide(query, () => event)), event));
   assert.deepEqual(second, { ...first, alreadyStored: true });
 });
 
 test("a refusal and an empty decision do not use the key, and timers alone do", async ({ name }) => {
-  const basis = { stream: name, ...keyed(name) };
-  await assert.rejects(client.decide(basis, () => Promise.reject(new Error("refused"))), /refused/);
-  await client.decide(basis, () => []);
-  const remind = () => client.decide(basis, () => Timer.after(name, 3_600_000, { type: name }));
+  const query = { stream: name, ...keyed(name) };
+  await assert.rejects(client.decide(query, () => Promise.reject(new Error("refused"))), /refused/);
+  await client.decide(query, () => []);
+  const remind = () => client.decide(query, () => Timer.after(name, 3_600_000, { type: name }));
   const pending = async () => (await client.admin.timerList({ prefix: name })).timers.length;
   await remind();
   assert.equal(await pending(), 1);
   await client.append(Timer.cancel(name));
   await remind();
   assert.equal(await pending(), 0);
-  await assert.rejects(client.decide({ ...basis, idempotencyKey: "" }, never), { name: "EvenerError" });
-  await assert.rejects(client.decide({ ...basis, idempotencyKey: 7 }, never), /must be a string/);
+  await assert.rejects(client.decide({ ...query, idempotencyKey: "" }, never), { name: "EvenerError" });
+  await assert.rejects(client.decide({ ...query, idempotencyKey: 7 }, never), /must be a string/);
 });
 
 for (const [kind, change] of Object.entries({ events: { type: "t" }, timers: Timer.after("x", 9e6, { type: "t" }) })) {
@@ -111,8 +111,8 @@ for (const [kind, change] of Object.entries({ events: { type: "t" }, timers: Tim
 }
 
 test("a key that has only set a timer stores no event", async ({ name }) => {
-  const [basis, event] = [{ stream: name, ...keyed(name) }, { type: name }];
-  const overtaken = async () => (await client.decide(basis, () => Timer.after(name, 9e6, event)), event);
-  assert.ok((await client.decide(basis, overtaken)).alreadyStored);
+  const [query, event] = [{ stream: name, ...keyed(name) }, { type: name }];
+  const overtaken = async () => (await client.decide(query, () => Timer.after(name, 9e6, event)), event);
+  assert.ok((await client.decide(query, overtaken)).alreadyStored);
   assert.deepEqual(await client.read({ stream: name }).all(), []);
 });

@@ -109,10 +109,10 @@ test("a decision sets timers, whose events belong to its stream", async ({ name 
   assert.deepEqual(await types(name), ["placed", "expired"]);
 });
 
-test("a decision with only a timer is made again if its basis has changed", async ({ name, logged }) => {
+test("a decision with only a timer is made again if its events have changed", async ({ name, logged }) => {
   const counter = client.aggregate({ initial: () => 0, evolve: (count) => count + 1 });
-  for (const [nth, basis] of [{ stream: name }, { tags: [`of=${name}`] }].entries()) {
-    await counter.decide(basis, async (count) => {
+  for (const [nth, query] of [{ stream: name }, { tags: [`of=${name}`] }].entries()) {
+    await counter.decide(query, async (count) => {
       if (count === nth) await client.append({ type: "rival", subject: name, tags: [`of=${name}`] });
       return later(`${name}/${count}`);
     });

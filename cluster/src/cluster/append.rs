@@ -7,13 +7,13 @@ use std::{
 
 use evener_core::{
     append::{self, Appended, Checked, Refusal, Request, Stamp},
-    basis::Basis,
     command::{Outcome, RefusalReason},
     context,
     event::EventContent,
     id::{ContextId, LogIndex, Position},
     idempotency::key_tag,
     limits::Limits,
+    read_version::ReadVersion,
     reason::{Invalid, NotFound},
 };
 use evener_store::{
@@ -22,7 +22,7 @@ use evener_store::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::{Cluster, basis::outdated, propose::RETRY_DELAY};
+use super::{Cluster, propose::RETRY_DELAY, read_version::outdated};
 use crate::{
     error::{Class, Error, ErrorReason},
     liveness::disk_reserve,
@@ -52,14 +52,15 @@ impl Cluster {
         self.append_on(None, request).await
     }
 
-    /// Appends the events of a decision, unless its [basis](Self::basis) is out of date at their place in the log.
+    /// Appends the events of a decision, unless its [read version](Self::read_version) is out of date at their place in
+    /// the log.
     ///
     /// # Errors
     ///
     /// That, or those of [`append`](Self::append).
     pub async fn append_on(
         &self,
-        basis: Option<&Basis>,
+        read_version: Option<&ReadVersion>,
         request: &Request<impl EventContent + Clone>,
     ) -> Result<Appended, Error> {
         self.check_running()?;
@@ -74,7 +75,7 @@ impl Cluster {
         if marker.is_some_and(|marker| marker > self.events.head(request.context)) {
             Box::pin(self.barrier()).await?;
         }
-        self.check_and_propose(request, basis, deadline, None).await
+        self.check_and_propose(request, read_version, deadline, None).await
     }
 
     /// Checks and proposes an append until the log has decided on it. `retry` is the entry in which the log has
@@ -82,7 +83,7 @@ impl Cluster {
     pub(super) async fn check_and_propose(
         &self,
         request: &Request<impl EventContent + Clone>,
-        basis: Option<&Basis>,
+        read_version: Option<&ReadVersion>,
         deadline: Instant,
         mut retry: Option<LogIndex>,
     ) -> Result<Appended, Error> {
@@ -98,8 +99,8 @@ impl Cluster {
             // at its place in the log too, because history only grows.
             let is_repeated = retry.is_some();
             let unknown = |error: Error| if is_repeated { Error::unknown(error.message) } else { error };
-            // Before the check, which then finds any earlier attempt that was stored while the basis held.
-            let is_outdated = basis.is_some_and(|basis| self.state().outdates(*basis));
+            // Before the check, which then finds any earlier attempt that was stored while the read version held.
+            let is_outdated = read_version.is_some_and(|version| self.state().outdates(*version));
             let stamp = match self.check(&request, deadline).await.map_err(unknown)? {
                 Checked::Answered(appended) => return Ok(appended),
                 Checked::Passed(_) | Checked::Refused(Refusal::Ahead { .. }) if is_outdated => return Err(outdated()),
@@ -109,7 +110,7 @@ impl Cluster {
             };
             // A repeated append that is already stored was answered above.
             self.check_disk()?;
-            let loaded = basis.map(|it| it.applied);
+            let loaded = read_version.map(|it| it.applied);
             let group = if key_tag(&request.conditions).is_some() {
                 Box::pin(self.keyed_group(loaded, &request, stamp.clone(), deadline)).await.map_err(unknown)?
             } else {

@@ -15,7 +15,7 @@ use evener_core::{
 };
 use evener_store::{
     EventReader,
-    eraser::{Basis, Unrepeatable},
+    eraser::{Planner, Unrepeatable},
     events::ReadError,
 };
 use uuid::Uuid;
@@ -51,9 +51,9 @@ impl Cluster {
         as_of: Option<Mark>,
     ) -> Result<Erase, Error> {
         let wanted = selector.clone();
-        let find = move |basis: Basis, reader: &EventReader| {
-            let Some((order, events)) = basis.order(reader, wanted, as_of)? else { return Ok(None) };
-            basis.target(reader, order).map(|(target, more)| Some((target, events + more)))
+        let find = move |planner: Planner, reader: &EventReader| {
+            let Some((order, events)) = planner.order(reader, wanted, as_of)? else { return Ok(None) };
+            planner.target(reader, order).map(|(target, more)| Some((target, events + more)))
         };
         self.prepare_with(context, &selector, as_of, find).await?.ok_or_else(|| missing(&selector))
     }
@@ -70,13 +70,13 @@ impl Cluster {
         selector: Selector,
         mark: Mark,
     ) -> Result<(Option<Position>, Option<Position>), Error> {
-        let (basis, last) = self.with_state(|state, last| (Basis::new(state, last, context), last));
+        let (planner, last) = self.with_state(|state, last| (Planner::new(state, last, context), last));
         let has_imported = self.state().has_transferred_timers();
         // The index follows the state.
         self.applied_state.view.wait_applied(last).await;
         let find = move |events: &EventReader| {
-            let timer = if has_imported { basis.last_imported(events, &selector, &mark)? } else { None };
-            Ok((basis.first_left(events, &selector, &mark)?, timer))
+            let timer = if has_imported { planner.last_imported(events, &selector, &mark)? } else { None };
+            Ok((planner.first_left(events, &selector, &mark)?, timer))
         };
         let found = self.search(SearchPhase::Continue, find).await?;
         found.map_err(|error| ReadError::Index(error).into())
@@ -89,7 +89,7 @@ impl Cluster {
     ///
     /// The cluster would refuse it, or has no leader.
     pub async fn prepare_timer_erasure(&self, context: &str, at: Position, id: Uuid) -> Result<Option<Erase>, Error> {
-        let find = move |basis: Basis, reader: &EventReader| Ok(basis.timer_target(reader, at, id)?);
+        let find = move |planner: Planner, reader: &EventReader| Ok(planner.timer_target(reader, at, id)?);
         self.prepare_with(context, &Selector::Position(at), None, find).await
     }
 
@@ -98,7 +98,7 @@ impl Cluster {
         context: &str,
         selector: &Selector,
         as_of: Option<Mark>,
-        find: impl FnOnce(Basis, &EventReader) -> Result<Option<(Target, u64)>, Unrepeatable> + Send + 'static,
+        find: impl FnOnce(Planner, &EventReader) -> Result<Option<(Target, u64)>, Unrepeatable> + Send + 'static,
     ) -> Result<Option<Erase>, Error> {
         self.barrier().await?;
         let id = context::of(context);
@@ -108,10 +108,10 @@ impl Cluster {
         let (target, (request, events, principal, reason)) = (Target::SupersededSnapshots, Default::default());
         let request = Erase { id: request, context: name, target, events, principal, reason };
         self.check_erasure(&request)?;
-        let (basis, last) = self.with_state(|state, last| (Basis::new(state, last, id), last));
+        let (planner, last) = self.with_state(|state, last| (Planner::new(state, last, id), last));
         // The index follows the state.
         self.applied_state.view.wait_applied(last).await;
-        let request = match self.search(SearchPhase::Start, move |events| find(basis, events)).await? {
+        let request = match self.search(SearchPhase::Start, move |events| find(planner, events)).await? {
             Ok(Some((target, events))) => Erase { target, events, ..request },
             Ok(None) => return Ok(None),
             Err(Unrepeatable::Io(error)) => return Err(ReadError::Index(error).into()),

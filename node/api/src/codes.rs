@@ -193,7 +193,7 @@ codes! {
         "An aggregate is derived from all events of its types, including old ones. The payload of one of them does not \
          match the type in this program. If the meaning of an event changes, give it a new name, such as \
          `account.credited.v2`, and keep the previous variant.";
-    OUTDATED_BASIS = "EV0210" Conflict 409 "the read that a decision is based on is out of date",
+    OUTDATED_READ_VERSION = "EV0210" Conflict 409 "the read that a decision is based on is out of date",
         "read from the beginning again, without `for_decision`, and decide again; `decide` does so automatically",
         "Events were erased or dropped since that read, or the cluster was restored. Nothing is stored.";
     OTHER_DECISION = "EV0211" Invalid 422 "this idempotency key was used for another decision",

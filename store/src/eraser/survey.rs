@@ -23,7 +23,7 @@ use evener_core::{
 };
 
 pub use self::{
-    orders::{Basis, count_from, selected_from},
+    orders::{Planner, count_from, selected_from},
     processes::{Live, Managers, Taken},
     reach::may_concern,
     restored::Unrepeatable,

@@ -9,7 +9,7 @@
 //! | `Bootstrap` | 1 | limits after the first 26, each as its number and its value, two varints |
 //! | `Append` | 1 | the position of a source to record, a varint, and the source, UTF-8 |
 //! | `Append`, `Emit` | 2 | the effect on timers, encoded by [`codec`](crate::codec) |
-//! | `Append` | 3 | the entry of its basis, a varint |
+//! | `Append` | 3 | the entry of its read version, a varint |
 //! | `Operate` | 1 | the principal, UTF-8 |
 //! | | 2 | limits of `SetLimits`, as above |
 //! | | 3 | how many events of a segment are handled at the same time, a varint: of `Create` if it is not 1, of `Edit` |
@@ -211,7 +211,7 @@ pub(super) fn put_timers(fields: &mut Fields, effect: Option<&Effect>) {
     }
 }
 
-/// Adds the entry of its basis to the fields of an append.
+/// Adds the entry of its read version to the fields of an append.
 pub(super) fn put_loaded(fields: &mut Fields, loaded: Option<LogIndex>) {
     if let Some(loaded) = loaded {
         let mut bytes = Vec::new();
@@ -245,7 +245,7 @@ pub(super) fn take_append_fields(fields: &[u8]) -> Result<AppendFields, DecodeEr
                 tracking = Some(Tracking { source, position });
             }
             (APPEND_LOADED, mut bytes) => {
-                let malformed = || DecodeError::Invalid { what: APPEND, cause: "its basis is malformed".into() };
+                let malformed = || DecodeError::Invalid { what: APPEND, cause: "its read version is malformed".into() };
                 loaded =
                     Some(LogIndex(varint::decode(&mut bytes).ok().filter(|_| bytes.is_empty()).ok_or_else(malformed)?));
             }

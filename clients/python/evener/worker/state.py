@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from ..aggregates import Loaded
-from ..basis import Basis
 from ..error import EvenerError
+from ..fold import Fold
 from ..lease import Lease
 from ..once import warn_once
 from ..runtime import resolved
@@ -24,7 +24,7 @@ NODE_WAIT = 10.0
 SEQUENCE_CODES = ("EV0113", "EV0209", "EV0408", "EV0411")
 
 #: The method of a client that reads an aggregate.
-Load = Callable[[Basis], Loaded[Any] | Awaitable[Loaded[Any]]]
+Load = Callable[[Fold], Loaded[Any] | Awaitable[Loaded[Any]]]
 
 
 async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, address: str, given: Any) -> Any:
@@ -37,9 +37,9 @@ async def load_state(load: Load, aggregate: type, delivery: Any, lease: Lease, a
     timeout = max(lease.patience(NODE_WAIT), 0.001)
     positions = {"start": delivery.own_from, "end": optional(delivery, "own_to")}
     try:
-        basis = Basis(aggregate, delivery.own_stream, (), (), None, "fail", delivery.own_context, timeout, **positions)
-        basis.given = given
-        loaded = await resolved(load(basis))
+        fold = Fold(aggregate, delivery.own_stream, (), (), None, "fail", delivery.own_context, timeout, **positions)
+        fold.given = given
+        loaded = await resolved(load(fold))
     except (EvenerError, Failure) as error:
         code = error.code if isinstance(error, EvenerError) else None
         if code == "EV0111":

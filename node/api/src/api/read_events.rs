@@ -1,6 +1,6 @@
 //! A read or a tail with all its options.
 
-use evener_core::basis::Basis;
+use evener_core::read_version::ReadVersion;
 
 use super::{Erased, Page, PageSize, Read, TimeRange, history::History};
 use crate::{error::ApiError, event::PackedEvents};
@@ -23,10 +23,10 @@ pub struct ReadEvents {
     pub history: Option<History>,
     /// The most that a page has.
     pub size: PageSize,
-    /// Whether the node may skip the quorum, and return a basis instead.
+    /// Whether the node may skip the quorum, and return a read version instead.
     pub for_decision: bool,
-    /// The basis of an earlier read, which must still hold.
-    pub confirms: Option<Basis>,
+    /// The read version of an earlier read, which must still hold.
+    pub confirms: Option<ReadVersion>,
 }
 
 impl ReadEvents {

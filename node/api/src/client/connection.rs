@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use evener_core::{append::Appended, basis::Basis, id::Position};
+use evener_core::{append::Appended, id::Position, read_version::ReadVersion};
 use futures::{FutureExt, StreamExt, channel::mpsc};
 use http_body_util::{Full, StreamBody};
 use hyper::{
@@ -165,7 +165,7 @@ impl Connection {
             Some(_) => None,
             None => Some(self.call(if is_tail { "Tail" } else { "Read" }, Body::new(Full::new(request))).await?),
         };
-        Ok(PageStream { pages, only, is_tail, history, basis: None })
+        Ok(PageStream { pages, only, is_tail, history, read_version: None })
     }
 
     /// Returns the first page of a read, unless the server does not take it this way.
@@ -213,8 +213,8 @@ pub(crate) struct PageStream {
     is_tail: bool,
     /// The history of the last page.
     pub history: History,
-    /// The basis of the last page, if it is unconfirmed.
-    pub basis: Option<Basis>,
+    /// The read version of the last page, if it is unconfirmed.
+    pub read_version: Option<ReadVersion>,
 }
 
 impl PageStream {
@@ -231,7 +231,7 @@ impl PageStream {
         };
         let Some(page) = page else { return Ok(None) };
         let ReadResponse { next, marker, snapshot, packed_events, history, basis, .. } = page;
-        self.basis = values::basis(basis.as_deref()).map_err(CallError::Refused)?;
+        self.read_version = values::read_version(basis.as_deref()).map_err(CallError::Refused)?;
         if let Some(history) = history {
             self.history = history.parse().map_err(CallError::Refused)?;
         }

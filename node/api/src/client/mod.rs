@@ -32,8 +32,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use evener_core::{
     append::{self, Appended},
-    basis::Basis,
     id::{ContextId, Position},
+    read_version::ReadVersion,
 };
 use futures::future::try_join_all;
 use hyper::{Method, Response, StatusCode, body::Incoming};
@@ -161,10 +161,10 @@ impl Client {
     /// Appends the events of a decision.
     pub fn append_on(
         &self,
-        basis: Option<Basis>,
+        read_version: Option<ReadVersion>,
         request: &append::Request,
     ) -> impl Future<Output = Result<Appended, ApiError>> + use<'_> {
-        self.append_encoded(requests::append_on(basis, request), !request.conditions.is_empty())
+        self.append_encoded(requests::append_on(read_version, request), !request.conditions.is_empty())
     }
 
     async fn append_encoded(&self, message: Bytes, has_conditions: bool) -> Result<Appended, ApiError> {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use evener_core::{basis::Basis, id::Position};
+use evener_core::{id::Position, read_version::ReadVersion};
 use tokio::time::timeout;
 
 use super::{
@@ -51,7 +51,7 @@ pub struct Reading {
     lines: VecDeque<Line>,
     /// Whether the next page is the first one of a load, and probably the only one.
     may_be_short: bool,
-    basis: Option<Basis>,
+    read_version: Option<ReadVersion>,
 }
 
 impl Reading {
@@ -69,7 +69,7 @@ impl Reading {
             is_finished: false,
             lines,
             may_be_short: false,
-            basis: None,
+            read_version: None,
         }
     }
 
@@ -100,10 +100,10 @@ impl Reading {
         Self { may_be_short, ..self }
     }
 
-    /// Returns the basis of the first page, if that is unconfirmed.
+    /// Returns the read version of the first page, if that is unconfirmed.
     #[must_use]
-    pub const fn basis(&self) -> Option<Basis> {
-        self.basis
+    pub const fn read_version(&self) -> Option<ReadVersion> {
+        self.read_version
     }
 
     /// Returns the history that the positions so far belong to.
@@ -171,7 +171,7 @@ impl Reading {
 
     /// Returns the next page of the open stream; `None` if it has ended.
     async fn next_page(&mut self) -> Result<Option<Page<PackedEvents>>, ApiError> {
-        let Self { client, request, server, stream, retries, may_be_short, basis, .. } = self;
+        let Self { client, request, server, stream, retries, may_be_short, read_version, .. } = self;
         let (read, tail) = (&request.read, request.is_tail);
         if tail && (read.backwards || read.until.is_some() || read.snapshot.is_some()) {
             let why = "a tail has no `until` and no `snapshot`, and is not `backwards`: read the events instead";
@@ -194,7 +194,7 @@ impl Reading {
             Some(_) => client.answer_until(server, until, Verb::Read, page).await,
             None => client.answer_of(server, if tail { TAIL_CHECK_AFTER } else { CHECK_AFTER }, page).await,
         };
-        (request.history, *basis) = (Some(pages.history), basis.or(pages.basis));
+        (request.history, *read_version) = (Some(pages.history), read_version.or(pages.read_version));
         client.result_of(server, Verb::Read, waited)
     }
 
@@ -212,7 +212,7 @@ impl Reading {
 
     /// Records a page that was seen: another server continues after it.
     fn advance_past(&mut self, page: &mut Page<PackedEvents>) {
-        // Another call may reach a node that is behind the basis, so the rest is linearizable.
+        // Another call may reach a node that is behind the read version, so the rest is linearizable.
         (self.may_be_short, self.request.for_decision) = (false, false);
         let read = &mut self.request.read;
         if read.backwards {

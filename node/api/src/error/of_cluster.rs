@@ -16,7 +16,7 @@ impl From<evener_cluster::Error> for ApiError {
         let refused = refused.or_else(|| why.map(|why| Self::from(*why)));
         let error = match (refused, class) {
             (Some(refused), _) => refused,
-            (None, _) if reason == Some(ErrorReason::Outdated) => Self::new(&codes::OUTDATED_BASIS, message),
+            (None, _) if reason == Some(ErrorReason::Outdated) => Self::new(&codes::OUTDATED_READ_VERSION, message),
             (None, _) if reason == Some(ErrorReason::Archive) => Self::new(&codes::BUCKET, message),
             (None, _) if reason == Some(ErrorReason::ConditionBudget) => {
                 Self::new(&codes::LIMIT, message).hint("a condition searches only the events from its marker on")

@@ -5,9 +5,9 @@ use std::future::IntoFuture;
 use evener_api::internal::NAMED_SOURCE;
 use evener_core::{
     append::{Appended, Condition, Expect, Expected, Request},
-    basis::Basis,
     criteria::Criteria,
     id::{ContextId, Position, Revision},
+    read_version::ReadVersion,
     timer::TimerChange,
     tracking::Tracking,
 };
@@ -34,7 +34,7 @@ pub struct Append {
     request: Request,
     timers: Vec<TimerChange>,
     /// The load that it confirms.
-    pub(super) basis: Option<Basis>,
+    pub(super) read_version: Option<ReadVersion>,
     error: Option<ApiError>,
 }
 
@@ -102,7 +102,7 @@ impl Append {
             stream: None,
             request: Request { events, ..Request::default() },
             timers: Vec::new(),
-            basis: None,
+            read_version: None,
             error: None,
         }
     }
@@ -220,9 +220,9 @@ impl IntoFuture for Append {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { node, request, timers, basis, error, .. } = self;
+        let Self { node, request, timers, read_version, error, .. } = self;
         if !timers.is_empty() {
-            debug_assert!(basis.is_none(), "an append with timers confirms no load");
+            debug_assert!(read_version.is_none(), "an append with timers confirms no load");
             let request = error.map_or_else(|| TimedAppend { append: request, timers }.prepared(), Err);
             return Box::pin(async move { node.get(request?).await.map(Into::into) });
         }
@@ -232,12 +232,12 @@ impl IntoFuture for Append {
             let (inner, begun) = (&*node.0, Instant::now());
             // Other stores would refuse a retry that has another trace context.
             if trace::is_on() && (node.is_client() || node.is_embedded()) {
-                return Box::pin(node.append_traced(request, basis, begun)).await;
+                return Box::pin(node.append_traced(request, read_version, begun)).await;
             }
             // Only inline handlers need the events once they are encoded.
             let is_needed = !inner.inline.is_empty();
             if let Some(client) = inner.client.as_ref().filter(|_| !is_needed) {
-                let sent = Box::pin(client.append_on(basis, &request));
+                let sent = Box::pin(client.append_on(read_version, &request));
                 drop(request);
                 return sent.await;
             }
@@ -253,7 +253,7 @@ impl IntoFuture for Append {
                 };
             }
             cloudevent::identify_append(&mut request);
-            Box::pin(node.append_prepared(&request, basis, begun, None)).await
+            Box::pin(node.append_prepared(&request, read_version, begun, None)).await
         })
     }
 }
@@ -262,12 +262,12 @@ impl Node {
     async fn append_traced(
         &self,
         mut request: Request,
-        basis: Option<Basis>,
+        read_version: Option<ReadVersion>,
         begun: Instant,
     ) -> Result<Appended, ApiError> {
         cloudevent::identify_append(&mut request);
         let span = AppendSpan::begin(None, &mut request, &self.0.service.limits_in_force());
-        let answer = self.append_prepared(&request, basis, begun, None).await;
+        let answer = self.append_prepared(&request, read_version, begun, None).await;
         span.end(&answer);
         answer
     }
@@ -276,14 +276,14 @@ impl Node {
     pub(super) async fn append_prepared(
         &self,
         request: &Request,
-        basis: Option<Basis>,
+        read_version: Option<ReadVersion>,
         begun: Instant,
         failed: Option<&ApiError>,
     ) -> Result<Appended, ApiError> {
         let mut failed = failed.map(|error| future::err(error.clone()).boxed());
-        let send = || match (basis, &self.0.client, &self.0.running) {
-            (Some(_), Some(client), _) => client.append_on(basis, request).boxed(),
-            (Some(basis), _, Some(running)) => running.append_on(basis, request),
+        let send = || match (read_version, &self.0.client, &self.0.running) {
+            (Some(_), Some(client), _) => client.append_on(read_version, request).boxed(),
+            (Some(read_version), _, Some(running)) => running.append_on(read_version, request),
             _ => self.0.service.append(request),
         };
         let attempt = || failed.take().unwrap_or_else(send);

@@ -132,8 +132,8 @@ impl ContextHandle {
         stream: impl Into<String>,
         decide: impl Fn(&A) -> D,
     ) -> Result<Appended, DecisionError<D::Refusal>> {
-        let basis = OfStream::new(context::of(&self.name), stream.into());
-        decide_on(self, basis, None, |basis| decide(basis.state())).await
+        let model = OfStream::new(context::of(&self.name), stream.into());
+        decide_on(self, model, None, |model| decide(model.state())).await
     }
 
     /// Decides on several aggregates and appends as [`Node::decide_by_tags`] does.
@@ -145,8 +145,8 @@ impl ContextHandle {
         tags: [impl Into<String>; N],
         decide: F,
     ) -> Result<Appended, DecisionError<<F::Decision as Decision>::Refusal>> {
-        let basis = OfTags::<F::States, N>::new(context::of(&self.name), tags.map(Into::into));
-        decide_on(self, basis, None, |basis| decide.decide(basis.states())).await
+        let model = OfTags::<F::States, N>::new(context::of(&self.name), tags.map(Into::into));
+        decide_on(self, model, None, |model| decide.decide(model.states())).await
     }
 
     /// Reads events as [`Node::read`] does.

@@ -1,6 +1,6 @@
-//! Decisions: the node reads the events that a decision is based on, calls the function that decides, and appends the
-//! resulting events on the condition that no others were added to the basis. If some were, it reads them and decides
-//! again.
+//! Decisions: the node reads the events that a decision is based on into a model, calls the function that decides, and
+//! appends the resulting events on the condition that no others were added to that model. If some were, it reads them
+//! and decides again.
 //!
 //! If the function is pure, the first read does not ask the quorum, because the append confirms it. Any other outcome
 //! is confirmed by a read.
@@ -16,7 +16,7 @@ use std::{
 };
 
 use evener_api::internal::{inline, needs_fingerprint};
-use evener_core::{append::Appended, basis::Basis as Unconfirmed, id::Position};
+use evener_core::{append::Appended, id::Position, read_version::ReadVersion};
 use futures::future::join;
 
 use super::{Append, ContextHandle, Node, read::Confirmed};
@@ -42,11 +42,11 @@ pub const DECISION_ATTEMPTS_MAX: u32 = 32;
 /// The result of reading new events.
 pub(super) struct Update {
     has_changed: bool,
-    unconfirmed: Option<Unconfirmed>,
+    unconfirmed: Option<ReadVersion>,
 }
 
 /// What a decision is based on, as far as it is read.
-pub(super) trait Basis: Send {
+pub(super) trait DecisionModel: Send {
     /// Reads the events that were appended since the last call.
     fn update(&mut self, node: &Node, confirmed: Confirmed) -> impl Future<Output = Result<Update, ApiError>> + Send;
 
@@ -56,7 +56,7 @@ pub(super) trait Basis: Send {
     /// Returns the position up to which everything is read.
     fn marker(&self) -> Position;
 
-    /// Returns the append of these events, on the condition that the basis has not changed.
+    /// Returns the append of these events, on the condition that the model has not changed.
     fn append<E: Event>(&self, node: &Node, events: Vec<E>) -> Result<Append, ApiError>;
 
     /// Saves a snapshot, if one is due.
@@ -66,19 +66,19 @@ pub(super) trait Basis: Send {
     fn contended(&self, conflict: &ApiError) -> &str;
 }
 
-/// Decides and appends, and repeats that if the basis has changed in the meantime.
-pub(super) async fn decide_on<B: Basis, D: Decision>(
+/// Decides and appends, and repeats that if the model has changed in the meantime.
+pub(super) async fn decide_on<M: DecisionModel, D: Decision>(
     ContextHandle { node, is_pure, .. }: &ContextHandle,
-    mut basis: B,
+    mut model: M,
     key: Option<&FindDecision>,
-    decide: impl Fn(&B) -> D,
+    decide: impl Fn(&M) -> D,
 ) -> Result<Appended, DecisionError<D::Refusal>> {
     if key.is_some_and(|key| key.fingerprint.is_none()) {
         let hint = "call `.fingerprint(…)` after `idempotent(key)`, with the request's content or a hash of it";
         return Err(needs_fingerprint().hint(hint).into());
     }
     let (mut attempts, mut turn) = (0, None);
-    let mut unconfirmed = match load(node, &mut basis, *is_pure).await {
+    let mut unconfirmed = match load(node, &mut model, *is_pure).await {
         // Its events may have been erased since the first decision.
         Err(error) if !error.may_repeat() => return result_of(look_up(node, key).await?.as_ref()).ok_or(error.into()),
         loaded => loaded?,
@@ -91,18 +91,18 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
         }
         // A refusal need not be `Send`, so it cannot wait for the confirmation. It is made again after that.
         let decided = match unconfirmed {
-            None => Some(decide(&basis).into_timed().map_err(DecisionError::Refused)?),
-            Some(_) => catch_unwind(AssertUnwindSafe(|| decide(&basis).into_timed().ok())).ok().flatten(),
+            None => Some(decide(&model).into_timed().map_err(DecisionError::Refused)?),
+            Some(_) => catch_unwind(AssertUnwindSafe(|| decide(&model).into_timed().ok())).ok().flatten(),
         };
         let confirms = decided.as_ref().is_some_and(|it| !it.events.is_empty() && it.timers.is_empty());
-        let has_changed = unconfirmed.is_some() && !confirms && catch_up(node, &mut basis, unconfirmed.take()).await?;
+        let has_changed = unconfirmed.is_some() && !confirms && catch_up(node, &mut model, unconfirmed.take()).await?;
         let Some(Timed { events, timers, .. }) = decided.filter(|_| !has_changed) else { continue };
         if events.is_empty() && timers.is_empty() {
-            let marker = basis.marker();
+            let marker = model.marker();
             return Ok(Appended { first: marker, next: marker, repeated: false });
         }
-        let appended = match basis.append(node, events).map(|append| found.iter().fold(append, Append::keyed)) {
-            Ok(append) => store(node, &mut basis, unconfirmed, timers.into_iter().fold(append, Append::timer)).await,
+        let appended = match model.append(node, events).map(|append| found.iter().fold(append, Append::keyed)) {
+            Ok(append) => store(node, &mut model, unconfirmed, timers.into_iter().fold(append, Append::timer)).await,
             Err(error) => Err(error),
         };
         if appended.as_ref().is_err_and(|error| error.class == Class::Conflict)
@@ -115,9 +115,9 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
             Err(conflict) if is_conflict(&conflict) && attempts < DECISION_ATTEMPTS_MAX => {
                 // The holder of the turn may wait for this handler.
                 if turn.is_none() && !inline::runs() {
-                    turn = Some(node.0.turns.wait(basis.contended(&conflict)).await);
+                    turn = Some(node.0.turns.wait(model.contended(&conflict)).await);
                 }
-                catch_up(node, &mut basis, unconfirmed.take()).await?;
+                catch_up(node, &mut model, unconfirmed.take()).await?;
             }
             Err(conflict) if is_conflict(&conflict) => {
                 let tried = format!("decided {attempts} times, and others appended first each time");
@@ -125,7 +125,7 @@ pub(super) async fn decide_on<B: Basis, D: Decision>(
             }
             // Only an outdated state may have led to events that cannot be stored.
             Err(error) if unconfirmed.is_some() && is_about_events(&error) => {
-                if !catch_up(node, &mut basis, unconfirmed.take()).await? {
+                if !catch_up(node, &mut model, unconfirmed.take()).await? {
                     return Err(error.into());
                 }
             }
@@ -149,47 +149,51 @@ fn result_of(found: Option<&FoundDecision>) -> Option<Appended> {
 }
 
 /// Reads all events, if possible without the quorum.
-async fn load(node: &Node, basis: &mut impl Basis, is_pure: bool) -> Result<Option<Unconfirmed>, ApiError> {
+async fn load(node: &Node, model: &mut impl DecisionModel, is_pure: bool) -> Result<Option<ReadVersion>, ApiError> {
     // A panic about an outdated state could not be taken back.
     if !is_pure || cfg!(panic = "abort") {
-        return basis.update(node, Confirmed::Now(None)).await.map(|_| None);
+        return model.update(node, Confirmed::Now(None)).await.map(|_| None);
     }
-    match basis.update(node, Confirmed::Later).await {
+    match model.update(node, Confirmed::Later).await {
         // The node may only be behind, and lack the context or a snapshot.
         Err(error) if !error.may_repeat() && (node.is_client() || node.is_embedded()) => {
-            reload(node, basis).await.map(|()| None)
+            reload(node, model).await.map(|()| None)
         }
         loaded => Ok(loaded?.unconfirmed),
     }
 }
 
 /// Reads the new events and confirms the earlier ones. Returns whether the state may have changed.
-async fn catch_up(node: &Node, basis: &mut impl Basis, unconfirmed: Option<Unconfirmed>) -> Result<bool, ApiError> {
-    match basis.update(node, Confirmed::Now(unconfirmed)).await {
-        Err(error) if unconfirmed.is_some() && !error.may_repeat() => reload(node, basis).await.map(|()| true),
+async fn catch_up(
+    node: &Node,
+    model: &mut impl DecisionModel,
+    unconfirmed: Option<ReadVersion>,
+) -> Result<bool, ApiError> {
+    match model.update(node, Confirmed::Now(unconfirmed)).await {
+        Err(error) if unconfirmed.is_some() && !error.may_repeat() => reload(node, model).await.map(|()| true),
         updated => Ok(updated?.has_changed),
     }
 }
 
-async fn reload(node: &Node, basis: &mut impl Basis) -> Result<(), ApiError> {
-    basis.clear();
-    basis.update(node, Confirmed::Now(None)).await.map(drop)
+async fn reload(node: &Node, model: &mut impl DecisionModel) -> Result<(), ApiError> {
+    model.clear();
+    model.update(node, Confirmed::Now(None)).await.map(drop)
 }
 
 /// Appends, and saves a snapshot if one is due.
 async fn store(
     node: &Node,
-    basis: &mut impl Basis,
-    unconfirmed: Option<Unconfirmed>,
+    model: &mut impl DecisionModel,
+    unconfirmed: Option<ReadVersion>,
     mut append: Append,
 ) -> Result<Appended, ApiError> {
-    append.basis = unconfirmed;
+    append.read_version = unconfirmed;
     if unconfirmed.is_none() {
-        return join(append.into_future(), basis.save_snapshot(node)).await.0;
+        return join(append.into_future(), model.save_snapshot(node)).await.0;
     }
     // Until it is confirmed, the state may be derived from erased events.
     let appended = append.await?;
-    basis.save_snapshot(node).await;
+    model.save_snapshot(node).await;
     Ok(appended)
 }
 
@@ -200,7 +204,7 @@ fn is_about_events(error: &ApiError) -> bool {
         .any(|code| error.is(code))
 }
 
-/// Returns whether the basis of a decision has changed.
+/// Returns whether the model of a decision is out of date.
 fn is_conflict(error: &ApiError) -> bool {
-    error.is(&codes::REVISION) || error.is(&codes::CONDITION) || error.is(&codes::OUTDATED_BASIS)
+    error.is(&codes::REVISION) || error.is(&codes::CONDITION) || error.is(&codes::OUTDATED_READ_VERSION)
 }

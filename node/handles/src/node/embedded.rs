@@ -5,9 +5,9 @@ use std::{ops::Deref, path::Path, sync::Arc};
 use evener_api::internal::{Pending, RETRY_TIME};
 use evener_core::{
     append::{Appended, Request},
-    basis::Basis,
     id::Position,
     interest::Interest,
+    read_version::ReadVersion,
 };
 use evener_server::internal::{
     Applications,
@@ -46,12 +46,12 @@ impl Embedded {
         Some(self.cluster.watch(Interest::in_progress(id, goal), waker))
     }
 
-    pub(super) async fn basis(&self) -> Option<Basis> {
-        self.cluster.basis().await
+    pub(super) async fn read_version(&self) -> Option<ReadVersion> {
+        self.cluster.read_version().await
     }
 
-    pub(super) fn append_on<'r>(&'r self, basis: Basis, request: &'r Request) -> Pending<'r, Appended> {
-        Box::pin(self.engine.append(request, Some(basis)))
+    pub(super) fn append_on<'r>(&'r self, read_version: ReadVersion, request: &'r Request) -> Pending<'r, Appended> {
+        Box::pin(self.engine.append(request, Some(read_version)))
     }
 
     /// Starts an append that does not need its request any more, if possible. A failure returns the request.

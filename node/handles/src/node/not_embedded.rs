@@ -5,8 +5,8 @@ use std::{future::Ready, sync::Arc};
 use evener_api::internal::Pending;
 use evener_core::{
     append::{Appended, Request},
-    basis::Basis,
     id::Position,
+    read_version::ReadVersion,
 };
 use tokio::{sync::Notify, time::Instant};
 
@@ -21,11 +21,11 @@ impl Embedded {
         match *self {}
     }
 
-    pub(super) fn basis(&self) -> Ready<Option<Basis>> {
+    pub(super) fn read_version(&self) -> Ready<Option<ReadVersion>> {
         match *self {}
     }
 
-    pub(super) fn append_on(&self, _: Basis, _: &Request) -> Pending<'_, Appended> {
+    pub(super) fn append_on(&self, _: ReadVersion, _: &Request) -> Pending<'_, Appended> {
         match *self {}
     }
 

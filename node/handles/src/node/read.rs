@@ -4,9 +4,9 @@ use std::{future::IntoFuture, time::SystemTime};
 
 use evener_api::internal::{PageSize, ReadEvents, continue_history};
 use evener_core::{
-    basis::Basis,
     criteria::Criteria,
     id::{ContextId, Position},
+    read_version::ReadVersion,
 };
 use futures::{
     FutureExt,
@@ -41,15 +41,15 @@ pub struct Reading {
     undecodable: Option<ApiError>,
     is_finished: bool,
     is_load: bool,
-    basis: Option<Basis>,
+    read_version: Option<ReadVersion>,
 }
 
 /// Who confirms that a load is up to date.
 #[derive(Clone, Copy)]
 pub(super) enum Confirmed {
-    /// The quorum does, before the load. It also confirms the earlier load with this basis.
-    Now(Option<Basis>),
-    /// The append of a decision does, unless the load returns no basis.
+    /// The quorum does, before the load. It also confirms the earlier load with this read version.
+    Now(Option<ReadVersion>),
+    /// The append of a decision does, unless the load returns no read version.
     Later,
 }
 
@@ -64,7 +64,7 @@ impl Reading {
             undecodable: None,
             is_finished: false,
             is_load: false,
-            basis: None,
+            read_version: None,
         }
     }
 
@@ -164,15 +164,15 @@ impl Reading {
     /// Makes it the load of an aggregate.
     pub(super) fn load(mut self, confirmed: Confirmed) -> Self {
         match confirmed {
-            Confirmed::Now(basis) => self.request.confirms = basis,
+            Confirmed::Now(read_version) => self.request.confirms = read_version,
             Confirmed::Later => self.request.for_decision = true,
         }
         Self { is_load: true, ..self }
     }
 
-    /// Returns the basis of its first page, if that is unconfirmed.
-    pub(super) fn basis(&self) -> Option<Basis> {
-        self.remote.as_ref().map_or(self.basis, client::Reading::basis)
+    /// Returns the read version of its first page, if that is unconfirmed.
+    pub(super) fn read_version(&self) -> Option<ReadVersion> {
+        self.remote.as_ref().map_or(self.read_version, client::Reading::read_version)
     }
 
     #[doc(hidden)]
@@ -225,9 +225,9 @@ impl Reading {
         }
         if std::mem::take(&mut self.request.for_decision)
             && let Some(running) = &self.node.0.running
-            && let Some(basis) = running.basis().await
+            && let Some(read_version) = running.read_version().await
         {
-            (self.basis, self.request.read.consistency) = (Some(basis), Consistency::Local);
+            (self.read_version, self.request.read.consistency) = (Some(read_version), Consistency::Local);
         }
         let ahead = self.ahead.take().filter(|((read, of), _)| (read, *of) == (&self.request.read, size));
         let page = match OptionFuture::from(ahead.map(|(_, task)| task)).await {

@@ -146,7 +146,9 @@ impl Answer<ReadEvents> for Engine {
     async fn answer(&self, request: &ReadEvents) -> Result<Page<PackedEvents>, ApiError> {
         let ReadEvents { ref read, is_tail, erased, size, confirms, .. } = *request;
         let page = if is_tail { read::tail(self, read, size).await? } else { read::read(self, read, size).await? };
-        confirms.map_or(Ok(()), |basis| self.cluster().check_basis(basis)).map_err(|error| self.api_error(error))?;
+        confirms
+            .map_or(Ok(()), |version| self.cluster().check_read_version(version))
+            .map_err(|error| self.api_error(error))?;
         if erased == Erased::Stubs { Ok(page) } else { request.select(page) }
     }
 }

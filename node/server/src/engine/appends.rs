@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use evener_api::internal::former_types;
 use evener_core::{
     append::{Appended, Request},
-    basis::Basis,
     conceal::is_concealed,
     event::EventContent,
     id::{ContextId, FeatureLevel},
+    read_version::ReadVersion,
 };
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -30,14 +30,14 @@ type Answer = Result<Appended, ApiError>;
 #[derive(Clone, Copy, Default)]
 pub struct AppendOptions {
     /// The load that it confirms.
-    pub basis: Option<Basis>,
+    pub read_version: Option<ReadVersion>,
     /// Whether it may have no events, and only record the position of a source. Only UmaDB's protocol allows that.
     pub may_be_empty: bool,
 }
 
-impl From<Option<Basis>> for AppendOptions {
-    fn from(basis: Option<Basis>) -> Self {
-        Self { basis, ..Self::default() }
+impl From<Option<ReadVersion>> for AppendOptions {
+    fn from(read_version: Option<ReadVersion>) -> Self {
+        Self { read_version, ..Self::default() }
     }
 }
 
@@ -61,7 +61,7 @@ impl Engine {
     ) -> Answer {
         let (options, has_ids) = (options.into(), request.events.iter().all(|event| event.given_id().is_some()));
         if has_ids && self.is_ready(request, &options) {
-            return self.submit(Instant::now(), options.basis.as_ref(), request).await;
+            return self.submit(Instant::now(), options.read_version.as_ref(), request).await;
         }
         // Boxed, so that the usual append has a small future.
         let prepared = Box::pin(async {
@@ -86,7 +86,7 @@ impl Engine {
                     Err(error) => return self.conclude(begun, &owned, Err(error)),
                 };
             }
-            self.submit(begun, options.basis.as_ref(), &owned).await
+            self.submit(begun, options.read_version.as_ref(), &owned).await
         });
         prepared.await
     }
@@ -164,10 +164,10 @@ impl Engine {
     async fn submit(
         &self,
         begun: Instant,
-        basis: Option<&Basis>,
+        read_version: Option<&ReadVersion>,
         request: &Request<impl EventContent + Clone>,
     ) -> Answer {
-        let answer = match self.cluster().append_on(basis, request).await {
+        let answer = match self.cluster().append_on(read_version, request).await {
             Ok(appended) => Ok(appended),
             Err(error) => Box::pin(self.unless_other_trace(request, error)).await,
         };

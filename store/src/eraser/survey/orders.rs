@@ -29,7 +29,7 @@ use crate::{
 const RECOGNIZED_EVENTS_MAX: usize = 1_024;
 
 /// The state of a context from which an order is prepared.
-pub struct Basis {
+pub struct Planner {
     pub(super) context: ContextId,
     pub(super) cluster: ClusterId,
     pub(super) restores: Vec<Restored>,
@@ -45,7 +45,7 @@ pub struct Basis {
     pub(super) schedule: Option<Schedule>,
 }
 
-impl Basis {
+impl Planner {
     /// Takes it from the state after entry `last`.
     #[must_use]
     pub fn new(state: &State, last: LogIndex, context: ContextId) -> Self {

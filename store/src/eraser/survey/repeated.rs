@@ -8,10 +8,10 @@ use evener_core::{
     timer::transfer,
 };
 
-use super::{Basis, Selection, io_error, restored::records};
+use super::{Planner, Selection, io_error, restored::records};
 use crate::events::{EventReader, Query};
 
-impl Basis {
+impl Planner {
     /// Returns the first readable event that the erasure with this mark may have taken in another log.
     ///
     /// The events that the backup lacked may have been imported. They are then the first matches after the restore.

@@ -22,7 +22,7 @@ use evener_core::{
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Basis, Selection, Snapshots, Survey, io_error};
+use super::{Planner, Selection, Snapshots, Survey, io_error};
 use crate::{
     codec::EncodedEvent, events::EventReader, history::HistorySearch, payload::decode_entry, timer::from_record,
 };
@@ -67,7 +67,7 @@ struct Timer {
     is_imported: bool,
 }
 
-impl Basis {
+impl Planner {
     /// Returns the target for an order, and the number of its events beyond those of the order.
     pub fn target(&self, reader: &EventReader, mut order: Order) -> Result<(Target, u64), Unrepeatable> {
         if self.schedule.is_some()

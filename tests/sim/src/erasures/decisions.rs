@@ -7,11 +7,11 @@ use evener::{
 use evener_cluster::{Class, Cluster, ErrorReason, Selector};
 use evener_core::{
     append::{Expect, Expected as At, Request},
-    basis::Basis,
     context,
     erasure::{Erase, StorageChange},
     event::Event,
     id::Position,
+    read_version::ReadVersion,
 };
 use evener_store::events::{Query, Stored};
 use tokio::time::timeout;
@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The events of a stream that a node has returned without the quorum.
-type Load = (Basis, Vec<Stored>);
+type Load = (ReadVersion, Vec<Stored>);
 
 impl Erasures {
     /// Makes a decision on a stream that gets another event, or is erased, just before or after the load.
@@ -75,32 +75,32 @@ impl Erasures {
 
     async fn load(&self, rng: &mut SimRng, stream: &str) -> Option<Load> {
         let process = rng.pick(&self.run.machines).process()?;
-        let basis = process.cluster.basis().await?;
+        let read_version = process.cluster.read_version().await?;
         let (mut snapshots, mut events) = (read_of(stream), read_of(stream));
         (snapshots.read.context, snapshots.read.consistency) = (context::of(SNAPSHOTS), Consistency::Local);
         events.read.consistency = Consistency::Local;
         // No rule hides a superseded snapshot, so only its eviction does.
         let both = async { snapshots.send(&process.engine).await.and(events.send(&process.engine).await) };
         let page = timeout(ANSWER_WAIT, both).await.ok()?.ok()?.unpack().ok()?;
-        page.end.then_some((basis, page.events))
+        page.end.then_some((read_version, page.events))
     }
 
     /// Returns whether a read confirms a load, as it does before a refusal.
-    async fn confirm(&self, rng: &mut SimRng, stream: &str, (basis, events): Load) -> bool {
+    async fn confirm(&self, rng: &mut SimRng, stream: &str, (read_version, events): Load) -> bool {
         let Some(process) = rng.pick(&self.run.machines).process() else { return false };
-        let mut request = ReadEvents { confirms: Some(basis), ..read_of(stream) };
+        let mut request = ReadEvents { confirms: Some(read_version), ..read_of(stream) };
         request.read.from = events.last().map_or(Position(0), |last| last.position.next());
         matches!(timeout(ANSWER_WAIT, request.send(&process.engine)).await, Ok(Ok(page)) if page.events.is_empty())
     }
 
     /// Returns whether the event is stored.
-    async fn append_on(&self, rng: &mut SimRng, (basis, events): Load, event: Event) -> bool {
+    async fn append_on(&self, rng: &mut SimRng, (read_version, events): Load, event: Event) -> bool {
         let at = events.last().and_then(|last| last.revision).map_or(At::NoStream, At::At);
         let expect = vec![Expect { stream: event.stream.clone().unwrap_or_default(), at }];
         let request =
             &Request { context: context::of(PEOPLE), expect, events: vec![event.clone()], ..Request::default() };
         let append = move |node: Cluster| async move {
-            match node.append_on(Some(&basis), request).await {
+            match node.append_on(Some(&read_version), request).await {
                 Err(error) if error.class == Class::Conflict => Ok(false),
                 answer => answer.map(|_| true),
             }
@@ -125,7 +125,8 @@ pub(super) fn check_cache(node: &Cluster) -> Option<Violation> {
 /// Checks that a restored cluster refuses a decision that was loaded from the original.
 pub(super) async fn check_restored(original: &Cluster, restored: &Cluster) -> Option<Violation> {
     let events = vec![Event { kind: "decided".into(), ..Event::default() }];
-    let answer = restored.append_on(Some(&original.basis().await?), &Request { events, ..Request::default() }).await;
+    let answer =
+        restored.append_on(Some(&original.read_version().await?), &Request { events, ..Request::default() }).await;
     let what = format!("a restored cluster answers a decision of the original with {answer:?}");
     (!answer.is_err_and(|error| error.reason == Some(ErrorReason::Outdated)))
         .then_some(Violation { promise: "P2", what })

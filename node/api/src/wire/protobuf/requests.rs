@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use evener_core::{
     append::{Expected, Request},
-    basis::Basis,
     criteria::Criteria,
     event::{DataKind, Event},
     id::ContextId,
+    read_version::ReadVersion,
 };
 use prost::{
     Message,
@@ -32,11 +32,11 @@ pub fn append(request: &Request) -> Bytes {
 }
 
 /// Encodes the append of a decision.
-pub(crate) fn append_on(basis: Option<Basis>, request: &Request) -> Bytes {
+pub(crate) fn append_on(read_version: Option<ReadVersion>, request: &Request) -> Bytes {
     message(request.events.iter().map(|event| event.size() + 64).sum(), |out| {
         request.events.iter().for_each(|event| put_event(event, out));
         // Parts of a message that follow each other are one message.
-        rest(request, basis).encode_raw(out);
+        rest(request, read_version).encode_raw(out);
     })
 }
 
@@ -65,7 +65,7 @@ pub fn read(ReadEvents { read, is_tail, times, erased, history, for_decision, co
         time_until,
         erased: Some(erased.word().into()),
         for_decision: *for_decision,
-        basis: confirms.map(|basis| basis.to_string()),
+        basis: confirms.map(|version| version.to_string()),
     };
     if !is_tail {
         return message(0, |out| request.encode_raw(out));
@@ -96,7 +96,7 @@ fn context(context: ContextId) -> String {
 }
 
 /// Returns everything of an append but its events.
-fn rest(request: &Request, basis: Option<Basis>) -> evener::AppendRequest {
+fn rest(request: &Request, read_version: Option<ReadVersion>) -> evener::AppendRequest {
     let Request { conditions, expect, tracking, .. } = request;
     let expectations = expect.iter().map(|expect| evener::Expectation {
         stream: expect.stream.clone(),
@@ -111,7 +111,7 @@ fn rest(request: &Request, basis: Option<Basis>) -> evener::AppendRequest {
         .map(|condition| evener::Condition { criteria: criteria(&condition.criteria), marker: condition.marker.0 });
     evener::AppendRequest {
         events: Vec::new(),
-        basis: basis.map(|basis| basis.to_string()),
+        basis: read_version.map(|version| version.to_string()),
         conditions: conditions.collect(),
         expectations: expectations.collect(),
         context: context(request.context),

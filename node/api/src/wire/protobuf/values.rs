@@ -35,8 +35,8 @@ pub fn context(name: &str) -> ContextId {
     if name.is_empty() { ContextId::DEFAULT } else { context::of(name) }
 }
 
-/// Parses the basis of a decision.
-pub fn basis(text: Option<&str>) -> Result<Option<evener_core::basis::Basis>, ApiError> {
+/// Parses the read version of a decision.
+pub fn read_version(text: Option<&str>) -> Result<Option<evener_core::read_version::ReadVersion>, ApiError> {
     text.map(str::parse).transpose().map_err(|why| ApiError::new(&codes::BAD_BODY, why))
 }
 

@@ -12,9 +12,9 @@ use evener::{
 };
 use evener_core::{
     append::{Expect, Expected, Request},
-    basis::Basis,
     event::DataKind,
     id::{ContextId, Revision},
+    read_version::ReadVersion,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -167,11 +167,14 @@ impl Work {
             }
             Self::Load(streams) => load(client, nth * STRIDE % streams, false).await.map(drop),
             Self::Command(streams, is_pure) => {
-                let ((revision, basis), event) =
+                let ((revision, read_version), event) =
                     (load(client, nth * STRIDE % streams, *is_pure).await?, event(nth * STRIDE % streams));
                 let at = revision.map_or(Expected::NoStream, Expected::At);
                 let expect = vec![Expect { stream: event.stream.clone().unwrap_or_default(), at }];
-                match client.append_on(basis, &Request { expect, events: vec![event], ..Request::default() }).await {
+                match client
+                    .append_on(read_version, &Request { expect, events: vec![event], ..Request::default() })
+                    .await
+                {
                     Err(error) if error.is(&codes::REVISION) => Ok(()),
                     appended => appended.map(drop),
                 }
@@ -186,19 +189,19 @@ impl Work {
     }
 }
 
-/// Reads and decodes a stream as `load` and `decide` do. Returns its revision, and the basis if there is one.
+/// Reads and decodes a stream as `load` and `decide` do. Returns its revision, and the read version if there is one.
 async fn load(
     client: &Client,
     stream: usize,
     for_decision: bool,
-) -> Result<(Option<Revision>, Option<Basis>), ApiError> {
+) -> Result<(Option<Revision>, Option<ReadVersion>), ApiError> {
     let request = ReadEvents::read(Read { stream: Some(name(stream)), ..Read::default() });
     let (mut reading, mut revision) =
         (Reading::new(client.clone(), ReadEvents { for_decision, ..request }).short(true), None);
     while let Some(page) = reading.page().await? {
         revision = page.unpack()?.events.last().map_or(revision, |last| last.revision);
     }
-    Ok((revision, reading.basis()))
+    Ok((revision, reading.read_version()))
 }
 
 fn name(stream: usize) -> String {

@@ -55,8 +55,8 @@ impl Idempotent {
         decide: impl Fn(&A) -> D,
     ) -> Result<Appended, DecisionError<D::Refusal>> {
         let stream = stream.into();
-        let (key, basis) = (self.on([stream.clone()]), OfStream::new(context::of(&self.context.name), stream));
-        decide_on(&self.context, basis, Some(&key), |basis| decide(basis.state())).await
+        let (key, model) = (self.on([stream.clone()]), OfStream::new(context::of(&self.context.name), stream));
+        decide_on(&self.context, model, Some(&key), |model| decide(model.state())).await
     }
 
     /// Decides as [`Node::decide_by_tags`] does.
@@ -70,8 +70,8 @@ impl Idempotent {
         decide: F,
     ) -> Result<Appended, DecisionError<<F::Decision as Decision>::Refusal>> {
         let tags = tags.map(Into::into);
-        let (key, basis) = (self.on(tags.clone()), OfTags::<F::States, N>::new(context::of(&self.context.name), tags));
-        decide_on(&self.context, basis, Some(&key), |basis| decide.decide(basis.states())).await
+        let (key, model) = (self.on(tags.clone()), OfTags::<F::States, N>::new(context::of(&self.context.name), tags));
+        decide_on(&self.context, model, Some(&key), |model| decide.decide(model.states())).await
     }
 
     fn on<const N: usize>(&self, names: [String; N]) -> FindDecision {

@@ -14,7 +14,7 @@ use evener_core::{
 };
 use tokio::time::Instant;
 
-use super::{Basis, Confirmed, Update};
+use super::{Confirmed, DecisionModel, Update};
 use crate::{
     aggregate::Aggregate,
     api::{Ask, Erased, SaveSnapshot, ask},
@@ -162,7 +162,7 @@ impl<A: Aggregate> OfStream<A> {
             }
             self.marker = page.next;
         }
-        Ok(ControlFlow::Break(Update { has_changed: self.last != before, unconfirmed: reading.basis() }))
+        Ok(ControlFlow::Break(Update { has_changed: self.last != before, unconfirmed: reading.read_version() }))
     }
 
     /// Returns the state as of a snapshot, or `None` if its events have to be examined.
@@ -258,7 +258,7 @@ fn state_of<A: Aggregate>(snapshot: &Snapshot, format: &Format<A>, stored: &BTre
     }
 }
 
-impl<A: Aggregate> Basis for OfStream<A> {
+impl<A: Aggregate> DecisionModel for OfStream<A> {
     async fn update(&mut self, node: &Node, confirmed: Confirmed) -> Result<Update, ApiError> {
         let begun = Instant::now();
         let mut format = A::SNAPSHOTS.format.filter(|_| self.marker == self.as_of.from);

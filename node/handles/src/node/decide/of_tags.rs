@@ -10,7 +10,7 @@ use evener_core::{
 };
 use uuid::Uuid;
 
-use super::{Basis, Confirmed, Update};
+use super::{Confirmed, DecisionModel, Update};
 use crate::{
     aggregate::States,
     codes,
@@ -64,7 +64,7 @@ impl<S: States<N>, const N: usize> OfTags<S, N> {
     }
 }
 
-impl<S: States<N>, const N: usize> Basis for OfTags<S, N> {
+impl<S: States<N>, const N: usize> DecisionModel for OfTags<S, N> {
     async fn update(&mut self, node: &Node, confirmed: Confirmed) -> Result<Update, ApiError> {
         let mut has_changed = false;
         let criteria = Criteria(self.criteria.to_vec());
@@ -80,7 +80,7 @@ impl<S: States<N>, const N: usize> Basis for OfTags<S, N> {
             self.marker = page.next;
         }
         self.warn_of_unknown_tags();
-        Ok(Update { has_changed, unconfirmed: reading.basis() })
+        Ok(Update { has_changed, unconfirmed: reading.read_version() })
     }
 
     fn clear(&mut self) {

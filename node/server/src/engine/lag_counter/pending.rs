@@ -33,7 +33,7 @@ const MERGED_POSITIONS_MAX: u64 = 8;
 #[derive(Default)]
 pub(super) struct Pending {
     /// What the events were selected for.
-    basis: Option<(Generation, Definition)>,
+    counted_for: Option<(Generation, Definition)>,
     /// The parts of all tokens.
     parts: SegmentSet,
     /// Where these parts were. The repair of a database moves them back.
@@ -63,10 +63,11 @@ impl Pending {
             return low;
         }
         let (items, parts) = token_items(processor);
-        let basis = Some((processor.generation, processor.definition.clone()));
+        let counted_for = Some((processor.generation, processor.definition.clone()));
         let has_rewound = items.iter().zip(&self.tokens).any(|(item, before)| item.next < *before);
-        if self.basis != basis || self.parts != parts || has_rewound {
-            *self = Self { basis, parts, tokens: Vec::new(), events: vec![VecDeque::new(); items.len()], end: low };
+        if self.counted_for != counted_for || self.parts != parts || has_rewound {
+            *self =
+                Self { counted_for, parts, tokens: Vec::new(), events: vec![VecDeque::new(); items.len()], end: low };
         }
         self.tokens = items.iter().map(|item| item.next).collect();
         for (events, item) in self.events.iter_mut().zip(&items) {

@@ -13,12 +13,12 @@ use evener_api::internal::{AnyReply, AnyRequest, Pending, Service, Verb, mismatc
 use evener_cluster::tenant::{Place, work_for};
 use evener_core::{
     append::{self, Appended},
-    basis::Basis,
     event::EventContent,
     fairness::Tenant,
     id::{ContextId, Position},
     limits::Limits,
     principal::Principal,
+    read_version::ReadVersion,
     state::Scope,
     version::{full_name, split},
 };
@@ -96,7 +96,7 @@ impl Caller {
         let appends: Vec<_> = parsed.into_iter().flatten().collect();
         let answers = match (self.engine(), &appends[..]) {
             (Some(engine), _) => work_for(self.tenant(), Box::pin(engine.append_all(&appends))).await,
-            (None, _) if appends.iter().any(|(_, options)| options.basis.is_some()) => {
+            (None, _) if appends.iter().any(|(_, options)| options.read_version.is_some()) => {
                 return Err(ApiError::new(&codes::NOT_READY, "this node is starting"));
             }
             (None, [(only, _)]) => vec![Ok(self.node().append(&only.owned()).await?)],
@@ -109,9 +109,9 @@ impl Caller {
             .collect()
     }
 
-    /// Returns the basis of a local read that begins after this call, unless that has to be linearizable.
-    pub(crate) async fn basis(&self) -> Option<Basis> {
-        self.engine()?.cluster().basis().await
+    /// Returns the read version of a local read that begins after this call, unless that has to be linearizable.
+    pub(crate) async fn read_version(&self) -> Option<ReadVersion> {
+        self.engine()?.cluster().read_version().await
     }
 
     /// Returns the head of a context as far as this node has applied the log, if it may append there.

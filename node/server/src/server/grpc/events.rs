@@ -242,7 +242,8 @@ fn owned(request: &AppendRequest) -> Result<(append::Request, AppendOptions), Ap
 }
 
 fn with_options<A>(append: A, request: &AppendRequest) -> Result<(A, AppendOptions), ApiError> {
-    Ok((append, AppendOptions { basis: values::basis(request.basis.as_deref())?, ..AppendOptions::default() }))
+    let read_version = values::read_version(request.basis.as_deref())?;
+    Ok((append, AppendOptions { read_version, ..AppendOptions::default() }))
 }
 
 /// Returns the answer to each of these appends.

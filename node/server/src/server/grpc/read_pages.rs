@@ -34,15 +34,15 @@ pub(super) async fn begin(
     let times = times.each_ref().map(Option::as_deref);
     let mut request =
         ReadEvents::read(values::read(request)?).with_texts(history.as_deref(), times, erased.as_deref())?;
-    request.confirms = values::basis(confirms.as_deref())?;
-    let basis = if for_decision && confirms.is_none() { caller.basis().await } else { None };
-    if basis.is_some() {
+    request.confirms = values::read_version(confirms.as_deref())?;
+    let read_version = if for_decision && confirms.is_none() { caller.read_version().await } else { None };
+    if read_version.is_some() {
         request.read.consistency = Consistency::Local;
     }
     let (by_time, mut pages) = (request.times.is_bounded(), Pages::new(caller, request)?);
     pages.is_packed = packed;
     Ok((pages, move |page, last, history| {
-        let basis = basis.map(|basis| basis.to_string());
+        let basis = read_version.map(|version| version.to_string());
         Ok(ReadResponse { history, by_time, basis, ..values::read_response(page, last, packed)? })
     }))
 }

@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use evener_core::{basis::Basis, id::LogIndex};
+use evener_core::{id::LogIndex, read_version::ReadVersion};
 use tokio::time::timeout;
 
 use super::Cluster;
@@ -12,9 +12,9 @@ use crate::error::{Class, Error, ErrorReason};
 const OWN_APPENDS_WAIT: Duration = Duration::from_millis(50);
 
 impl Cluster {
-    /// Returns the basis of a local read that begins after this call. Returns `None` if the read has to be
+    /// Returns the read version of a local read that begins after this call. Returns `None` if the read has to be
     /// linearizable: that costs nothing here, or this node is known to be behind.
-    pub async fn basis(&self) -> Option<Basis> {
+    pub async fn read_version(&self) -> Option<ReadVersion> {
         let is_useful = self.with_state(|state, _| self.is_own(state) && state.members.len() > 1);
         if !is_useful || self.leadership.borrow().deciding_leader().is_none() {
             return None;
@@ -23,16 +23,16 @@ impl Cluster {
         let (view, answered) = (&self.applied_state.view, LogIndex(self.barriers.answered.load(Relaxed)));
         timeout(OWN_APPENDS_WAIT, view.wait_applied(answered)).await.ok()?;
         // Unlike the state, the mark moves only once reads apply the erasures up to it.
-        Some(Basis::new(self.id(), view.applied().borrow().index))
+        Some(ReadVersion::new(self.id(), view.applied().borrow().index))
     }
 
-    /// Checks a basis against the state applied here.
+    /// Checks a read version against the state applied here.
     ///
     /// # Errors
     ///
     /// It is out of date.
-    pub fn check_basis(&self, basis: Basis) -> Result<(), Error> {
-        if self.state().outdates(basis) { Err(outdated()) } else { Ok(()) }
+    pub fn check_read_version(&self, read_version: ReadVersion) -> Result<(), Error> {
+        if self.state().outdates(read_version) { Err(outdated()) } else { Ok(()) }
     }
 }
 

@@ -1,13 +1,13 @@
-//! When the [basis](crate::basis) of a decision is out of date.
+//! When the [read version](crate::read_version) of a decision is out of date.
 
 use super::State;
-use crate::{basis::Basis, id::LogIndex};
+use crate::{id::LogIndex, read_version::ReadVersion};
 
 impl State {
     /// Returns whether the events that a load has seen may have changed since.
     #[must_use]
-    pub fn outdates(&self, basis: Basis) -> bool {
-        basis.cluster != self.cluster || self.rewritten_at() > basis.applied
+    pub fn outdates(&self, read_version: ReadVersion) -> bool {
+        read_version.cluster != self.cluster || self.rewritten_at() > read_version.applied
     }
 
     /// Returns the last entry that has erased or dropped events. It covers all contexts, because such entries are rare.

@@ -1,4 +1,4 @@
-"""The basis of a decision: the events of a stream, or those that match, as far as they are read."""
+"""The state that a load folds from the events of a stream, or from those that match, as far as they are read."""
 
 import logging
 from collections.abc import Iterable
@@ -34,7 +34,7 @@ class _Books(NamedTuple):
     position: int
 
 
-class Basis:
+class Fold:
     """The list of the events, or the aggregate that is derived from them."""
 
     def __init__(
@@ -84,7 +84,7 @@ class Basis:
         self.marker = self._start
         #: Whether the next read may be answered without a majority.
         self.allows_stale = False
-        #: Set while the state may be stale: the `basis` with which an append or the next read confirms it.
+        #: Set while the state may be stale: the read version with which an append or the next read confirms it.
         self.unconfirmed: str | None = None
         #: Whether the state may differ from the last `copy`.
         self.has_changed = True
