@@ -15,8 +15,8 @@ pub mod compaction;
 mod copies;
 pub mod live;
 pub mod loss;
-pub mod orders;
 pub mod ownership;
+pub mod requests;
 pub mod retention;
 mod rules;
 mod spans;
@@ -62,10 +62,10 @@ pub enum Target {
     Context,
     /// None, but the snapshots for which a later one has the same stream and name.
     SupersededSnapshots,
-    /// Those that existed when the erasure was ordered. From level 17 on, operators request no others.
-    Ordered(Box<orders::Order>),
-    /// Those of an order that is repeated after a restore, and some events of the restored timers.
-    Repeated(Box<orders::Order>, Box<orders::TimerEvents>),
+    /// Those that existed when the erasure was requested. From level 17 on, operators request no others.
+    Planned(Box<requests::ErasurePlan>),
+    /// Those of a plan that is repeated after a restore, and some events of the restored timers.
+    Repeated(Box<requests::ErasurePlan>, Box<requests::TimerEvents>),
 }
 
 /// A request to erase events.
@@ -181,8 +181,8 @@ pub enum StorageChange {
     Pad(String),
     /// See [`retention`].
     Retention(retention::RetentionChange),
-    /// See [`orders`].
-    Orders(orders::OrdersChange),
+    /// See [`requests`].
+    Requests(requests::RequestsChange),
     /// See [`ownership`].
     Ownership(ownership::OwnershipChange),
     /// See [`compaction`].
@@ -200,7 +200,7 @@ pub struct Safeguards {
     /// When events may expire.
     pub retention: retention::Retention,
     /// The bounds and the audit of erasures.
-    pub orders: orders::Orders,
+    pub requests: requests::Requests,
     /// Who may write to the archive, and what may be deleted there.
     pub ownership: ownership::Ownership,
     /// The entries that nodes need not keep.

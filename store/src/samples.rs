@@ -2,10 +2,10 @@
 
 pub(crate) mod blame;
 pub(crate) mod compaction;
-mod orders;
 mod ownership;
 pub(crate) mod processes;
 pub(crate) mod programs;
+mod requests;
 mod retention;
 pub(crate) mod safe_defaults;
 
@@ -294,7 +294,7 @@ pub(crate) fn storage_changes() -> Vec<StorageChange> {
         .into_iter()
         .chain(others)
         .chain(retention::changes().into_iter().map(StorageChange::Retention))
-        .chain(orders::changes())
+        .chain(requests::changes())
         .chain(ownership::changes().into_iter().map(StorageChange::Ownership))
         .chain(compaction::changes().into_iter().map(StorageChange::Compaction))
         .collect()
@@ -304,7 +304,7 @@ pub(crate) fn storage_changes() -> Vec<StorageChange> {
 pub(crate) fn safeguards() -> Safeguards {
     Safeguards {
         retention: retention::state(),
-        orders: orders::state(),
+        requests: requests::state(),
         ownership: ownership::state(),
         compaction: compaction::state(),
     }

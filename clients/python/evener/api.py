@@ -1013,7 +1013,7 @@ class EditedPayload(TypedDict):
 class Erasure(TypedDict):
     """An erasure and its progress."""
 
-    #: What existed when it was ordered. A request with this value erases nothing that came later.
+    #: What existed when it was requested. A request with this value erases nothing that came later.
     as_of: NotRequired[str | None]
     #: The chunks of the log that are left to examine.
     chunks_left: NotRequired[int]

@@ -1077,7 +1077,7 @@ export interface EraseOptions {
 
 /** An erasure and its progress. */
 export interface Erasure {
-  /** What existed when it was ordered. A request with this value erases nothing that came later. */
+  /** What existed when it was requested. A request with this value erases nothing that came later. */
   as_of?: string | null;
   /** The chunks of the log that are left to examine. */
   chunks_left?: number;

@@ -244,7 +244,7 @@ impl AppliedState {
 
     fn update_erased(&self) {
         self.index.set_time_resets(self.view.with_state(|state, _| state.time_resets()));
-        self.index.set_starts(self.view.with_state(|state, _| state.safeguards.orders.starts()));
+        self.index.set_starts(self.view.with_state(|state, _| state.safeguards.requests.starts()));
         self.index.set_erased(self.view.with_state(|state, _| state.storage.rules_for_reads()));
     }
 

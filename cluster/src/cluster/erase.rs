@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-pub use evener_core::erasure::orders::Selector;
+pub use evener_core::erasure::requests::Selector;
 use evener_core::{
     command::{Command, Outcome},
     conceal::is_concealed,
     context,
     erasure::{
         Erase, RULES_MAX, StorageChange, Target,
-        orders::{ERASURES_PENDING_MAX, Mark},
+        requests::{ERASURES_PENDING_MAX, Mark},
     },
     id::{ContextId, Position},
 };
@@ -52,8 +52,8 @@ impl Cluster {
     ) -> Result<Erase, Error> {
         let wanted = selector.clone();
         let find = move |planner: Planner, reader: &EventReader| {
-            let Some((order, events)) = planner.order(reader, wanted, as_of)? else { return Ok(None) };
-            planner.target(reader, order).map(|(target, more)| Some((target, events + more)))
+            let Some((plan, events)) = planner.plan(reader, wanted, as_of)? else { return Ok(None) };
+            planner.target(reader, plan).map(|(target, more)| Some((target, events + more)))
         };
         self.prepare_with(context, &selector, as_of, find).await?.ok_or_else(|| missing(&selector))
     }

@@ -18,7 +18,7 @@ impl Cluster {
     /// Returns the keys of a context.
     #[must_use]
     pub fn key_space(&self, context: ContextId) -> KeySpace {
-        let since = self.state().safeguards.orders.deletions.get(&context).map_or(LogIndex(0), |(entry, _)| *entry);
+        let since = self.state().safeguards.requests.deletions.get(&context).map_or(LogIndex(0), |(entry, _)| *entry);
         KeySpace { context, since }
     }
 

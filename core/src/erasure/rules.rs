@@ -120,9 +120,9 @@ impl Rules {
     /// Adds the rule of an erasure, whose copies are in the entries up to `as_of`.
     pub fn add(&mut self, erasure: &Erasure, as_of: LogIndex) {
         let (context, index) = (context::named(&erasure.request.context), erasure.index);
-        let (target, order) = (erasure.request.target.unbounded(), erasure.request.target.order());
-        let end = order.map_or(index, |order| order.before.min(index));
-        for id in order.iter().flat_map(|order| &order.ids) {
+        let (target, plan) = (erasure.request.target.unbounded(), erasure.request.target.plan());
+        let end = plan.map_or(index, |plan| plan.before.min(index));
+        for id in plan.iter().flat_map(|plan| &plan.ids) {
             self.add_key(context, Key::event(*id), end.next());
         }
         for id in erasure.request.target.timer_events() {
@@ -133,7 +133,7 @@ impl Rules {
             rules.refused = rules.refused.max(as_of.next());
         }
         let all = match &target {
-            Target::Ordered(_) | Target::Repeated(..) => unreachable!("an unbounded target has no order"),
+            Target::Planned(_) | Target::Repeated(..) => unreachable!("an unbounded target has no plan"),
             Target::Stream(stream) => return self.add_key(context, Key::stream(stream), end),
             Target::Tag(tag) => return self.add_key(context, Key::tag(tag), end),
             Target::Event(_, id) => return self.add_key(context, Key::event(*id), index),

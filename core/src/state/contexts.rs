@@ -45,7 +45,7 @@ impl State {
     /// Returns the position of a context's first event. Earlier ones belonged to deleted contexts of its name.
     #[must_use]
     pub fn start(&self, context: ContextId) -> Position {
-        let deletion = self.safeguards.orders.deletions.get(&context);
+        let deletion = self.safeguards.requests.deletions.get(&context);
         let is_own = || self.contexts.get(&context).is_none_or(|known| known.merges.is_empty());
         deletion.filter(|_| is_own()).map_or(Position(0), |(_, start)| *start)
     }
@@ -53,7 +53,7 @@ impl State {
     /// Returns the entry that has deleted the last earlier context of this name.
     #[must_use]
     pub fn deleted_at(&self, context: ContextId) -> Option<LogIndex> {
-        self.safeguards.orders.deletions.get(&context).map(|(entry, _)| *entry)
+        self.safeguards.requests.deletions.get(&context).map(|(entry, _)| *entry)
     }
 
     /// Returns the tokens that name a context.
@@ -240,7 +240,7 @@ impl State {
 
     /// Leaves neither events nor grants of a deleted context to the next one of its name.
     fn release_name(&mut self, index: LogIndex, id: ContextId) {
-        self.safeguards.orders.deletions.insert(id, (index, self.head(id)));
+        self.safeguards.requests.deletions.insert(id, (index, self.head(id)));
         for hash in self.tokens_of(id).map(|(hash, _)| *hash).collect::<Vec<_>>() {
             let contexts = &mut self.access.tokens.get_mut(&hash).expect("it was just found").grant.contexts;
             contexts.retain(|name| context::named(name) != id);

@@ -14,6 +14,6 @@ impl State {
     #[must_use]
     pub fn rewritten_at(&self) -> LogIndex {
         let erased = self.storage.erasures.last().map(|erasure| erasure.index).unwrap_or_default();
-        erased.max(self.safeguards.orders.unlisted).max(self.storage.round).max(self.safeguards.compaction.dropped_at)
+        erased.max(self.safeguards.requests.unlisted).max(self.storage.round).max(self.safeguards.compaction.dropped_at)
     }
 }

@@ -3,8 +3,8 @@
 mod compaction;
 mod live;
 mod loss;
-mod orders;
 mod ownership;
+mod requests;
 mod retention;
 
 use alloc::{collections::BTreeSet, vec::Vec};
@@ -27,7 +27,7 @@ impl State {
         let storage = &mut self.storage;
         match change {
             StorageChange::Retention(change) => return self.change_retention(index, change),
-            StorageChange::Orders(change) => return self.change_orders(index, change),
+            StorageChange::Requests(change) => return self.change_requests(index, change),
             StorageChange::Ownership(change) => return self.change_ownership(index, change),
             StorageChange::Compaction(change) => return self.change_compaction(index, change),
             StorageChange::Live(change) => return self.change_live(index, change),
@@ -121,7 +121,7 @@ impl State {
         if matches!(request.target, Target::Expired(_)) && !may_expire {
             return Some(OUTDATED);
         }
-        if request.target.order().is_some_and(|order| self.is_order_outdated(id, order)) {
+        if request.target.plan().is_some_and(|plan| self.is_plan_outdated(id, plan)) {
             return Some(OUTDATED);
         }
         let deletion =

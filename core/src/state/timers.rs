@@ -239,7 +239,7 @@ impl State {
         match request.target.renewal() {
             Some((before, None)) => schedule.by_key(Bound::Unbounded).any(|(_, timer)| timer.entry < before),
             Some(_) => false,
-            None => request.target.order().is_some_and(|order| order.prepared <= schedule.renewed),
+            None => request.target.plan().is_some_and(|plan| plan.prepared <= schedule.renewed),
         }
     }
 }

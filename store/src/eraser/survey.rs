@@ -1,6 +1,6 @@
 //! Prepares a round: finds the copies of erased events, and the chunks that may hold either.
 
-mod orders;
+mod planner;
 mod processes;
 mod reach;
 mod repeated;
@@ -23,7 +23,7 @@ use evener_core::{
 };
 
 pub use self::{
-    orders::{Planner, count_from, selected_from},
+    planner::{Planner, count_from, selected_from},
     processes::{Live, Managers, Taken},
     reach::may_concern,
     restored::Unrepeatable,
@@ -63,7 +63,7 @@ impl Selection {
             Target::Event(position, _) => Self { range: *position..position.next(), ..all },
             Target::Before(_, before) | Target::Expired(before) => all.in_entries(index, LogIndex(0)..*before)?,
             Target::Context => all,
-            Target::Ordered(order) | Target::Repeated(order, _) => Self::ordered(context, order, all.range.end),
+            Target::Planned(plan) | Target::Repeated(plan, _) => Self::planned(context, plan, all.range.end),
             Target::SupersededSnapshots => Self { range: Position(0)..Position(0), ..all },
         })
     }
@@ -170,11 +170,11 @@ impl Survey {
     fn add(&mut self, reader: &EventReader, storage: &Storage, erasure: &Erasure) -> io::Result<()> {
         let (index, target, context) = (&reader.index, &erasure.request.target, context::of(&erasure.request.context));
         let events = Selection::of(index, context, target, erasure.index)?;
-        let (order, target) = (target.order(), &target.unbounded());
+        let (plan, target) = (target.plan(), &target.unbounded());
         let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(context)]));
         let streams_of = |selection: &Selection| selection.collect(reader, |_, event| event.stream().map(String::from));
         let end = match target {
-            Target::Before(_, before) if order.is_some_and(|order| !order.ids.is_empty()) => before.next(),
+            Target::Before(_, before) if plan.is_some_and(|plan| !plan.ids.is_empty()) => before.next(),
             Target::Before(_, before) | Target::Expired(before) => *before,
             _ => erasure.index.next(),
         };
@@ -191,11 +191,11 @@ impl Survey {
             self.add_chunks(index, events.clone())?;
         }
         let saved = Snapshots { reader, rules: &storage.rules, of: context };
-        if let Some(snapshots) = order.map_or(Ok(None), |order| saved.add_keys(order, &mut self.keys))? {
+        if let Some(snapshots) = plan.map_or(Ok(None), |plan| saved.add_keys(plan, &mut self.keys))? {
             return self.add_chunks(index, snapshots);
         }
         let streams = match target {
-            Target::Ordered(_) | Target::Repeated(..) => unreachable!("an unbounded target has no order"),
+            Target::Planned(_) | Target::Repeated(..) => unreachable!("an unbounded target has no plan"),
             // Later snapshots expire in their turn. Until then, their streams can still be loaded.
             Target::Expired(_) => return Ok(()),
             Target::SupersededSnapshots => return self.add_chunks(index, snapshots),

@@ -187,11 +187,11 @@ fn version_of_level(level: FeatureLevel) -> u16 {
 }
 
 const fn version_of_storage(change: &StorageChange) -> u16 {
-    use StorageChange::{Compaction, Erase, Live, Loss, Orders, Ownership, Retention};
+    use StorageChange::{Compaction, Erase, Live, Loss, Ownership, Requests, Retention};
     match change {
         Live(_) | Loss(_) | Erase(erasure::Erase { target: Target::Repeated(..), .. }) => 14,
-        Erase(erasure::Erase { target: Target::Ordered(_), .. }) => 10,
-        Retention(_) | Orders(_) | Ownership(_) | Compaction(_) => 10,
+        Erase(erasure::Erase { target: Target::Planned(_), .. }) => 10,
+        Retention(_) | Requests(_) | Ownership(_) | Compaction(_) => 10,
         _ => 0,
     }
 }

@@ -7,8 +7,8 @@ use evener_core::{
         StorageChange, Target,
         live::{Found, LiveChange, LiveProcesses, Searched},
         loss::{LossChange, Losses},
-        orders::{Selector, TimerEvents},
         ownership::Examination,
+        requests::{Selector, TimerEvents},
     },
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
     replay::Span,
@@ -56,9 +56,9 @@ fn of_losses() -> impl Iterator<Item = StorageChange> {
         LossChange::Unaffected(Uuid::from_u128(6), [chunk].into()),
         LossChange::Received(NodeId(4), chunk),
     ];
-    let StorageChange::Erase(mut erase) = super::orders::erase(Selector::Context) else { unreachable!() };
+    let StorageChange::Erase(mut erase) = super::requests::erase(Selector::Context) else { unreachable!() };
     let events = TimerEvents { ids: vec![Uuid::from_u128(7)], recurring: vec![("k".into(), Timestamp(8))] };
-    erase.target = Target::Repeated(erase.target.order().expect("it has one").clone().into(), events.into());
+    erase.target = Target::Repeated(erase.target.plan().expect("it has one").clone().into(), events.into());
     losses.map(StorageChange::Loss).into_iter().chain([StorageChange::Erase(erase)])
 }
 

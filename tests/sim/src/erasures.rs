@@ -72,7 +72,7 @@ pub(super) struct Erasures {
     /// The events of deleted contexts.
     deleted: Arc<Mutex<Vec<Uuid>>>,
     /// The erasures that need audit events.
-    ordered: Arc<Mutex<BTreeSet<Uuid>>>,
+    requested: Arc<Mutex<BTreeSet<Uuid>>>,
 }
 
 /// Gives the bucket one fault after the other, until the run stops.
@@ -98,7 +98,7 @@ impl Erasures {
             seed,
             logs: Arc::default(),
             deleted: Arc::default(),
-            ordered: Arc::default(),
+            requested: Arc::default(),
             vault: Arc::default(),
         }
     }
@@ -242,10 +242,10 @@ impl Erasures {
         }
         let request = self.prepare(rng, name, selector).await;
         self.expect(name, &Erase { target: request.target.unbounded(), ..request.clone() });
-        // The order is delayed, and must spare an event that it would select by now.
+        // The request is delayed, and must spare an event that it would select by now.
         let later = personal(rng, stream, tag);
         self.append_new(rng, PEOPLE, vec![later]).await;
-        self.order(rng, &request).await;
+        self.submit(rng, &request).await;
         self.check_now(rng, PEOPLE).await;
         if *name == TENANT {
             self.replace_tenant(rng).await;
@@ -272,13 +272,13 @@ impl Erasures {
     }
 
     /// Proposes an erasure, and waits until its copies are hidden.
-    async fn order(&self, rng: &mut SimRng, request: &Erase) {
+    async fn submit(&self, rng: &mut SimRng, request: &Erase) {
         self.change(rng, StorageChange::Erase(request.clone())).await;
         self.until_hidden(rng, request).await;
     }
 
     async fn until_hidden(&self, rng: &mut SimRng, request: &Erase) {
-        self.ordered.lock().insert(request.id);
+        self.requested.lock().insert(request.id);
         let is_hidden =
             |node: &Cluster| node.state().storage.erasure(request.id).is_some_and(|it| it.stage != Stage::Hiding);
         while !is_hidden(&self.ask(rng, async |node| Ok(node)).await) {
@@ -292,7 +292,7 @@ impl Erasures {
         let node = self.ask(rng, async |node| node.barrier().await.map(|_| node)).await;
         // An upgrade conceals only the erasures that the state lists.
         let conceals = node.with_state(|state, _| {
-            state.level >= FeatureLevel::SAFE_DEFAULTS && state.safeguards.orders.unlisted.0 == 0
+            state.level >= FeatureLevel::SAFE_DEFAULTS && state.safeguards.requests.unlisted.0 == 0
         });
         let log = read_log(&node, context::of(name)).ok();
         let concealed = log.as_ref().filter(|_| conceals && name == PEOPLE);

@@ -5,10 +5,10 @@ mod compaction;
 mod handlers;
 mod minority;
 mod names;
-mod orders;
 mod processes;
 mod readers;
 mod repeats;
+mod requests;
 
 use std::{
     fs,

@@ -2,7 +2,7 @@
 
 mod cost;
 mod last_copy;
-mod orders;
+mod requests;
 
 use evener_core::erasure::{Erase, Key, RULES_MAX, Stage, StorageChange};
 use evener_store::archive::{BucketFault, MemoryBucket};

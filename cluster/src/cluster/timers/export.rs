@@ -86,7 +86,7 @@ impl Cluster {
 
     /// Returns the entry before which records belong to a deleted context of the same name.
     pub(super) fn deleted_at(&self, context: ContextId) -> LogIndex {
-        self.state().safeguards.orders.deletions.get(&context).map_or(LogIndex(0), |(entry, _)| *entry)
+        self.state().safeguards.requests.deletions.get(&context).map_or(LogIndex(0), |(entry, _)| *entry)
     }
 
     /// Returns the positions of the records that were stored before the event at `head`.

@@ -64,7 +64,7 @@ pub struct Losses {
     pub later_contexts: Vec<String>,
     /// The processors that were created after it.
     pub later_processors: Vec<String>,
-    /// The ids of the erasures that were ordered after it, which have to be repeated.
+    /// The ids of the erasures that were requested after it, which have to be repeated.
     pub later_erasures: Vec<String>,
     /// The names of the tokens, none of which is restored.
     pub tokens: Vec<String>,

@@ -8,7 +8,7 @@ use crate::{
     append::Condition,
     conceal::concealed,
     context,
-    erasure::{Erasure, Target, orders::Selector, snapshot_context},
+    erasure::{Erasure, Target, requests::Selector, snapshot_context},
     event::EventContent,
     id::{ContextId, LogIndex},
     timer::record,
@@ -34,7 +34,7 @@ impl Rules {
     /// Conceals the tags and keys of an erasure's events, unless it is an expiry or closes the books.
     pub fn conceal(&mut self, erasure: &Erasure) {
         let (context, target) = (context::named(&erasure.request.context), &erasure.request.target);
-        let closes_books = target.order().is_some_and(|order| matches!(order.selector, Selector::BeforeSnapshot(..)));
+        let closes_books = target.plan().is_some_and(|plan| matches!(plan.selector, Selector::BeforeSnapshot(..)));
         let unbounded = target.unbounded();
         if closes_books || matches!(unbounded, Target::Expired(_) | Target::SupersededSnapshots) {
             return;

@@ -15,7 +15,7 @@ use crate::{
     command::{Change, Command, LetterChange, LetterMove, Outcome, RefusalReason, Selection},
     erasure::{
         COMPLETED_KEPT, ChunkRecord, Erase, Object, Rules, Stage, StorageChange, Target, blank_edit,
-        orders::OrdersChange,
+        requests::RequestsChange,
     },
     event::{DataKind, Event},
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
@@ -90,7 +90,7 @@ fn p11_an_erasure_is_complete_only_when_every_member_has_swept_after_the_last_re
 fn p10_only_the_latest_completed_erasures_are_listed() {
     let log = &mut Log::of(1);
     let rounds: Vec<_> = (0..=COMPLETED_KEPT).map(|_| erase(log, vec![])).collect();
-    change(log, StorageChange::Orders(OrdersChange::Audited(rounds[COMPLETED_KEPT])));
+    change(log, StorageChange::Requests(RequestsChange::Audited(rounds[COMPLETED_KEPT])));
     change(log, StorageChange::Swept(NodeId(1), rounds[COMPLETED_KEPT]));
     change(log, StorageChange::Complete(rounds[COMPLETED_KEPT]));
     assert_eq!((log.state.storage.erasures.len(), log.state.storage.rules.count()), (COMPLETED_KEPT, 1));

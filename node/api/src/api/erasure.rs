@@ -1,6 +1,6 @@
 //! The requests and replies for erasures.
 
-use evener_core::{erasure::orders::Mark, id::Position};
+use evener_core::{erasure::requests::Mark, id::Position};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -135,7 +135,7 @@ pub struct Erasure {
     pub events: u64,
     /// The name of the snapshot that is kept.
     pub keep_snapshot: Option<String>,
-    /// What existed when it was ordered. A request with this value erases nothing that came later.
+    /// What existed when it was requested. A request with this value erases nothing that came later.
     pub as_of: Option<String>,
     /// The number of matching events that were left alone, because they came after `as_of` or the kept snapshot.
     #[serde(default)]
@@ -172,7 +172,7 @@ impl Erasure {
         self.stage == "complete"
     }
 
-    /// Returns the request that repeats it, as after a restore, for the events that existed when it was ordered.
+    /// Returns the request that repeats it, as after a restore, for the events that existed when it was requested.
     /// Returns `None` if no request selects its target, or if it has neither `as_of` nor `recorded`.
     #[must_use]
     pub fn request(&self) -> Option<Erase> {

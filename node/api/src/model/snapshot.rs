@@ -18,7 +18,7 @@
 use evener_core::{
     context,
     criteria::{Criteria, Criterion},
-    erasure::orders::TakenAt,
+    erasure::requests::TakenAt,
     event::{DataKind, Event},
     id::{ContextId, Position, Revision},
 };

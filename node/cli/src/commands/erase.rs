@@ -13,7 +13,7 @@ use evener::{
     error::ApiError,
     internal::printable::printable,
 };
-use evener_core::erasure::orders::Mark;
+use evener_core::erasure::requests::Mark;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -167,17 +167,17 @@ fn outcome(erasure: &Erasure) -> String {
         "complete" => format!("erased {}; no member has the payloads\n", losses(erasure)),
         _ => format!("erased {}; `evener erasures` shows when the payloads are gone\n", losses(erasure)),
     };
-    let ordered = erasure.as_of.as_deref().and_then(Mark::parse).map_or(0, |mark| mark.events);
-    let why = match (&erasure.keep_snapshot, ordered.saturating_sub(erasure.events)) {
+    let requested = erasure.as_of.as_deref().and_then(Mark::parse).map_or(0, |mark| mark.events);
+    let why = match (&erasure.keep_snapshot, requested.saturating_sub(erasure.events)) {
         (Some(_), _) => "that the snapshot does not include".into(),
-        (None, 0) => "stored after the erasure was ordered".into(),
+        (None, 0) => "stored after the erasure was requested".into(),
         (None, missing) => format!(
-            "that the erasure does not recognize; {} of its own may be among them: if so, order a new erasure",
+            "that the erasure does not recognize; {} of its own may be among them: if so, request a new erasure",
             some(missing, "event")
         ),
     };
     let spared = format!("spared: {} {why}", some(erasure.spared, "matching event"));
-    let kept = "the context is not deleted: it was created or has got events after the erasure was ordered";
+    let kept = "the context is not deleted: it was created or has got events after the erasure was requested";
     let notes = erasure.losses.iter().map(String::as_str);
     let notes =
         notes.chain((erasure.spared > 0).then_some(spared.as_str())).chain(erasure.context_kept.then_some(kept));

@@ -65,8 +65,8 @@ async fn add_older(client: Client, all: &mut Erasures) -> Result<(), ApiError> {
     let (audited, listed) = (Vec::from_iter(audited), BTreeSet::from_iter(all.erasures.iter().map(|it| it.operation)));
     let is_listed = |it: &Option<Erasure>| it.as_ref().is_some_and(|it| listed.contains(&it.operation));
     // Audit events that are appended together may be out of order, and those after the listed ones are newer.
-    let has_ordered = all.erasures.iter().any(|it| it.target != "retention");
-    let Some(end) = audited.iter().rposition(is_listed).or((!has_ordered).then_some(audited.len())) else {
+    let has_requested = all.erasures.iter().any(|it| it.target != "retention");
+    let Some(end) = audited.iter().rposition(is_listed).or((!has_requested).then_some(audited.len())) else {
         return Ok(());
     };
     let older = &audited[..audited.iter().position(is_listed).unwrap_or(end)];

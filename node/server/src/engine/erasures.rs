@@ -12,7 +12,7 @@ use evener_cluster::{SearchPhase, Selector};
 use evener_core::{
     conceal::concealed,
     context,
-    erasure::{self, Stage, StorageChange, Target, orders::Mark},
+    erasure::{self, Stage, StorageChange, Target, requests::Mark},
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
     reason::{Invalid, RefusalReason},
     state::State,
@@ -56,7 +56,7 @@ impl Answer<Erase> for Engine {
         })?;
         let id = repetition::operation(self, id, request, &selected).await?;
         if self.known_erasure(id).await?.is_none() {
-            let ordered = match self.prepare(id, request, &selected.1).await {
+            let result = match self.prepare(id, request, &selected.1).await {
                 Ok(erase) if request.dry_run => {
                     let losses = losses::of(self, &erase).await?;
                     let trial = requested(&erase);
@@ -64,7 +64,7 @@ impl Answer<Erase> for Engine {
                     let (stage, value) = ("dry-run".into(), request.tag.clone().or_else(|| trial.value.clone()));
                     return Ok(Erasure { stage, value, losses, ..trial });
                 }
-                // The state refuses an order only for earlier attempts that it has applied after the preparation.
+                // The state refuses a plan only for earlier attempts that it has applied after the preparation.
                 _ if self.known_erasure(id).await?.is_some() => Ok(()),
                 Ok(erase) => {
                     let change = StorageChange::Erase(erase);
@@ -72,7 +72,7 @@ impl Answer<Erase> for Engine {
                 }
                 Err(error) => Err(error),
             };
-            ordered.map_err(|error| if error.is(&codes::OUTDATED) { overtaken() } else { error })?;
+            result.map_err(|error| if error.is(&codes::OUTDATED) { overtaken() } else { error })?;
         }
         drop(turn);
         let is_hidden = timeout(HIDING_WAIT, self.until_hidden(id)).await.is_ok();
@@ -222,9 +222,9 @@ fn as_listed((context, selector): (ContextId, Selector)) -> (ContextId, Selector
 
 /// Returns an erasure as it was requested, in its first stage.
 fn requested(request: &erasure::Erase) -> Erasure {
-    let (order, unbounded) = (request.target.order(), request.target.unbounded());
+    let (plan, unbounded) = (request.target.plan(), request.target.unbounded());
     let (mut event, mut keep_snapshot) = (None, None);
-    let (target, value) = match (order.map(|order| &order.selector), unbounded) {
+    let (target, value) = match (plan.map(|plan| &plan.selector), unbounded) {
         // Earlier versions refuse to repeat this target. They would take `stream` for the whole stream.
         (Some(Selector::BeforeSnapshot(stream, name)), _) => {
             keep_snapshot = Some(name.clone());
@@ -240,7 +240,7 @@ fn requested(request: &erasure::Erase) -> Erasure {
         (_, Target::Before(time, _)) => ("before", Some(time_text(time))),
         (_, Target::Expired(_)) => ("retention", None),
         (_, Target::SupersededSnapshots) => ("superseded-snapshots", None),
-        (_, Target::Ordered(_) | Target::Repeated(..)) => unreachable!("an unbounded target has no order"),
+        (_, Target::Planned(_) | Target::Repeated(..)) => unreachable!("an unbounded target has no plan"),
     };
     Erasure {
         operation: request.id,
@@ -249,10 +249,10 @@ fn requested(request: &erasure::Erase) -> Erasure {
         value,
         event,
         keep_snapshot,
-        as_of: order.map(|order| order.mark.to_string()),
+        as_of: plan.map(|plan| plan.mark.to_string()),
         events: request.events,
-        spared: order.map_or(0, |order| order.spared),
-        context_kept: order.is_some_and(|order| order.selector == Selector::Context && !order.deletes),
+        spared: plan.map_or(0, |plan| plan.spared),
+        context_kept: plan.is_some_and(|plan| plan.selector == Selector::Context && !plan.deletes),
         reason: request.reason.clone(),
         principal: request.principal.clone(),
         stage: "hiding".into(),

@@ -122,7 +122,7 @@ enum Part {
 impl Search {
     /// Returns the search for the erasures after an entry, and the last entry that it covers.
     fn since(state: &State, context: ContextId, (since, last): (LogIndex, LogIndex)) -> (Self, LogIndex) {
-        let (storage, unlisted) = (&state.storage, state.safeguards.orders.unlisted);
+        let (storage, unlisted) = (&state.storage, state.safeguards.requests.unlisted);
         // Before that stage has passed, a node may still serve the payloads to the copy.
         let hidden = storage.erasures.iter().take_while(|it| it.stage != Stage::Hiding);
         // A copy has its own retention.
@@ -163,8 +163,8 @@ impl Search {
         for (nth, (context, part)) in (0_u64..).zip(parts).skip_while(|(nth, _)| *nth < number) {
             let from = Position(if nth == number { from } else { 0 });
             let mut positions: Vec<Position> = match part {
-                Part::Events(target) => match target.order() {
-                    Some(order) => selected_from(events, *context, order, from, ERASED_PAGE_MAX + 1)?,
+                Part::Events(target) => match target.plan() {
+                    Some(plan) => selected_from(events, *context, plan, from, ERASED_PAGE_MAX + 1)?,
                     // Erasures below level 17 have no bounds.
                     None => {
                         let (page, next) = scan(*context, nth, from)?;
@@ -194,8 +194,8 @@ impl Search {
 /// Returns whether a copy repeats an erasure. A context that is deleted may have moved to its copy. Erasing by time and
 /// closing the books depend on the processors, processes and snapshots of a cluster, and the copy has its own.
 fn is_followed(target: &Target) -> bool {
-    match target.order() {
-        Some(order) => matches!(order.selector, Selector::Stream(_) | Selector::Tag(_) | Selector::Position(_)),
+    match target.plan() {
+        Some(plan) => matches!(plan.selector, Selector::Stream(_) | Selector::Tag(_) | Selector::Position(_)),
         None => matches!(target, Target::Stream(_) | Target::Tag(_) | Target::Event(..)),
     }
 }

@@ -13,7 +13,7 @@ use std::{
 use evener_core::{
     context,
     criteria::{Criteria, Criterion},
-    erasure::{Erase, Key, Target, orders::Selector, snapshot_context, snapshot_tag},
+    erasure::{Erase, Key, Target, requests::Selector, snapshot_context, snapshot_tag},
     event::{Event, EventContent},
     id::{ContextId, LogIndex, Position},
     process::{self, END_TYPE, Origin},
@@ -93,9 +93,9 @@ impl Managers {
     /// Returns whether an erasure may take records. Erasing what is old or summed up is not meant to affect processes.
     #[must_use]
     pub fn may_lose_records(&self, request: &Erase) -> bool {
-        let is_for_events = match request.target.order() {
-            Some(order) => matches!(
-                order.selector,
+        let is_for_events = match request.target.plan() {
+            Some(plan) => matches!(
+                plan.selector,
                 Selector::Stream(_) | Selector::Tag(_) | Selector::Position(_) | Selector::Context
             ),
             None => matches!(request.target, Target::Stream(_) | Target::Tag(_) | Target::Event(..) | Target::Context),
@@ -131,8 +131,8 @@ impl Managers {
         let ids = ids.into_iter().flatten().chain(target.timer_events().iter().copied());
         let mut causes = Ids::from_iter(ids.map(|id| (context, id)));
         let (found, source) = (self.records_for(reader, &mut causes, as_of)?, context);
-        let spared = match target.order() {
-            Some(order) => order.range.end..reader.position_at(source, order.prepared)?,
+        let spared = match target.plan() {
+            Some(plan) => plan.range.end..reader.position_at(source, plan.prepared)?,
             None => Position(0)..Position(0),
         };
         let (causes, spared, erased_stream) = (&causes, &spared, selected.stream.as_deref());

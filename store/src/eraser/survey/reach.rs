@@ -5,7 +5,7 @@ use std::{io, ops::Range};
 use evener_core::{
     context,
     criteria::Criteria,
-    erasure::{ChunkCopies, Erasure, Target, failure_criteria, orders::Selector, snapshot_context, snapshot_tag},
+    erasure::{ChunkCopies, Erasure, Target, failure_criteria, requests::Selector, snapshot_context, snapshot_tag},
     id::{ContextId, LogIndex},
 };
 
@@ -21,7 +21,7 @@ pub fn may_concern(reader: &EventReader, erasure: &Erasure, chunk: LogIndex, cop
     }
     let (events, selector) = (
         Selection::of(index, context, target, erasure.index)?,
-        target.order().map_or(&Selector::Context, |order| &order.selector),
+        target.plan().map_or(&Selector::Context, |plan| &plan.selector),
     );
     let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(context)]));
     let mut taken = [Selection { stream: events.stream.clone(), ..snapshots }, records(context, selector), events];

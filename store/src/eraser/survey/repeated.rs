@@ -3,7 +3,7 @@
 use std::io;
 
 use evener_core::{
-    erasure::orders::{Mark, Selector},
+    erasure::requests::{Mark, Selector},
     id::{ContextId, Position},
     timer::transfer,
 };

@@ -11,7 +11,7 @@ use evener_core::{
     erasure::{
         Erasure, Storage, Target,
         loss::stub_id,
-        orders::{Mark, Order, RESTORED_TIMERS_MAX, Selector, TimerEvents},
+        requests::{ErasurePlan, Mark, RESTORED_TIMERS_MAX, Selector, TimerEvents},
         snapshot_context, snapshot_tag,
     },
     event::EventContent,
@@ -40,13 +40,13 @@ pub enum Unrepeatable {
     /// Its snapshot does not include the event of the timer with this key, or the timer's due time is unknown.
     #[error(
         "the erasure may have taken the event of the restored timer {0:?}; once that has fired or is cancelled, \
-         order a new erasure"
+         request a new erasure"
     )]
     Timer(String),
     /// It selects too many timers.
     #[error(
         "the erasure has taken the events of more than {RESTORED_TIMERS_MAX} restored timers (restored_timers_max); \
-         once they have fired, order a new erasure"
+         once they have fired, request a new erasure"
     )]
     TooMany,
     /// The id by which a timer's record would be found is lost.
@@ -68,20 +68,20 @@ struct Timer {
 }
 
 impl Planner {
-    /// Returns the target for an order, and the number of its events beyond those of the order.
-    pub fn target(&self, reader: &EventReader, mut order: Order) -> Result<(Target, u64), Unrepeatable> {
+    /// Returns the target for a plan, and the number of its events beyond those of the plan.
+    pub fn target(&self, reader: &EventReader, mut plan: ErasurePlan) -> Result<(Target, u64), Unrepeatable> {
         if self.schedule.is_some()
-            && matches!(order.selector, Selector::Position(at) if order.ids == [stub_id(self.context, at)])
+            && matches!(plan.selector, Selector::Position(at) if plan.ids == [stub_id(self.context, at)])
         {
             return Err(Unrepeatable::Abandoned);
         }
-        let (mut events, fired) = self.restored_timers(reader, &order)?;
-        order.spared = order.spared.saturating_sub(fired.len() as u64);
+        let (mut events, fired) = self.restored_timers(reader, &plan)?;
+        plan.spared = plan.spared.saturating_sub(fired.len() as u64);
         events.ids.extend(&fired);
         match events.ids.len() {
-            0 => Ok((Target::Ordered(order.into()), 0)),
+            0 => Ok((Target::Planned(plan.into()), 0)),
             count if count > RESTORED_TIMERS_MAX => Err(Unrepeatable::TooMany),
-            _ => Ok((Target::Repeated(order.into(), events.into()), fired.len() as u64)),
+            _ => Ok((Target::Repeated(plan.into(), events.into()), fired.len() as u64)),
         }
     }
 
@@ -104,31 +104,39 @@ impl Planner {
         }
         let events = u64::from(moved.is_some());
         let (mark, range, before) = (Mark { events, ..Mark::default() }, Position(0)..Position(0), LogIndex(0));
-        let order =
-            Order { selector, mark, prepared: self.next, range, before, ids: vec![id], deletes: false, spared: 0 };
-        Ok(Some((Target::Repeated(order.into(), TimerEvents { ids: vec![id], recurring: Vec::new() }.into()), events)))
+        let plan = ErasurePlan {
+            selector,
+            mark,
+            prepared: self.next,
+            range,
+            before,
+            ids: vec![id],
+            deletes: false,
+            spared: 0,
+        };
+        Ok(Some((Target::Repeated(plan.into(), TimerEvents { ids: vec![id], recurring: Vec::new() }.into()), events)))
     }
 
-    /// Returns the ids of the events that the original of an order has taken: those that timers would append again, and
+    /// Returns the ids of the events that the original of a plan has taken: those that timers would append again, and
     /// those that they have appended.
     fn restored_timers(
         &self,
         reader: &EventReader,
-        order: &Order,
+        plan: &ErasurePlan,
     ) -> Result<(TimerEvents, BTreeSet<Uuid>), Unrepeatable> {
         let (mut pending, mut fired) = (TimerEvents::default(), BTreeSet::new());
         let (Some(schedule), Some(origin), Some(end)) =
-            (&self.schedule, order.mark.origin, self.restored_end(reader, order)?)
+            (&self.schedule, plan.mark.origin, self.restored_end(reader, plan)?)
         else {
             return Ok((pending, fired));
         };
-        let later = Selection::by(self.context, &order.selector, order.range.end..Position(u64::MAX));
+        let later = Selection::by(self.context, &plan.selector, plan.range.end..Position(u64::MAX));
         let later = later.collect(reader, |_, event| {
             let series = event.given_id().and_then(|id| Some(String::from(id).rsplit_once('@')?.0.to_owned()));
             Some((series.map(|id| (id, xxh3_128(&event.to_event().data))), event.id()))
         })?;
         let ids = BTreeSet::from_iter(later.iter().map(|(_, id)| *id));
-        let timers = Vec::from_iter(records(self.context, &order.selector).collect(reader, |entry, event| {
+        let timers = Vec::from_iter(records(self.context, &plan.selector).collect(reader, |entry, event| {
             let (id, key) = (record::event_id(event)?, event.source());
             let record = event.to_event();
             let (stored, is_imported) = (
@@ -146,7 +154,7 @@ impl Planner {
         for records in timers.chunk_by(is_renewal).filter(is_older) {
             let Timer { id, key, series, .. } = &records[0];
             let waiting = records.iter().find_map(|it| schedule.get(&it.key).filter(|timer| timer.entry == it.entry));
-            if matches!(order.selector, Selector::Before(_) | Selector::BeforeSnapshot(..)) {
+            if matches!(plan.selector, Selector::Before(_) | Selector::BeforeSnapshot(..)) {
                 // These erasures end no timer, so they have taken only the events of those that were due.
                 let due = match waiting {
                     _ if series.is_some() => continue,
@@ -156,8 +164,8 @@ impl Planner {
                     }
                     None => continue,
                 };
-                match (due, &order.selector) {
-                    (Some(due), _) if due > order.mark.time => continue,
+                match (due, &plan.selector) {
+                    (Some(due), _) if due > plan.mark.time => continue,
                     (Some(_), Selector::Before(_)) => {}
                     _ => return Err(Unrepeatable::Timer(key.clone())),
                 }
@@ -172,15 +180,15 @@ impl Planner {
         Ok((pending, fired))
     }
 
-    /// Returns the entry before which the records are that the log of an order's original had too; `None` if the order
+    /// Returns the entry before which the records are that the log of a plan's original had too; `None` if the plan
     /// misses no event of theirs.
-    fn restored_end(&self, reader: &EventReader, order: &Order) -> io::Result<Option<LogIndex>> {
-        let Some(origin) = order.mark.origin.filter(|origin| origin.cluster != self.cluster) else { return Ok(None) };
+    fn restored_end(&self, reader: &EventReader, plan: &ErasurePlan) -> io::Result<Option<LogIndex>> {
+        let Some(origin) = plan.mark.origin.filter(|origin| origin.cluster != self.cluster) else { return Ok(None) };
         let restore = self.restores.iter().find(|restore| restore.cluster == origin.cluster);
         let restore = restore.or(self.restores.last());
         let head = |context| restore.and_then(|it| it.heads.get(&context).copied()).unwrap_or_default();
-        let may_miss = match order.selector {
-            Selector::Stream(_) | Selector::Tag(_) | Selector::Context => !order.deletes,
+        let may_miss = match plan.selector {
+            Selector::Stream(_) | Selector::Tag(_) | Selector::Context => !plan.deletes,
             Selector::Before(_) | Selector::BeforeSnapshot(..) => origin.end > head(self.context),
             Selector::Position(_) | Selector::SupersededSnapshots => false,
         };
@@ -223,9 +231,9 @@ impl Survey {
         storage: &Storage,
         erasure: &Erasure,
     ) -> io::Result<()> {
-        let Target::Repeated(order, events) = &erasure.request.target else { return Ok(()) };
+        let Target::Repeated(plan, events) = &erasure.request.target else { return Ok(()) };
         let (index, of) = (&reader.index, context::of(&erasure.request.context));
-        self.add_chunks(index, records(of, &order.selector))?;
+        self.add_chunks(index, records(of, &plan.selector))?;
         for id in &events.ids {
             let Some(at) = position_of(reader, of, *id)? else { continue };
             index.location(of, at)?.into_iter().for_each(|event| self.add_entry(event.index));

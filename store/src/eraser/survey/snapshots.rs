@@ -1,4 +1,4 @@
-//! Which snapshots are in use, and which ones an order takes.
+//! Which snapshots are in use, and which ones an erasure takes.
 //!
 //! Blanking must not depend on content that may be blanked, such as the position of a snapshot. So its rule is simply
 //! that a later snapshot supersedes an earlier one, and the survey records the exceptions as keys.
@@ -12,7 +12,7 @@ use evener_core::{
     criteria::Criteria,
     erasure::{
         Key, Rules,
-        orders::{Order, Selector, TakenAt},
+        requests::{ErasurePlan, Selector, TakenAt},
         snapshot_context, snapshot_tag,
     },
     event::EventContent,
@@ -47,21 +47,21 @@ struct Saved {
 type Groups = BTreeMap<(String, String), Vec<Saved>>;
 
 impl Snapshots<'_> {
-    /// Returns the number of snapshots of each name that an order would erase, and the number of streams that would
+    /// Returns the number of snapshots of each name that a plan would erase, and the number of streams that would
     /// lose the only record of their erased events.
-    pub fn taken_by(&self, order: &Order) -> io::Result<BTreeMap<String, (u64, u64)>> {
+    pub fn taken_by(&self, plan: &ErasurePlan) -> io::Result<BTreeMap<String, (u64, u64)>> {
         let (index, mut counts) = (&self.reader.index, BTreeMap::<_, (u64, u64)>::new());
-        let events = Selection::ordered(self.of, order, index.head(self.of));
-        for ((stream, name), group) in self.groups_of(order)? {
-            let count = match order.selector {
+        let events = Selection::planned(self.of, plan, index.head(self.of));
+        for ((stream, name), group) in self.groups_of(plan)? {
+            let count = match plan.selector {
                 Selector::SupersededSnapshots => group.len() - 1,
-                Selector::BeforeSnapshot(..) => group.iter().filter(|saved| saved.precedes(order)).count(),
-                _ if order.deletes => group.len(),
+                Selector::BeforeSnapshot(..) => group.iter().filter(|saved| saved.precedes(plan)).count(),
+                _ if plan.deletes => group.len(),
                 _ => match events.of_stream(&stream).first(index)? {
                     Some(first) => {
                         group.len() - usize::from(self.only_record(&stream, &group, first.position)?.is_some())
                     }
-                    None => group.iter().filter(|saved| saved.location.index < order.before).count(),
+                    None => group.iter().filter(|saved| saved.location.index < plan.before).count(),
                 },
             };
             let is_last = count == group.len() && self.only_record(&stream, &group, Position(u64::MAX))?.is_some();
@@ -73,20 +73,24 @@ impl Snapshots<'_> {
         Ok(counts)
     }
 
-    /// Adds the keys of an order that keeps some snapshots of a stream to those of its round. Returns the snapshots to
-    /// examine; `None` for any other order.
-    pub(super) fn add_keys(&self, order: &Order, keys: &mut Vec<(ContextId, Key)>) -> io::Result<Option<Selection>> {
+    /// Adds the keys of a plan that keeps some snapshots of a stream to those of its round. Returns the snapshots to
+    /// examine; `None` for any other plan.
+    pub(super) fn add_keys(
+        &self,
+        plan: &ErasurePlan,
+        keys: &mut Vec<(ContextId, Key)>,
+    ) -> io::Result<Option<Selection>> {
         let erase = |saved: &Saved| (snapshot_context(), Key::event(saved.id));
         let keep = |saved: &Saved| (snapshot_context(), Key::kept(saved.id));
-        match &order.selector {
+        match &plan.selector {
             Selector::BeforeSnapshot(stream, _) => {
-                keys.extend(self.groups_of(order)?.values().flatten().filter(|saved| saved.precedes(order)).map(erase));
+                keys.extend(self.groups_of(plan)?.values().flatten().filter(|saved| saved.precedes(plan)).map(erase));
                 Ok(Some(self.all().of_stream(stream)))
             }
             Selector::SupersededSnapshots => {
                 let earlier: BTreeSet<_> = keys.iter().copied().collect();
                 let stays = |it: &&Saved| !it.has_later || self.rules.keeps(it.id) || earlier.contains(&keep(it));
-                for ((stream, _), group) in self.groups_of(order)? {
+                for ((stream, _), group) in self.groups_of(plan)? {
                     let used = if group.len() > 1 { self.in_use(&stream, &group, Position(u64::MAX))? } else { None };
                     let used = used.map(|(saved, _)| saved).or(group.last()).expect("no group is empty");
                     keys.extend((!stays(&used)).then(|| keep(used)));
@@ -166,16 +170,16 @@ impl Snapshots<'_> {
         Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(self.of)]))
     }
 
-    /// Returns the snapshots that an order may concern.
-    fn groups_of(&self, order: &Order) -> io::Result<Groups> {
+    /// Returns the snapshots that a plan may concern.
+    fn groups_of(&self, plan: &ErasurePlan) -> io::Result<Groups> {
         let (all, index, mut groups) = (self.all(), &self.reader.index, Groups::new());
-        match &order.selector {
+        match &plan.selector {
             _ if all.first(index)?.is_none() => Ok(groups),
             Selector::Stream(stream) | Selector::BeforeSnapshot(stream, _) => self.groups(&all.of_stream(stream)),
             Selector::Before(_) | Selector::Context => self.groups(&all),
-            Selector::SupersededSnapshots => self.groups(&all.in_entries(index, LogIndex(0)..order.before)?),
+            Selector::SupersededSnapshots => self.groups(&all.in_entries(index, LogIndex(0)..plan.before)?),
             Selector::Tag(_) | Selector::Position(_) => {
-                let events = Selection::ordered(self.of, order, index.head(self.of));
+                let events = Selection::planned(self.of, plan, index.head(self.of));
                 for stream in events.collect(self.reader, |_, event| event.stream().map(String::from))? {
                     groups.extend(self.groups(&all.of_stream(&stream))?);
                 }
@@ -211,9 +215,9 @@ impl Snapshots<'_> {
 }
 
 impl Saved {
-    /// Returns whether a read that begins with it would need events of an order.
-    fn precedes(&self, order: &Order) -> bool {
-        let includes_all = |taken_at: &TakenAt| taken_at.position.0.saturating_add(1) >= order.range.end.0;
-        self.location.index < order.before || !self.taken_at.as_ref().is_some_and(includes_all)
+    /// Returns whether a read that begins with it would need events of a plan.
+    fn precedes(&self, plan: &ErasurePlan) -> bool {
+        let includes_all = |taken_at: &TakenAt| taken_at.position.0.saturating_add(1) >= plan.range.end.0;
+        self.location.index < plan.before || !self.taken_at.as_ref().is_some_and(includes_all)
     }
 }

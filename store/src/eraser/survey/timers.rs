@@ -41,7 +41,7 @@ impl Survey {
                 of(stream.as_ref(), tag.as_ref())?
             }
             Target::Before(..) | Target::Expired(_) | Target::Context => of(None, None)?,
-            Target::SupersededSnapshots | Target::Ordered(_) | Target::Repeated(..) => return Ok(()),
+            Target::SupersededSnapshots | Target::Planned(_) | Target::Repeated(..) => return Ok(()),
         };
         self.add_chunks(&reader.index, records)
     }

@@ -3,7 +3,7 @@
 use evener_cluster::Selector;
 use evener_core::{
     context,
-    erasure::{orders::TakenAt, snapshot_tag},
+    erasure::{requests::TakenAt, snapshot_tag},
     id::{Position, Revision},
 };
 
@@ -37,7 +37,7 @@ impl Erasures {
             Selector::SupersededSnapshots
         };
         let request = self.prepare(rng, LEDGER, &selector).await;
-        self.order(rng, &request).await;
+        self.submit(rng, &request).await;
         let events = (first..=first + last).filter(|_| closes).map(|position| (LEDGER, position));
         for (name, position) in events.chain(saved.into_iter().map(|(_, position)| (SNAPSHOTS, position))) {
             self.logs.lock().entry(name).or_default()[position as usize].is_erased = true;

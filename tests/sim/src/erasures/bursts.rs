@@ -52,7 +52,7 @@ impl Erasures {
         };
         let requests: Vec<_> = (0..count).map(request).collect();
         self.send_all(rng, &requests).await;
-        self.ordered.lock().extend(requests.iter().filter_map(|request| request.operation));
+        self.requested.lock().extend(requests.iter().filter_map(|request| request.operation));
         self.logs.lock().entry(CROWD).or_default().iter_mut().for_each(|expected| expected.is_erased = true);
         self.fill_streams(rng).await;
         // Only complete erasures can leave the list.
@@ -96,7 +96,8 @@ impl Erasures {
     pub(super) async fn until_audited(&self, rng: &mut SimRng) {
         loop {
             let node = self.ask(rng, async |node| node.barrier().await.map(|_| node)).await;
-            if !node.with_state(|it, _| it.storage.erasures.iter().any(|one| it.safeguards.orders.awaits_audit(one))) {
+            if !node.with_state(|it, _| it.storage.erasures.iter().any(|one| it.safeguards.requests.awaits_audit(one)))
+            {
                 return;
             }
             sleep(PAUSE).await;
@@ -108,8 +109,8 @@ impl Erasures {
         let tags = log.iter().flat_map(|logged| &logged.event.tags);
         let mut audited: Vec<uuid::Uuid> = tags.filter_map(|tag| tag.strip_prefix("erasure=")?.parse().ok()).collect();
         audited.sort_unstable();
-        let ordered = self.ordered.lock();
-        let differs = || violation(format!("{} erasures have {} audit events", ordered.len(), audited.len()));
-        ordered.iter().ne(&audited).then(differs)
+        let requested = self.requested.lock();
+        let differs = || violation(format!("{} erasures have {} audit events", requested.len(), audited.len()));
+        requested.iter().ne(&audited).then(differs)
     }
 }

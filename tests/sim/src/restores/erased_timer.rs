@@ -1,5 +1,5 @@
-//! An erasure of the original cluster is repeated on a restored node, which has a timer for the erased stream. The order
-//! races against the timer, and the node loses power until the erasure is complete.
+//! An erasure of the original cluster is repeated on a restored node, which has a timer for the erased stream. The
+//! erasure races against the timer, and the node loses power until the erasure is complete.
 
 use std::time::Duration;
 
@@ -37,16 +37,16 @@ pub(super) async fn run(
         return Ok(None);
     };
     let selector = rng.pick(&[Selector::Stream(key.clone()), Selector::Tag(key)]);
-    let mark = original.prepare_erasure(name, selector.clone()).await.map_err(failed)?.target.order().map(|it| it.mark);
+    let mark = original.prepare_erasure(name, selector.clone()).await.map_err(failed)?.target.plan().map(|it| it.mark);
 
     node.advance_timers(Duration::from_secs(rng.pick(&[0, 3_600])));
     let (delay, is_late) = (rng.time(Duration::ZERO, PAUSE_MAX), rng.once_in(2));
-    let order = async {
+    let erase = async {
         sleep(delay * u32::from(is_late)).await;
         let request = node.prepare_erasure_as_of(name, selector, mark).await?;
         node.change_storage(StorageChange::Erase(Erase { id, ..request })).await
     };
-    tokio::try_join!(node.pause_timers(false), Box::pin(order)).map_err(failed)?;
+    tokio::try_join!(node.pause_timers(false), Box::pin(erase)).map_err(failed)?;
     for _ in 0..POWER_CUTS {
         sleep(rng.time(Duration::ZERO, PAUSE_MAX)).await;
         machine.cut_power();

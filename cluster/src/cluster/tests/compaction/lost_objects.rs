@@ -73,7 +73,7 @@ impl TestCluster {
         .await;
     }
 
-    async fn order(&self, selector: Selector) {
+    async fn request_erasure(&self, selector: Selector) {
         let node = &self.nodes[&1];
         let request = node.prepare_erasure("default", selector).await.unwrap();
         let id = Uuid::from_u64_pair(9, node.status().applied.0);
@@ -118,15 +118,15 @@ impl TestCluster {
 async fn only_the_erasures_that_need_it_wait() {
     let (cluster, chunk) = TestCluster::with_lost_chunk(51, 1).await;
     let stream = |name: &str| Selector::Stream(name.into());
-    // These two are ordered before the loss is known.
+    // These two are requested before the loss is known.
     for name in ["bob", "one"] {
-        cluster.order(stream(name)).await;
+        cluster.request_erasure(stream(name)).await;
         pass(Duration::from_secs(1)).await;
     }
     cluster.until("the second is complete", |it| it.completed() == [false, true]).await;
     // Finding the snapshots of a tag needs its events.
     for selector in [Selector::Tag("t=3".into()), stream("two"), stream("eve")] {
-        cluster.order(selector).await;
+        cluster.request_erasure(selector).await;
     }
     cluster.until("the fourth is complete", |it| it.completed() == [false, true, false, true, false]).await;
     cluster.abandon(chunk).await;
@@ -145,7 +145,7 @@ async fn chunks_that_quote_its_events_hold_up_no_others() {
     cluster.archive(cluster.fill_chunk(7, &["eve"]).await).await;
     cluster.lose(lost).await;
     for name in ["bob", "eve"] {
-        cluster.order(Selector::Stream(name.into())).await;
+        cluster.request_erasure(Selector::Stream(name.into())).await;
     }
     cluster.until("the second is complete", |it| it.completed() == [false, true]).await;
     assert_eq!(cluster.nodes[&1].state().storage.unexamined.len(), 6);
@@ -165,12 +165,12 @@ async fn a_failure_in_a_merged_context_holds_up_no_erasure_in_another_source() {
     cluster.nodes[&1].append(&Request { context, ..event(1) }).await.unwrap();
     let lost = cluster.fill_chunk(2, &["bob"]).await;
     // A chunk without blanks is not read for its quotes.
-    cluster.order(Selector::Stream("bob".into())).await;
+    cluster.request_erasure(Selector::Stream("bob".into())).await;
     cluster.until("it is complete", |it| it.completed() == [true]).await;
     cluster.lose(lost).await;
     cluster.quote(evener_core::context::of("all"), Position(1)).await;
     cluster.fill_chunk(3, &["eve"]).await;
-    cluster.order(Selector::Stream("eve".into())).await;
+    cluster.request_erasure(Selector::Stream("eve".into())).await;
     cluster.until("both are complete", |it| it.completed() == [true; 2]).await;
 }
 
@@ -182,7 +182,7 @@ async fn another_context_expires_and_drops_its_stubs() {
     node.propose(Command::Operate(Operate { operation: Uuid::from_u128(7), principal: None, reason: None, change }))
         .await
         .unwrap();
-    cluster.order(Selector::Tag("t=3".into())).await;
+    cluster.request_erasure(Selector::Tag("t=3".into())).await;
     node.change_storage(StorageChange::Compaction(CompactionChange::DropStubs(context, true))).await.unwrap();
     node.change_storage(StorageChange::Retain(context, Some(2_000))).await.unwrap();
     for id in 1..=2 {

@@ -1,7 +1,7 @@
 //! A repeated erasure takes the events of restored timers, if the original erasure has taken them.
 
 use evener_core::{
-    erasure::orders::RESTORED_TIMERS_MAX,
+    erasure::requests::RESTORED_TIMERS_MAX,
     timer::{Due, NewTimer, Recurrence, TimerChange},
 };
 use evener_store::disk::DiskImage;
@@ -66,7 +66,7 @@ async fn check(selector: impl AsyncFn(&Cluster) -> Selector, prepare: impl Async
         let backup = cluster.disks[&1].image();
         pass(WAIT).await;
         let selector = selector(node).await;
-        let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+        let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.plan().unwrap().mark;
         cluster.kill(1).await;
 
         cluster.restore_from(backup, Archive::default()).await;
@@ -113,11 +113,11 @@ async fn by_time() {
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]
-async fn an_order_that_would_miss_an_occurrence_is_refused() {
+async fn a_plan_that_would_miss_an_occurrence_is_refused() {
     let mut cluster = TestCluster::configured(42, 1, local).await;
     let (node, selector) = (&cluster.nodes[&1], Selector::Stream("ada".into()));
     recur(node, CANARY).await;
-    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.plan().unwrap().mark;
     cluster.kill(1).await;
     cluster.restore_from(cluster.disks[&1].image(), Archive::default()).await;
 
@@ -147,7 +147,7 @@ async fn p10_too_many_are_refused() {
         let request = Request { request: Uuid::from_u128(ids[0]), ..Request::default() };
         node.append_timed(&request, &Vec::from_iter(ids.iter().map(change))).await.unwrap();
     }
-    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.plan().unwrap().mark;
     cluster.kill(1).await;
     cluster.restore_from(cluster.disks[&1].image(), Archive::default()).await;
     let refused = cluster.nodes[&1].prepare_erasure_as_of("default", selector, Some(mark)).await;
@@ -156,7 +156,7 @@ async fn p10_too_many_are_refused() {
 
 /// Saves a snapshot at the last event of a stream.
 pub(super) async fn save_snapshot(node: &Cluster, stream: &str) {
-    use evener_core::erasure::{orders::TakenAt, snapshot_context, snapshot_tag};
+    use evener_core::erasure::{requests::TakenAt, snapshot_context, snapshot_tag};
 
     let change = Change::CreateContext("snapshots".into());
     let create = Command::Operate(Operate { operation: Uuid::max(), principal: None, reason: None, change });
@@ -187,7 +187,7 @@ async fn an_erased_occurrence_does_not_return_and_a_timer_that_is_set_anew_stays
     let backup = cluster.disks[&1].image();
     pass(WAIT * 2 / 3).await;
     let id = read(node, CLICKS, None, false)[0].event.id;
-    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.plan().unwrap().mark;
     cluster.kill(1).await;
     cluster.restore_from(backup, Archive::default()).await;
 

@@ -72,9 +72,9 @@ async fn p11_a_repetition_takes_its_events_from_a_backup_that_has_more_stubs() {
 
     cluster.compact_before(time, first).await;
     let stream = || Selector::Stream("s0".into());
-    let mark = erase(node, "default", stream()).await.target.order().unwrap().mark;
+    let mark = erase(node, "default", stream()).await.target.plan().unwrap().mark;
     let repeated = copy.nodes[&1].prepare_erasure_as_of("default", stream(), Some(mark)).await.unwrap();
-    assert!(repeated.target.order().unwrap().range.contains(&first));
+    assert!(repeated.target.plan().unwrap().range.contains(&first));
 }
 
 #[tokio::test(start_paused = true, crate = "seeded")]

@@ -51,7 +51,7 @@ async fn an_erasure_as_of_a_mark_takes_a_timer_that_was_renewed_since() {
     node.append(&in_stream(1, "erased")).await.unwrap();
     set(node, CLICKS, "erased", "never").await;
     set(node, CLICKS, "kept", "never").await;
-    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.plan().unwrap().mark;
     node.append(&in_stream(2, "other")).await.unwrap();
     pass(Duration::from_secs(1)).await;
     erase(node, node.prepare_erasure("default", Selector::Before(node.log_time())).await.unwrap()).await;
@@ -179,7 +179,7 @@ async fn an_erasure_as_of_a_mark_spares_a_timer_that_was_set_since() {
         node.append_timed(&request, &[TimerChange::new(key.into(), set)]).await.unwrap();
     };
     tagged("before", 1).await;
-    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.order().unwrap().mark;
+    let mark = node.prepare_erasure("default", selector.clone()).await.unwrap().target.plan().unwrap().mark;
     tagged("after", 2).await;
     erase(node, node.prepare_erasure_as_of("default", selector, Some(mark)).await.unwrap()).await;
     assert_eq!(fired(&cluster, ["before", "after"]).await, [0, 1]);

@@ -14,7 +14,7 @@ use uuid::Uuid;
 /// The content of a file.
 #[derive(Default)]
 pub(super) struct Saved {
-    /// The erasures that operators have ordered.
+    /// The erasures that operators have requested.
     pub erasures: Vec<Erasure>,
     /// The contexts that had a retention period.
     pub retention: Vec<Retention>,

@@ -41,7 +41,7 @@ pub(in crate::actors) async fn sift(
         let feed = Feed::of(state, processor, definition.context);
         let repeated = Vec::from_iter(emissions.iter().map(|it| repeated(state, processor, &feed, it)));
         let has_transfers = state.has_transferred_timers() && emissions.iter().any(|it| !it.output.timers.is_empty());
-        let deleted = state.safeguards.orders.deletions.get(&feed.target).map_or(LogIndex(0), |(entry, _)| *entry);
+        let deleted = state.safeguards.requests.deletions.get(&feed.target).map_or(LogIndex(0), |(entry, _)| *entry);
         let is_needed = feed.context != feed.target || has_transfers || repeated.iter().any(Option::is_some);
         is_needed
             .then(|| (feed, repeated, has_transfers.then_some(deleted), split(&definition.name).0.to_owned(), last))

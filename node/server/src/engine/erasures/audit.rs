@@ -4,7 +4,7 @@ use evener_cluster::SearchPhase;
 use evener_core::{
     append::{History, Request},
     criteria::Criteria,
-    erasure::{self, StorageChange, orders::OrdersChange},
+    erasure::{self, StorageChange, requests::RequestsChange},
     event::Event,
     id::{ClusterId, ContextId, LogIndex},
     time::Timestamp,
@@ -57,7 +57,7 @@ pub async fn audit_erasures(engine: Engine) {
 async fn append_after(engine: &Engine, stored: &mut LogIndex) -> Result<(), ApiError> {
     let node = engine.cluster();
     let (last, requests) = node.with_state(|state, _| {
-        let is_due = |it: &&erasure::Erasure| it.index > *stored && state.safeguards.orders.awaits_audit(it);
+        let is_due = |it: &&erasure::Erasure| it.index > *stored && state.safeguards.requests.awaits_audit(it);
         let due: Vec<_> = state.storage.erasures.iter().filter(is_due).collect();
         let request = |it: &&erasure::Erasure| {
             let data = Erasure { recorded: Some(time_text(it.recorded)), ..super::requested(&it.request) };
@@ -74,8 +74,8 @@ async fn append_after(engine: &Engine, stored: &mut LogIndex) -> Result<(), ApiE
         answers.into_iter().filter_map(Result::err).find(is_missing).map_or(Ok(()), Err)?;
     }
     *stored = last.unwrap_or(*stored);
-    if node.with_state(|state, _| state.safeguards.orders.audited < *stored) {
-        node.change_storage(StorageChange::Orders(OrdersChange::Audited(*stored))).await?;
+    if node.with_state(|state, _| state.safeguards.requests.audited < *stored) {
+        node.change_storage(StorageChange::Requests(RequestsChange::Audited(*stored))).await?;
     }
     Ok(())
 }

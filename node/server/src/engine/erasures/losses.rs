@@ -7,7 +7,7 @@ use evener_core::{
     context,
     erasure::{
         Erase,
-        orders::{Order, Selector},
+        requests::{ErasurePlan, Selector},
         snapshot_context,
     },
     id::{ContextId, Position},
@@ -32,29 +32,29 @@ const AHEAD_MS_MAX: u64 = 60_000;
 
 /// Returns all else that would be lost or missing.
 pub(super) async fn of(engine: &Engine, request: &Erase) -> Result<Vec<String>, ApiError> {
-    let Some(order) = request.target.order().cloned() else { return Ok(Vec::new()) };
+    let Some(plan) = request.target.plan().cloned() else { return Ok(Vec::new()) };
     let (context, now) = (context::of(&request.context), engine.cluster().wall_time());
     let mut readers = applications::readers(engine).await;
     readers.retain(|(_, own, _)| *own == context);
     let (rules, mut known) = engine.cluster().with_state(|state, _| {
         let needed = state.needed_by_processors(context);
         readers.extend(needed.map(|(it, first)| (it.definition.name.clone(), it.definition.context, first)));
-        (state.storage.rules_for_reads(), in_state(state, context, &order, request.events, now))
+        (state.storage.rules_for_reads(), in_state(state, context, &plan, request.events, now))
     });
     let (managers, request) = (Managers::of(&engine.cluster().state(), cause_id), request.clone());
-    let is_one_event = matches!(order.selector, Selector::Position(_));
+    let is_one_event = matches!(plan.selector, Selector::Position(_));
     let timers = if is_one_event { 0 } else { request.target.timer_events().len() as u64 };
     known.extend(
         (timers > 0).then(|| format!("{} of restored timers would be erased, fired or not", some(timers, "event"))),
     );
     let found = engine.cluster().search(SearchPhase::Continue, move |reader| {
-        let snapshots = of_snapshots(&Snapshots { reader, rules: &rules, of: context }, &order);
+        let snapshots = of_snapshots(&Snapshots { reader, rules: &rules, of: context }, &plan);
         // Counting them would mean reading the whole context.
-        let taken = (!order.deletes).then(|| managers.taken_by(reader, &request, (order.prepared, order.prepared)));
+        let taken = (!plan.deletes).then(|| managers.taken_by(reader, &request, (plan.prepared, plan.prepared)));
         let processes = taken.map(of_processes).unwrap_or_default();
         // The others are refused if a processor needs their events.
-        readers.retain(|_| !matches!(order.selector, Selector::Before(_) | Selector::BeforeSnapshot(..)));
-        let missed = readers.iter().map(|processor| of_processor(reader, context, &order, processor));
+        readers.retain(|_| !matches!(plan.selector, Selector::Before(_) | Selector::BeforeSnapshot(..)));
+        let missed = readers.iter().map(|processor| of_processor(reader, context, &plan, processor));
         snapshots
             .into_iter()
             .chain(processes)
@@ -66,7 +66,7 @@ pub(super) async fn of(engine: &Engine, request: &Erase) -> Result<Vec<String>, 
     Ok([found.map_err(|error| crate::engine::read::unread(error.into()))?, known].concat())
 }
 
-fn of_snapshots(snapshots: &Snapshots<'_>, order: &Order) -> Vec<String> {
+fn of_snapshots(snapshots: &Snapshots<'_>, plan: &ErasurePlan) -> Vec<String> {
     let line = |(name, (count, records))| {
         let erased = format!("{} named {name} would be erased", some(count, "snapshot"));
         match records {
@@ -74,7 +74,7 @@ fn of_snapshots(snapshots: &Snapshots<'_>, order: &Order) -> Vec<String> {
             _ => format!("{erased}, including the only record of the erased events of {}", some(records, "stream")),
         }
     };
-    match snapshots.taken_by(order) {
+    match snapshots.taken_by(plan) {
         Ok(counts) => counts.into_iter().map(line).collect(),
         // An operator must be able to confirm an erasure while the archive is unavailable.
         Err(error) => vec![format!("snapshots would be erased, but cannot be counted: {error}")],
@@ -105,20 +105,20 @@ fn of_processes(taken: io::Result<Vec<Taken>>) -> Vec<String> {
 fn of_processor(
     reader: &EventReader,
     context: ContextId,
-    order: &Order,
+    plan: &ErasurePlan,
     (name, own, first): &(String, ContextId, Position),
 ) -> io::Result<Option<String>> {
-    let count = count_from(reader, context, order, (*own, *first))?;
+    let count = count_from(reader, context, plan, (*own, *first))?;
     let events = some(count, "event");
     Ok((count > 0).then(|| {
         format!("processor {name} would miss up to {events} that it has not handled, with any dead letters and edits")
     }))
 }
 
-fn in_state(state: &State, context: ContextId, order: &Order, events: u64, now: Timestamp) -> Vec<String> {
-    let mut losses = if order.deletes { of_context(state, context) } else { Vec::new() };
+fn in_state(state: &State, context: ContextId, plan: &ErasurePlan, events: u64, now: Timestamp) -> Vec<String> {
+    let mut losses = if plan.deletes { of_context(state, context) } else { Vec::new() };
     let timers = state.timers.contexts.get(&context).map_or(0, |schedule| schedule.count() as u64);
-    match &order.selector {
+    match &plan.selector {
         Selector::Before(time) if *time > now.max(state.recorded) => {
             losses.push("the time is in the future, so even the latest events would be erased".into());
         }
@@ -131,7 +131,7 @@ fn in_state(state: &State, context: ContextId, order: &Order, events: u64, now: 
             losses.push(format!("the snapshot {name} would stay, and could not be derived again"));
         }
         Selector::Stream(_) | Selector::Tag(_) | Selector::Context if timers > 0 => {
-            let which = if order.selector == Selector::Context { "" } else { "any match among " };
+            let which = if plan.selector == Selector::Context { "" } else { "any match among " };
             losses.push(format!("{which}{} would be erased, and never fire", some(timers, "pending timer")));
         }
         _ => {}

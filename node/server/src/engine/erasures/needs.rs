@@ -7,7 +7,7 @@ use evener_core::{
     context,
     erasure::{
         Erase,
-        orders::{Order, Selector},
+        requests::{ErasurePlan, Selector},
     },
     id::{ContextId, Position},
     processor::Processor,
@@ -39,10 +39,10 @@ struct Behind {
 
 /// Waits briefly for the processors, and fails if one of them or a live process needs events of such an erasure.
 pub(super) async fn check(engine: &Engine, request: &Erase) -> Result<(), ApiError> {
-    let is_by_age = |order: &&Order| matches!(order.selector, Selector::Before(_) | Selector::BeforeSnapshot(..));
-    let Some(order) = request.target.order().filter(is_by_age).filter(|it| !it.range.is_empty()) else { return Ok(()) };
+    let is_by_age = |plan: &&ErasurePlan| matches!(plan.selector, Selector::Before(_) | Selector::BeforeSnapshot(..));
+    let Some(plan) = request.target.plan().filter(is_by_age).filter(|it| !it.range.is_empty()) else { return Ok(()) };
     let (context, deadline) = (context::of(&request.context), Instant::now() + HANDLING_WAIT);
-    while let Some(Behind { name, is_paused }) = first_behind(engine, context, order).await? {
+    while let Some(Behind { name, is_paused }) = first_behind(engine, context, plan).await? {
         if is_paused || Instant::now() >= deadline {
             let paused = if is_paused { "paused " } else { "" };
             let why = format!("the {paused}processor {name} has not handled some of the events; nothing was erased");
@@ -51,13 +51,13 @@ pub(super) async fn check(engine: &Engine, request: &Erase) -> Result<(), ApiErr
         sleep(POLL).await;
     }
     // Closing the books keeps the state of a process in its snapshot.
-    if !matches!(order.selector, Selector::Before(_)) {
+    if !matches!(plan.selector, Selector::Before(_)) {
         return Ok(());
     }
     let (managers, erased) = engine
         .cluster()
         .with_state(|state, _| (Managers::of(state, cause_id), state.storage.rules.none_before(context)));
-    let end = order.range.end;
+    let end = plan.range.end;
     let live = search(engine, move |reader| {
         Ok(managers.first_live(reader, context, reader.position_at(context, erased)?.min(end)..end)?)
     });
@@ -68,18 +68,18 @@ pub(super) async fn check(engine: &Engine, request: &Erase) -> Result<(), ApiErr
     })
 }
 
-async fn first_behind(engine: &Engine, context: ContextId, order: &Order) -> Result<Option<Behind>, ApiError> {
-    let (applications, order) = (applications::readers(engine).await, order.clone());
+async fn first_behind(engine: &Engine, context: ContextId, plan: &ErasurePlan) -> Result<Option<Behind>, ApiError> {
+    let (applications, plan) = (applications::readers(engine).await, plan.clone());
     let state = State::clone(&engine.cluster().state());
     search(engine, move |reader| {
         for (processor, first) in state.needed_by_processors(context) {
             let first = state.awaited_from(processor).map_or(first, |added| added.min(first));
-            if needs(reader, &state, (processor, first), context, &order)? {
+            if needs(reader, &state, (processor, first), context, &plan)? {
                 return Ok(Some(Behind { name: processor.definition.name.clone(), is_paused: processor.paused }));
             }
         }
         for (name, own, first) in applications {
-            if state.has_events_of(own, context) && count_from(reader, context, &order, (own, first))? > 0 {
+            if state.has_events_of(own, context) && count_from(reader, context, &plan, (own, first))? > 0 {
                 return Ok(Some(Behind { name, is_paused: false }));
             }
         }
@@ -88,17 +88,17 @@ async fn first_behind(engine: &Engine, context: ContextId, order: &Order) -> Res
     .await
 }
 
-/// Returns whether a processor has yet to handle a readable event of an order. It needs none before `first`.
+/// Returns whether a processor has yet to handle a readable event of a plan. It needs none before `first`.
 fn needs(
     reader: &EventReader,
     state: &State,
     (processor, first): (&Processor, Position),
     context: ContextId,
-    order: &Order,
+    plan: &ErasurePlan,
 ) -> Result<bool, ReadError> {
     let (own, is_reset) = (processor.definition.context, state.resets.contains_key(&processor.id));
-    let Range { start, end } = candidates(reader, state, own, context, order)?;
-    let stream = if let Selector::BeforeSnapshot(stream, _) = &order.selector { Some(stream.as_str()) } else { None };
+    let Range { start, end } = candidates(reader, state, own, context, plan)?;
+    let stream = if let Selector::BeforeSnapshot(stream, _) = &plan.selector { Some(stream.as_str()) } else { None };
     for stored in reader.walk(Query { from: first.max(start).min(end), to: Some(end), stream, ..Query::all(own) }) {
         let stored = stored?;
         let is_due = |routed: Routed| match state.fate(processor, &routed) {
@@ -116,16 +116,16 @@ fn needs(
     Ok(false)
 }
 
-/// Returns the positions of the context `own`, which may be a merged one, that have the readable events of an order.
+/// Returns the positions of the context `own`, which may be a merged one, that have the readable events of a plan.
 fn candidates(
     reader: &EventReader,
     state: &State,
     own: ContextId,
     context: ContextId,
-    order: &Order,
+    plan: &ErasurePlan,
 ) -> Result<Range<Position>, ReadError> {
     let start = reader.position_at(own, state.storage.rules.none_before(context))?;
-    let Some(last) = reader.location(context, Position(order.range.end.0 - 1))? else { return Ok(start..start) };
+    let Some(last) = reader.location(context, Position(plan.range.end.0 - 1))? else { return Ok(start..start) };
     let end = reader.position_in(own, context, last.position)?.map(Position::next);
     Ok(start..end.map_or_else(|| reader.position_at(own, last.index), Ok)?)
 }

@@ -2,7 +2,7 @@
 
 use evener_cluster::Selector;
 use evener_core::{
-    erasure::orders::Mark,
+    erasure::requests::Mark,
     id::{ContextId, Position},
 };
 use uuid::Uuid;

@@ -634,7 +634,7 @@ pub struct EraseResponse {
     /// The members that this stage waits for.
     #[prost(string, repeated, tag = "4")]
     pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What existed when the erasure was ordered.
+    /// What existed when the erasure was requested.
     #[prost(string, optional, tag = "5")]
     pub as_of: ::core::option::Option<::prost::alloc::string::String>,
     /// The number of matching events that were left alone, because they came after `as_of`.

@@ -1,9 +1,9 @@
-//! Samples of the bounds and the audit of erasures.
+//! Samples of erasure requests: their bounds and their audit.
 
 use evener_core::{
     erasure::{
         Erase, StorageChange, Target,
-        orders::{Mark, Order, Orders, OrdersChange, Origin, Selector},
+        requests::{ErasurePlan, Mark, Origin, Requests, RequestsChange, Selector},
     },
     id::{ClusterId, ContextId, LogIndex, Position},
     time::Timestamp,
@@ -11,12 +11,12 @@ use evener_core::{
 use uuid::Uuid;
 
 /// Returns a state with every field set.
-pub(crate) fn state() -> Orders {
+pub(crate) fn state() -> Requests {
     let deletions = [(ContextId(3), (LogIndex(4), Position(5)))].into();
-    Orders { audited: LogIndex(2), unlisted: LogIndex(1), deletions }
+    Requests { audited: LogIndex(2), unlisted: LogIndex(1), deletions }
 }
 
-/// Returns each kind of change, and an order for each selector.
+/// Returns each kind of change, and a plan for each selector.
 pub(crate) fn changes() -> Vec<StorageChange> {
     let selectors = [
         Selector::Stream("s".into()),
@@ -27,7 +27,7 @@ pub(crate) fn changes() -> Vec<StorageChange> {
         Selector::SupersededSnapshots,
         Selector::BeforeSnapshot("s".into(), "n".into()),
     ];
-    selectors.into_iter().map(erase).chain([StorageChange::Orders(OrdersChange::Audited(LogIndex(1)))]).collect()
+    selectors.into_iter().map(erase).chain([StorageChange::Requests(RequestsChange::Audited(LogIndex(1)))]).collect()
 }
 
 pub(super) fn erase(selector: Selector) -> StorageChange {
@@ -35,7 +35,7 @@ pub(super) fn erase(selector: Selector) -> StorageChange {
     let origin = Origin { cluster: ClusterId(id), entry, end, selector: 4, latest: 5, digest: 6 };
     let mark = Mark { time: Timestamp(7), events: 8, origin: Some(origin) };
     let (range, before) = (Position(1)..end, LogIndex(2));
-    let order = Order { selector, mark, prepared: entry, range, before, ids: vec![id], deletes: true, spared: 10 };
-    let target = Target::Ordered(Box::new(order));
+    let plan = ErasurePlan { selector, mark, prepared: entry, range, before, ids: vec![id], deletes: true, spared: 10 };
+    let target = Target::Planned(Box::new(plan));
     StorageChange::Erase(Erase { id, context: "c".into(), target, events: 11, principal: None, reason: "r".into() })
 }

@@ -50,7 +50,7 @@ async fn an_append_that_meets_a_stub_is_not_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repetition_after_a_restore_spares_what_came_after_the_order() {
+async fn a_repetition_after_a_restore_spares_what_came_after_the_request() {
     let cluster = empty_node().await;
     for context in ["tagged", "timed", "tenant", "left"] {
         run(&cluster, &format!("context create {context}")).await;

@@ -7,7 +7,7 @@ use crate::{
     context,
     erasure::{
         COMPLETED_KEPT, Erase, Erasure, Safeguards, Stage, StorageChange, Target,
-        orders::{ERASURES_PENDING_MAX, Mark, Order, OrdersChange, Selector},
+        requests::{ERASURES_PENDING_MAX, ErasurePlan, Mark, RequestsChange, Selector},
     },
     id::Position,
     tail::Tail,
@@ -31,9 +31,17 @@ fn with_tenant(level: FeatureLevel) -> Log {
 
 fn prepare(log: &Log, selector: Selector) -> Erase {
     let (prepared, range, deletes) = (LogIndex(log.index + 1), Position(0)..Position(3), selector == Selector::Context);
-    let order =
-        Order { selector, mark: Mark::default(), prepared, range, before: prepared, ids: vec![], deletes, spared: 0 };
-    let (id, target) = (Uuid::from_u128(log.index.into()), Target::Ordered(order.into()));
+    let plan = ErasurePlan {
+        selector,
+        mark: Mark::default(),
+        prepared,
+        range,
+        before: prepared,
+        ids: vec![],
+        deletes,
+        spared: 0,
+    };
+    let (id, target) = (Uuid::from_u128(log.index.into()), Target::Planned(plan.into()));
     Erase { id, context: "tenant".into(), target, events: 0, principal: None, reason: "r".into() }
 }
 
@@ -63,7 +71,7 @@ fn p10_erasures_are_listed_and_limited_until_they_are_audited_and_a_late_repetit
     let next = prepare(log, Selector::Stream("s".into()));
     assert_eq!([erase(log, &first), erase(log, &next)], [Outcome::Done, OUTDATED]);
 
-    log.apply(Command::Storage(StorageChange::Orders(OrdersChange::Audited(LogIndex(log.index)))));
+    log.apply(Command::Storage(StorageChange::Requests(RequestsChange::Audited(LogIndex(log.index)))));
     assert_eq!(log.state.storage.erasures.len(), COMPLETED_KEPT);
     assert_eq!([erase(log, &first), erase(log, &next)], [OUTDATED, Outcome::Done]);
 }

@@ -1,7 +1,7 @@
-//! What the log records about the bounds and the audit of erasures.
+//! What the log records about erasure requests: their bounds and their audit.
 //!
-//! - An erasure takes only events that existed when it was ordered. Its [`Order`] has that bound for this log, and its
-//!   [`Mark`] for any log in which it is repeated.
+//! - An erasure takes only events that existed when it was requested. Its [`ErasurePlan`] has that bound for this log,
+//!   and its [`Mark`] for any log in which it is repeated.
 //! - The state lists an erasure until its audit event is stored. So one of the two always recognizes a repetition.
 //! - A context that is created again begins after the events of the deleted one, and shares nothing with it.
 
@@ -37,7 +37,7 @@ pub const RESTORED_TIMERS_MAX: usize = 16_384;
 
 /// The replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Orders {
+pub struct Requests {
     /// The erasures up to this entry have their audit events.
     pub audited: LogIndex,
     /// The entry of the last erasure that the state no longer lists.
@@ -46,7 +46,7 @@ pub struct Orders {
     pub deletions: BTreeMap<ContextId, (LogIndex, Position)>,
 }
 
-impl Orders {
+impl Requests {
     /// Returns the contexts that do not begin at position 0.
     #[must_use]
     pub fn starts(&self) -> BTreeMap<ContextId, Position> {
@@ -60,9 +60,9 @@ impl Orders {
     }
 }
 
-/// A change of [`Orders`].
+/// A change of [`Requests`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OrdersChange {
+pub enum RequestsChange {
     /// The erasures up to this entry have their audit events.
     Audited(LogIndex),
 }
@@ -108,7 +108,7 @@ impl Selector {
 
 /// A selector with its bounds in this log, which hold however late it is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Order {
+pub struct ErasurePlan {
     /// What was requested.
     pub selector: Selector,
     /// What existed when it was first requested.
@@ -127,23 +127,23 @@ pub struct Order {
     pub spared: u64,
 }
 
-/// The events of restored timers that a repeated order takes, whether or not the timers have fired again.
+/// The events of restored timers that a repeated plan takes, whether or not the timers have fired again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimerEvents {
     /// Their ids.
     pub ids: Vec<Uuid>,
-    /// The keys and due times of the timers that recur. After a further occurrence, the order is outdated.
+    /// The keys and due times of the timers that recur. After a further occurrence, the plan is outdated.
     pub recurring: Vec<(String, Timestamp)>,
 }
 
 impl Target {
-    /// Returns its order, if it has one.
+    /// Returns its plan, if it has one.
     #[must_use]
-    pub fn order(&self) -> Option<&Order> {
-        if let Self::Ordered(order) | Self::Repeated(order, _) = self { Some(order) } else { None }
+    pub fn plan(&self) -> Option<&ErasurePlan> {
+        if let Self::Planned(plan) | Self::Repeated(plan, _) = self { Some(plan) } else { None }
     }
 
-    /// Returns the ids of the events of restored timers that it selects beside those of its order.
+    /// Returns the ids of the events of restored timers that it selects beside those of its plan.
     #[must_use]
     pub fn timer_events(&self) -> &[Uuid] {
         if let Self::Repeated(_, events) = self { &events.ids } else { &[] }
@@ -155,26 +155,26 @@ impl Target {
     pub fn renewal(&self) -> Option<(LogIndex, Option<&str>)> {
         match self {
             Self::Before(_, before) | Self::Expired(before) => Some((*before, None)),
-            Self::Ordered(order) | Self::Repeated(order, _) => match &order.selector {
-                Selector::Before(_) => Some((order.before, None)),
-                Selector::BeforeSnapshot(stream, _) => Some((order.before, Some(stream))),
+            Self::Planned(plan) | Self::Repeated(plan, _) => match &plan.selector {
+                Selector::Before(_) => Some((plan.before, None)),
+                Selector::BeforeSnapshot(stream, _) => Some((plan.before, Some(stream))),
                 _ => None,
             },
             _ => None,
         }
     }
 
-    /// Returns the target of the same kind that is not [`Target::Ordered`], and so may select more.
+    /// Returns the target of the same kind that is not [`Target::Planned`], and so may select more.
     #[must_use]
     pub fn unbounded(&self) -> Self {
-        let Some(order) = self.order() else { return self.clone() };
-        match &order.selector {
+        let Some(plan) = self.plan() else { return self.clone() };
+        match &plan.selector {
             Selector::Stream(stream) | Selector::BeforeSnapshot(stream, _) => Self::Stream(stream.clone()),
             Selector::Tag(tag) => Self::Tag(tag.clone()),
-            Selector::Position(position) => Self::Event(*position, order.ids.first().copied().unwrap_or_default()),
-            Selector::Before(time) => Self::Before(*time, order.before),
-            Selector::Context if order.deletes => Self::Context,
-            Selector::Context => Self::Before(order.mark.time, order.before),
+            Selector::Position(position) => Self::Event(*position, plan.ids.first().copied().unwrap_or_default()),
+            Selector::Before(time) => Self::Before(*time, plan.before),
+            Selector::Context if plan.deletes => Self::Context,
+            Selector::Context => Self::Before(plan.mark.time, plan.before),
             Selector::SupersededSnapshots => Self::SupersededSnapshots,
         }
     }

@@ -1,4 +1,4 @@
-//! What existed when an erasure was ordered, in a form that outlasts the log.
+//! What existed when an erasure was requested, in a form that outlasts the log.
 //!
 //! After a restore or a rollback, later events get the entries and positions of lost ones, and a wrong clock can give
 //! them earlier times. So none of these alone bounds a repetition, and a mark has all of them.
@@ -14,7 +14,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// The events that existed when an erasure was ordered. Operators store its text, so that cannot change.
+/// The events that existed when an erasure was requested. Operators store its text, so that cannot change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     /// The last of them was not recorded later.
@@ -25,7 +25,7 @@ pub struct Mark {
     pub origin: Option<Origin>,
 }
 
-/// Where an erasure was ordered.
+/// Where an erasure was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The cluster.
@@ -42,7 +42,7 @@ pub struct Origin {
     pub digest: u64,
 }
 
-/// How much of a context a log shares with the one in which an erasure was ordered.
+/// How much of a context a log shares with the one in which an erasure was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shared {
     /// The events before this position.
@@ -106,7 +106,7 @@ impl fmt::Display for Mark {
 mod tests {
     use super::*;
     use crate::{
-        erasure::orders::Selector,
+        erasure::requests::Selector,
         event::{Event, EventContent},
         id::ContextId,
     };

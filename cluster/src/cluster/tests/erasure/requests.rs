@@ -5,7 +5,7 @@ use evener_core::{
     command::{Change, Operate},
     context,
     erasure::{
-        orders::{Mark, TakenAt},
+        requests::{Mark, TakenAt},
         snapshot_context, snapshot_tag,
     },
     id::Revision,
@@ -68,8 +68,8 @@ async fn closing_the_books_again_recognizes_imported_events_and_reports_those_it
     let prepare = async |as_of| {
         let selector = Selector::BeforeSnapshot("s0".into(), "sum".into());
         let request = node.prepare_erasure_as_of("default", selector, as_of).await.unwrap();
-        let order = request.target.order().unwrap();
-        (order.mark, (request.events, order.spared))
+        let plan = request.target.plan().unwrap();
+        (plan.mark, (request.events, plan.spared))
     };
     // Events that are imported again are later than the mark.
     let earlier = Some(Mark { time: Timestamp(0), ..prepare(None).await.0 });

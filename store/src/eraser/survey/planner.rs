@@ -1,4 +1,4 @@
-//! Turns a selector into an order: finds its bounds in this log.
+//! Turns a selector into an erasure plan: finds its bounds in this log.
 
 use std::{collections::VecDeque, io, ops::Range};
 
@@ -7,7 +7,7 @@ use evener_core::{
     conceal::{is_concealed, is_same},
     criteria::Criteria,
     erasure::{
-        orders::{Mark, Order, Origin, Selector, Shared},
+        requests::{ErasurePlan, Mark, Origin, Selector, Shared},
         snapshot_context,
     },
     event::EventContent,
@@ -28,7 +28,7 @@ use crate::{
 /// The latest events of an erasure that its repetition recognizes if they were imported after the restore.
 const RECOGNIZED_EVENTS_MAX: usize = 1_024;
 
-/// The state of a context from which an order is prepared.
+/// Prepares erasure plans from the state of one context.
 pub struct Planner {
     pub(super) context: ContextId,
     pub(super) cluster: ClusterId,
@@ -57,19 +57,19 @@ impl Planner {
             next: last.next(),
             schedule: state.timers.contexts.get(&context).cloned(),
             appended: state.contexts.get(&context).map_or(last, |known| known.appended),
-            deleted: state.safeguards.orders.deletions.get(&context).map(|(entry, _)| *entry),
+            deleted: state.safeguards.requests.deletions.get(&context).map(|(entry, _)| *entry),
             renewed: state.contexts.contains_key(&ContextId::TIMERS).then(|| renewed.unwrap_or_default()),
         }
     }
 
-    /// Returns the order for the selected events that exist, or that existed at a mark, and their number. Returns
+    /// Returns the plan for the selected events that exist, or that existed at a mark, and their number. Returns
     /// `None` if the selector names an event or a snapshot that does not exist.
-    pub fn order(
+    pub fn plan(
         &self,
         reader: &EventReader,
         selector: Selector,
         as_of: Option<Mark>,
-    ) -> io::Result<Option<(Order, u64)>> {
+    ) -> io::Result<Option<(ErasurePlan, u64)>> {
         let selector = self.with_stored_tag(reader, selector)?;
         let (index, has_events) = (&reader.index, selector != Selector::SupersededSnapshots);
         let context = if has_events { self.context } else { snapshot_context() };
@@ -119,7 +119,7 @@ impl Planner {
         let mark = as_of.map_or_else(|| self.mark(reader, &selected, &selector, events), Ok)?;
         // Otherwise a context could not be deleted while its clients append.
         let range = if deletes && as_of.is_none() { range.start..Position(u64::MAX) } else { range };
-        Ok(Some((Order { selector, mark, prepared: self.next, range, before, ids, deletes, spared }, events)))
+        Ok(Some((ErasurePlan { selector, mark, prepared: self.next, range, before, ids, deletes, spared }, events)))
     }
 
     /// Replaces a concealed tag, as the list of erasures has it, with the tag of an event or timer that it stands for.
@@ -238,11 +238,11 @@ impl Planner {
     }
 }
 
-/// Returns the number of events of a context that an order selects, from a position of it or of a merged context on.
+/// Returns the number of events of a context that a plan selects, from a position of it or of a merged context on.
 pub fn count_from(
     reader: &EventReader,
     context: ContextId,
-    order: &Order,
+    plan: &ErasurePlan,
     (own, first): (ContextId, Position),
 ) -> io::Result<u64> {
     let from = match reader.index.location(own, first)? {
@@ -250,19 +250,19 @@ pub fn count_from(
         Some(_) if own == context => first,
         Some(first) => reader.index.partition(context, |event| event.index < first.index)?,
     };
-    let selected = Selection::ordered(context, order, reader.head(context));
+    let selected = Selection::planned(context, plan, reader.head(context));
     Selection { range: from.max(selected.range.start)..selected.range.end, ..selected }.count(&reader.index)
 }
 
-/// Returns the positions of the first `max` events that an order selects, from a position on.
+/// Returns the positions of the first `max` events that a plan selects, from a position on.
 pub fn selected_from(
     reader: &EventReader,
     context: ContextId,
-    order: &Order,
+    plan: &ErasurePlan,
     from: Position,
     max: usize,
 ) -> io::Result<Vec<Position>> {
-    let selected = Selection::ordered(context, order, reader.head(context));
+    let selected = Selection::planned(context, plan, reader.head(context));
     let start = from.max(selected.range.start).max(reader.first(context)).min(selected.range.end);
     let rest = Selection { range: start..selected.range.end, ..selected };
     let (mut positions, mut matches) = (Vec::new(), rest.matches(&reader.index));
@@ -276,10 +276,10 @@ pub fn selected_from(
 }
 
 impl Selection {
-    /// Returns the events of an order before a head.
-    pub(super) fn ordered(context: ContextId, order: &Order, head: Position) -> Self {
-        let has_events = order.selector != Selector::SupersededSnapshots;
-        Self::by(context, &order.selector, order.range.clone()).until(if has_events { head } else { Position(0) })
+    /// Returns the events of a plan before a head.
+    pub(super) fn planned(context: ContextId, plan: &ErasurePlan, head: Position) -> Self {
+        let has_events = plan.selector != Selector::SupersededSnapshots;
+        Self::by(context, &plan.selector, plan.range.clone()).until(if has_events { head } else { Position(0) })
     }
 
     pub(super) fn by(context: ContextId, selector: &Selector, range: Range<Position>) -> Self {
@@ -342,7 +342,7 @@ impl Selection {
         Ok(digest.finish())
     }
 
-    /// Returns [`Order::before`] and [`Order::ids`].
+    /// Returns [`ErasurePlan::before`] and [`ErasurePlan::ids`].
     fn rule_bounds(&self, reader: &EventReader, selector: &Selector) -> io::Result<(LogIndex, Vec<Uuid>)> {
         let index = &reader.index;
         let Some(last) = self.last_in_range(index)? else { return Ok((LogIndex(0), Vec::new())) };
