@@ -224,9 +224,9 @@ pub struct TokenMove {
     pub next: Position,
 }
 
-/// The right by which a letter is changed.
+/// What entitles a node to handle a sequence and to change its dead letters: a claim or a loan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Right {
+pub enum SequenceLease {
     /// The claim of the segment that contains the sequence.
     Claim(SegmentId, Epoch),
     /// The loan of its sequence.
@@ -240,8 +240,8 @@ pub enum Right {
     },
 }
 
-impl Right {
-    /// Returns the claim that this right is, or that belongs to the loan: handlers receive it. A former holder must not
+impl SequenceLease {
+    /// Returns the claim that this lease is, or that belongs to the loan: handlers receive it. A former holder must not
     /// look it up again, or its handler would receive an epoch that is not its own.
     #[must_use]
     pub const fn claim(self) -> (SegmentId, Epoch) {
@@ -301,8 +301,8 @@ pub enum LetterMove {
     },
     /// The first letter was handled, or its handler returned *skip*.
     Done {
-        /// The right to change the letter.
-        right: Right,
+        /// The lease on the letter's sequence.
+        lease: SequenceLease,
         /// Its sequence.
         sequence: SequenceKey,
         /// The event.
@@ -312,8 +312,8 @@ pub enum LetterMove {
     },
     /// The first letter failed again, as builds before `Tried` reported it.
     Failed {
-        /// The right to change the letter.
-        right: Right,
+        /// The lease on the letter's sequence.
+        lease: SequenceLease,
         /// Its sequence.
         sequence: SequenceKey,
         /// The event.
@@ -348,14 +348,14 @@ pub enum LetterMove {
     /// A node returns a loan: none of its handlers has the letter any more, so that nothing needs to be fenced.
     Return {
         /// The loan.
-        right: Right,
+        lease: SequenceLease,
         /// Its sequence.
         sequence: SequenceKey,
     },
     /// The first letter was tried, and was not handled.
     Tried {
-        /// The right to change the letter.
-        right: Right,
+        /// The lease on the letter's sequence.
+        lease: SequenceLease,
         /// Its sequence.
         sequence: SequenceKey,
         /// The event.
@@ -370,8 +370,8 @@ pub enum LetterMove {
     },
     /// The first letter of a sequence was not listed, and the log was read for it.
     List {
-        /// The right to change the sequence.
-        right: Right,
+        /// The lease on the sequence.
+        lease: SequenceLease,
         /// The sequence.
         sequence: SequenceKey,
         /// The position from which the log was read.

@@ -80,7 +80,7 @@ impl Try {
     /// Returns the claim that its handler has received.
     fn claim(&self) -> Option<(SegmentId, Epoch)> {
         let Self::Running(waits) = self else { return None };
-        Some(waits.right?.claim())
+        Some(waits.lease?.claim())
     }
 }
 
@@ -447,13 +447,13 @@ impl<T: EventNames + Clone> Worker<T> {
         }
         let mut running = self.tries.values().filter(|tried| tried.runs()).count();
         for (due, (sequence, waits)) in self.set_aside.schedule() {
-            let Some(right) = waits.right.filter(|_| !self.tries.contains_key(sequence)) else { continue };
+            let Some(lease) = waits.lease.filter(|_| !self.tries.contains_key(sequence)) else { continue };
             if due > now {
                 return effects.push(Effect::WakeAt(due));
             }
             if waits.is_recalled {
                 self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
-                self.letters.push(LetterMove::Return { right, sequence: sequence.clone() });
+                self.letters.push(LetterMove::Return { lease, sequence: sequence.clone() });
                 continue;
             }
             if running >= TRIES_MAX {
@@ -465,7 +465,7 @@ impl<T: EventNames + Clone> Worker<T> {
             let (sequence, attempt) = (sequence.clone(), attempts + 1);
             effects.push(match waits.unlisted {
                 Some(last) => Effect::List { sequence, from: position, last },
-                None => Effect::Try { sequence, position, attempt, right, mask, replaying },
+                None => Effect::Try { sequence, position, attempt, lease, mask, replaying },
             });
         }
     }
@@ -473,16 +473,16 @@ impl<T: EventNames + Clone> Worker<T> {
     fn tried(&mut self, sequence: &SequenceKey, positions: &[Position], fault: Option<Fault>, mut emitted: EmittedFor) {
         let Some(Try::Running(first)) = self.tries.get(sequence).copied() else { return };
         self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
-        let (Some(right), Some((last, handled))) = (first.right, positions.split_last()) else { return };
+        let (Some(lease), Some((last, handled))) = (first.lease, positions.split_last()) else { return };
         if fault.is_none() || !handled.is_empty() {
             self.flood.recovered(sequence.hash());
         }
-        let done = |position, skipped| LetterMove::Done { right, sequence: sequence.clone(), position, skipped };
+        let done = |position, skipped| LetterMove::Done { lease, sequence: sequence.clone(), position, skipped };
         self.letters.extend(handled.iter().map(|position| done(*position, false)));
         let (position, untried) = (*last, SetAsideSequence::untried(*last));
         let waits = if handled.is_empty() { first } else { SetAsideSequence { revision: first.revision, ..untried } };
         if let Some((_, output)) = emitted.pop() {
-            return self.emitted.push(Emitted { position, letter: Some((right, sequence.clone())), output });
+            return self.emitted.push(Emitted { position, letter: Some((lease, sequence.clone())), output });
         }
         let skipped = fault.as_ref().is_some_and(|fault| fault.kind == FaultKind::Skip);
         self.letters.push(match fault.filter(|_| !skipped) {
@@ -491,25 +491,25 @@ impl<T: EventNames + Clone> Worker<T> {
                 let unable = fault.kind.is_unable();
                 let failure = if unable { self.unable(&waits, fault) } else { self.failure(waits.attempts + 1, fault) };
                 let (sequence, revision) = (sequence.clone(), waits.revision);
-                LetterMove::Tried { right, sequence, position, revision, failure, unable }
+                LetterMove::Tried { lease, sequence, position, revision, failure, unable }
             }
         });
     }
 
     /// Takes the letters of a sequence that were found in the log.
     fn listed(&mut self, sequence: SequenceKey, to: Position, found: Found) {
-        let Some(Try::Running(SetAsideSequence { position: from, right: Some(right), .. })) = self.tries.get(&sequence)
+        let Some(Try::Running(SetAsideSequence { position: from, lease: Some(lease), .. })) = self.tries.get(&sequence)
         else {
             return;
         };
-        let (from, right, found) = (*from, *right, found.letters);
+        let (from, lease, found) = (*from, *lease, found.letters);
         if to <= from {
             // It could not be read, and is read again.
             self.tries.remove(&sequence);
             return;
         }
         self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
-        self.letters.push(LetterMove::List { right, sequence, from, to, found });
+        self.letters.push(LetterMove::List { lease, sequence, from, to, found });
     }
 
     /// Ends the handling of events.

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::Right;
+use super::SequenceLease;
 use crate::{
     append::Append,
     event::Event,
@@ -76,8 +76,8 @@ pub enum Handled {
     },
     /// The first letter of a sequence that is set aside: it is removed.
     Letter {
-        /// The right to change the letter.
-        right: Right,
+        /// The lease on the letter's sequence.
+        lease: SequenceLease,
         /// The sequence.
         sequence: SequenceKey,
         /// The event.
@@ -125,11 +125,13 @@ impl Handled {
         *position
     }
 
-    /// Returns the segment whose claim gives the right to it; `None` for a loan.
+    /// Returns the segment whose claim is its lease; `None` for a loan.
     #[must_use]
     pub const fn segment(&self) -> Option<SegmentId> {
         match self {
-            Self::InOrder { segment, .. } | Self::Letter { right: Right::Claim(segment, _), .. } => Some(*segment),
+            Self::InOrder { segment, .. } | Self::Letter { lease: SequenceLease::Claim(segment, _), .. } => {
+                Some(*segment)
+            }
             Self::Letter { .. } => None,
         }
     }

@@ -71,12 +71,12 @@ impl Emissions {
     ) {
         let Some(queues) = &mut self.0 else { return };
         let is_first = |sequence: &SequenceKey| !letters.clone().any(|letter| letter.is_done_in(sequence));
-        while let Some(Emitted { position, letter: Some((right, sequence)), output }) = queues.for_letters.front()
+        while let Some(Emitted { position, letter: Some((lease, sequence)), output }) = queues.for_letters.front()
             && room.is_left()
             && is_first(sequence)
         {
-            let (right, sequence, position) = (*right, sequence.clone(), *position);
-            let handled = Handled::Letter { right, sequence, position };
+            let (lease, sequence, position) = (*lease, sequence.clone(), *position);
+            let handled = Handled::Letter { lease, sequence, position };
             let emission = Emission { handled, output: output.clone() };
             room.take(emission.bytes());
             emissions.push(emission);

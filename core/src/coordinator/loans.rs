@@ -1,11 +1,11 @@
 //! Letters lent to this node: sequences of other nodes' segments that failed there are retried here by one segment
-//! worker, under the right that each loan gives.
+//! worker, under the lease that each loan gives.
 
 use alloc::vec::Vec;
 
 use super::{Bounds, Effect, ProcessorView, WorkerId, outbox::Outbox};
 use crate::{
-    command::{LetterMove, Right},
+    command::{LetterMove, SequenceLease},
     letter::SequenceKey,
     time::Moment,
     worker::{Report, SetAsideSequences},
@@ -118,7 +118,7 @@ impl Loans {
     /// Returns all loans, once no handler has any of their letters.
     pub(super) fn return_all<'a, T>(
         &mut self,
-        lent: impl Iterator<Item = (Right, &'a SequenceKey)>,
+        lent: impl Iterator<Item = (SequenceLease, &'a SequenceKey)>,
         effects: &mut Vec<Effect<T>>,
     ) {
         match self.worker {
@@ -130,7 +130,7 @@ impl Loans {
             _ if !self.outbox.is_acknowledged() => {}
             _ => {
                 let back =
-                    |(right, sequence): (_, &SequenceKey)| LetterMove::Return { right, sequence: sequence.clone() };
+                    |(lease, sequence): (_, &SequenceKey)| LetterMove::Return { lease, sequence: sequence.clone() };
                 self.outbox.add_letters(lent.map(back));
             }
         }

@@ -417,11 +417,11 @@ impl Coordinator {
         for (sequence, &(set_aside, due)) in &self.due {
             let SequenceView { position, attempts, mask, revision, wait, replaying, unlisted, is_recalled, .. } =
                 set_aside;
-            let waits = |right| SetAsideSequence {
+            let waits = |lease| SetAsideSequence {
                 position,
                 attempts,
                 due,
-                right,
+                lease,
                 mask,
                 revision,
                 wait,
@@ -429,11 +429,11 @@ impl Coordinator {
                 unlisted,
                 is_recalled,
             };
-            if let Some(right) = set_aside.loan_right {
-                sets.entry(None).or_default().push((sequence.clone(), waits(Some(right))));
+            if let Some(lease) = set_aside.loan_lease {
+                sets.entry(None).or_default().push((sequence.clone(), waits(Some(lease))));
             }
             if set_aside.is_owned {
-                sets.entry(Some(set_aside.segment)).or_default().push((sequence.clone(), waits(set_aside.own_right)));
+                sets.entry(Some(set_aside.segment)).or_default().push((sequence.clone(), waits(set_aside.own_lease)));
             }
         }
         self.set_aside = sets.into_iter().map(|(worker, set)| (worker, set.into_iter().collect())).collect();
@@ -588,7 +588,7 @@ impl Coordinator {
         if self.view.as_ref().is_none_or(|view| !view.returns_loans) {
             return;
         }
-        let lent = self.due.iter().filter_map(|(sequence, (set_aside, _))| Some((set_aside.loan_right?, sequence)));
+        let lent = self.due.iter().filter_map(|(sequence, (set_aside, _))| Some((set_aside.loan_lease?, sequence)));
         self.loans.return_all(lent, effects);
     }
 }

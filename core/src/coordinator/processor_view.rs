@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::{Bounds, Hook};
 use crate::{
     claim::Motion,
-    command::Right,
+    command::SequenceLease,
     id::{Epoch, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId},
     letter::{Letters, Loan, SequenceKey, WaitsFor},
     processor::{Definition, Processor, Share},
@@ -84,10 +84,10 @@ pub struct SequenceView {
     pub segment: SegmentId,
     /// Whether the node owns that segment.
     pub is_owned: bool,
-    /// The right of the segment's owner to try it; `None` if it is lent.
-    pub own_right: Option<Right>,
-    /// The right of this node to try it by a loan. Its claim's epoch is from the same state as the loan.
-    pub loan_right: Option<Right>,
+    /// The lease under which the segment's owner may try it; `None` if it is lent.
+    pub own_lease: Option<SequenceLease>,
+    /// The lease under which this node may try it as a loan. Its claim's epoch is from the same state as the loan.
+    pub loan_lease: Option<SequenceLease>,
     /// Whether the loan is to be returned instead of tried.
     pub is_recalled: bool,
     /// The position of its first letter.
@@ -245,15 +245,16 @@ fn set_aside_sequences(
         if owned.is_none() && lent.is_none() {
             continue;
         }
-        let own_right = owned.filter(|_| set_aside.loan.is_none()).map(|owned| Right::Claim(*segment, owned.epoch));
+        let own_lease =
+            owned.filter(|_| set_aside.loan.is_none()).map(|owned| SequenceLease::Claim(*segment, owned.epoch));
         let wait = Duration::from_millis(u64::from(set_aside.wait_ms));
         let remaining = wait.saturating_sub(now.since(set_aside.recorded));
         let first = set_aside.first();
         let set_aside = SequenceView {
             segment: *segment,
             is_owned: owned.is_some(),
-            own_right,
-            loan_right: lent.map(|Loan { epoch, .. }| Right::Loan {
+            own_lease,
+            loan_lease: lent.map(|Loan { epoch, .. }| SequenceLease::Loan {
                 epoch,
                 segment: *segment,
                 claim: share.claim.epoch,
@@ -275,11 +276,11 @@ fn set_aside_sequences(
     // Until the loan is returned, the owner queues later events and does not try them.
     for (sequence, loan) in &processor.recalled {
         let Some((&segment, share)) = processor.share_of(sequence.hash()) else { continue };
-        let right = Right::Loan { epoch: loan.epoch, segment, claim: share.claim.epoch };
+        let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim: share.claim.epoch };
         let recalled = SequenceView {
             segment,
             is_owned: segments.contains_key(&segment),
-            loan_right: (loan.node == node).then_some(right),
+            loan_lease: (loan.node == node).then_some(lease),
             is_recalled: true,
             remaining: Some(Duration::ZERO),
             ..SequenceView::default()

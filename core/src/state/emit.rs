@@ -102,10 +102,10 @@ impl State {
                 // If an earlier event is not done yet, the token must not pass it.
                 if token < *after { Err(RefusalReason::Outdated) } else { Ok(token <= *position) }
             }
-            Handled::Letter { right, sequence, position } => {
+            Handled::Letter { lease, sequence, position } => {
                 let is_active = self.is_active(*node, *session);
                 let processor = self.processors.get_mut(processor).filter(|it| is_active && !it.is_preparing());
-                processor.ok_or(RefusalReason::Fenced)?.may_change(*node, *right, sequence, *position).map(|_| true)
+                processor.ok_or(RefusalReason::Fenced)?.may_change(*node, *lease, sequence, *position).map(|_| true)
             }
         }
     }

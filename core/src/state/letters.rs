@@ -5,7 +5,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 use super::State;
 use crate::{
     claim::{Bar, BarCause, Claim},
-    command::{LetterChange, LetterMove, Outcome, RefusalReason, Right, Selection},
+    command::{LetterChange, LetterMove, Outcome, RefusalReason, Selection, SequenceLease},
     id::{Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
     incident::Incident,
     letter::{Failure, Letter, Letters, Loan, NO_HANDLER_WAIT, SequenceKey, SetAside, WaitsFor, truncate},
@@ -28,7 +28,7 @@ struct Bounds {
 
 /// The result of a try that did not handle the first letter.
 struct Tried<'f> {
-    right: Right,
+    lease: SequenceLease,
     position: Position,
     revision: u32,
     failure: &'f Failure,
@@ -36,7 +36,7 @@ struct Tried<'f> {
 }
 
 impl LetterMove {
-    /// Returns the segment whose claim gives the right to it; `None` for a loan.
+    /// Returns the segment whose claim is its lease; `None` for a loan.
     #[must_use]
     pub fn segment(&self) -> Option<SegmentId> {
         match self {
@@ -45,10 +45,10 @@ impl LetterMove {
             | Self::Skipped { segment, .. }
             | Self::Stall { segment, .. }
             | Self::Resume { segment, .. }
-            | Self::Done { right: Right::Claim(segment, _), .. }
-            | Self::Failed { right: Right::Claim(segment, _), .. }
-            | Self::Tried { right: Right::Claim(segment, _), .. }
-            | Self::List { right: Right::Claim(segment, _), .. } => Some(*segment),
+            | Self::Done { lease: SequenceLease::Claim(segment, _), .. }
+            | Self::Failed { lease: SequenceLease::Claim(segment, _), .. }
+            | Self::Tried { lease: SequenceLease::Claim(segment, _), .. }
+            | Self::List { lease: SequenceLease::Claim(segment, _), .. } => Some(*segment),
             Self::Done { .. }
             | Self::Failed { .. }
             | Self::Tried { .. }
@@ -135,22 +135,22 @@ impl State {
                 }
                 Ok(())
             }
-            LetterMove::Done { right, sequence, position, skipped } => {
-                processor.may_change(node, *right, sequence, *position)?;
+            LetterMove::Done { lease, sequence, position, skipped } => {
+                processor.may_change(node, *lease, sequence, *position)?;
                 processor.pop(sequence, now);
                 if *skipped {
                     self.skip(id, sequence, *position, self.skipped_by(id, sequence.hash(), *position));
                 }
                 Ok(())
             }
-            LetterMove::Failed { right, sequence, position, failure } => {
+            LetterMove::Failed { lease, sequence, position, failure } => {
                 let revision = processor.set_aside.get(sequence).ok_or(RefusalReason::Fenced)?.revision;
-                let tried = Tried { right: *right, position: *position, revision, failure, unable: false };
+                let tried = Tried { lease: *lease, position: *position, revision, failure, unable: false };
                 self.tried(index, node, id, sequence, &tried)
             }
-            LetterMove::Tried { right, sequence, position, revision, failure, unable } => {
+            LetterMove::Tried { lease, sequence, position, revision, failure, unable } => {
                 let (revision, unable) = (*revision, *unable);
-                let tried = Tried { right: *right, position: *position, revision, failure, unable };
+                let tried = Tried { lease: *lease, position: *position, revision, failure, unable };
                 self.tried(index, node, id, sequence, &tried)
             }
             LetterMove::Stall { segment, epoch, position, failure, unable } => {
@@ -165,9 +165,9 @@ impl State {
                 Ok(())
             }
             LetterMove::Renew { .. } => Ok(()),
-            LetterMove::Return { right, sequence } => self.returned(index, node, id, *right, sequence),
-            LetterMove::List { right, sequence, from, to, found } => {
-                let part = processor.held_letters(node, *right, sequence)?.letters.to_list();
+            LetterMove::Return { lease, sequence } => self.returned(index, node, id, *lease, sequence),
+            LetterMove::List { lease, sequence, from, to, found } => {
+                let part = processor.held_letters(node, *lease, sequence)?.letters.to_list();
                 part.filter(|part| part.from == *from && from < to).ok_or(RefusalReason::Fenced)?;
                 processor.change_sequence(sequence, |set_aside| set_aside.letters.list(*to, found));
                 Ok(())
@@ -195,17 +195,17 @@ impl State {
         index: LogIndex,
         node: NodeId,
         id: ProcessorId,
-        right: Right,
+        lease: SequenceLease,
         sequence: &SequenceKey,
     ) -> Result<(), RefusalReason> {
         let processor = self.processors.get_mut(&id).ok_or(RefusalReason::Fenced)?;
-        if let Right::Loan { epoch, .. } = right
+        if let SequenceLease::Loan { epoch, .. } = lease
             && processor.recalled.get(sequence) == Some(&Loan { node, epoch })
         {
             processor.recalled.remove(sequence);
             return Ok(());
         }
-        processor.held_letters(node, right, sequence)?.loan = None;
+        processor.held_letters(node, lease, sequence)?.loan = None;
         self.lend(index, id, sequence);
         Ok(())
     }
@@ -221,9 +221,9 @@ impl State {
     ) -> Result<(), RefusalReason> {
         let (now, cause_bytes_max) = (self.recorded, self.limits.cause_bytes_max);
         let processor = self.processors.get_mut(&id).ok_or(RefusalReason::Fenced)?;
-        let is_outdated = processor.is_outdated(tried.right, sequence);
+        let is_outdated = processor.is_outdated(tried.lease, sequence);
         let skips = !tried.unable && processor.skips(tried.failure);
-        let set_aside = processor.may_change(node, tried.right, sequence, tried.position)?;
+        let set_aside = processor.may_change(node, tried.lease, sequence, tried.position)?;
         if is_outdated || set_aside.revision != tried.revision {
             // The claim was renewed or changed its owner meanwhile, so that a database may have refused a valid write;
             // or an operator requested a retry. That is not a failure of the event, which is retried in its present
@@ -420,59 +420,61 @@ impl Processor {
         if admits && holds { Ok(share) } else { Err(RefusalReason::Fenced) }
     }
 
-    /// Returns the sequence, if `node` may change its first letter by this right, and that is the event at `position`.
+    /// Returns the sequence, if `node` may change its first letter under this lease, and that is the event at
+    /// `position`.
     pub(super) fn may_change(
         &mut self,
         node: NodeId,
-        right: Right,
+        lease: SequenceLease,
         sequence: &SequenceKey,
         position: Position,
     ) -> Result<&mut SetAside, RefusalReason> {
-        let set_aside = self.held_letters(node, right, sequence)?;
+        let set_aside = self.held_letters(node, lease, sequence)?;
         if set_aside.first().position == position { Ok(set_aside) } else { Err(RefusalReason::Fenced) }
     }
 
-    /// Returns the sequence, if `node` has this right to it.
+    /// Returns the sequence, if `node` has this lease on it.
     fn held_letters(
         &mut self,
         node: NodeId,
-        right: Right,
+        lease: SequenceLease,
         sequence: &SequenceKey,
     ) -> Result<&mut SetAside, RefusalReason> {
-        let holds = self.has_right(node, right, sequence);
+        let holds = self.has_lease(node, lease, sequence);
         self.set_aside.get_mut(sequence).filter(|_| holds).ok_or(RefusalReason::Fenced)
     }
 
-    fn has_right(&self, node: NodeId, right: Right, sequence: &SequenceKey) -> bool {
+    fn has_lease(&self, node: NodeId, lease: SequenceLease, sequence: &SequenceKey) -> bool {
         let loan = self.set_aside.get(sequence).and_then(|set_aside| set_aside.loan);
-        match right {
-            Right::Claim(segment, epoch) => {
+        match lease {
+            SequenceLease::Claim(segment, epoch) => {
                 loan.is_none() && self.held_by(node, segment, epoch, Some(sequence)).is_ok()
             }
-            Right::Loan { epoch, .. } => loan == Some(Loan { node, epoch }),
+            SequenceLease::Loan { epoch, .. } => loan == Some(Loan { node, epoch }),
         }
     }
 
-    /// Returns the letter after the one at `position`, if `node` may still try it by this right.
+    /// Returns the letter after the one at `position`, if `node` may still try it under this lease.
     #[must_use]
     pub fn next_letter(
         &self,
         node: NodeId,
-        right: Right,
+        lease: SequenceLease,
         sequence: &SequenceKey,
         position: Position,
     ) -> Option<Letter> {
-        if !self.has_right(node, right, sequence) || self.is_outdated(right, sequence) {
+        if !self.has_lease(node, lease, sequence) || self.is_outdated(lease, sequence) {
             return None;
         }
         let letter = self.set_aside.get(sequence)?.letters.at_or_after(position.next())?;
         Some(Letter { replaying: letter.replaying || self.was_committed(sequence.hash(), letter.position), ..letter })
     }
 
-    /// Returns whether the epoch that handlers received by this right is not the present one of the sequence's segment.
-    fn is_outdated(&self, right: Right, sequence: &SequenceKey) -> bool {
+    /// Returns whether the epoch that handlers received under this lease is not the present one of the sequence's
+    /// segment.
+    fn is_outdated(&self, lease: SequenceLease, sequence: &SequenceKey) -> bool {
         let claim = self.share_of(sequence.hash()).map(|(segment, share)| (*segment, share.claim.epoch));
-        claim != Some(right.claim())
+        claim != Some(lease.claim())
     }
 
     /// Returns whether an event that failed like this is skipped.

@@ -35,7 +35,7 @@ use uuid::Uuid;
 use super::State;
 use crate::{
     backoff::Backoff,
-    command::{Admit, Begin, Bootstrap, Change, Command, Entry, HandOver, LetterMove, Operate, Outcome, Right},
+    command::{Admit, Begin, Bootstrap, Change, Command, Entry, HandOver, LetterMove, Operate, Outcome, SequenceLease},
     criteria::Criteria,
     id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId},
     limits::Limits,
@@ -104,8 +104,8 @@ impl Log {
         let Processor { id: processor, segments, set_aside, .. } = self.processor().clone();
         for (sequence, loan) in set_aside.iter().filter_map(|(sequence, it)| Some((sequence.clone(), it.loan?))) {
             let (segment, claim) = letters::place(self, &sequence.name);
-            let right = Right::Loan { epoch: loan.epoch, segment, claim };
-            letters::send(self, loan.node.0, vec![LetterMove::Return { right, sequence }], vec![]);
+            let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim };
+            letters::send(self, loan.node.0, vec![LetterMove::Return { lease, sequence }], vec![]);
         }
         for (segment, share) in segments {
             let (to, epoch, next, letters) = (share.claim.owner, share.claim.epoch, share.token.low(), vec![]);

@@ -7,7 +7,7 @@ use super::sequences::SetAsideSequences;
 use crate::{
     backoff::Backoff,
     command::Output,
-    command::{LetterMove, Right},
+    command::{LetterMove, SequenceLease},
     id::{Epoch, Position, SegmentId},
     letter::{Found, SequenceKey},
     processor::OnError,
@@ -236,9 +236,9 @@ pub enum Effect<T> {
         position: Position,
         /// The attempt.
         attempt: u32,
-        /// The right to try it.
-        right: Right,
-        /// The mask of the segment, from the same state as the right.
+        /// The lease under which it is tried.
+        lease: SequenceLease,
+        /// The mask of the segment, from the same state as the lease.
         mask: u32,
         /// Whether the letter is a replay.
         replaying: bool,
@@ -283,8 +283,8 @@ pub struct Report {
 pub struct Emitted {
     /// The event that was handled.
     pub position: Position,
-    /// If it was a letter, its sequence and the right to change it.
-    pub letter: Option<(Right, SequenceKey)>,
+    /// If it was a letter, its sequence and the lease on that sequence.
+    pub letter: Option<(SequenceLease, SequenceKey)>,
     /// What the handler emitted.
     pub output: Output,
 }

@@ -4,7 +4,7 @@
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::time::Duration;
 
-use crate::{command::Right, id::Position, letter::SequenceKey, time::Moment};
+use crate::{command::SequenceLease, id::Position, letter::SequenceKey, time::Moment};
 
 /// An immutable map of sequences that are set aside. Cloning it, and comparing it with a clone, takes constant time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,9 +19,9 @@ pub struct SetAsideSequence {
     pub attempts: u32,
     /// When the first letter is tried next; `None` if it waits for an operator.
     pub due: Option<Moment>,
-    /// The right by which this segment worker may try it; `None` while it is lent to another node.
-    pub right: Option<Right>,
-    /// The mask of its segment, from the same state as the right.
+    /// The lease under which this segment worker may try it; `None` while it is lent to another node.
+    pub lease: Option<SequenceLease>,
+    /// The mask of its segment, from the same state as the lease.
     pub mask: u32,
     /// The revision of the sequence in that state: it is reported with the result of a try.
     pub revision: u32,
@@ -44,7 +44,7 @@ impl SetAsideSequence {
             position,
             attempts: 0,
             due: None,
-            right: None,
+            lease: None,
             mask: 0,
             revision: 0,
             wait,

@@ -6,7 +6,7 @@ mod stalls;
 use std::{format, string::String, time::Duration, vec, vec::Vec};
 
 use super::*;
-use crate::{backoff::Backoff, command::Right, event::Event, hash, id::ComponentId};
+use crate::{backoff::Backoff, command::SequenceLease, event::Event, hash, id::ComponentId};
 
 const T0: Moment = Moment(1_000_000);
 const WAIT: Duration = Duration::from_secs(8);
@@ -186,8 +186,8 @@ fn an_event_that_blocked_the_segment_is_queued_if_its_sequence_is_set_aside() {
 #[test]
 fn a_skipped_letter_is_done_and_counted() {
     let mut worker = worker(OnError::SetAside);
-    let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
-    let waits = SetAsideSequence { attempts: 1, due: Some(T0), right, ..SetAsideSequence::untried(Position(0)) };
+    let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
+    let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
     worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits)].into() });
     let report = report(&worker.step(T0, tried("a", [0], skip())));
     assert_eq!(describe(&report), ["done 0 skipped"]);
@@ -196,8 +196,8 @@ fn a_skipped_letter_is_done_and_counted() {
 #[test]
 fn letters_that_were_tried_in_a_row_are_done_and_the_last_one_fails_for_the_first_time() {
     let mut worker = worker(OnError::SetAside);
-    let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
-    let waits = SetAsideSequence { attempts: 5, due: Some(T0), right, ..SetAsideSequence::untried(Position(0)) };
+    let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
+    let waits = SetAsideSequence { attempts: 5, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
     worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits)].into() });
     let report = report(&worker.step(T0, tried("a", [0, 3, 9], fault())));
     assert_eq!(describe(&report)[..2], ["done 0", "done 3"]);
@@ -275,11 +275,11 @@ fn attempts_without_a_handler_call_do_not_count_when_the_event_fails() {
 #[test]
 fn a_letter_is_not_dead_while_its_handler_cannot_be_called() {
     let mut worker = worker(OnError::SetAside);
-    let right = Right::Claim(SegmentId(0), Epoch(7));
+    let lease = SequenceLease::Claim(SegmentId(0), Epoch(7));
     let waits = SetAsideSequence {
         attempts: 50,
         due: Some(T0),
-        right: Some(right),
+        lease: Some(lease),
         wait: WAIT,
         ..SetAsideSequence::untried(Position(0))
     };
@@ -292,18 +292,18 @@ fn a_letter_is_not_dead_while_its_handler_cannot_be_called() {
 #[test]
 fn the_handlers_own_wait_is_used_and_the_last_attempt_is_marked() {
     let mut worker = worker(OnError::SetAside);
-    let right = Right::Claim(SegmentId(0), Epoch(7));
+    let lease = SequenceLease::Claim(SegmentId(0), Epoch(7));
     let attempts = Backoff::default().attempts;
     let waits = SetAsideSequence {
         attempts: attempts - 1,
         due: Some(T0),
-        right: Some(right),
+        lease: Some(lease),
         wait: WAIT,
         ..SetAsideSequence::untried(Position(0))
     };
     let effects = worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits)].into() });
     let retried =
-        Effect::Try { sequence: key("a"), position: Position(0), attempt: attempts, right, mask: 0, replaying: false };
+        Effect::Try { sequence: key("a"), position: Position(0), attempt: attempts, lease, mask: 0, replaying: false };
     assert_eq!(effects, [retried]);
     let after = Some(Duration::from_secs(30));
     let fault = fault().map(|fault| Fault { after, ..fault });
@@ -315,8 +315,8 @@ fn the_handlers_own_wait_is_used_and_the_last_attempt_is_marked() {
 #[test]
 fn a_letter_is_not_tried_again_before_the_log_has_processed_the_try() {
     let mut worker = worker(OnError::SetAside);
-    let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
-    let waits = SetAsideSequence { attempts: 1, due: Some(T0), right, ..SetAsideSequence::untried(Position(0)) };
+    let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
+    let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
     let aside = |settled| Input::SetAside { settled, sequences: [(key("a"), waits)].into() };
     assert_eq!(worker.step(T0, aside(0)).len(), 1);
     assert_eq!(worker.step(T0, aside(0)), []);
@@ -329,8 +329,8 @@ fn a_letter_is_not_tried_again_before_the_log_has_processed_the_try() {
 #[test]
 fn p5_p6_only_events_behind_a_dropped_letter_wait_for_the_end_of_its_try() {
     let mut worker = worker(OnError::SetAside);
-    let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
-    let waits = SetAsideSequence { attempts: 1, due: Some(T0), right, ..SetAsideSequence::untried(Position(0)) };
+    let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
+    let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
     worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits)].into() });
     // An operator drops it, while the handler has it.
     worker.step(T0, Input::SetAside { settled: 0, sequences: [].into() });
@@ -345,8 +345,8 @@ fn p5_p6_only_events_behind_a_dropped_letter_wait_for_the_end_of_its_try() {
 #[test]
 fn p10_concurrent_tries_are_bounded() {
     let mut worker = worker(OnError::SetAside);
-    let right = Some(Right::Loan { epoch: Epoch(8), segment: SegmentId(0), claim: Epoch(7) });
-    let waits = SetAsideSequence { attempts: 4, due: Some(T0), right, ..SetAsideSequence::untried(Position(0)) };
+    let lease = Some(SequenceLease::Loan { epoch: Epoch(8), segment: SegmentId(0), claim: Epoch(7) });
+    let waits = SetAsideSequence { attempts: 4, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
     let sequences = (0..3 * TRIES_MAX).map(|nth| (key(&format!("s{nth}")), waits)).collect();
     assert_eq!(worker.step(T0, Input::SetAside { settled: 0, sequences }).len(), TRIES_MAX);
     let effects = worker.step(T0, tried("s0", [0], None));
@@ -367,8 +367,8 @@ fn a_paused_worker_reports_when_no_handler_runs() {
 #[test]
 fn p5_a_segment_is_not_handed_over_while_a_handler_has_a_letter() {
     let mut worker = worker(OnError::SetAside);
-    let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
-    let waits = SetAsideSequence { attempts: 1, due: Some(T0), right, ..SetAsideSequence::untried(Position(0)) };
+    let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
+    let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
     worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits)].into() });
     assert_eq!(worker.step(T0, Input::Drain), []);
     let late = T0.after(Duration::from_secs(3_600));
@@ -379,8 +379,8 @@ fn p5_a_segment_is_not_handed_over_while_a_handler_has_a_letter() {
 #[test]
 fn p6_a_segment_that_is_to_move_is_handled_while_a_retry_hangs() {
     let mut worker = worker(OnError::SetAside);
-    let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
-    let waits = |position| SetAsideSequence { due: Some(T0), right, ..SetAsideSequence::untried(Position(position)) };
+    let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
+    let waits = |position| SetAsideSequence { due: Some(T0), lease, ..SetAsideSequence::untried(Position(position)) };
     worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits(0))].into() });
     worker.step(T0, Input::Feed(vec![work(1, "b")]));
     assert_eq!(worker.step(T0, Input::Drain), [], "the running event is not interrupted either");
@@ -444,12 +444,12 @@ fn p6_a_lost_program_is_one_failure_however_many_events_it_had() {
 #[test]
 fn p6_sequences_that_recover_are_no_flood() {
     let mut worker = worker(OnError::SetAside);
-    let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
+    let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
     for nth in 0..3 * FLOOD_SEQUENCES_MIN as u64 {
         let name = format!("s{nth}");
         worker.step(T0, Input::Feed(vec![work(nth, &name)]));
         let failed = report(&worker.step(T0, ran(0, fault())));
-        let waits = SetAsideSequence { attempts: 1, due: Some(T0), right, ..SetAsideSequence::untried(Position(nth)) };
+        let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(nth)) };
         let known = Input::SetAside { settled: failed.number, sequences: [(key(&name), waits)].into() };
         assert!(worker.step(T0, known).iter().any(|effect| matches!(effect, Effect::Try { .. })));
         let done = report(&worker.step(T0, tried(&name, [nth], None)));
@@ -507,8 +507,8 @@ fn p10_a_cause_is_truncated_by_the_worker() {
 #[test]
 fn p5_what_two_components_emit_for_one_event_is_kept_apart() {
     let mut worker = worker(OnError::SetAside);
-    let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
-    let waits = SetAsideSequence { attempts: 3, due: Some(T0), right, ..SetAsideSequence::untried(Position(4)) };
+    let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
+    let waits = SetAsideSequence { attempts: 3, due: Some(T0), lease, ..SetAsideSequence::untried(Position(4)) };
     let letters = [0, 1].map(|component| SequenceKey { component: ComponentId(component), name: "a".into() });
     let sequences = letters.iter().map(|letter| (letter.clone(), waits)).collect();
     assert_eq!(worker.step(T0, Input::SetAside { settled: 0, sequences }).len(), 2);

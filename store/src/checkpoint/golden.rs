@@ -14,7 +14,7 @@ use evener_core::{
     checkpoint::Restored,
     command::{
         Admit, Advance, Assign, Begin, Bootstrap, Change, Command, Entry, LetterMove, Move, Operate, Outcome, Progress,
-        RefusalReason, Right, TokenMove,
+        RefusalReason, SequenceLease, TokenMove,
     },
     criteria::{Criteria, Criterion},
     event::{DataKind, Event},
@@ -238,9 +238,9 @@ fn progress_and_letters(built: &mut Built) {
     let token = TokenMove { segment: SegmentId(2), epoch: built.epoch(1, SegmentId(2)), next: Position(6) };
     built.advance(1, 1, vec![token], [letters, vec![skipped]].concat());
     let (segment, epoch) = built.claim_of(1, &sequence("a"));
-    let right = Right::Claim(segment, epoch);
+    let lease = SequenceLease::Claim(segment, epoch);
     let tried = LetterMove::Tried {
-        right,
+        lease,
         sequence: sequence("a"),
         position: Position(1),
         revision: 0,

@@ -7,7 +7,7 @@ use evener_core::{
     backoff::Backoff,
     command::{
         Admit, Advance, Assign, Begin, Bootstrap, Change, Emit, HandOver, Handled, LetterChange, LetterMove, Move,
-        Operate, Progress, Right, Selection, TokenMove,
+        Operate, Progress, Selection, SequenceLease, TokenMove,
     },
     criteria::{Criteria, Criterion},
     event::DataKind,
@@ -182,9 +182,9 @@ fn edit(position: Option<Position>, payload: Option<letter::Payload>) -> Change 
 }
 
 fn emitted_for_a_letter() -> Command {
-    let right = Right::Loan { epoch: Epoch(6), segment: SegmentId(5), claim: Epoch(2) };
+    let lease = SequenceLease::Loan { epoch: Epoch(6), segment: SegmentId(5), claim: Epoch(2) };
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
-    let handled = Handled::Letter { right, sequence, position: Position(7) };
+    let handled = Handled::Letter { lease, sequence, position: Position(7) };
     let (node, session, processor) = (NodeId(2), SessionId(3), ProcessorId(4));
     Command::Emit(Emit { node, session, processor, handled, append: Append::default() })
 }
@@ -209,7 +209,7 @@ fn letters() -> Vec<LetterMove> {
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
     let failure = Failure { attempt: 1, cause: "c".into(), wait_ms: 1_000, random: 3, last: false };
     let kind = "k".to_owned();
-    let lent = Right::Loan { epoch, segment, claim: Epoch(2) };
+    let lent = SequenceLease::Loan { epoch, segment, claim: Epoch(2) };
     vec![
         LetterMove::SetAside {
             segment,
@@ -221,11 +221,16 @@ fn letters() -> Vec<LetterMove> {
         },
         LetterMove::Queue { segment, epoch, sequence: sequence.clone(), position, kind },
         LetterMove::Skipped { segment, epoch, sequence: sequence.clone(), position },
-        LetterMove::Done { right: Right::Claim(segment, epoch), sequence: sequence.clone(), position, skipped: true },
-        LetterMove::Failed { right: lent, sequence: sequence.clone(), position, failure: failure.clone() },
+        LetterMove::Done {
+            lease: SequenceLease::Claim(segment, epoch),
+            sequence: sequence.clone(),
+            position,
+            skipped: true,
+        },
+        LetterMove::Failed { lease: lent, sequence: sequence.clone(), position, failure: failure.clone() },
         LetterMove::Stall { segment, epoch, position, failure, unable: true },
         LetterMove::Resume { segment, epoch, position },
-        LetterMove::Return { right: lent, sequence },
+        LetterMove::Return { lease: lent, sequence },
     ]
 }
 
@@ -233,14 +238,14 @@ fn tried() -> LetterMove {
     let (segment, epoch, position) = (SegmentId(5), Epoch(6), Position(7));
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
     let failure = Failure { attempt: 1, cause: "c".into(), wait_ms: 1_000, random: 3, last: false };
-    let right = Right::Loan { epoch, segment, claim: Epoch(2) };
-    LetterMove::Tried { right, sequence, position, revision: 9, failure, unable: true }
+    let lease = SequenceLease::Loan { epoch, segment, claim: Epoch(2) };
+    LetterMove::Tried { lease, sequence, position, revision: 9, failure, unable: true }
 }
 
 fn listed() -> LetterMove {
-    let LetterMove::Tried { right, sequence, .. } = tried() else { unreachable!("it is one") };
+    let LetterMove::Tried { lease, sequence, .. } = tried() else { unreachable!("it is one") };
     let found = vec![(Position(300), "k".into()), (Position(301), "l".into())];
-    LetterMove::List { right, sequence, from: Position(299), to: Position(400), found }
+    LetterMove::List { lease, sequence, from: Position(299), to: Position(400), found }
 }
 
 fn full_append() -> Append {

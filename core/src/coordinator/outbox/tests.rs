@@ -6,7 +6,7 @@ use proptest::{collection, prelude::*};
 
 use super::*;
 use crate::{
-    command::Right,
+    command::SequenceLease,
     coordinator::Bounds,
     id::{ComponentId, Epoch, SegmentId},
     letter::Failure,
@@ -146,9 +146,9 @@ impl Setup {
     fn report(&mut self, events: &[Event], tries: usize, stall: Option<bool>) {
         let mut letters = Vec::new();
         for nth in 0..tries as u64 {
-            let (right, unique) =
-                (Right::Claim(SEGMENT, EPOCH), Position(1_000_000 + self.reported.len() as u64 + nth));
-            letters.push(LetterMove::Done { right, sequence: sequence(0), position: unique, skipped: false });
+            let (lease, unique) =
+                (SequenceLease::Claim(SEGMENT, EPOCH), Position(1_000_000 + self.reported.len() as u64 + nth));
+            letters.push(LetterMove::Done { lease, sequence: sequence(0), position: unique, skipped: false });
         }
         let events = if self.is_lent { &[] } else { events };
         for (position, event) in (self.events..).zip(events) {

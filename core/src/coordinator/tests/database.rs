@@ -1,6 +1,6 @@
 //! A user's database, fenced by the epochs that handlers receive: it keeps the highest epoch it has seen of each
 //! segment, and refuses a write if a segment that shares hashes with the writer's has a higher one. The test also
-//! records what the database cannot know: which right was valid when, and thus which write should have been refused.
+//! records what the database cannot know: which lease was valid when, and thus which write should have been refused.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,25 +8,25 @@ use std::{
 };
 
 use crate::{
-    command::Right,
+    command::SequenceLease,
     id::{Epoch, NodeId, SegmentId},
     letter::SequenceKey,
     processor::Processor,
     segment::Segment,
 };
 
-/// A handler's write, under its node's right.
+/// A handler's write, under its node's lease.
 #[derive(Clone, Debug)]
 pub(super) struct Write {
     pub(super) node: NodeId,
-    pub(super) right: Right,
+    pub(super) lease: SequenceLease,
     pub(super) mask: u32,
     pub(super) sequence: SequenceKey,
 }
 
 impl Write {
     pub(super) fn segment(&self) -> Segment {
-        Segment { id: self.right.claim().0.0, mask: self.mask }
+        Segment { id: self.lease.claim().0.0, mask: self.mask }
     }
 }
 
@@ -50,11 +50,11 @@ pub(super) struct Database {
     clock: u64,
     /// The epochs of the segments' claims.
     claims: BTreeMap<SegmentId, Epoch>,
-    /// The valid rights, by their own epochs.
-    rights: BTreeSet<Epoch>,
-    /// When the other rights ended.
+    /// The valid leases, by their own epochs.
+    leases: BTreeSet<Epoch>,
+    /// When the other leases ended.
     ended: BTreeMap<Epoch, u64>,
-    /// Accepted writes of valid rights: when, and whether their holder knew the claim's epoch.
+    /// Accepted writes of valid leases: when, and whether their holder knew the claim's epoch.
     accepted: Vec<(u64, Write, bool)>,
     /// Delayed writes of handlers that were stopped, or that run on because their node does not know yet that it is
     /// fenced.
@@ -64,28 +64,28 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// Updates the rights from the state of the log.
+    /// Updates the leases from the state of the log.
     pub(super) fn update(&mut self, processor: &Processor) {
         let claims = processor.segments.values().map(|share| &share.claim).filter(|claim| claim.owner.is_some());
         let loans = processor.set_aside.values().filter_map(|set_aside| set_aside.loan);
         let loans = loans.chain(processor.recalled.values().copied());
-        let rights = claims.map(|claim| claim.epoch).chain(loans.map(|loan| loan.epoch)).collect();
+        let leases = claims.map(|claim| claim.epoch).chain(loans.map(|loan| loan.epoch)).collect();
         self.clock += 1;
         self.claims = processor.segments.iter().map(|(id, share)| (*id, share.claim.epoch)).collect();
-        self.ended.extend(self.rights.difference(&rights).map(|ended| (*ended, self.clock)));
-        assert!(self.ended.keys().all(|ended| !rights.contains(ended)), "an epoch was assigned twice");
-        self.rights = rights;
+        self.ended.extend(self.leases.difference(&leases).map(|ended| (*ended, self.clock)));
+        assert!(self.ended.keys().all(|ended| !leases.contains(ended)), "an epoch was assigned twice");
+        self.leases = leases;
     }
 
-    /// Returns whether a right is still valid.
-    pub(super) fn is_valid(&self, right: Right) -> bool {
-        !self.ended.contains_key(&own_epoch(right))
+    /// Returns whether a lease is still valid.
+    pub(super) fn is_valid(&self, lease: SequenceLease) -> bool {
+        !self.ended.contains_key(&own_epoch(lease))
     }
 
     /// Writes for a handler; returns whether the write is accepted.
     pub(super) fn write(&mut self, write: Write) -> bool {
         self.clock += 1;
-        let (segment, epoch) = (write.segment(), write.right.claim().1);
+        let (segment, epoch) = (write.segment(), write.lease.claim().1);
         let rule = self.rule;
         let meets = |other: &Segment| match rule {
             Rule::Overlap => other.overlaps(segment),
@@ -95,7 +95,7 @@ impl Database {
         if accepted {
             self.highest.insert(segment, epoch);
         }
-        match self.ended.get(&own_epoch(write.right)) {
+        match self.ended.get(&own_epoch(write.lease)) {
             Some(ended) if accepted => {
                 let conflicts = |other: &Write, is_current: bool| {
                     other.sequence == write.sequence || (is_current && other.segment().overlaps(segment))
@@ -123,9 +123,9 @@ impl Database {
     }
 }
 
-/// Returns the epoch by which the log knows the right.
-fn own_epoch(right: Right) -> Epoch {
-    match right {
-        Right::Claim(_, epoch) | Right::Loan { epoch, .. } => epoch,
+/// Returns the epoch by which the log knows the lease.
+fn own_epoch(lease: SequenceLease) -> Epoch {
+    match lease {
+        SequenceLease::Claim(_, epoch) | SequenceLease::Loan { epoch, .. } => epoch,
     }
 }

@@ -46,7 +46,7 @@ fn loan_disturbance() -> impl Strategy<Value = Disturbance> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, max_shrink_iters: 3_000, ..ProptestConfig::default() })]
 
-    /// Whatever is lent, taken back, handed over, lost and delayed: the database accepts no write under a right that
+    /// Whatever is lent, taken back, handed over, lost and delayed: the database accepts no write under a lease that
     /// was taken away, once a newer holder has written ([`super::database`]); and it does not lock out a valid holder:
     /// in the end everything is handled, and a refusal by the database does not count as an attempt.
     #[test]

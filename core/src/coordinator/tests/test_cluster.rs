@@ -31,7 +31,7 @@ use crate::{
     checkpoint::Checkpoint,
     command::{
         Admit, Assign, Begin, Bootstrap, Change, Command, Emission, Entry, HandOver, LetterChange, Operate, Outcome,
-        Progress, Right, Selection,
+        Progress, Selection, SequenceLease,
     },
     coordinator::{Bounds, Coordinator, Effect, Hook, Input, ProcessorView, WorkerId},
     criteria::Criteria,
@@ -131,7 +131,7 @@ struct TestWorker {
     machine: Worker<TestEvent>,
     /// What it knows of its segment's progress in the database.
     checkpoint: Option<Checkpoint>,
-    claim: Option<Right>,
+    claim: Option<SequenceLease>,
     mask: u32,
     mail: VecDeque<worker::Input<TestEvent>>,
     run: Option<Run>,
@@ -452,7 +452,7 @@ impl TestCluster {
                 }
                 Effect::Start(worker, settings) => {
                     let machine = Worker::new(settings, &sequencing);
-                    let claim = settings.claim.map(|(segment, epoch)| Right::Claim(segment, epoch));
+                    let claim = settings.claim.map(|(segment, epoch)| SequenceLease::Claim(segment, epoch));
                     let (mail, tries) = (VecDeque::new(), VecDeque::new());
                     let mask = settings.mask;
                     let checkpoint =

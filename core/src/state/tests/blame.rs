@@ -9,7 +9,9 @@ use super::{
 use crate::{
     balance::plan,
     blame::{Attempted, Call, Crash, Hung, PlaceId, Precaution, TRIAL_TIME, Trouble, is_crashing_place},
-    command::{Assign, Change, Command, LetterChange, LetterMove, Outcome, Right, Selection, TokenMove, WorkerChange},
+    command::{
+        Assign, Change, Command, LetterChange, LetterMove, Outcome, Selection, SequenceLease, TokenMove, WorkerChange,
+    },
     evidence::{Ejection, Evidence, Failed, Verdict},
     id::{NodeId, Position, SessionId},
     letter::SequenceKey,
@@ -66,10 +68,10 @@ impl Owner {
         let (loan, (segment, claim)) =
             (self.log.processor().set_aside[&sequence].loan, place(&self.log, &sequence.name));
         let (loan, failure) = (loan.unwrap(), super::letters::failure(4, false));
-        let right = Right::Loan { epoch: loan.epoch, segment, claim };
+        let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim };
         let letter = match succeeds {
-            true => LetterMove::Done { right, sequence, position, skipped: false },
-            false => LetterMove::Failed { right, sequence, position, failure },
+            true => LetterMove::Done { lease, sequence, position, skipped: false },
+            false => LetterMove::Failed { lease, sequence, position, failure },
         };
         assert_eq!(send(&mut self.log, loan.node.0, vec![letter], vec![]), []);
     }

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     balance::plan,
     claim::Motion,
-    command::{Assign, Change, Command, HandOver, LetterMove, Outcome, Right},
+    command::{Assign, Change, Command, HandOver, LetterMove, Outcome, SequenceLease},
     coordinator::ProcessorView,
     id::{ClusterId, LogIndex, NodeId, SegmentId},
     reason::{Invalid, NotFound},
@@ -124,7 +124,7 @@ fn a_drained_node_returns_its_loan() {
     let view = ProcessorView::of(&log.state, LogIndex(log.index), log.processor().id, loan.node).unwrap();
     assert!(view.returns_loans && !log.state.reached(&Goal::Drained(loan.node)));
     let (segment, claim) = place(&log, "s0");
-    let right = Right::Loan { epoch: loan.epoch, segment, claim };
-    assert_eq!(send(&mut log, loan.node.0, vec![LetterMove::Return { right, sequence: key("s0") }], vec![]), []);
+    let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim };
+    assert_eq!(send(&mut log, loan.node.0, vec![LetterMove::Return { lease, sequence: key("s0") }], vec![]), []);
     assert!(log.state.reached(&Goal::Drained(loan.node)));
 }

@@ -7,7 +7,7 @@ use super::{
     letters::{key, place, send, set_aside, set_up},
 };
 use crate::{
-    command::{Change, LetterMove, Outcome, RefusalReason, Right, TokenMove},
+    command::{Change, LetterMove, Outcome, RefusalReason, SequenceLease, TokenMove},
     criteria::{Criteria, Criterion},
     event::DataKind,
     id::{FeatureLevel, Position},
@@ -29,8 +29,8 @@ fn edit(name: &str, position: Option<u64>, payload: Option<Payload>) -> Change {
 fn tried(log: &Log, revision: u32, attempt: u32, last: bool) -> LetterMove {
     let (segment, epoch) = place(log, "s0");
     let failure = Failure { attempt, cause: "no".into(), wait_ms: 1_000, random: 0, last };
-    let (right, sequence, position) = (Right::Claim(segment, epoch), key("s0"), Position(0));
-    LetterMove::Tried { right, sequence, position, revision, failure, unable: false }
+    let (lease, sequence, position) = (SequenceLease::Claim(segment, epoch), key("s0"), Position(0));
+    LetterMove::Tried { lease, sequence, position, revision, failure, unable: false }
 }
 
 /// Returns a log in which the events 0 and 1 of `s0` are set aside, and the first one has failed for good.

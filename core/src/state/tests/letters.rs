@@ -6,8 +6,8 @@ use super::{Log, OnError, names};
 use crate::{
     append::Append,
     command::{
-        Advance, Assign, Change, Command, LetterChange, LetterMove, Move, Outcome, Progress, RefusalReason, Right,
-        Selection, TokenMove,
+        Advance, Assign, Change, Command, LetterChange, LetterMove, Move, Outcome, Progress, RefusalReason, Selection,
+        SequenceLease, TokenMove,
     },
     event::Event,
     hash,
@@ -68,8 +68,8 @@ pub(super) fn set_aside(log: &Log, name: &str, position: u64, attempt: u32) -> L
 
 pub(super) fn failed(log: &Log, name: &str, position: u64, attempt: u32, last: bool) -> LetterMove {
     let (segment, epoch) = place(log, name);
-    let right = Right::Claim(segment, epoch);
-    LetterMove::Failed { right, sequence: key(name), position: Position(position), failure: failure(attempt, last) }
+    let lease = SequenceLease::Claim(segment, epoch);
+    LetterMove::Failed { lease, sequence: key(name), position: Position(position), failure: failure(attempt, last) }
 }
 
 #[test]
@@ -88,11 +88,11 @@ fn from_the_fourth_attempt_on_a_sequence_is_lent_to_other_nodes() {
     assert_eq!(
         send(&mut log, 1, vec![sent.clone()], vec![]),
         [RefusalReason::Fenced],
-        "the owner has no right while it is lent"
+        "the owner has no lease while it is lent"
     );
     let (segment, claim) = place(&log, "s0");
     let lent = |loan: Loan, attempt| LetterMove::Failed {
-        right: Right::Loan { epoch: loan.epoch, segment, claim },
+        lease: SequenceLease::Loan { epoch: loan.epoch, segment, claim },
         sequence: key("s0"),
         position: Position(0),
         failure: failure(attempt, false),
@@ -104,7 +104,7 @@ fn from_the_fourth_attempt_on_a_sequence_is_lent_to_other_nodes() {
 }
 
 #[test]
-fn p5_no_further_letter_is_tried_once_the_right_to_its_sequence_has_ended() {
+fn p5_no_further_letter_is_tried_once_the_lease_on_its_sequence_has_ended() {
     let mut log = set_up(OnError::SetAside, 2);
     let (segment, claim) = place(&log, "s0");
     let queue =
@@ -112,17 +112,17 @@ fn p5_no_further_letter_is_tried_once_the_right_to_its_sequence_has_ended() {
     let sent = set_aside(&log, "s0", 0, 3);
     send(&mut log, 1, vec![sent, queue], vec![]);
     let loan = log.processor().set_aside[&key("s0")].loan.expect("it is lent after three attempts");
-    let lent = Right::Loan { epoch: loan.epoch, segment, claim };
-    let next = |log: &Log, node, right| {
-        log.processor().next_letter(node, right, &key("s0"), Position(0)).map(|letter| letter.position)
+    let lent = SequenceLease::Loan { epoch: loan.epoch, segment, claim };
+    let next = |log: &Log, node, lease| {
+        log.processor().next_letter(node, lease, &key("s0"), Position(0)).map(|letter| letter.position)
     };
     assert_eq!(next(&log, loan.node, lent), Some(Position(1)));
-    assert_eq!(next(&log, NodeId(1), Right::Claim(segment, claim)), None, "it is lent");
+    assert_eq!(next(&log, NodeId(1), SequenceLease::Claim(segment, claim)), None, "it is lent");
     log.change(Change::Letters("p".into(), Selection::All, LetterChange::Retry));
     log.begin(loan.node.0);
     assert_eq!(next(&log, loan.node, lent), None, "its session has ended");
-    assert_eq!(next(&log, NodeId(1), Right::Claim(segment, claim)), None, "the claim was renewed");
-    assert_eq!(next(&log, NodeId(1), Right::Claim(segment, place(&log, "s0").1)), Some(Position(1)));
+    assert_eq!(next(&log, NodeId(1), SequenceLease::Claim(segment, claim)), None, "the claim was renewed");
+    assert_eq!(next(&log, NodeId(1), SequenceLease::Claim(segment, place(&log, "s0").1)), Some(Position(1)));
 }
 
 #[test]
@@ -188,8 +188,8 @@ fn p6_a_long_sequence_keeps_only_the_position_from_which_the_log_is_read_for_it(
     let letters = log.processor().set_aside[&key("s0")].letters.clone();
     assert_eq!((letters.listed(), letters.unlisted(), letters.to_list()), (2, 4, None));
     assert_eq!((log.processor().letters, log.processor().unlisted), (6, 4));
-    let right = Right::Claim(segment, epoch);
-    let done = |position| LetterMove::Done { right, sequence: key("s0"), position: Position(position), skipped: false };
+    let lease = SequenceLease::Claim(segment, epoch);
+    let done = |position| LetterMove::Done { lease, sequence: key("s0"), position: Position(position), skipped: false };
     assert_eq!(send(&mut log, 1, vec![done(0), done(1)], vec![]), []);
     let part = log.processor().set_aside[&key("s0")].letters.to_list().expect("the log has to be read");
     assert_eq!((part.from, part.last), (Position(3), Position(8)));
@@ -198,7 +198,7 @@ fn p6_a_long_sequence_keeps_only_the_position_from_which_the_log_is_read_for_it(
     assert!(format!("{skipped:?}").contains("NotListed"), "{skipped:?}");
     let list = |from, to, found: &[u64]| {
         let found = found.iter().map(|position| (Position(*position), "t".into())).collect();
-        LetterMove::List { right, sequence: key("s0"), from: Position(from), to: Position(to), found }
+        LetterMove::List { lease, sequence: key("s0"), from: Position(from), to: Position(to), found }
     };
     assert_eq!(send(&mut log, 1, vec![list(4, 9, &[4, 6, 8])], vec![]), [RefusalReason::Fenced], "not from there");
     assert_eq!(send(&mut log, 1, vec![list(3, 5, &[3, 4]), done(3)], vec![]), []);
@@ -224,7 +224,7 @@ fn letters_are_removed_in_order_and_the_sequence_with_the_last() {
     send(&mut log, 1, vec![sent, queue(1), queue(2), queue(2)], vec![]);
     assert_eq!(log.processor().letters, 3, "sent twice, queued once");
     let done = |position| LetterMove::Done {
-        right: Right::Claim(segment, epoch),
+        lease: SequenceLease::Claim(segment, epoch),
         sequence: key("s0"),
         position: Position(position),
         skipped: false,
@@ -241,7 +241,7 @@ fn p5_a_letter_sent_again_after_the_token_passed_it_is_not_handled_twice() {
     let (sent, moved) = (set_aside(&log, "s0", 0, 1), vec![TokenMove { segment, epoch, next: Position(1) }]);
     send(&mut log, 1, vec![sent.clone()], moved.clone());
     let done = LetterMove::Done {
-        right: Right::Claim(segment, epoch),
+        lease: SequenceLease::Claim(segment, epoch),
         sequence: key("s0"),
         position: Position(0),
         skipped: false,
@@ -403,7 +403,7 @@ fn p3_letters_sent_again_change_nothing() {
     };
     send(&mut log, 1, vec![first.clone(), queue(1), queue(2)], vec![]);
     let failed = LetterMove::Failed {
-        right: Right::Claim(segment, epoch),
+        lease: SequenceLease::Claim(segment, epoch),
         sequence: sequence.clone(),
         position: Position(0),
         failure: failure(2, false),
@@ -432,12 +432,12 @@ fn tried(log: &Log, name: &str, attempt: u32, unable: bool) -> LetterMove {
     let (segment, epoch) = place(log, name);
     let set_aside = &log.processor().set_aside[&key(name)];
     let (position, revision) = (set_aside.first().position, set_aside.revision);
-    let right = match set_aside.loan {
-        Some(loan) => Right::Loan { epoch: loan.epoch, segment, claim: epoch },
-        None => Right::Claim(segment, epoch),
+    let lease = match set_aside.loan {
+        Some(loan) => SequenceLease::Loan { epoch: loan.epoch, segment, claim: epoch },
+        None => SequenceLease::Claim(segment, epoch),
     };
     let failure = failure(attempt, attempt == 10);
-    LetterMove::Tried { right, sequence: key(name), position, revision, failure, unable }
+    LetterMove::Tried { lease, sequence: key(name), position, revision, failure, unable }
 }
 
 #[test]

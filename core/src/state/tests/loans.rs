@@ -7,7 +7,7 @@ use super::{
     letters::{failed, key, place, send, set_aside, set_up},
 };
 use crate::{
-    command::{Change, Command, LetterChange, LetterMove, Outcome, RefusalReason, Right, Selection},
+    command::{Change, Command, LetterChange, LetterMove, Outcome, RefusalReason, Selection, SequenceLease},
     id::{Epoch, FeatureLevel, NodeId, Position},
     letter::Loan,
 };
@@ -27,21 +27,21 @@ fn loan_of(log: &Log) -> Option<Loan> {
     log.processor().set_aside.get(&key("s0")).and_then(|set_aside| set_aside.loan)
 }
 
-/// Returns the right as its holder sees it now.
-fn right(log: &Log, loan: Loan) -> Right {
+/// Returns the lease as its holder sees it now.
+fn lease(log: &Log, loan: Loan) -> SequenceLease {
     let (segment, claim) = place(log, "s0");
-    Right::Loan { epoch: loan.epoch, segment, claim }
+    SequenceLease::Loan { epoch: loan.epoch, segment, claim }
 }
 
 fn by_loan(log: &Log, loan: Loan, attempt: u32) -> LetterMove {
     let LetterMove::Failed { sequence, position, failure, .. } = failed(log, "s0", 0, attempt, false) else {
         unreachable!("`failed` makes such a letter")
     };
-    LetterMove::Failed { right: right(log, loan), sequence, position, failure }
+    LetterMove::Failed { lease: lease(log, loan), sequence, position, failure }
 }
 
-fn done(right: Right) -> LetterMove {
-    LetterMove::Done { right, sequence: key("s0"), position: Position(0), skipped: false }
+fn done(lease: SequenceLease) -> LetterMove {
+    LetterMove::Done { lease, sequence: key("s0"), position: Position(0), skipped: false }
 }
 
 #[test]
@@ -75,8 +75,8 @@ fn p4_taking_back_an_unreported_loan_renews_the_claim_in_the_same_entry() {
 fn a_loan_that_ends_with_a_report_does_not_change_the_claim() {
     let ends: [fn(&Log, Loan) -> LetterMove; 3] = [
         |log, loan| by_loan(log, loan, 4),
-        |log, loan| done(right(log, loan)),
-        |log, loan| LetterMove::Return { right: right(log, loan), sequence: key("s0") },
+        |log, loan| done(lease(log, loan)),
+        |log, loan| LetterMove::Return { lease: lease(log, loan), sequence: key("s0") },
     ];
     for end in ends {
         let (mut log, loan) = lent();
@@ -91,7 +91,7 @@ fn a_loan_that_ends_with_a_report_does_not_change_the_claim() {
 #[test]
 fn p4_under_an_old_epoch_a_failure_does_not_count_but_a_success_does() {
     let (mut log, loan) = lent();
-    let (failed, done) = (by_loan(&log, loan, 4), done(right(&log, loan)));
+    let (failed, done) = (by_loan(&log, loan, 4), done(lease(&log, loan)));
     let session = log.session(1).unwrap();
     log.apply(Command::Expire(NodeId(1), session));
     assert_eq!(loan_of(&log), Some(loan), "the borrower still has it");
@@ -133,7 +133,7 @@ fn p4_a_node_with_a_new_loan_changes_nothing_under_its_previous_one() {
         now = loan_of(&log).expect("it is lent to the next node");
     }
     assert_eq!((now.node, now.epoch > first.epoch), (first.node, true), "both other nodes take turns");
-    let late = done(right(&log, first));
+    let late = done(lease(&log, first));
     assert_eq!(send(&mut log, first.node.0, vec![late], vec![]), [RefusalReason::Fenced]);
     assert_eq!(loan_of(&log), Some(now));
 }

@@ -10,7 +10,9 @@ use super::{
 };
 use crate::{
     balance::plan,
-    command::{Announcement, Change, Command, Entry, LetterMove, Operate, Outcome, RefusalReason, Right, WorkerChange},
+    command::{
+        Announcement, Change, Command, Entry, LetterMove, Operate, Outcome, RefusalReason, SequenceLease, WorkerChange,
+    },
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, SessionId},
     letter::Failure,
     processor::{Definition, DefinitionEdit, Handler},
@@ -105,8 +107,8 @@ fn a_handler_that_cannot_be_called_leaves_the_cause_of_the_last_attempt() {
         let ((segment, epoch), position) = (place(&log, "s0"), Position(0));
         let absent = Failure { cause: "no program".into(), ..failure(1, false) };
         let stall = |failure, unable| LetterMove::Stall { segment, epoch, position, failure, unable };
-        let (right, sequence) = (Right::Claim(segment, epoch), key("s0"));
-        let tried = LetterMove::Tried { right, sequence, position, revision: 0, failure: absent.clone(), unable: true };
+        let (lease, sequence) = (SequenceLease::Claim(segment, epoch), key("s0"));
+        let tried = LetterMove::Tried { lease, sequence, position, revision: 0, failure: absent.clone(), unable: true };
         let letters = vec![set_aside(&log, "s0", 0, 1), tried, stall(failure(1, false), false), stall(absent, true)];
         assert_eq!(send(&mut log, 1, letters, vec![]), []);
         let (aside, stalled) = (&log.processor().set_aside[&key("s0")], &log.processor().segments[&segment].stalled);

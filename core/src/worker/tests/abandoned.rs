@@ -8,9 +8,9 @@ fn abandoned(result: Input<TestEvent>) -> Input<TestEvent> {
     Input::Abandoned(Box::new(result))
 }
 
-fn due(settled: u64, right: Right) -> Input<TestEvent> {
+fn due(settled: u64, lease: SequenceLease) -> Input<TestEvent> {
     let waits =
-        SetAsideSequence { attempts: 1, due: Some(T0), right: Some(right), ..SetAsideSequence::untried(Position(0)) };
+        SetAsideSequence { attempts: 1, due: Some(T0), lease: Some(lease), ..SetAsideSequence::untried(Position(0)) };
     Input::SetAside { settled, sequences: [(key("a"), waits)].into() }
 }
 
@@ -29,7 +29,7 @@ fn p5_no_handler_is_called_under_the_epoch_of_an_abandoned_attempt() {
         worker.step(T0, Input::Feed(vec![work(0, "a"), work(1, "b")]));
         let effects = worker.step(T0, abandoned(ran(0, failure)));
         assert_eq!(describe(&report(&effects)), ["renew 7", letter]);
-        let later = worker.step(T0.after(WAIT), due(1, Right::Claim(SegmentId(0), Epoch(7))));
+        let later = worker.step(T0.after(WAIT), due(1, SequenceLease::Claim(SegmentId(0), Epoch(7))));
         assert!(!calls(&effects) && !calls(&later));
     }
 }
@@ -37,7 +37,7 @@ fn p5_no_handler_is_called_under_the_epoch_of_an_abandoned_attempt() {
 #[test]
 fn an_abandoned_try_is_reported_with_the_run_that_its_renewal_would_void() {
     let mut worker = worker(OnError::SetAside);
-    worker.step(T0, due(0, Right::Claim(SegmentId(0), Epoch(7))));
+    worker.step(T0, due(0, SequenceLease::Claim(SegmentId(0), Epoch(7))));
     worker.step(T0, Input::Feed(vec![work(1, "b"), work(2, "b")]));
     assert_eq!(worker.step(T0, abandoned(tried("a", [0], fault()))), [Effect::StopRun]);
     let report = report(&worker.step(T0, ran(1, None)));
@@ -48,7 +48,7 @@ fn an_abandoned_try_is_reported_with_the_run_that_its_renewal_would_void() {
 fn p5_a_borrower_renews_the_claim_of_the_owner_and_goes_on() {
     let mut worker =
         Worker::new(Settings { claim: None, ..worker(OnError::SetAside).settings }, &Sequencing::default());
-    let loan = |claim| Right::Loan { epoch: Epoch(9), segment: SegmentId(3), claim: Epoch(claim) };
+    let loan = |claim| SequenceLease::Loan { epoch: Epoch(9), segment: SegmentId(3), claim: Epoch(claim) };
     worker.step(T0, due(0, loan(5)));
     assert_eq!(describe(&report(&worker.step(T0, abandoned(tried("a", [0], fault()))))), ["renew 5", "failed 0 2"]);
     assert!(calls(&worker.step(T0, due(1, loan(10)))));

@@ -17,8 +17,8 @@ fn an_event_is_not_tried_again_while_the_report_of_its_stall_may_move_the_claim(
 }
 
 fn letter_is_due(settled: u64) -> Input<TestEvent> {
-    let right = Some(Right::Claim(SegmentId(0), Epoch(7)));
-    let waits = SetAsideSequence { attempts: 1, due: Some(T0), right, ..SetAsideSequence::untried(Position(0)) };
+    let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
+    let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
     Input::SetAside { settled, sequences: [(key("a"), waits)].into() }
 }
 

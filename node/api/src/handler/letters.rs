@@ -3,7 +3,7 @@
 use std::{future::Future, sync::Arc, time::Duration};
 
 use evener_core::{
-    command::Right,
+    command::SequenceLease,
     id::{NodeId, Position},
     letter::SequenceKey,
     processor::Processor,
@@ -31,18 +31,18 @@ pub struct NextLetter {
 }
 
 impl NextLetter {
-    /// Returns the letter after the one at `position`, if `node` may still try it by this right.
+    /// Returns the letter after the one at `position`, if `node` may still try it under this lease.
     pub fn after(
         processor: &Processor,
         node: NodeId,
-        right: Right,
+        lease: SequenceLease,
         sequence: &SequenceKey,
         position: Position,
     ) -> Option<Self> {
         if processor.paused {
             return None;
         }
-        let letter = processor.next_letter(node, right, sequence, position)?;
+        let letter = processor.next_letter(node, lease, sequence, position)?;
         Some(Self { position: letter.position, attempt: letter.attempts + 1, replaying: letter.replaying })
     }
 }
@@ -57,7 +57,7 @@ pub trait LetterHost: Host {
     ) -> impl Future<Output = Result<Arc<LogEvent>, String>> + Send;
 
     /// Returns the next letter: see [`NextLetter::after`].
-    fn next_letter(&self, right: Right, sequence: &SequenceKey, position: Position) -> Option<NextLetter>;
+    fn next_letter(&self, lease: SequenceLease, sequence: &SequenceKey, position: Position) -> Option<NextLetter>;
 }
 
 /// See the module.
@@ -70,8 +70,8 @@ pub struct Letters<H, D> {
     pub runner: Arc<dyn Runner>,
     /// The processor's name.
     pub processor: Arc<str>,
-    /// The right by which the letters are tried.
-    pub right: Right,
+    /// The lease under which the letters are tried.
+    pub lease: SequenceLease,
     /// The time limit of the deliveries.
     pub timing: Timing,
     /// Makes the delivery of an event from its attempt and whether it is a replay.
@@ -97,7 +97,7 @@ impl<H: LetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> 
                 || !emitted.is_empty()
                 || positions.len() >= TRY_LETTERS_MAX
                 || begun.elapsed() > TRY_TIME_MAX;
-            next = if ends { None } else { self.host.next_letter(self.right, sequence, letter.position) };
+            next = if ends { None } else { self.host.next_letter(self.lease, sequence, letter.position) };
         }
         (positions, fault)
     }

@@ -16,7 +16,7 @@ use evener_api::internal::{Emitted, Host, LetterHost, NextLetter, OwnStream, Own
 use evener_core::{
     append::{self, History, Request},
     causation::PROCESSOR_SOURCE,
-    command::{Output, Right},
+    command::{Output, SequenceLease},
     event::Event,
     id::{ContextId, Position, ProcessorId, SessionId},
     letter::SequenceKey,
@@ -152,10 +152,10 @@ impl LetterHost for HandlingNode {
         self.services.letter(self.context, self.processor_id, sequence, position).await
     }
 
-    fn next_letter(&self, right: Right, sequence: &SequenceKey, position: Position) -> Option<NextLetter> {
+    fn next_letter(&self, lease: SequenceLease, sequence: &SequenceKey, position: Position) -> Option<NextLetter> {
         self.services.look(|state, _| {
             let processor = state.processors.get(&self.processor_id)?;
-            let next = NextLetter::after(processor, self.services.me(), right, sequence, position);
+            let next = NextLetter::after(processor, self.services.me(), lease, sequence, position);
             next.filter(|next| next.position <= self.last_letter)
         })
     }

@@ -158,7 +158,7 @@ impl Line {
 mod tests {
     use evener_core::{
         backoff::Backoff,
-        command::Right,
+        command::SequenceLease,
         id::{ComponentId, Epoch, SegmentId},
         letter::SequenceKey,
     };
@@ -236,8 +236,8 @@ mod tests {
         failures.add(&settings(OnError::Skip), &report(vec![aside(1, true)]));
         assert!(!failures.has_pending());
         let done = |skipped| {
-            let right = Right::Claim(SEGMENT, EPOCH);
-            LetterMove::Done { right, sequence: sequence(), position: Position(9), skipped }
+            let lease = SequenceLease::Claim(SEGMENT, EPOCH);
+            LetterMove::Done { lease, sequence: sequence(), position: Position(9), skipped }
         };
         failures.add(&settings(OnError::SetAside), &report(vec![done(true), done(false)]));
         assert_eq!(kinds(&failures.due(Moment(0), false)), [(Kind::Recovered, 1, 9)]);

@@ -15,7 +15,7 @@ use evener_api::internal::{
 };
 use evener_core::{
     blame::Attempted,
-    command::Right,
+    command::SequenceLease,
     coordinator::ProcessorView,
     id::{Generation, Position},
     letter::SequenceKey,
@@ -166,7 +166,8 @@ impl Handling {
         // An event that has blocked the segment is alone in its run.
         let repeated = if let [only] = &works[..] { Some((only.hash, only.position, attempt > 1)) } else { None };
         let timing = self.begin_call(None, repeated, &host, &admission);
-        let deliver = self.delivery(&host, Right::Claim(segment, epoch), self.settings.mask, None, timing.clone());
+        let deliver =
+            self.delivery(&host, SequenceLease::Claim(segment, epoch), self.settings.mask, None, timing.clone());
         let run = Run {
             host,
             runner,
@@ -204,7 +205,7 @@ impl Handling {
     pub fn try_letters<H: LetterHost>(
         &mut self,
         (runner, host): (Arc<dyn Runner>, H),
-        (right, mask): (Right, u32),
+        (lease, mask): (SequenceLease, u32),
         checkpoint: Arc<SegmentCheckpoint>,
         sequence: SequenceKey,
         first: NextLetter,
@@ -213,8 +214,8 @@ impl Handling {
         let (handlers, processor) = (self.handlers.clone(), self.processor.clone());
         let repeated = Some((sequence.hash(), first.position, first.attempt > 1));
         let timing = self.begin_call(Some(&sequence), repeated, &host, &admission);
-        let deliver = self.delivery(&host, right, mask, Some(checkpoint), timing.clone());
-        let letters = Letters { host, handlers, runner, processor, right, timing, deliver };
+        let deliver = self.delivery(&host, lease, mask, Some(checkpoint), timing.clone());
+        let letters = Letters { host, handlers, runner, processor, lease, timing, deliver };
         async move {
             let (_admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
             let (positions, fault) = letters.handle(&sequence, first, &mut emitted).await;
@@ -247,13 +248,13 @@ impl Handling {
     fn delivery<H: Host>(
         &self,
         host: &H,
-        right: Right,
+        lease: SequenceLease,
         mask: u32,
         of_letters: Option<Arc<SegmentCheckpoint>>,
         timing: Timing,
     ) -> impl Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Send + Sync + use<H> {
         let (timers, own_streams) = (host.timers(), host.own_streams());
-        let ((segment, epoch), processor) = (right.claim(), self.processor.clone());
+        let ((segment, epoch), processor) = (lease.claim(), self.processor.clone());
         let LatestReset { generation, context } = self.reset.clone();
         let is_set_aside = of_letters.is_some();
         let checkpoint = of_letters.unwrap_or_else(|| self.checkpoint.clone());
@@ -262,7 +263,7 @@ impl Handling {
             segment,
             mask,
             epoch,
-            lent: right.is_lent(),
+            lent: lease.is_lent(),
             attempt,
             is_set_aside,
             replaying,

@@ -8,7 +8,7 @@ use std::{
 
 use evener_api::internal::{MissingComponent, NextLetter, SegmentCheckpoint};
 use evener_core::{
-    command::Right,
+    command::SequenceLease,
     coordinator::{self, WorkerId},
     id::{ComponentId, ContextId, Epoch, Position, ProcessorId, SegmentId},
     letter::SequenceKey,
@@ -82,7 +82,7 @@ pub(super) struct State {
     tasks: JoinSet<()>,
     /// The checkpoints of the sequences tried last: each asks the database about all letters of the segment, once for a
     /// claim.
-    letter_checkpoints: BTreeMap<SequenceKey, (Right, u32, Arc<SegmentCheckpoint>)>,
+    letter_checkpoints: BTreeMap<SequenceKey, (SequenceLease, u32, Arc<SegmentCheckpoint>)>,
     /// The segments of the letters that were lent to this node.
     lent: BTreeSet<SegmentId>,
     timer: Timer,
@@ -176,8 +176,8 @@ impl State {
         match effect {
             Effect::Run { works, attempt } => self.run(works, attempt, answer),
             Effect::StopRun => self.handling.stop_run(),
-            Effect::Try { sequence, position, attempt, right, mask, replaying } => {
-                self.try_letters(sequence, NextLetter { position, attempt, replaying }, (right, mask), answer);
+            Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
+                self.try_letters(sequence, NextLetter { position, attempt, replaying }, (lease, mask), answer);
             }
             Effect::List { sequence, from, last } => {
                 // The next one asks the database about the letters that are found.
@@ -234,7 +234,7 @@ impl State {
         &mut self,
         sequence: SequenceKey,
         first: NextLetter,
-        (right, mask): (Right, u32),
+        (lease, mask): (SequenceLease, u32),
         answer: impl FnOnce(Input<Arc<LogEvent>>) + Send + 'static,
     ) {
         let next = Next {
@@ -252,12 +252,12 @@ impl State {
             }
         };
         if self.arguments.id.segment.is_none() {
-            self.lent.insert(right.claim().0);
+            self.lent.insert(lease.claim().0);
         }
-        let checkpoint = self.checkpoint_of_letters(&sequence, right, mask);
+        let checkpoint = self.checkpoint_of_letters(&sequence, lease, mask);
         let (runner, host) = self.host(sequence.component, Some(&sequence.name));
         let host = (runner, HandlingNode { last_letter: last, ..host });
-        let tried = self.handling.try_letters(host, (right, mask), checkpoint, sequence, first, admission);
+        let tried = self.handling.try_letters(host, (lease, mask), checkpoint, sequence, first, admission);
         self.tasks.spawn(tried.map(answer));
     }
 
@@ -338,18 +338,23 @@ impl State {
     }
 
     /// Returns the checkpoint with which letters of a sequence are tried.
-    fn checkpoint_of_letters(&mut self, sequence: &SequenceKey, right: Right, mask: u32) -> Arc<SegmentCheckpoint> {
+    fn checkpoint_of_letters(
+        &mut self,
+        sequence: &SequenceKey,
+        lease: SequenceLease,
+        mask: u32,
+    ) -> Arc<SegmentCheckpoint> {
         if let Some((of, under, known)) = self.letter_checkpoints.get(sequence)
-            && (*of, *under) == (right, mask)
+            && (*of, *under) == (lease, mask)
         {
             return known.clone();
         }
         if self.letter_checkpoints.len() >= LETTER_CHECKPOINTS_MAX {
             self.letter_checkpoints.clear();
         }
-        let (segment, epoch) = right.claim();
+        let (segment, epoch) = lease.claim();
         let checkpoint = self.arguments.checkpoint(segment, mask, epoch);
-        self.letter_checkpoints.insert(sequence.clone(), (right, mask, checkpoint.clone()));
+        self.letter_checkpoints.insert(sequence.clone(), (lease, mask, checkpoint.clone()));
         checkpoint
     }
 

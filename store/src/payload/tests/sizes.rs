@@ -23,11 +23,11 @@ proptest! {
                 random: u16::MAX,
                 last: true,
             };
-            let right = Right::Loan { epoch, segment, claim: Epoch(u64::MAX) };
+            let lease = SequenceLease::Loan { epoch, segment, claim: Epoch(u64::MAX) };
             let kind = "k".repeat(name);
             letters.extend([
                 LetterMove::Tried {
-                    right,
+                    lease,
                     sequence: sequence.clone(),
                     position,
                     revision: u32::MAX,
@@ -58,9 +58,9 @@ proptest! {
     ) {
         let (segment, epoch, position) = (SegmentId(u32::MAX), Epoch(u64::MAX), Position(u64::MAX));
         let sequence = SequenceKey { component: ComponentId(u16::MAX), name: sequence };
-        let right = Right::Loan { epoch, segment, claim: epoch };
+        let lease = SequenceLease::Loan { epoch, segment, claim: epoch };
         let handled = match is_letter {
-            true => Handled::Letter { right, sequence, position },
+            true => Handled::Letter { lease, sequence, position },
             false => Handled::InOrder { segment, epoch, position, after: position, next: position },
         };
         let stated = Emission { handled: handled.clone(), output: events.clone().into() }.bytes();

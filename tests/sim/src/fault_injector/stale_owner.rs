@@ -8,7 +8,7 @@ use evener_core::{
     append::Append,
     command::{
         Advance, Change, Command, Emit, HandOver, Handled, LetterMove, Operate, Outcome, Progress, RefusalReason,
-        Right, TokenMove,
+        SequenceLease, TokenMove,
     },
     event::Event,
     id::{Epoch, NodeId, SegmentId},
@@ -92,8 +92,8 @@ fn report_of_borrower(state: &State) -> Option<Command> {
     let (sequence, position, loan) =
         processor.set_aside.iter().find_map(|(key, it)| Some((key.clone(), it.first().position, it.loan?)))?;
     let (&segment, share) = processor.share_of(sequence.hash())?;
-    let right = Right::Loan { epoch: Epoch(loan.epoch.0 - 1), segment, claim: share.claim.epoch };
-    let letters = vec![LetterMove::Done { right, sequence, position, skipped: false }];
+    let lease = SequenceLease::Loan { epoch: Epoch(loan.epoch.0 - 1), segment, claim: share.claim.epoch };
+    let letters = vec![LetterMove::Done { lease, sequence, position, skipped: false }];
     let items = vec![Progress { processor: processor.id, scanned: None, tokens: Vec::new(), letters }];
     let session = state.sessions.get(&loan.node)?.session;
     Some(Command::Advance(Advance { node: loan.node, session, as_of: processor.changed, items }))

@@ -167,7 +167,7 @@ impl TestCluster {
         let Some(mut database) = self.checkpoints.take() else {
             return self.call(event.position, attempt, event.replaying, write);
         };
-        let (node, letter) = (write.node, Checkpoint::new(write.segment(), write.right.claim().1));
+        let (node, letter) = (write.node, Checkpoint::new(write.segment(), write.lease.claim().1));
         let own = self.node(node).workers.get_mut(&worker).and_then(|test_worker| test_worker.checkpoint.as_mut());
         let mut checkpoint = own.filter(|_| !event.is_letter).map_or(letter, |own| own.clone());
         let fault = self.transact(&mut database, &mut checkpoint, event, attempt, write);
@@ -231,7 +231,7 @@ impl TestCluster {
             Some((test_worker.checkpoint.clone()?, event))
         });
         let tries = test_worker.tries.iter().map(|tried| {
-            let (segment, epoch) = tried.right.claim();
+            let (segment, epoch) = tried.lease.claim();
             let hash = tried.sequence.hash();
             let checkpoint = Checkpoint::new(Segment { id: segment.0, mask: tried.mask }, epoch);
             let position = *tried.positions.last().expect("a letter is tried");

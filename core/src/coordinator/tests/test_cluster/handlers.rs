@@ -4,7 +4,7 @@ use std::{string::ToString, vec::Vec};
 
 use super::{BATCH, Call, TestCluster, TestWorker, checkpoints::Event, emissions::emitted_for};
 use crate::{
-    command::Right,
+    command::SequenceLease,
     coordinator::{WorkerId, tests::database::Write},
     id::{ComponentId, NodeId, Position},
     letter::SequenceKey,
@@ -29,7 +29,7 @@ pub(super) struct Tried {
     /// The last one is tried now; the others were handled.
     pub positions: Vec<Position>,
     pub attempt: u32,
-    pub right: Right,
+    pub lease: SequenceLease,
     pub mask: u32,
     pub replaying: bool,
 }
@@ -47,12 +47,12 @@ impl TestCluster {
         let attempt = if run.handled == 0 { run.attempt } else { 1 };
         let write = Write {
             node: id,
-            right: test_worker.claim.expect("its segment's worker"),
+            lease: test_worker.claim.expect("its segment's worker"),
             mask: test_worker.mask,
             sequence: test_worker.sequence_of(&event, &sequencing),
         };
         let (_, share) = self.processor().share_of(hash).expect("every hash has a segment");
-        let is_wanted = share.token.wants(hash, position) || !self.database.is_valid(write.right);
+        let is_wanted = share.token.wants(hash, position) || !self.database.is_valid(write.lease);
         assert!(is_wanted, "event {position} is handled though the token has passed it");
         let component = write.sequence.component;
         let fault = self.call_once(worker, Event { hash, position, is_letter: false, replaying }, attempt, write);
@@ -68,25 +68,25 @@ impl TestCluster {
 
     pub(super) fn try_letter(&mut self, id: NodeId, worker: WorkerId) {
         let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
-        let Tried { sequence, mut positions, attempt, right, mask, replaying } =
+        let Tried { sequence, mut positions, attempt, lease, mask, replaying } =
             test_worker.tries.pop_front().expect("a letter is tried");
         let position = *positions.last().expect("a letter is tried");
-        let write = Write { node: id, right, mask, sequence: sequence.clone() };
-        if self.database.is_valid(right) {
+        let write = Write { node: id, lease, mask, sequence: sequence.clone() };
+        if self.database.is_valid(lease) {
             let first = self.processor().set_aside.get(&sequence).map(|set_aside| set_aside.first().position);
             let skipped = first.is_none_or(|first| first > positions[0]) && self.operator_changes > 0;
             assert!(first == Some(positions[0]) || skipped, "the first letter of {sequence:?} is tried first");
         }
         let hash = sequence.hash();
         let fault = self.call_once(worker, Event { hash, position, is_letter: true, replaying }, attempt, write);
-        let next = self.processor().next_letter(id, right, &sequence, position);
+        let next = self.processor().next_letter(id, lease, &sequence, position);
         let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
         let emitted = fault.is_none().then(|| emitted(sequence.component, position, replaying)).flatten();
         let emitted: worker::EmittedFor = emitted.into_iter().collect();
         if let (Some(next), false, None) = (next, !emitted.is_empty() || positions.len() >= BATCH, &fault) {
             positions.push(next.position);
             let (attempt, replaying) = (next.attempts + 1, next.replaying);
-            return test_worker.tries.push_front(Tried { sequence, positions, attempt, right, mask, replaying });
+            return test_worker.tries.push_front(Tried { sequence, positions, attempt, lease, mask, replaying });
         }
         test_worker.mail.push_back(worker::Input::Tried { sequence, positions, fault, emitted });
     }
@@ -98,7 +98,7 @@ impl TestCluster {
             return self.fault("the handler cannot be called", FaultKind::Unable);
         }
         let left = self.faults.fail.get_mut(&position.0).filter(|left| **left > 0);
-        let (planned, node, epoch) = (left.is_some(), write.node, write.right.claim().1);
+        let (planned, node, epoch) = (left.is_some(), write.node, write.lease.claim().1);
         let component = write.sequence.component;
         if let Some(left) = left {
             *left -= 1;
@@ -135,7 +135,7 @@ impl TestCluster {
 impl TestWorker {
     /// Returns the sequence of an event of its segment.
     fn sequence_of(&self, event: &TestEvent, sequencing: &Sequencing) -> SequenceKey {
-        let segment = self.claim.map_or(0, |right| right.claim().0.0);
+        let segment = self.claim.map_or(0, |lease| lease.claim().0.0);
         let (component, _) = sequencing.component_of(Segment { id: segment, mask: self.mask });
         SequenceKey { component, name: event.0.clone() }
     }
@@ -150,8 +150,8 @@ impl TestWorker {
     pub(super) fn writes(&self, node: NodeId, sequencing: &Sequencing) -> Vec<Write> {
         let next = self.run.iter().filter_map(|run| run.works.get(run.handled));
         let runs = next.filter_map(|work| Some((self.claim?, self.mask, self.sequence_of(&work.event, sequencing))));
-        let tries = self.tries.iter().map(|tried| (tried.right, tried.mask, tried.sequence.clone()));
-        runs.chain(tries).map(|(right, mask, sequence)| Write { node, right, mask, sequence }).collect()
+        let tries = self.tries.iter().map(|tried| (tried.lease, tried.mask, tried.sequence.clone()));
+        runs.chain(tries).map(|(lease, mask, sequence)| Write { node, lease, mask, sequence }).collect()
     }
 }
 

@@ -32,9 +32,9 @@ impl TestCluster {
                         run.stop = true;
                     }
                 }
-                worker::Effect::Try { sequence, position, attempt, right, mask, replaying } => {
+                worker::Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
                     let positions = vec![position];
-                    test_worker.tries.push_back(Tried { sequence, positions, attempt, right, mask, replaying });
+                    test_worker.tries.push_back(Tried { sequence, positions, attempt, lease, mask, replaying });
                 }
                 worker::Effect::Report(report) => {
                     if let Some(checkpoint) = &mut test_worker.checkpoint {

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::{Emitted, Handlers, Host, LetterHost, NextLetter, SegmentCheckpoint, fault_of};
 use evener_core::{
-    command::{DEFAULT_DEADLINE, Right},
+    command::{DEFAULT_DEADLINE, SequenceLease},
     criteria::Criteria,
     event::Event,
     feedback::{Chain, Repetition},
@@ -100,9 +100,9 @@ impl LetterHost for ProgramHost {
         self.0.event(position).await
     }
 
-    fn next_letter(&self, right: Right, sequence: &SequenceKey, position: Position) -> Option<NextLetter> {
+    fn next_letter(&self, lease: SequenceLease, sequence: &SequenceKey, position: Position) -> Option<NextLetter> {
         let known = self.0.known.borrow();
-        NextLetter::after(known.state.processors.get(&self.0.id)?, self.0.me, right, sequence, position)
+        NextLetter::after(known.state.processors.get(&self.0.id)?, self.0.me, lease, sequence, position)
     }
 }
 

@@ -65,11 +65,11 @@ impl RunningWorker {
                     self.handling.run(host(), works, attempt, Admission::default(), answer)
                 }
                 Effect::StopRun => self.handling.stop_run(),
-                Effect::Try { sequence, position, attempt, right, mask, replaying } => {
-                    let ((segment, epoch), first) = (right.claim(), NextLetter { position, attempt, replaying });
+                Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
+                    let ((segment, epoch), first) = (lease.claim(), NextLetter { position, attempt, replaying });
                     let checkpoint = program.checkpoint(Segment { id: segment.0, mask }, epoch);
-                    let (right, admission) = ((right, mask), Admission::default());
-                    let tried = self.handling.try_letters(host(), right, checkpoint, sequence, first, admission);
+                    let (lease, admission) = ((lease, mask), Admission::default());
+                    let tried = self.handling.try_letters(host(), lease, checkpoint, sequence, first, admission);
                     self.tries.spawn(tried.map(answer));
                 }
                 // All letters are listed, at the level of the tables.
