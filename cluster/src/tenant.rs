@@ -31,19 +31,19 @@ pub struct Pool(Arc<Mutex<Usage>>);
 
 /// A part of a [`Pool`], which is released on drop.
 #[derive(Debug, Default)]
-pub struct Place(Pool, Grant);
+pub struct PoolPermit(Pool, Grant);
 
 impl Pool {
     /// Reserves an amount, if the limit `max` leaves room for this tenant.
     #[must_use]
-    pub fn admit(&self, tenant: Tenant, amount: usize, max: usize) -> Option<Place> {
+    pub fn admit(&self, tenant: Tenant, amount: usize, max: usize) -> Option<PoolPermit> {
         let grant = self.0.lock().admit(tenant, amount, max)?;
-        Some(Place(self.clone(), grant))
+        Some(PoolPermit(self.clone(), grant))
     }
 
     /// Reserves one unit beyond any limit.
-    pub(crate) fn force(&self, tenant: Tenant) -> Place {
-        Place(self.clone(), self.0.lock().force(tenant, 1))
+    pub(crate) fn force(&self, tenant: Tenant) -> PoolPermit {
+        PoolPermit(self.clone(), self.0.lock().force(tenant, 1))
     }
 
     /// Returns what all tenants have reserved.
@@ -52,7 +52,7 @@ impl Pool {
     }
 }
 
-impl Drop for Place {
+impl Drop for PoolPermit {
     fn drop(&mut self) {
         self.0.0.lock().release(self.1);
     }

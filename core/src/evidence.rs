@@ -30,7 +30,7 @@ use core::time::Duration;
 
 pub use self::workers::Workers;
 use self::{
-    place::{Entry, Place},
+    place::{Entry, PlaceEvidence},
     workers::Exited,
 };
 use crate::{
@@ -113,7 +113,7 @@ pub enum Ejection {
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
     generation: Generation,
-    places: BTreeMap<PlaceId, Place>,
+    places: BTreeMap<PlaceId, PlaceEvidence>,
     workers: Workers,
     exited: Vec<Exited>,
     successes: u64,
@@ -158,7 +158,7 @@ impl Evidence {
         self.successes += 1;
         let place = self.places.entry(id).or_default();
         let began = place.success.map_or(call.began, |(_, before)| before.max(call.began));
-        *place = Place { success: Some((self.successes, began)), ..Place::default() };
+        *place = PlaceEvidence { success: Some((self.successes, began)), ..PlaceEvidence::default() };
         if self.doubt.is_some() {
             self.update_doubt(now);
         }
@@ -371,7 +371,8 @@ impl Evidence {
                 has_acquittal || place.streak.values().any(|it| it.is_open() && now.since(it.since) >= ANNOUNCE_AFTER);
             Some((id.instance().filter(|_| fails)?, has_acquittal))
         });
-        let is_sound = |place: &Place| place.heard.is_none() && place.success.is_some() && place.streak.is_empty();
+        let is_sound =
+            |place: &PlaceEvidence| place.heard.is_none() && place.success.is_some() && place.streak.is_empty();
         let accused = self.failing_elsewhere.iter().filter(|(_, has_acquittal)| **has_acquittal).map(|(id, _)| id);
         let sound = accused.filter(|id| self.places.get(id).is_some_and(is_sound)).filter_map(|id| id.instance());
         Trouble {
@@ -400,7 +401,7 @@ impl Evidence {
     #[must_use]
     pub fn is_unsettled(&self, now: Moment) -> bool {
         let is_recent = |since: Moment| now.since(since) <= self.outage_after() + OUTAGE_AFTER;
-        let is_open = |place: &Place| place.streak.values().any(|it| it.is_open() || is_recent(it.since));
+        let is_open = |place: &PlaceEvidence| place.streak.values().any(|it| it.is_open() || is_recent(it.since));
         self.doubt.is_some_and(|(since, _)| is_recent(since))
             || self.places.values().any(|place| place.ejection.is_some() || place.accused.is_some() || is_open(place))
             || self.places.iter().any(|(id, place)| *id != PlaceId::NODE && place.has_recent_acquittal(now))
@@ -472,7 +473,7 @@ impl Evidence {
 
     /// Returns whether an event of a doubted streak is dead, and is to be retried. One that was lost may have caused
     /// the streak by ending its program, so the failures must have outlasted it.
-    fn revives(&self, now: Moment, place: &Place, entry: &Entry) -> bool {
+    fn revives(&self, now: Moment, place: &PlaceEvidence, entry: &Entry) -> bool {
         let (Some(dead), position) = (entry.dead.filter(|_| !entry.was_revived), entry.event.position) else {
             return false;
         };

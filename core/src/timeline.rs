@@ -73,9 +73,9 @@ pub enum Happening {
     /// Segments have a new owner.
     Moved(Route, Vec<SegmentId>),
     /// Every call fails at a place, so it gets no events. The flag is set if it was on trial.
-    Ejected(Place, bool),
+    Ejected(NodeOrWorker, bool),
     /// An ejected place gets events again.
-    Trial(Place),
+    Trial(NodeOrWorker),
     /// The second segment was cut out of the first.
     Split(SegmentId, SegmentId),
     /// The second segment was merged into the first.
@@ -143,7 +143,7 @@ pub enum MoveCause {
 
 /// Where handlers run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Place {
+pub enum NodeOrWorker {
     /// A node.
     Node(String),
     /// The worker with this instance number and name.
@@ -215,7 +215,7 @@ impl Timeline {
     }
 
     /// Records that a place is ejected, or is not any more.
-    pub fn add_ejection(&mut self, at: At, processor: &str, place: Place, is_ejected: bool) {
+    pub fn add_ejection(&mut self, at: At, processor: &str, place: NodeOrWorker, is_ejected: bool) {
         let what = if is_ejected {
             let was_on_trial = self.is_on_trial(at.1, processor, &place);
             Happening::Ejected(place, was_on_trial)
@@ -231,8 +231,10 @@ impl Timeline {
         let mut ejected = BTreeMap::new();
         for record in self.records.iter().filter(|it| it.processor.as_deref() == Some(processor)) {
             match &record.what {
-                Happening::Ejected(Place::Worker(instance, name), _) => drop(ejected.insert(*instance, name.clone())),
-                Happening::Trial(Place::Worker(instance, _)) => drop(ejected.remove(instance)),
+                Happening::Ejected(NodeOrWorker::Worker(instance, name), _) => {
+                    drop(ejected.insert(*instance, name.clone()))
+                }
+                Happening::Trial(NodeOrWorker::Worker(instance, _)) => drop(ejected.remove(instance)),
                 _ => {}
             }
         }
@@ -249,7 +251,7 @@ impl Timeline {
         self.records.iter().rev().take_while(move |it| now.since(it.recorded) <= TRIAL_TIME)
     }
 
-    fn is_on_trial(&self, now: Timestamp, processor: &str, place: &Place) -> bool {
+    fn is_on_trial(&self, now: Timestamp, processor: &str, place: &NodeOrWorker) -> bool {
         let mut own = self.recent(now).filter(|it| it.processor.as_deref() == Some(processor));
         own.any(|it| matches!(&it.what, Happening::Trial(known) if known == place))
     }
@@ -257,7 +259,9 @@ impl Timeline {
     /// Returns what has just made a node take segments.
     fn attraction(&self, now: Timestamp, processor: &str, node: &str) -> Option<MoveCause> {
         self.recent(now).find_map(|it| match &it.what {
-            Happening::Trial(Place::Node(name)) if name == node && it.processor.as_deref() == Some(processor) => {
+            Happening::Trial(NodeOrWorker::Node(name))
+                if name == node && it.processor.as_deref() == Some(processor) =>
+            {
                 Some(MoveCause::Trial)
             }
             Happening::Member(name, MemberChange::Started) if name == node => Some(MoveCause::Newcomer),

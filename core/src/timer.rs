@@ -31,7 +31,7 @@ use core::time::Duration;
 
 pub use self::{
     recurrence::{CRON_BYTES_MAX, INTERVAL_MIN, Recurrence, occurrence_id},
-    schedule::{Pending, Place, Schedule, Timers},
+    schedule::{FiringRank, Pending, Schedule, Timers},
 };
 pub use crate::append::effect::{Effect, Guard, Record, Seen};
 use crate::{

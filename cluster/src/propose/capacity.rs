@@ -3,7 +3,7 @@
 use crate::{
     config::Proposer as Settings,
     error::Error,
-    tenant::{self, Place, Pool},
+    tenant::{self, Pool, PoolPermit},
 };
 
 /// The commands and the bytes that are reserved.
@@ -14,7 +14,7 @@ pub(crate) struct Capacity {
 }
 
 /// A share of a capacity, released when dropped.
-pub(crate) type Reservation = [Place; 2];
+pub(crate) type Reservation = [PoolPermit; 2];
 
 impl Capacity {
     /// Reserves room for commands with these bytes, for the tenant of this task.

@@ -11,7 +11,7 @@ use evener_core::{
     event::Event,
     id::{ContextId, LogIndex},
     time::Timestamp,
-    timer::{Effect, Place, dropped::Dropped, renames::Renames},
+    timer::{Effect, FiringRank, dropped::Dropped, renames::Renames},
 };
 use evener_store::{EventReader, codec::DecodeError, events::ReadError, timer::from_record};
 use futures::{StreamExt, stream};
@@ -46,8 +46,8 @@ const SLOW_TIMERS_MAX: usize = 64;
 
 struct Firing {
     node: Cluster,
-    /// For each context, the place up to which its timers belong to the slow loop.
-    left: Mutex<BTreeMap<ContextId, Place>>,
+    /// For each context, the rank up to which its timers belong to the slow loop.
+    left: Mutex<BTreeMap<ContextId, FiringRank>>,
     has_left: Notify,
 }
 
@@ -111,17 +111,23 @@ impl Firing {
     fn due_contexts(&self, now: Timestamp) -> (Option<Timestamp>, Vec<ContextId>) {
         let (state, left) = (self.node.state(), self.left.lock());
         let contexts = state.timers.contexts.iter();
-        let first = contexts.filter_map(|(id, it)| Some((*id, it.by_place(left.get(id)).next()?.1.due)));
+        let first = contexts.filter_map(|(id, it)| Some((*id, it.by_rank(left.get(id)).next()?.1.due)));
         let first: Vec<_> = first.collect();
         let due = first.iter().filter(|(_, due)| *due <= now).map(|(context, _)| *context);
         (first.iter().map(|(_, due)| *due).min(), due.collect())
     }
 
-    /// Returns up to `max` timers after a place and up to another, and the entry as of which they are pending.
-    async fn take(&self, context: ContextId, after: Option<Place>, to: Place, max: usize) -> (Vec<Keyed>, LogIndex) {
+    /// Returns up to `max` timers after a rank and up to another, and the entry as of which they are pending.
+    async fn take(
+        &self,
+        context: ContextId,
+        after: Option<FiringRank>,
+        to: FiringRank,
+        max: usize,
+    ) -> (Vec<Keyed>, LogIndex) {
         let (timers, as_of) = self.node.with_state(|state, last| {
-            let all = state.timers.contexts.get(&context).into_iter().flat_map(|it| it.by_place(after.as_ref()));
-            let due = all.take_while(|(_, timer)| timer.place() <= to).take(max);
+            let all = state.timers.contexts.get(&context).into_iter().flat_map(|it| it.by_rank(after.as_ref()));
+            let due = all.take_while(|(_, timer)| timer.rank() <= to).take(max);
             (due.map(|(key, timer)| (key.clone(), timer)).collect(), last)
         });
         // The index follows the state.
@@ -131,7 +137,7 @@ impl Firing {
 
     async fn fire_quickly(&self, context: ContextId, now: Timestamp) -> Result<(), Error> {
         let after = self.left.lock().get(&context).copied();
-        let (timers, as_of) = self.take(context, after, last_place(now), BATCH_TIMERS_MAX).await;
+        let (timers, as_of) = self.take(context, after, last_rank(now), BATCH_TIMERS_MAX).await;
         let node = self.node.clone();
         let prepare = move |events: &EventReader| {
             let (local, mut slow): (Vec<_>, Vec<_>) =
@@ -150,12 +156,12 @@ impl Firing {
                     None => slow.push(timer.clone()),
                 }
             }
-            (appends, slow.iter().map(|(_, timer)| timer.place()).max())
+            (appends, slow.iter().map(|(_, timer)| timer.rank()).max())
         };
         let (appends, slow) = self.node.short_search(SearchPhase::Continue, prepare).await?;
         let fired = self.propose(context, appends, as_of).await;
-        if let Some(place) = slow.filter(|_| fired.is_ok()) {
-            self.left.lock().insert(context, place);
+        if let Some(rank) = slow.filter(|_| fired.is_ok()) {
+            self.left.lock().insert(context, rank);
             self.has_left.notify_one();
         }
         fired
@@ -168,11 +174,11 @@ impl Firing {
                 self.has_left.notified().await;
             }
             let (mut failure, left) = (None, self.left.lock().clone());
-            for (context, place) in left {
-                failure = self.sweep(context, place).await.or(failure);
-                let is_done = self.take(context, None, place, 1).await.0.is_empty();
+            for (context, rank) in left {
+                failure = self.sweep(context, rank).await.or(failure);
+                let is_done = self.take(context, None, rank, 1).await.0.is_empty();
                 let mut left = self.left.lock();
-                if (is_done || !self.node.leads()) && left.get(&context) == Some(&place) {
+                if (is_done || !self.node.leads()) && left.get(&context) == Some(&rank) {
                     left.remove(&context);
                     // The quick loop may have passed over a timer that was set meanwhile.
                     self.node.applied_state.timers_changed.notify_one();
@@ -186,12 +192,12 @@ impl Firing {
         }
     }
 
-    /// Tries each timer up to a place once, and returns the last failure.
-    async fn sweep(&self, context: ContextId, to: Place) -> Option<Error> {
+    /// Tries each timer up to a rank once, and returns the last failure.
+    async fn sweep(&self, context: ContextId, to: FiringRank) -> Option<Error> {
         let (mut after, mut failure) = (None, None);
         loop {
             let Some(now) = self.now() else { return failure };
-            let (timers, as_of) = self.take(context, after, to.min(last_place(now)), SLOW_TIMERS_MAX).await;
+            let (timers, as_of) = self.take(context, after, to.min(last_rank(now)), SLOW_TIMERS_MAX).await;
             let (wanted, renames) = (timers.clone(), self.node.renames(context));
             let read = self
                 .node
@@ -202,7 +208,7 @@ impl Firing {
                 return failure;
             }
             for (timer, request) in timers.into_iter().zip(read) {
-                after = Some(timer.1.place());
+                after = Some(timer.1.rank());
                 match self.check_slowly(request).await {
                     Ok(append) => appends.push((timer, append)),
                     Err(error) => failure = Some(Error { message: format!("timer {:?}: {error}", timer.0), ..error }),
@@ -268,7 +274,7 @@ fn unreached(append: &Append, earlier: &[Append]) -> Option<Dropped> {
     Dropped::of(&Refusal::Revision { stream: expect.stream.clone(), expected: expect.at, actual: *head })
 }
 
-const fn last_place(time: Timestamp) -> Place {
+const fn last_rank(time: Timestamp) -> FiringRank {
     (time, evener_core::id::Position(u64::MAX))
 }
 

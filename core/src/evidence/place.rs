@@ -54,7 +54,7 @@ impl Entry {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Place {
+pub(super) struct PlaceEvidence {
     /// The node's successes up to the last one here, and when that call began.
     pub success: Option<(u64, Moment)>,
     /// By the hashes of the sequences.
@@ -78,7 +78,7 @@ pub(super) struct Place {
     pub probe: Option<(Moment, Duration)>,
 }
 
-impl Place {
+impl PlaceEvidence {
     /// Learns from the log what has become of the events of the streak.
     pub(super) fn compare(&mut self, now: Moment, state: &State, processor: &Processor, me: NodeId) {
         let acquitted = &mut self.acquitted;

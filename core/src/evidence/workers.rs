@@ -4,7 +4,7 @@
 use alloc::collections::BTreeMap;
 use core::{net::IpAddr, time::Duration};
 
-use super::{Ejection, Evidence, GONE, LOSS_REMEMBERED, STREAK_MAX, place::Place};
+use super::{Ejection, Evidence, GONE, LOSS_REMEMBERED, STREAK_MAX, place::PlaceEvidence};
 use crate::{
     blame::{EXITS_MIN, PlaceId},
     time::Moment,
@@ -24,7 +24,7 @@ pub(super) struct Exited {
     id: PlaceId,
     address: Option<IpAddr>,
     since: Moment,
-    place: Place,
+    place: PlaceEvidence,
 }
 
 impl Evidence {
@@ -49,13 +49,13 @@ impl Evidence {
             let (inherited, place) = (self.exited.remove(nth).place, self.places.entry(*id).or_default());
             if place.success.is_none() {
                 streak.retain(|hash, _| !inherited.streak.contains_key(hash));
-                *place = Place { exits: inherited.all_exits(), loss: None, ..inherited };
+                *place = PlaceEvidence { exits: inherited.all_exits(), loss: None, ..inherited };
             }
         }
         self.exited.retain(|it| !workers.contains_key(&it.id));
         if !streak.is_empty() {
             let streak = streak.into_iter().take(STREAK_MAX).collect();
-            self.places.insert(GONE, Place { streak, ..Place::default() });
+            self.places.insert(GONE, PlaceEvidence { streak, ..PlaceEvidence::default() });
         }
     }
 

@@ -14,7 +14,7 @@ use crate::{
     reason::NotFound,
     segment::Segment,
     skips::SkippedBy,
-    timeline::Place,
+    timeline::NodeOrWorker,
 };
 
 impl State {
@@ -66,12 +66,12 @@ impl State {
         let was_ejected = self.troubles.entry(id).or_default().set(node, trouble.clone()).is_ejected;
         self.changed = index;
         if was_ejected != trouble.is_ejected {
-            self.note_ejection(index, id, Place::Node(self.name_of(node)), trouble.is_ejected);
+            self.note_ejection(index, id, NodeOrWorker::Node(self.name_of(node)), trouble.is_ejected);
             self.mark_changed(index);
         }
         for worker in trouble.ejected_workers.iter().filter(|worker| !workers_before.contains(worker)) {
             let name = trouble.names.get(worker).cloned().unwrap_or_else(|| alloc::format!("#{worker}"));
-            self.note_ejection(index, id, Place::Worker(*worker, name), true);
+            self.note_ejection(index, id, NodeOrWorker::Worker(*worker, name), true);
         }
         self.note_worker_trials(index, id);
         self.cancel_hung(index, id, |_, call| call.is_overdue);

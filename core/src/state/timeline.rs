@@ -9,7 +9,7 @@ use crate::{
     command::Outcome,
     id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId, Term},
     subject::{ChangeKind, Subject},
-    timeline::{At, Changed, Happening, MemberChange, MoveCause, Place, Route},
+    timeline::{At, Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Route},
 };
 
 impl State {
@@ -100,12 +100,12 @@ impl State {
         for (instance, worker) in self.timeline.ejected_workers(&name) {
             let is_used = self.sessions.keys().any(|node| self.instances_at(*node, id).contains(&instance));
             if is_used && !ejected.contains(&instance) {
-                self.note_ejection(index, id, Place::Worker(instance, worker), false);
+                self.note_ejection(index, id, NodeOrWorker::Worker(instance, worker), false);
             }
         }
     }
 
-    pub(super) fn note_ejection(&mut self, index: LogIndex, id: ProcessorId, place: Place, is_ejected: bool) {
+    pub(super) fn note_ejection(&mut self, index: LogIndex, id: ProcessorId, place: NodeOrWorker, is_ejected: bool) {
         if let (Some(at), Some(name)) = (self.at(index), self.full_name(id)) {
             self.timeline.add_ejection(at, &name, place, is_ejected);
         }

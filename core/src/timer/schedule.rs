@@ -28,7 +28,7 @@ pub struct Schedule {
     /// The last entry that has renewed a record.
     pub renewed: LogIndex,
     #[serde(skip)]
-    by_place: SharedMap<Place, Arc<str>>,
+    by_rank: SharedMap<FiringRank, Arc<str>>,
 }
 
 #[derive(Deserialize)]
@@ -48,8 +48,8 @@ pub struct Pending {
     pub entry: LogIndex,
 }
 
-/// The place of a timer in the order of firing: its due time, and the position of its record.
-pub type Place = (Timestamp, Position);
+/// The rank of a timer in the order of firing: its due time, and the position of its record.
+pub type FiringRank = (Timestamp, Position);
 
 impl Timers {
     /// Returns the number of pending timers.
@@ -85,9 +85,9 @@ impl Timers {
 }
 
 impl Pending {
-    /// Returns its place in the order of firing.
+    /// Returns its rank in the order of firing.
     #[must_use]
-    pub const fn place(&self) -> Place {
+    pub const fn rank(&self) -> FiringRank {
         (self.due, self.record)
     }
 }
@@ -108,7 +108,7 @@ impl Schedule {
     /// Returns the earliest due time.
     #[must_use]
     pub fn first_due(&self) -> Option<Timestamp> {
-        self.by_place.keys().next().map(|(due, _)| *due)
+        self.by_rank.keys().next().map(|(due, _)| *due)
     }
 
     /// Returns the timers from a key on, in the order of their keys.
@@ -116,29 +116,29 @@ impl Schedule {
         self.by_key.iter_from(from).map(|(key, timer)| (key, *timer))
     }
 
-    /// Returns the timers after a place, in the order of firing.
-    pub fn by_place(&self, after: Option<&Place>) -> impl Iterator<Item = (&Arc<str>, Pending)> {
+    /// Returns the timers after a rank, in the order of firing.
+    pub fn by_rank(&self, after: Option<&FiringRank>) -> impl Iterator<Item = (&Arc<str>, Pending)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_place.iter_from(from).map(|(_, key)| (key, self.by_key[key]))
+        self.by_rank.iter_from(from).map(|(_, key)| (key, self.by_key[key]))
     }
 
     /// Replaces the timer of a key, or removes it.
     pub fn set(&mut self, key: &str, timer: Option<Pending>) {
         let key: Arc<str> = key.into();
         if let Some(old) = self.by_key.remove(&key) {
-            self.by_place.remove(&old.place());
+            self.by_rank.remove(&old.rank());
         }
         if let Some(timer) = timer {
-            self.by_place.insert(timer.place(), key.clone());
+            self.by_rank.insert(timer.rank(), key.clone());
             self.by_key.insert(key, timer);
         }
-        debug_assert_eq!(self.by_key.len(), self.by_place.len(), "each timer has a record of its own");
+        debug_assert_eq!(self.by_key.len(), self.by_rank.len(), "each timer has a record of its own");
     }
 }
 
 impl From<StoredSchedule> for Schedule {
     fn from(StoredSchedule { by_key, renewed }: StoredSchedule) -> Self {
-        let sorted: BTreeMap<_, _> = by_key.iter().map(|(key, timer)| (timer.place(), key.clone())).collect();
-        Self { by_key, renewed, by_place: sorted.into_iter().collect() }
+        let sorted: BTreeMap<_, _> = by_key.iter().map(|(key, timer)| (timer.rank(), key.clone())).collect();
+        Self { by_key, renewed, by_rank: sorted.into_iter().collect() }
     }
 }

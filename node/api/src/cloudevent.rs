@@ -113,8 +113,8 @@ impl Error {
 /// # Errors
 /// Names the attribute that is missing or wrong.
 pub fn from_json(json: &str) -> Result<Event, Error> {
-    let (event, place) = read(json, Identity::Needed)?;
-    place.check()?;
+    let (event, log_attributes) = read(json, Identity::Needed)?;
+    log_attributes.check()?;
     check(&event)?;
     Ok(event)
 }
@@ -131,8 +131,8 @@ pub fn emitted_from_json(json: &str) -> Result<Event, Error> {
 
 /// Does the same, but takes every unknown attribute for an extension.
 pub(crate) fn emitted_verbatim(json: &str) -> Result<Event, Error> {
-    let (event, place) = read(json, Identity::Optional)?;
-    place.check().map(|()| event)
+    let (event, log_attributes) = read(json, Identity::Optional)?;
+    log_attributes.check().map(|()| event)
 }
 
 /// Parses an event with its place in the log, as returned by a read.
@@ -140,13 +140,13 @@ pub(crate) fn emitted_verbatim(json: &str) -> Result<Event, Error> {
 /// # Errors
 /// Names the attribute that is missing or wrong; `position` and `recorded` are required.
 pub fn stored_from_json(json: &str) -> Result<Stored, Error> {
-    let (event, place) = read(json, Identity::Needed)?;
+    let (event, log_attributes) = read(json, Identity::Needed)?;
     let number = |name: &str, raw: &RawValue| -> Result<u64, Error> {
         read::number(raw).ok_or_else(|| Error::wrong(name, "must be a non-negative integer"))
     };
-    let position = place.position.ok_or(Error::Missing("position")).and_then(|raw| number("position", raw))?;
-    let revision = place.revision.map(|raw| number("revision", raw)).transpose()?;
-    let recorded = text("recorded", place.recorded.ok_or(Error::Missing("recorded"))?)?;
+    let position = log_attributes.position.ok_or(Error::Missing("position")).and_then(|raw| number("position", raw))?;
+    let revision = log_attributes.revision.map(|raw| number("revision", raw)).transpose()?;
+    let recorded = text("recorded", log_attributes.recorded.ok_or(Error::Missing("recorded"))?)?;
     let recorded = recorded.as_deref().ok_or(Error::Missing("recorded"))?;
     let recorded: jiff::Timestamp = recorded.parse().map_err(|_| Error::wrong("recorded", "must be RFC 3339"))?;
     let recorded = Timestamp(u64::try_from(recorded.as_millisecond()).unwrap_or(0));

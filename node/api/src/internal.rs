@@ -43,7 +43,7 @@ pub use crate::{
     },
     model::{
         promotion::{check_promotion, promoted_version},
-        reset::{reset_change, reset_needs_hook, reset_place},
+        reset::{reset_change, reset_needs_hook, reset_target},
         snapshot::snapshot_of,
     },
     status::{

@@ -40,7 +40,7 @@ use super::{
     postings::{Ordinal, PostingsList},
     prefetch::prefetched,
     records::Sorted,
-    table::{Columns, List, Place, Record, Table},
+    table::{Columns, List, Record, Table, TableExtent},
 };
 use crate::{
     codec,
@@ -103,10 +103,10 @@ pub(super) struct Contents {
     /// How often its events were merged into a larger file.
     pub level: u8,
     pub contexts: Vec<ContextContents>,
-    pub checksums: Place,
+    pub checksums: TableExtent,
 }
 
-/// The places of the records of one context.
+/// The extents of the tables of one context.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ContextContents {
     pub context: ContextId,
@@ -114,12 +114,12 @@ pub(super) struct ContextContents {
     pub first: Position,
     pub events: u64,
     pub has_underived_ids: bool,
-    pub appends: Place,
+    pub appends: TableExtent,
     /// The revisions, one for each event.
-    pub revisions: Place,
-    pub ids: Place,
-    pub postings: Place,
-    pub names: Place,
+    pub revisions: TableExtent,
+    pub ids: TableExtent,
+    pub postings: TableExtent,
+    pub names: TableExtent,
     pub id_filter: FilterPlace,
     pub name_filter: FilterPlace,
 }
@@ -215,7 +215,7 @@ pub(super) struct FilePart {
     pub contents: FileRange,
     pub contexts: Vec<FileContext>,
     pub checksums: Table<BlockChecksum>,
-    /// The checksum of the places that were read when it was opened.
+    /// The checksum of the extents that were read when it was opened.
     layout: u32,
     /// Whether a larger file replaces it.
     obsolete: AtomicBool,

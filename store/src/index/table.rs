@@ -61,9 +61,9 @@ impl Record for u32 {
     }
 }
 
-/// The place of a table in a file.
+/// The extent of a table in a file.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct TableExtent {
     pub records: u64,
     /// The offset of the first block. If it is full, it begins with a page.
     offset: u64,
@@ -200,7 +200,7 @@ impl<'o, 'd, R: Record> TableWriter<'o, 'd, R> {
     }
 
     /// Writes the last block and the fences.
-    pub(super) fn finish(mut self) -> io::Result<Place> {
+    pub(super) fn finish(mut self) -> io::Result<TableExtent> {
         let (offset, block) = (self.offset.unwrap_or_else(|| self.out.offset()), self.take_block());
         self.out.put(&block)?;
         let bytes = self.out.offset() - offset;
@@ -208,39 +208,39 @@ impl<'o, 'd, R: Record> TableWriter<'o, 'd, R> {
             self.out.put(&nth.to_le_bytes())?;
             self.out.put(&key.to_le_bytes())?;
         }
-        Ok(Place { records: self.written, offset, bytes })
+        Ok(TableExtent { records: self.written, offset, bytes })
     }
 }
 
 /// An open table.
 pub(super) struct Table<R> {
     file: Arc<PageFile>,
-    place: Place,
+    extent: TableExtent,
     fences: Fences,
     kind: PhantomData<R>,
 }
 
 impl<R: Record> Table<R> {
     /// Opens a table and reads its fences.
-    pub(super) fn open(file: &Arc<PageFile>, place: Place) -> io::Result<Self> {
-        Self::with_stride(file, place, Fences::stride_for(file.pages))
+    pub(super) fn open(file: &Arc<PageFile>, extent: TableExtent) -> io::Result<Self> {
+        Self::with_stride(file, extent, Fences::stride_for(file.pages))
     }
 
     /// Opens a table, and keeps one in `stride` of its fences.
-    fn with_stride(file: &Arc<PageFile>, place: Place, stride: usize) -> io::Result<Self> {
-        let end = place.offset.checked_add(place.bytes);
+    fn with_stride(file: &Arc<PageFile>, extent: TableExtent, stride: usize) -> io::Result<Self> {
+        let end = extent.offset.checked_add(extent.bytes);
         let Some(end) = end.filter(|end| *end <= file.pages * CONTENT_BYTES as u64) else {
             return Err(Damage::new(&file.file, 0, "a table ends after the end of the file").into());
         };
-        let fences = Fences::open(file, end, place.bytes.div_ceil(CONTENT_BYTES as u64) as usize, stride)?;
-        if fences.kept.is_empty() && place.records > 0 {
+        let fences = Fences::open(file, end, extent.bytes.div_ceil(CONTENT_BYTES as u64) as usize, stride)?;
+        if fences.kept.is_empty() && extent.records > 0 {
             return Err(Damage::new(&file.file, 0, "a table with records has no bytes").into());
         }
-        Ok(Self { file: file.clone(), place, fences, kind: PhantomData })
+        Ok(Self { file: file.clone(), extent, fences, kind: PhantomData })
     }
 
     pub(super) const fn len(&self) -> u64 {
-        self.place.records
+        self.extent.records
     }
 
     /// Returns its records for a few lookups.
@@ -305,7 +305,7 @@ impl<R: Record> Table<R> {
 
     /// Returns the offset in the file of the block before the one with this number.
     const fn offset_before(&self, after: usize) -> u64 {
-        (self.place.offset / CONTENT_BYTES as u64 + after.saturating_sub(1) as u64) * PAGE_BYTES as u64
+        (self.extent.offset / CONTENT_BYTES as u64 + after.saturating_sub(1) as u64) * PAGE_BYTES as u64
     }
 
     /// Returns all records in order.
@@ -436,13 +436,13 @@ impl<R: Record> List<'_, R> {
 
     /// Goes to a block, which should have this record.
     fn enter_block(&mut self, nth: usize, record: u64) -> io::Result<()> {
-        let Table { place, file, .. } = self.table;
-        let (fence, to) = (self.fences.get(nth)?, self.fences.get(nth + 1)?.map_or(place.records, |next| next.nth));
+        let Table { extent, file, .. } = self.table;
+        let (fence, to) = (self.fences.get(nth)?, self.fences.get(nth + 1)?.map_or(extent.records, |next| next.nth));
         let held = self.window.len().div_ceil(CONTENT_BYTES);
         if !(self.loaded..self.loaded + held).contains(&nth) {
             let from = (nth * CONTENT_BYTES) as u64;
-            let len = place.bytes.saturating_sub(from).min((self.step * CONTENT_BYTES) as u64) as usize;
-            self.window = file.look_up(place.offset + from, len)?;
+            let len = extent.bytes.saturating_sub(from).min((self.step * CONTENT_BYTES) as u64) as usize;
+            self.window = file.look_up(extent.offset + from, len)?;
             self.loaded = nth;
         }
         let at = (nth - self.loaded) * CONTENT_BYTES;

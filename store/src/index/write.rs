@@ -19,7 +19,7 @@ use super::{
     postings::Ordinal,
     records::{Merge, Records},
     source::Source,
-    table::{Place, Record, TableWriter},
+    table::{Record, TableExtent, TableWriter},
 };
 use crate::{
     codec,
@@ -117,7 +117,7 @@ fn put_joined<'s, R: Record>(
     out: &mut PageWriter<'_>,
     lists: impl Iterator<Item = Records<'s, R>>,
     change: impl Fn(usize, R) -> R,
-) -> io::Result<Place> {
+) -> io::Result<TableExtent> {
     let mut table = TableWriter::new(out);
     for (nth, list) in lists.enumerate() {
         list.try_for_each(|record| table.push(change(nth, record)))?;
@@ -130,7 +130,7 @@ fn put_ids(
     sources: &[&dyn Source],
     shifts: &[Ordinal],
     filter: &mut FilterWriter<'_>,
-) -> io::Result<Place> {
+) -> io::Result<TableExtent> {
     let (mut table, mut ids) = (TableWriter::new(out), Merge::new(sources.iter().map(|source| source.ids()))?);
     while let Some((source, id)) = ids.next()? {
         filter.insert(filtered(id.key))?;
@@ -151,7 +151,7 @@ fn put_postings(
     out: &mut PageWriter<'_>,
     sources: &[&dyn Source],
     shifts: &[Ordinal],
-) -> io::Result<(Place, Distinct)> {
+) -> io::Result<(TableExtent, Distinct)> {
     let mut postings: Vec<_> = sources.iter().map(|source| source.postings()).collect();
     let (mut table, mut distinct, mut last) = (TableWriter::new(out), Distinct::default(), None);
     for_each_name(sources, |source, name, mut left| {
@@ -177,7 +177,7 @@ fn put_names(
     out: &mut PageWriter<'_>,
     sources: &[&dyn Source],
     mut written: impl FnMut(&NameRecord) -> io::Result<()>,
-) -> io::Result<Place> {
+) -> io::Result<TableExtent> {
     let (mut table, mut last, mut start) = (TableWriter::new(out), None::<NameRecord>, 0);
     let mut put = |name: NameRecord| {
         written(&name)?;

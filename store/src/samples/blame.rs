@@ -13,7 +13,7 @@ use evener_core::{
     segment::Segment,
     state::{ChangeKind, Goal, Operation, State, Subject},
     time::Timestamp,
-    timeline::{Changed, Happening, MemberChange, MoveCause, Place, Route, Timeline},
+    timeline::{Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Route, Timeline},
 };
 use uuid::Uuid;
 
@@ -62,8 +62,8 @@ fn timeline() -> Timeline {
     let others = [
         Happening::Elected("m".into(), Term(3)),
         Happening::Restored,
-        Happening::Ejected(Place::Node("m".into()), true),
-        Happening::Trial(Place::Worker(8, "w".into())),
+        Happening::Ejected(NodeOrWorker::Node("m".into()), true),
+        Happening::Trial(NodeOrWorker::Worker(8, "w".into())),
         Happening::Split(SegmentId(1), SegmentId(3)),
         Happening::Merged(SegmentId(1), SegmentId(3)),
         Happening::Changed(Changed { kind: ChangeKind::Pause, subject: Subject::default(), principal, reason }, 2),

@@ -147,7 +147,7 @@ fn timers_are_listed_from_any_key_or_place() {
         let key = std::format!("{nth:04}").into();
         let count = |from| schedule.by_key(from).count() as u64;
         assert_eq!((count(Bound::Included(&key)), count(Bound::Excluded(&key))), ((1_000 - nth) / 2, (999 - nth) / 2));
-        assert_eq!(schedule.by_place(Some(&timer(nth / 2).place())).count() as u64, nth / 2);
+        assert_eq!(schedule.by_rank(Some(&timer(nth / 2).rank())).count() as u64, nth / 2);
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) struct Handler<M, R> {
 }
 
 /// The highest priority first, then in the order of arrival.
-type Place = (Reverse<i64>, u64);
+type QueueKey = (Reverse<i64>, u64);
 /// Replies, each with the id of its handler.
 pub(super) type Replies<R> = Arc<Mailbox<(u64, Reply<R>)>>;
 
@@ -49,11 +49,11 @@ struct State<M, R> {
     /// Messages that need no permit, and go first.
     notices: VecDeque<M>,
     notices_bytes: usize,
-    queue: BTreeMap<Place, (Delivery<M>, usize)>,
+    queue: BTreeMap<QueueKey, (Delivery<M>, usize)>,
     queue_bytes: usize,
     arrivals: u64,
     /// The requests that are queued or delivered, by id.
-    pending: HashMap<String, (Place, Replies<R>)>,
+    pending: HashMap<String, (QueueKey, Replies<R>)>,
     end: Option<Result<(), Status>>,
 }
 
@@ -84,7 +84,7 @@ pub(super) struct Ticket<M: Message, R: Message> {
     /// The message that withdraws it once it is delivered.
     pub cancel: Option<M>,
     id: String,
-    place: Place,
+    key: QueueKey,
 }
 
 impl<M: Message + Default, R: Message + Default> Handler<M, R> {
@@ -124,9 +124,9 @@ impl<M: Message, R: Message> Handler<M, R> {
     pub(super) fn unsubscribe(&self, name: &str) {
         let mut state = self.state.lock();
         state.names_bytes -= state.names.remove(name).map_or(0, |_| name.len());
-        let places: Vec<_> = state.queue.iter().filter(|(_, (it, _))| it.name == name).map(|(at, _)| *at).collect();
-        for place in places {
-            if let Some((_, replies)) = state.dequeue(place).and_then(|it| state.pending.remove(&it.id)) {
+        let keys: Vec<_> = state.queue.iter().filter(|(_, (it, _))| it.name == name).map(|(at, _)| *at).collect();
+        for key in keys {
+            if let Some((_, replies)) = state.dequeue(key).and_then(|it| state.pending.remove(&it.id)) {
                 replies.push((self.id, Reply::Returned), 0);
             }
         }
@@ -160,16 +160,16 @@ impl<M: Message, R: Message> Handler<M, R> {
             ));
         }
         state.arrivals += 1;
-        let place = (Reverse(delivery.priority), state.arrivals);
+        let key = (Reverse(delivery.priority), state.arrivals);
         if state.names.contains_key(&delivery.name) {
-            state.pending.insert(id.clone(), (place, replies.clone()));
-            state.queue.insert(place, (delivery, bytes));
+            state.pending.insert(id.clone(), (key, replies.clone()));
+            state.queue.insert(key, (delivery, bytes));
             state.queue_bytes += bytes;
             self.waker.wake();
         } else {
             replies.push((self.id, Reply::Returned), 0);
         }
-        Ok(Ticket { handler: self.clone(), cancel: None, id, place })
+        Ok(Ticket { handler: self.clone(), cancel: None, id, key })
     }
 
     /// Sends a message that needs no permit.
@@ -186,7 +186,7 @@ impl<M: Message, R: Message> Handler<M, R> {
     /// Passes on a response to a request that was delivered.
     pub(super) fn respond(&self, id: &str, response: R) {
         let (bytes, state) = (response.encoded_len(), self.state.lock());
-        if let Some((_, replies)) = state.pending.get(id).filter(|(place, _)| !state.queue.contains_key(place)) {
+        if let Some((_, replies)) = state.pending.get(id).filter(|(key, _)| !state.queue.contains_key(key)) {
             replies.push((self.id, Reply::Response(response)), bytes);
         }
     }
@@ -194,7 +194,7 @@ impl<M: Message, R: Message> Handler<M, R> {
     /// Ends a request that was delivered.
     pub(super) fn complete(&self, id: &str) {
         let mut state = self.state.lock();
-        if state.pending.get(id).is_some_and(|(place, _)| !state.queue.contains_key(place))
+        if state.pending.get(id).is_some_and(|(key, _)| !state.queue.contains_key(key))
             && let Some((_, replies)) = state.pending.remove(id)
         {
             replies.push((self.id, Reply::Complete), 0);
@@ -210,8 +210,8 @@ impl<M: Message, R: Message> Handler<M, R> {
     pub(super) fn close(&self, end: Result<(), Status>) {
         let mut state = self.state.lock();
         state.names.clear();
-        for (place, replies) in std::mem::take(&mut state.pending).into_values() {
-            replies.push((self.id, state.dequeue(place).map_or(Reply::Lost, |_| Reply::Returned)), 0);
+        for (key, replies) in std::mem::take(&mut state.pending).into_values() {
+            replies.push((self.id, state.dequeue(key).map_or(Reply::Lost, |_| Reply::Returned)), 0);
         }
         if state.end.get_or_insert(end).is_err() {
             (state.notices, state.notices_bytes) = Default::default();
@@ -232,7 +232,7 @@ impl<M: Message, R: Message> Handler<M, R> {
         }
         let has_room = state.open_max.is_none_or(|max| state.pending.len() - state.queue.len() < max);
         let first = state.queue.keys().next().copied().filter(|_| state.permits > 0 && has_room);
-        let Some(delivery) = first.and_then(|place| state.dequeue(place)) else { return Poll::Pending };
+        let Some(delivery) = first.and_then(|key| state.dequeue(key)) else { return Poll::Pending };
         state.permits -= 1;
         delivery.follow_up.into_iter().for_each(|message| state.notify(message));
         Poll::Ready(Some(Ok(delivery.message)))
@@ -247,8 +247,8 @@ impl<M: Message, R> State<M, R> {
         }
     }
 
-    fn dequeue(&mut self, place: Place) -> Option<Delivery<M>> {
-        let (delivery, bytes) = self.queue.remove(&place)?;
+    fn dequeue(&mut self, key: QueueKey) -> Option<Delivery<M>> {
+        let (delivery, bytes) = self.queue.remove(&key)?;
         self.queue_bytes -= bytes;
         Some(delivery)
     }
@@ -258,11 +258,11 @@ impl<M: Message, R: Message> Ticket<M, R> {
     /// Withdraws the request, and returns whether it was still queued.
     pub(super) fn withdraw(&mut self) -> bool {
         let mut state = self.handler.state.lock();
-        if state.pending.get(&self.id).is_none_or(|(place, _)| *place != self.place) {
+        if state.pending.get(&self.id).is_none_or(|(key, _)| *key != self.key) {
             return false;
         }
         state.pending.remove(&self.id);
-        let was_queued = state.dequeue(self.place).is_some();
+        let was_queued = state.dequeue(self.key).is_some();
         drop(state);
         self.cancel.take().filter(|_| !was_queued).into_iter().for_each(|cancel| self.handler.notify(cancel));
         was_queued

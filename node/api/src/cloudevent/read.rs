@@ -43,13 +43,13 @@ pub fn misspelt(extension: &str) -> Option<&'static str> {
 
 /// The attributes that only the log assigns.
 #[derive(Default)]
-pub(super) struct Place<'a> {
+pub(super) struct LogAttributes<'a> {
     pub(super) position: Option<&'a RawValue>,
     pub(super) revision: Option<&'a RawValue>,
     pub(super) recorded: Option<&'a RawValue>,
 }
 
-impl Place<'_> {
+impl LogAttributes<'_> {
     /// Checks that the attributes are those of an event that was read from a log. Otherwise they are a producer's own,
     /// and would be lost.
     pub(super) fn check(&self) -> Result<(), Error> {
@@ -85,9 +85,9 @@ pub(super) enum Identity {
     Optional,
 }
 
-pub(super) fn read(json: &str, identity: Identity) -> Result<(Event, Place<'_>), Error> {
+pub(super) fn read(json: &str, identity: Identity) -> Result<(Event, LogAttributes<'_>), Error> {
     let Attributes(attributes) = serde_json::from_str(json)?;
-    let (mut event, mut place, mut is_stub) = (Event::default(), Place::default(), false);
+    let (mut event, mut log_attributes, mut is_stub) = (Event::default(), LogAttributes::default(), false);
     let (mut id, mut source, mut kind, mut stream) = (None, None, None, None);
     if let Some(name) = given_twice(&attributes) {
         return Err(Error::Twice(name.to_owned()));
@@ -112,9 +112,9 @@ pub(super) fn read(json: &str, identity: Identity) -> Result<(Event, Place<'_>),
                 }
             }
             DATA_ERASED if raw.get() == "true" => is_stub = true,
-            "position" => place.position = Some(raw),
-            "revision" => place.revision = Some(raw),
-            "recorded" => place.recorded = Some(raw),
+            "position" => log_attributes.position = Some(raw),
+            "revision" => log_attributes.revision = Some(raw),
+            "recorded" => log_attributes.recorded = Some(raw),
             _ => event.extensions.extend(extension(name, raw)?),
         }
     }
@@ -137,7 +137,7 @@ pub(super) fn read(json: &str, identity: Identity) -> Result<(Event, Place<'_>),
     if is_stub && (event.data_kind != DataKind::None || event.extensions.iter().any(|(name, _)| name != ERASED)) {
         return Err(Error::wrong(DATA_ERASED, "is set, but a stub has no data and no extensions"));
     }
-    Ok((if is_stub { event.into_stub() } else { event }, place))
+    Ok((if is_stub { event.into_stub() } else { event }, log_attributes))
 }
 
 /// Returns the name of an attribute that occurs more than once.

@@ -19,7 +19,7 @@ pub const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtextextended('evener/ta
 const GUESTS: &str = "Evener (v1): also used from the schemas ";
 
 /// The schema of a program's tables.
-pub struct Place {
+pub struct SchemaChoice {
     /// Its name.
     pub schema: String,
     /// Whether the tables exist.
@@ -47,7 +47,7 @@ const WITHOUT_TABLE: &str = r"
     ORDER BY nspname";
 
 /// Returns the schema in which `table` is, or is to be created. Fails if the path does not clearly select one.
-pub async fn locate(transaction: &mut PgConnection, table: &str) -> Result<Place, Error> {
+pub async fn locate(transaction: &mut PgConnection, table: &str) -> Result<SchemaChoice, Error> {
     let columns = sqlx::query_as::<_, Columns>(FIND).bind(table).fetch_one(&mut *transaction).await?;
     let (path, role, usable, found, comment, may_comment) = columns;
     let refused = |why: String| Error::Configuration(format!("the search_path is `{path}`, but {why}").into());
@@ -69,7 +69,7 @@ pub async fn locate(transaction: &mut PgConnection, table: &str) -> Result<Place
                      tables, connect once with only {wanted} in the path"
                 )
             });
-            return Ok(Place { schema, exists: true, warning });
+            return Ok(SchemaChoice { schema, exists: true, warning });
         }
         // Otherwise creating a schema with the role's name would hide the data of a program with the default path.
         if is_implicit {
@@ -83,7 +83,7 @@ pub async fn locate(transaction: &mut PgConnection, table: &str) -> Result<Place
         return Err(refused(format!("the schema `{wanted}` does not exist, or the role {role} lacks USAGE on it")));
     }
     let warning = found.map(|other| format!("creating {wanted}.{table}, which is separate from {other}.{table}"));
-    Ok(Place { schema: wanted, exists: false, warning })
+    Ok(SchemaChoice { schema: wanted, exists: false, warning })
 }
 
 /// Records the guests of a table. A new table must get an empty list.
@@ -95,11 +95,11 @@ pub async fn set_guests(transaction: &mut PgConnection, table: &str, guests: &[S
 /// Creates `table` and its companions with these statements, unless the program has them already.
 pub(crate) async fn ensure(transaction: &mut PgConnection, table: &str, create: &[&'static str]) -> Result<(), Error> {
     static WARNED: OnceEach<String> = OnceEach::new();
-    let place = locate(transaction, table).await?;
-    if let Some(warning) = place.warning.filter(|warning| WARNED.is_first(warning.clone())) {
+    let choice = locate(transaction, table).await?;
+    if let Some(warning) = choice.warning.filter(|warning| WARNED.is_first(warning.clone())) {
         tracing::warn!("{warning}");
     }
-    if place.exists {
+    if choice.exists {
         return Ok(());
     }
     for statement in [&[LOCK], create].concat() {

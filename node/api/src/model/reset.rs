@@ -165,23 +165,23 @@ impl ResetAt {
     }
 }
 
-/// Returns the place, or the time from which it follows.
+/// Returns the target, or the time from which it follows.
 ///
 /// # Errors
 ///
 /// If the time is malformed or missing.
-pub fn reset_place(to: &ResetAt, options: ResetOptions) -> Result<Place, ApiError> {
+pub fn reset_target(to: &ResetAt, options: ResetOptions) -> Result<ResetTarget, ApiError> {
     Ok(match to {
-        ResetAt::Time(text) if options.producer_time => Place::ProducedAt(text.clone()),
+        ResetAt::Time(text) if options.producer_time => ResetTarget::ProducedAt(text.clone()),
         _ if options.producer_time => {
             return Err(ApiError::new(&codes::BAD_BODY, "`producer_time` needs a time in `to`"));
         }
-        ResetAt::Beginning => Place::Known(ResetTo::Beginning),
-        ResetAt::Head => Place::Known(ResetTo::Head),
-        ResetAt::ReplayEnd => Place::Known(ResetTo::ReplayEnd),
-        ResetAt::TokensBeyondHead => Place::Known(ResetTo::TokensBeyondHead),
-        ResetAt::Position(position) => Place::Known(ResetTo::At(Position(*position))),
-        ResetAt::Time(text) => Place::At(time(text)?),
+        ResetAt::Beginning => ResetTarget::Known(ResetTo::Beginning),
+        ResetAt::Head => ResetTarget::Known(ResetTo::Head),
+        ResetAt::ReplayEnd => ResetTarget::Known(ResetTo::ReplayEnd),
+        ResetAt::TokensBeyondHead => ResetTarget::Known(ResetTo::TokensBeyondHead),
+        ResetAt::Position(position) => ResetTarget::Known(ResetTo::At(Position(*position))),
+        ResetAt::Time(text) => ResetTarget::At(time(text)?),
     })
 }
 
@@ -195,9 +195,9 @@ pub fn not_cleared(name: &str, why: &str) -> ApiError {
     )
 }
 
-/// A place, or the time from which it follows.
-pub enum Place {
-    /// A place that needs no search.
+/// The target of a reset, or the time from which it follows.
+pub enum ResetTarget {
+    /// A target that needs no search.
     Known(ResetTo),
     /// A time by the clock of the log.
     At(Timestamp),

@@ -48,7 +48,7 @@ pub(super) enum Command {
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         key: String,
         #[command(flatten)]
-        place: Place,
+        scope: TimerScope,
     },
     /// Keep all timers of the cluster from firing
     Pause(SwitchArgs),
@@ -65,7 +65,7 @@ pub(super) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Place {
+pub(super) struct TimerScope {
     /// Context (a separate event store): see `evener context list` [default: default]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
@@ -130,7 +130,7 @@ pub(super) struct SetArgs {
     #[arg(long, value_name = "UUID")]
     request_id: Option<Uuid>,
     #[command(flatten)]
-    place: Place,
+    scope: TimerScope,
 }
 
 #[derive(Debug, clap::Args)]
@@ -145,7 +145,7 @@ pub(super) struct ListArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), default_value_t = 100)]
     limit: u64,
     #[command(flatten)]
-    place: Place,
+    scope: TimerScope,
 }
 
 #[derive(Debug, clap::Args)]
@@ -160,7 +160,7 @@ pub(super) struct DroppedArgs {
     #[arg(default_value_t = 100)]
     limit: u64,
     #[command(flatten)]
-    place: Place,
+    scope: TimerScope,
 }
 
 #[derive(Debug, clap::Args)]
@@ -181,7 +181,7 @@ impl Command {
             Self::Set(args) => args.run(),
             Self::List(args) => args.run(),
             Self::Dropped(args) => args.run(),
-            Self::Cancel { key, place: Place { context, server } } => {
+            Self::Cancel { key, scope: TimerScope { context, server } } => {
                 let mut request = CancelTimer::new(key);
                 request.context = context;
                 let done = server.get("failed to cancel the timer", request)?;
@@ -258,7 +258,7 @@ impl SetArgs {
             None => start.expect("one flag of the group is required"),
         };
         let timer = NewTimer { due, event, conditions: Vec::from_iter(condition), expect: Vec::from_iter(expect) };
-        let (Place { context, server }, id) = (self.place, self.request_id.unwrap_or_else(Uuid::new_v4));
+        let (TimerScope { context, server }, id) = (self.scope, self.request_id.unwrap_or_else(Uuid::new_v4));
         let append = Request { context: context_of(context.as_ref()), request: id, ..Request::default() };
         let request = TimedAppend { append, timers: vec![TimerChange::new(self.key.clone(), Some(timer))] };
         let done = server.get("failed to set the timer", request.prepared()?);
@@ -273,16 +273,16 @@ impl SetArgs {
 impl ListArgs {
     fn run(self) -> Result<(), ApiError> {
         let (mut request, mut all) = (ListTimers::default(), TimerPage::default());
-        (request.context, request.prefix, all.next) = (self.place.context, self.prefix, self.after);
+        (request.context, request.prefix, all.next) = (self.scope.context, self.prefix, self.after);
         loop {
             let left = self.limit.saturating_sub(all.timers.len() as u64);
             (request.after, request.limit) = (all.next.take(), Some(left.min(TIMERS_PAGE_MAX)));
-            let mut page = self.place.server.get("failed to list the timers", request.clone())?;
+            let mut page = self.scope.server.get("failed to list the timers", request.clone())?;
             all.timers.append(&mut page.timers);
             (all.next, all.pending, all.paused, all.held) = (page.next, page.pending, page.paused, page.held);
             all.skipped_ms = page.skipped_ms;
             if all.next.is_none() || all.timers.len() as u64 >= self.limit {
-                return self.place.server.format().show(&all, || described(&all));
+                return self.scope.server.format().show(&all, || described(&all));
             }
         }
     }
@@ -290,7 +290,7 @@ impl ListArgs {
 
 impl DroppedArgs {
     fn run(self) -> Result<(), ApiError> {
-        let (mut request, Place { context, server }) = (ListDroppedTimers::default(), self.place);
+        let (mut request, TimerScope { context, server }) = (ListDroppedTimers::default(), self.scope);
         (request.context, request.key, request.before, request.limit) =
             (context, self.key, self.before, Some(self.limit));
         let page = server.get("failed to list the dropped timers", request)?;

@@ -22,13 +22,13 @@ pub(super) enum Front {
 
 /// See the [module](self).
 #[derive(Default)]
-pub(super) struct Standstills(Mutex<BTreeMap<Place, Instant>>);
+pub(super) struct Standstills(Mutex<BTreeMap<FrontPosition, Instant>>);
 
-type Place = (ProcessorId, Generation, Front, Position);
+type FrontPosition = (ProcessorId, Generation, Front, Position);
 
 impl Standstills {
     pub(super) fn measure(&self, now: Instant, state: &State) {
-        let places = state.processors.iter().flat_map(|(id, processor)| {
+        let positions = state.processors.iter().flat_map(|(id, processor)| {
             let unread = |it: &Processor| it.low().filter(|low| *low < state.readable_until(processor));
             // While a reset is pending, events wait at the present token and at the one that it will set.
             let (token, reset) = (unread(processor), state.after_resets(*id).and_then(|it| unread(&it)));
@@ -38,11 +38,11 @@ impl Standstills {
             fronts.filter_map(|(front, at)| Some((*id, processor.generation, front, at?)))
         });
         let mut all = self.0.lock();
-        *all = places.map(|place| (place, all.get(&place).copied().unwrap_or(now))).collect();
+        *all = positions.map(|position| (position, all.get(&position).copied().unwrap_or(now))).collect();
     }
 
-    /// Returns how long a front has been at this place.
-    pub(super) fn time_at(&self, place: Place) -> Duration {
-        self.0.lock().get(&place).map(Instant::elapsed).unwrap_or_default()
+    /// Returns how long a front has been at this position.
+    pub(super) fn time_at(&self, position: FrontPosition) -> Duration {
+        self.0.lock().get(&position).map(Instant::elapsed).unwrap_or_default()
     }
 }

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use evener_api::internal::Answer;
 use evener_core::{
     id::SegmentId,
-    timeline::{Changed, Happening, MemberChange, MoveCause, Place, Record, Route},
+    timeline::{Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Record, Route},
     version,
 };
 
@@ -65,9 +65,9 @@ pub(crate) async fn log_moves(engine: Engine) {
 fn entry(Record { number, recorded, processor, what, .. }: &Record) -> TimelineEntry {
     let mut shown = TimelineEntry::default();
     (shown.number, shown.time, shown.processor) = (*number, time_text(*recorded), processor.clone());
-    let mut place = |place: &Place| match place {
-        Place::Node(name) => shown.node.insert(name.clone()).clone(),
-        Place::Worker(instance, name) => {
+    let mut place = |place: &NodeOrWorker| match place {
+        NodeOrWorker::Node(name) => shown.node.insert(name.clone()).clone(),
+        NodeOrWorker::Worker(instance, name) => {
             shown.worker = Some(*instance);
             format!("worker {name}")
         }

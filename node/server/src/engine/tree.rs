@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The context that stores an event, and its position there.
-type Place = (ContextId, Position);
+type EventAddress = (ContextId, Position);
 
 /// The search for one tree. It holds few events at a time, and never the lock of the state while it reads.
 struct Search<'s> {
@@ -56,8 +56,8 @@ impl Answer<ShowTree> for Engine {
         let search = self.cluster().search(SearchPhase::Start, move |events| {
             let (tree, timers, readers) = Default::default();
             let search = Search { cluster: &cluster, events, types, tree, timers, pending, readers };
-            let place = if is_merged { search.find(context, id, Some(position))? } else { Some((context, position)) };
-            place.map(|place| search.run(place)).transpose()
+            let address = if is_merged { search.find(context, id, Some(position))? } else { Some((context, position)) };
+            address.map(|address| search.run(address)).transpose()
         });
         let found = search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
         let (mut tree, readers) = found.ok_or_else(|| no_event(position))?;
@@ -73,7 +73,7 @@ impl Answer<ShowTree> for Engine {
 }
 
 impl Search<'_> {
-    fn run(mut self, selected: Place) -> Result<(EventTree, Vec<Readers>), ReadError> {
+    fn run(mut self, selected: EventAddress) -> Result<(EventTree, Vec<Readers>), ReadError> {
         let chain = self.chain(selected)?;
         // Users' own ids can form a cycle.
         let mut seen = BTreeSet::from_iter(chain.iter().copied());
@@ -95,7 +95,7 @@ impl Search<'_> {
     }
 
     /// Returns an event and its causes, the first one last.
-    fn chain(&mut self, selected: Place) -> Result<Vec<Place>, ReadError> {
+    fn chain(&mut self, selected: EventAddress) -> Result<Vec<EventAddress>, ReadError> {
         let mut chain = vec![selected];
         while let Some(&(context, position)) = chain.last()
             && let Some(stored) = self.events.get(context, position)?

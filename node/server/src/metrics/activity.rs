@@ -33,9 +33,9 @@ const ERASED: &str = "the cause is not shown, because it may quote an event that
 
 /// The tallies of a node. The worker of lent letters has no segment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Activity(Arc<Mutex<BTreeMap<Place, Arc<Tally>>>>);
+pub(crate) struct Activity(Arc<Mutex<BTreeMap<TallyKey, Arc<Tally>>>>);
 
-type Place = (ProcessorId, Option<SegmentId>);
+type TallyKey = (ProcessorId, Option<SegmentId>);
 
 /// The counters of one segment. They outlast its worker, so that a node still tells why it has lost a segment.
 #[derive(Debug, Default)]

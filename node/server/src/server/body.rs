@@ -11,7 +11,7 @@ use axum::{
 };
 use bytes::Bytes;
 use evener_api::internal::Verb;
-use evener_cluster::tenant::{Place, Pool};
+use evener_cluster::tenant::{Pool, PoolPermit};
 use evener_core::{fairness::Tenant, limits::Limits};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use tokio::{
@@ -61,7 +61,7 @@ pub(crate) struct Budget {
     tails_max: usize,
 }
 
-/// The kinds of streams. Each has its own limit, so that none can use up the places of another.
+/// The kinds of streams. Each has its own limit, so that none can use up the permits of another.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum StreamKind {
     Other,
@@ -164,8 +164,8 @@ impl Budget {
         }
     }
 
-    /// Reserves a place for a stream of a tenant.
-    pub(super) fn stream(&self, tenant: Tenant, kind: StreamKind) -> Result<Place, ApiError> {
+    /// Takes a permit for a stream of a tenant.
+    pub(super) fn stream(&self, tenant: Tenant, kind: StreamKind) -> Result<PoolPermit, ApiError> {
         let (max, streams) = match kind {
             StreamKind::Other => (STREAMS_MAX, "streams"),
             StreamKind::Appends => (APPEND_STREAMS_MAX, "streams of appends"),
@@ -173,8 +173,8 @@ impl Budget {
             StreamKind::Tail => (self.tails_max, "tails"),
             StreamKind::ProtocolTail => (PROTOCOL_TAILS_MAX, "event streams"),
         };
-        let place = self.streams[kind as usize].admit(tenant, 1, max);
-        place.ok_or_else(|| overloaded(format!("{max} {streams} are already open")))
+        let permit = self.streams[kind as usize].admit(tenant, 1, max);
+        permit.ok_or_else(|| overloaded(format!("{max} {streams} are already open")))
     }
 }
 

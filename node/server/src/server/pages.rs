@@ -6,7 +6,7 @@ use evener_api::{
     History,
     internal::{ReadEvents, Service},
 };
-use evener_cluster::tenant::Place;
+use evener_cluster::tenant::PoolPermit;
 use evener_core::id::Position;
 
 use super::{
@@ -37,7 +37,7 @@ pub(super) struct Pages {
     is_checked: bool,
     /// Whether the events are sent as they are stored, so that writing a page takes no time.
     pub is_packed: bool,
-    _place: Place,
+    _permit: PoolPermit,
 }
 
 /// What to wait for if there are no events.
@@ -63,14 +63,14 @@ impl Pages {
             let why = "a tail has no `until`: read the events instead, or set `to`";
             return Err(ApiError::new(&codes::BAD_QUERY, why));
         }
-        let _place = caller.stream(if request.is_tail { StreamKind::Tail } else { StreamKind::Other })?;
-        Ok(Self { caller: caller.clone(), request, marker: None, is_checked: false, is_packed: false, _place })
+        let _permit = caller.stream(if request.is_tail { StreamKind::Tail } else { StreamKind::Other })?;
+        Ok(Self { caller: caller.clone(), request, marker: None, is_checked: false, is_packed: false, _permit })
     }
 
-    /// Gives up its place among the tails for one among those of other protocols.
+    /// Exchanges its permit for a tail with one for a tail of another protocol.
     pub(super) fn into_protocol_tail(self) -> Result<Self, ApiError> {
-        let place = self.caller.stream(StreamKind::ProtocolTail)?;
-        Ok(Self { _place: place, ..self })
+        let permit = self.caller.stream(StreamKind::ProtocolTail)?;
+        Ok(Self { _permit: permit, ..self })
     }
 
     /// Makes the pages fail if they begin beyond the head, for a protocol that resumes after an event and has no

@@ -29,9 +29,9 @@ fn written(records: &[Sample]) -> Table<Sample> {
     out.put(b"before").unwrap();
     let mut table = TableWriter::new(&mut out);
     records.iter().for_each(|record| table.push(*record).unwrap());
-    let place = table.finish().unwrap();
+    let extent = table.finish().unwrap();
     out.finish().unwrap();
-    Table::open(&Arc::new(PageFile::open(disk, "index/table".into()).unwrap()), place).unwrap()
+    Table::open(&Arc::new(PageFile::open(disk, "index/table".into()).unwrap()), extent).unwrap()
 }
 
 proptest! {
@@ -50,7 +50,7 @@ proptest! {
         let mut records: Vec<_> = (0..len).map(|nth| Sample(std::array::from_fn(|at| random(nth, at)))).collect();
         records.sort_by_key(|record| record.0[0]);
         let dense = written(&records);
-        let table = Table::<Sample>::with_stride(&dense.file, dense.place, stride).unwrap();
+        let table = Table::<Sample>::with_stride(&dense.file, dense.extent, stride).unwrap();
         prop_assert_eq!(table.fences.kept.len(), dense.fences.kept.len().div_ceil(stride));
         prop_assert_eq!(table.len(), len);
         let mut all = Vec::new();
@@ -90,21 +90,21 @@ proptest! {
 }
 
 #[test]
-fn a_block_that_contradicts_its_place_is_damage() {
+fn a_block_that_contradicts_its_extent_is_damage() {
     let table = written(&(0..1_000).map(|nth| Sample([nth, nth << 40, 7, 0])).collect::<Vec<_>>());
     assert!(table.fences.kept.len() > 1);
-    let place = Place { offset: table.place.offset + 1, ..table.place };
-    let other = Table::<Sample>::open(&table.file, place).unwrap();
+    let extent = TableExtent { offset: table.extent.offset + 1, ..table.extent };
+    let other = Table::<Sample>::open(&table.file, extent).unwrap();
     assert!(other.list().get(0).is_err());
-    let place = Place { bytes: u64::MAX - 5, ..table.place };
-    assert!(Table::<Sample>::open(&table.file, place).is_err());
+    let extent = TableExtent { bytes: u64::MAX - 5, ..table.extent };
+    assert!(Table::<Sample>::open(&table.file, extent).is_err());
 }
 
 #[test]
 fn a_block_of_the_same_length_from_another_place_is_damage() {
     let mut table = written(&(0..20_000).map(|nth| Sample([nth, 0, 0, 0])).collect::<Vec<_>>());
     assert_eq!(table.fences.kept[1].nth, table.fences.kept[2].nth - table.fences.kept[1].nth);
-    table.place.offset += CONTENT_BYTES as u64;
+    table.extent.offset += CONTENT_BYTES as u64;
     assert!(table.list().get(0).is_err() && table.list().lower_bound(0, 20_000, 5).is_err());
 }
 
@@ -117,7 +117,7 @@ fn p10_the_fences_of_a_large_file_take_a_hundredth_of_the_memory() {
     let dense = written(&(0..200_000).map(record).collect::<Vec<_>>());
     assert!(dense.fences.kept.len() > 1_024);
     for stride in [2, 128] {
-        let table = Table::<Sample>::with_stride(&dense.file, dense.place, stride).unwrap();
+        let table = Table::<Sample>::with_stride(&dense.file, dense.extent, stride).unwrap();
         assert_eq!(table.fences.kept.len(), dense.fences.kept.len().div_ceil(stride));
         for nth in (0..200_000).step_by(997) {
             assert_eq!(table.list().lower_bound(0, 200_000, nth).unwrap(), nth);

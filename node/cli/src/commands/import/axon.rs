@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::{
     foreign::{renamed, with_content},
-    order::{Place, Sequence},
+    order::{Sequence, SourceOrdinal},
     record::{Problem, Record, quoted, whole_number},
 };
 
@@ -46,9 +46,9 @@ pub(super) fn convert(record: &Record) -> Result<Option<Record>, Problem> {
     with_content(event, document.as_deref(), metadata.as_deref()).map(Some)
 }
 
-/// Returns the places of an `Event` or an `EventWithToken`: first in its aggregate, then in the store. As a server-sent
-/// event, it has the token after its own as its id.
-pub(super) fn places(record: &Record, sse_id: Option<u64>) -> Vec<Place> {
+/// Returns the ordinals of an `Event` or an `EventWithToken`: first in its aggregate, then in the store. As a
+/// server-sent event, it has the token after its own as its id.
+pub(super) fn ordinals(record: &Record, sse_id: Option<u64>) -> Vec<SourceOrdinal> {
     let inner = record.get("event").filter(|json| json.contains("messageIdentifier")).and_then(Record::parse);
     let event = inner.as_ref().unwrap_or(record);
     if !event.has("messageIdentifier") || !event.has("payload") {
@@ -59,8 +59,11 @@ pub(super) fn places(record: &Record, sse_id: Option<u64>) -> Vec<Place> {
     let in_stream = event.text("aggregateIdentifier").zip(number(event, "aggregateSequenceNumber"));
     let has_token = inner.is_some() || record.has("token");
     let token = if has_token { number(record, "token") } else { sse_id.map(|id| id.saturating_sub(1)) };
-    let in_stream = in_stream.map(|(stream, number)| Place { sequence: Sequence::Stream(stream), number });
-    in_stream.into_iter().chain(token.map(|number| Place { sequence: Sequence::Log("token"), number })).collect()
+    let in_stream = in_stream.map(|(stream, number)| SourceOrdinal { sequence: Sequence::Stream(stream), number });
+    in_stream
+        .into_iter()
+        .chain(token.map(|number| SourceOrdinal { sequence: Sequence::Log("token"), number }))
+        .collect()
 }
 
 /// Returns the bytes of the payload if the record is in Protobuf's JSON mapping.

@@ -16,8 +16,8 @@ const RANGES_MAX: usize = 2_000_000;
 /// The remedy for every order that is intended.
 pub(super) const ALLOW: &str = "if this order is intended, add --allow-reorder";
 
-/// The place of an event in a sequence of its store.
-pub(super) struct Place {
+/// The number of an event in a sequence of its store.
+pub(super) struct SourceOrdinal {
     pub sequence: Sequence,
     pub number: u64,
 }
@@ -78,22 +78,22 @@ impl Order {
         Self { ranges: BTreeMap::new(), ranges_max: RANGES_MAX, hasher: RandomState::new(), is_partial: false }
     }
 
-    /// Adds a place, and returns whether it leaves a gap before it. A number may be repeated, as pages may overlap.
+    /// Adds an ordinal, and returns whether it leaves a gap before it. A number may be repeated, as pages may overlap.
     ///
     /// # Errors
     ///
-    /// The place is in an earlier gap, or leaves a gap within a stream.
-    pub(super) fn add(&mut self, line: u64, place: &Place) -> Result<bool, Problem> {
-        let (key, number) = (self.hasher.hash_one(&place.sequence), place.number);
+    /// The ordinal is in an earlier gap, or leaves a gap within a stream.
+    pub(super) fn add(&mut self, line: u64, ordinal: &SourceOrdinal) -> Result<bool, Problem> {
+        let (key, number) = (self.hasher.hash_one(&ordinal.sequence), ordinal.number);
         let range_at = |number| self.ranges.range((key, 0)..=(key, number)).next_back();
         let newest = range_at(u64::MAX).map(|(&(_, first), &last)| (first, last));
         if let Some((_, last)) = newest.filter(|(_, last)| number <= *last) {
             let is_repeated = range_at(number).is_some_and(|(_, last)| number <= *last);
-            return if is_repeated { Ok(false) } else { Err(misordered(line, place, last)) };
+            return if is_repeated { Ok(false) } else { Err(misordered(line, ordinal, last)) };
         }
         let has_gap = number > newest.map_or(0, |(_, last)| last + 1);
-        if let (true, Some((_, last)), Sequence::Stream(_)) = (has_gap, newest, &place.sequence) {
-            return Err(misordered(line, place, last));
+        if let (true, Some((_, last)), Sequence::Stream(_)) = (has_gap, newest, &ordinal.sequence) {
+            return Err(misordered(line, ordinal, last));
         }
         let is_full = self.ranges.len() >= self.ranges_max;
         self.is_partial |= is_full && has_gap;
@@ -107,7 +107,7 @@ impl Order {
 }
 
 /// Describes an event that is out of order. That concerns the whole file, so pending events are not stored.
-fn misordered(line: u64, Place { sequence, number }: &Place, last: u64) -> Problem {
+fn misordered(line: u64, SourceOrdinal { sequence, number }: &SourceOrdinal, last: u64) -> Problem {
     let what = match sequence {
         Sequence::Stream(stream) => format!("has event {number} of {stream:?} after event {last}, on line {line}"),
         Sequence::Log(word) => format!("has {word} {number} after {word} {last}, on line {line}"),
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn p10_the_check_of_the_order_remembers_a_bounded_number_of_gaps() {
         let mut order = Order { ranges_max: 2, ..Order::new() };
-        let mut add = |number| order.add(1, &Place { sequence: Sequence::Log("position"), number }).ok();
+        let mut add = |number| order.add(1, &SourceOrdinal { sequence: Sequence::Log("position"), number }).ok();
         assert_eq!([0, 1, 3, 5, 1].map(&mut add), [false, false, true, true, false].map(Some));
         assert_eq!([2, 4].map(add), [None, Some(false)]);
         assert!(order.is_partial && order.ranges.len() == 2);

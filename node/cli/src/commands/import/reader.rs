@@ -20,7 +20,7 @@ use super::{
     input::Input,
     json::Values,
     mapping::{Mapping, Options},
-    order::{Exported, Order, Origin, Place, Sequence},
+    order::{Exported, Order, Origin, Sequence, SourceOrdinal},
     record::{Problem, Record, items},
     stores,
     table::Table,
@@ -300,17 +300,17 @@ impl Objects<'_, '_> {
         } else if stores::is_internal(&record) {
             self.internal += 1;
             // It leaves no gap in its stream or its feed.
-            stores::places(&record, self.sse_id).iter().try_for_each(|place| self.check_order(line, place))?;
+            stores::ordinals(&record, self.sse_id).iter().try_for_each(|ordinal| self.check_order(line, ordinal))?;
         } else if !is_trailer(&record) {
             let exported = if record.has("specversion") { self.check_exported(line, json)? } else { None };
-            let places = stores::places(&record, self.sse_id);
-            places.iter().try_for_each(|place| self.check_order(line, place))?;
+            let ordinals = stores::ordinals(&record, self.sse_id);
+            ordinals.iter().try_for_each(|ordinal| self.check_order(line, ordinal))?;
             let entry = self.mapping.of_object(record).and_then(|event| {
                 // What a store has exported is history, whatever its names.
-                if exported.is_none() && places.is_empty() {
+                if exported.is_none() && ordinals.is_empty() {
                     self.mapping.check_placed(&event)?;
                 }
-                let origin = exported.or_else(|| numbered(&event, places.first()?));
+                let origin = exported.or_else(|| numbered(&event, ordinals.first()?));
                 Ok(Entry::of_object(line, event, origin))
             });
             self.feed.event(line, entry, &mut self.mapping)?;
@@ -321,13 +321,13 @@ impl Objects<'_, '_> {
     /// Checks the position of a CloudEvent that was read from a log, and returns its origin.
     fn check_exported(&mut self, line: u64, json: &str) -> Result<Option<Origin>, Problem> {
         let Some(exported) = Exported::of(json) else { return Ok(None) };
-        self.check_order(line, &Place { sequence: Sequence::Log("position"), number: exported.position })?;
+        self.check_order(line, &SourceOrdinal { sequence: Sequence::Log("position"), number: exported.position })?;
         Ok(Some(Origin::Exported(exported)))
     }
 
-    fn check_order(&mut self, line: u64, place: &Place) -> Result<(), Problem> {
+    fn check_order(&mut self, line: u64, ordinal: &SourceOrdinal) -> Result<(), Problem> {
         let Some(order) = &mut self.order else { return Ok(()) };
-        let has_gap = order.add(line, place).inspect_err(|_| self.feed.block.borrow_mut().is_misordered = true)?;
+        let has_gap = order.add(line, ordinal).inspect_err(|_| self.feed.block.borrow_mut().is_misordered = true)?;
         if order.is_partial {
             self.feed.warn_once(line, PARTIAL)?;
         }
@@ -337,9 +337,13 @@ impl Objects<'_, '_> {
 }
 
 /// Returns the origin of an event from another store, if it has a stream.
-fn numbered(event: &Event, place: &Place) -> Option<Origin> {
-    let Sequence::Stream(stream) = &place.sequence else { return None };
-    Some(if event.stream.as_ref()? == stream { Origin::Numbered(place.number) } else { Origin::Mapped(place.number) })
+fn numbered(event: &Event, ordinal: &SourceOrdinal) -> Option<Origin> {
+    let Sequence::Stream(stream) = &ordinal.sequence else { return None };
+    Some(if event.stream.as_ref()? == stream {
+        Origin::Numbered(ordinal.number)
+    } else {
+        Origin::Mapped(ordinal.number)
+    })
 }
 
 /// Returns the events of an object that only holds them, oldest first.

@@ -5,7 +5,7 @@ use evener_core::event::Event;
 use super::{
     axon,
     foreign::{renamed, with_content},
-    order::{Place, Sequence},
+    order::{Sequence, SourceOrdinal},
     record::{Problem, Record, quoted, whole_number},
 };
 
@@ -34,18 +34,18 @@ pub(super) fn is_internal(record: &Record) -> bool {
     is_kurrent(record) && record.text("eventType").is_some_and(|kind| kind.starts_with('$'))
 }
 
-/// Returns the places of an event of Axon Server or KurrentDB. The place in its own stream, if any, is the first.
-pub(super) fn places(record: &Record, sse_id: Option<u64>) -> Vec<Place> {
-    let Some(own) = place(record) else { return axon::places(record, sse_id) };
+/// Returns the ordinals of an event of Axon Server or KurrentDB. The one in its own stream, if any, is the first.
+pub(super) fn ordinals(record: &Record, sse_id: Option<u64>) -> Vec<SourceOrdinal> {
+    let Some(own) = stream_and_number(record) else { return axon::ordinals(record, sse_id) };
     let number = |record: &Record, name| whole_number(record.get(name)?);
     // A feed of links, such as that of a category, has numbers of its own.
     let in_feed = record.text("positionStreamId").zip(number(record, "positionEventNumber"));
-    let in_stream = |(stream, number)| Place { sequence: Sequence::Stream(stream), number };
+    let in_stream = |(stream, number)| SourceOrdinal { sequence: Sequence::Stream(stream), number };
     // The clients write the position as a number, or as an object with two.
     let inner = record.get("position").and_then(Record::parse);
     let names = ["commitPosition", "commit", "position"];
     let position = names.into_iter().find_map(|name| number(inner.as_ref().unwrap_or(record), name));
-    let in_log = position.map(|number| Place { sequence: Sequence::Log("position"), number });
+    let in_log = position.map(|number| SourceOrdinal { sequence: Sequence::Log("position"), number });
     [own].into_iter().chain(in_feed).map(in_stream).chain(in_log).collect()
 }
 
@@ -57,19 +57,19 @@ pub(super) fn number(event: &Event) -> Option<u64> {
 }
 
 /// Returns the stream of an event of KurrentDB, and its number in that stream.
-fn place(record: &Record) -> Option<(String, u64)> {
+fn stream_and_number(record: &Record) -> Option<(String, u64)> {
     let stream = record.text("streamId").or_else(|| record.text("eventStreamId"))?;
     Some((stream, record.text("eventNumber")?.parse().ok()?))
 }
 
 fn is_kurrent(record: &Record) -> bool {
-    record.has("eventId") && record.has("eventType") && place(record).is_some()
+    record.has("eventId") && record.has("eventType") && stream_and_number(record).is_some()
 }
 
 fn kurrent(record: &Record) -> Result<Record, Problem> {
     let time = if record.has("updated") { "updated" } else { "created" };
     let mut event = renamed(record, &[("id", "eventId"), ("type", "eventType"), ("time", time)]);
-    let (stream, number) = place(record).unzip();
+    let (stream, number) = stream_and_number(record).unzip();
     event.set("subject", stream.map(quoted));
     event.set("sequencenumber", number.map(|number| number.to_string()));
     let others = record.0.iter().filter(|(name, _)| !KURRENT_FIELDS.split(' ').any(|known| known == name));

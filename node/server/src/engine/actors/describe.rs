@@ -74,7 +74,7 @@ impl<'e> Source<'e> {
 }
 
 /// One processor on one node.
-struct Place<'a> {
+struct ProcessorOnNode<'a> {
     state: &'a State,
     node: NodeId,
     processor: &'a Processor,
@@ -99,7 +99,7 @@ pub(super) fn node(
     for processor in state.processors.values().filter(|it| only.is_none_or(|id| id == Some(it.id))) {
         let name = &processor.definition.name;
         let remote = local.iter().flat_map(|local| &local.remote);
-        let place = Place {
+        let on_node = ProcessorOnNode {
             state,
             node,
             processor,
@@ -112,9 +112,9 @@ pub(super) fn node(
         let set_aside = set_aside_by_segment(processor);
         let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(node));
         let own: Vec<_> =
-            owned.map(|(id, share)| place.worker(share, set_aside.get(id).map_or(&[], |it| it))).collect();
+            owned.map(|(id, share)| on_node.worker(share, set_aside.get(id).map_or(&[], |it| it))).collect();
         if !own.is_empty() || state.can_run(node, processor) || state.is_ejected(node, processor) {
-            coordinators.push(place.coordinator(&own));
+            coordinators.push(on_node.coordinator(&own));
         }
         workers.extend(own);
     }
@@ -140,7 +140,7 @@ fn key(name: &str) -> Option<String> {
     Some(quote(name)).filter(|key| !key.is_empty())
 }
 
-impl Place<'_> {
+impl ProcessorOnNode<'_> {
     fn coordinator(&self, workers: &[(WorkerState, SegmentWorker)]) -> (Severity, CoordinatorStatus) {
         let (mut segments, mut set_aside) = (BTreeMap::new(), SetAside::default());
         for (_, worker) in workers {

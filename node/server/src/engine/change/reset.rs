@@ -1,6 +1,6 @@
 //! Resets, and the number of events that a reset affects.
 
-use evener_api::internal::{PageSize, TimeRange, reset_change, reset_place};
+use evener_api::internal::{PageSize, TimeRange, reset_change, reset_target};
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::{self, Mark, Preview},
@@ -32,7 +32,7 @@ use crate::{
         read::{read, unread},
     },
     error::ApiError,
-    model::reset::{Place, ResetOptions, ResetRequest},
+    model::reset::{ResetOptions, ResetRequest, ResetTarget},
 };
 
 /// Maximum number of events that a dry run counts: a few seconds of reading.
@@ -66,10 +66,12 @@ pub(super) async fn reset(
     as_of: Option<Mark>,
     change: &Change,
 ) -> Result<Done, ApiError> {
-    let to = match reset_place(&request.to, options)? {
-        Place::Known(to) => to,
-        Place::At(time) => ResetTo::At(position_at(engine, processor(engine, &name)?.definition.context, time).await?),
-        Place::ProducedAt(time) => {
+    let to = match reset_target(&request.to, options)? {
+        ResetTarget::Known(to) => to,
+        ResetTarget::At(time) => {
+            ResetTo::At(position_at(engine, processor(engine, &name)?.definition.context, time).await?)
+        }
+        ResetTarget::ProducedAt(time) => {
             let fetch = |rest| async move { read(engine, &rest, PageSize::LARGE).await };
             ResetTo::At(TimeRange::first_since(&time, &processor(engine, &name)?.definition, fetch).await?)
         }

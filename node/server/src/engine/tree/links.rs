@@ -14,7 +14,7 @@ use evener_store::{
 };
 use uuid::Uuid;
 
-use super::{Place, Search, text_of};
+use super::{EventAddress, Search, text_of};
 use crate::{
     actors::{Cause, cause_id, identify_emitted, shown_id},
     engine::find_event::with_likely_source,
@@ -51,8 +51,13 @@ impl Search<'_> {
         }))
     }
 
-    /// Returns the place of a context's event with an id. Among the sources of a merged one, its position decides.
-    pub(super) fn find(&self, context: ContextId, id: Uuid, at: Option<Position>) -> Result<Option<Place>, ReadError> {
+    /// Returns the address of a context's event with an id. Among the sources of a merged one, its position decides.
+    pub(super) fn find(
+        &self,
+        context: ContextId,
+        id: Uuid,
+        at: Option<Position>,
+    ) -> Result<Option<EventAddress>, ReadError> {
         let (sources, mut found) = (Vec::from_iter(self.cluster.state().sources_of(context)), None);
         for own in sources {
             if let Some(Stored { position, .. }) = self.events.with_id(own, id)?
@@ -64,7 +69,7 @@ impl Search<'_> {
         Ok(found)
     }
 
-    pub(super) fn cause(&self, context: ContextId, stored: &Stored) -> Result<Option<Place>, ReadError> {
+    pub(super) fn cause(&self, context: ContextId, stored: &Stored) -> Result<Option<EventAddress>, ReadError> {
         if let Some(handled) = self.handled_event(context, &stored.event)? {
             return Ok((!self.precedes_context((context, stored.position), handled.0)?).then_some(handled));
         }
@@ -75,7 +80,7 @@ impl Search<'_> {
     }
 
     /// Returns the event for which a handler has emitted one to a context.
-    fn handled_event(&self, context: ContextId, event: &Event) -> Result<Option<Place>, ReadError> {
+    fn handled_event(&self, context: ContextId, event: &Event) -> Result<Option<EventAddress>, ReadError> {
         let Some(origin) = Origin::of(event) else { return Ok(None) };
         if let Some(scope) = origin.scope {
             return self.find(scope.context, origin.cause, None);
@@ -88,7 +93,11 @@ impl Search<'_> {
     }
 
     /// Returns whether an event was stored before a context of this name was deleted, whose ids may be in use again.
-    pub(super) fn precedes_context(&self, (own, position): Place, context: ContextId) -> Result<bool, ReadError> {
+    pub(super) fn precedes_context(
+        &self,
+        (own, position): EventAddress,
+        context: ContextId,
+    ) -> Result<bool, ReadError> {
         let deleted = self.cluster.state().deleted_at(context);
         Ok(position < deleted.map_or(Ok(Position(0)), |entry| self.events.position_at(own, entry))?)
     }
@@ -102,13 +111,18 @@ impl Search<'_> {
     }
 
     /// Returns whether an event that the index lists under a key of `cause` is its effect. Contexts may share ids.
-    pub(super) fn follows(&self, context: ContextId, event: &Event, cause: Place) -> Result<bool, ReadError> {
+    pub(super) fn follows(&self, context: ContextId, event: &Event, cause: EventAddress) -> Result<bool, ReadError> {
         let is_near = context == cause.0 && causation::key(event).is_some();
         Ok(self.handled_event(context, event)?.map_or(is_near, |handled| handled == cause))
     }
 
     /// Returns the direct effects of an event: all of them, or at least `max`.
-    pub(super) fn effects(&self, context: ContextId, stored: &Stored, max: usize) -> Result<Vec<Place>, ReadError> {
+    pub(super) fn effects(
+        &self,
+        context: ContextId,
+        stored: &Stored,
+        max: usize,
+    ) -> Result<Vec<EventAddress>, ReadError> {
         let ([emitted, named], readers) = (keys(context, &stored.event), self.readers(context));
         let targets = BTreeSet::from_iter(readers.iter().map(|it| it.emits_to).chain([context]));
         let mut listed = self.unindexed_effects(&readers, stored, max)?;
@@ -127,11 +141,16 @@ impl Search<'_> {
             }
         }
         effects.sort_unstable();
-        Ok(effects.into_iter().map(|(_, place)| place).collect())
+        Ok(effects.into_iter().map(|(_, address)| address).collect())
     }
 
     /// Finds emitted events by their usual ids, because the index files of earlier releases have no causes.
-    fn unindexed_effects(&self, readers: &[Reader], stored: &Stored, max: usize) -> Result<BTreeSet<Place>, ReadError> {
+    fn unindexed_effects(
+        &self,
+        readers: &[Reader],
+        stored: &Stored,
+        max: usize,
+    ) -> Result<BTreeSet<EventAddress>, ReadError> {
         let (event, mut found) = (&LogEvent::from(stored.clone()), BTreeSet::new());
         for &Reader { context, emits_to, ref name, version, ref components, .. } in readers {
             for (component, prefix) in components.iter().flat_map(|it| [(it, ""), (it, "timer-")]) {

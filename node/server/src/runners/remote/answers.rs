@@ -21,8 +21,8 @@ pub(super) struct Answers {
 
 struct State {
     replies: Vec<Option<Reply>>,
-    /// How many places are left.
-    places: usize,
+    /// How many slots are left.
+    slots: usize,
     /// When the tasks were given, ...
     given: Instant,
     /// ... when the first answer came, ...
@@ -43,22 +43,22 @@ pub(super) struct Late {
     pub is_attempt: bool,
 }
 
-/// The place of one answer. If it is dropped, there will be none.
-pub(super) struct Place {
+/// The slot of one answer. If it is dropped, there will be none.
+pub(super) struct AnswerSlot {
     answers: Arc<Answers>,
     nth: usize,
 }
 
 impl Answers {
-    /// Returns what collects so many answers, and their places.
-    pub(super) fn new(count: usize, allowed: Option<Duration>) -> (Arc<Self>, impl Iterator<Item = Place>) {
+    /// Returns what collects so many answers, and their slots.
+    pub(super) fn new(count: usize, allowed: Option<Duration>) -> (Arc<Self>, impl Iterator<Item = AnswerSlot>) {
         let replies = std::iter::repeat_with(|| None).take(count).collect();
         let given = Instant::now();
         let until = allowed.map(|allowed| given + allowed);
-        let state = State { replies, places: count, given, first: None, answered: given, until, late: None };
+        let state = State { replies, slots: count, given, first: None, answered: given, until, late: None };
         let answers = Arc::new(Self { allowed, state: Mutex::new(state), complete: Notify::new() });
-        let places = answers.clone();
-        (answers, (0..count).map(move |nth| Place { answers: places.clone(), nth }))
+        let shared = answers.clone();
+        (answers, (0..count).map(move |nth| AnswerSlot { answers: shared.clone(), nth }))
     }
 
     /// Waits until no answer can follow any more.
@@ -92,16 +92,16 @@ impl Answers {
     }
 }
 
-impl Place {
+impl AnswerSlot {
     /// Records the answer, and returns the deadline of the next one.
     pub(super) fn answer(self, reply: Reply) -> Option<Instant> {
         let (mut state, now) = (self.answers.state.lock(), Instant::now());
         (state.answered, state.until) = (now, self.answers.allowed.map(|allowed| now + allowed));
         state.first.get_or_insert(now);
-        if let Some(place) = state.replies.get_mut(self.nth) {
-            *place = Some(reply);
+        if let Some(slot) = state.replies.get_mut(self.nth) {
+            *slot = Some(reply);
         }
-        state.until.filter(|_| state.places > 1)
+        state.until.filter(|_| state.slots > 1)
     }
 
     /// Returns the deadline of this answer.
@@ -124,11 +124,11 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for AnswerSlot {
     fn drop(&mut self) {
         let mut state = self.answers.state.lock();
-        state.places -= 1;
-        if state.places == 0 {
+        state.slots -= 1;
+        if state.slots == 0 {
             self.answers.complete.notify_one();
         }
     }

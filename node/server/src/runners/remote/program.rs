@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Abilities, CheckpointTables, Guard, Pool, Reply, SEGMENT_PERMITS, Task,
-    answers::{Answers, Place},
+    answers::{AnswerSlot, Answers},
     task::TABLE_ROWS_MAX,
 };
 use crate::handler::Verdict;
@@ -73,7 +73,7 @@ pub(super) type Returned = (Vec<Task>, Vec<Option<Guard>>);
 
 /// A task without an answer, before its deadline.
 struct Unanswered {
-    place: Place,
+    slot: AnswerSlot,
     debt: Debt,
     _guard: Option<Guard>,
     /// The parts of the answer that have arrived.
@@ -175,7 +175,7 @@ impl Program {
         if ledger.is_stopped {
             return Err((tasks, guards));
         }
-        let (answers, places) = Answers::new(tasks.len(), allowed);
+        let (answers, slots) = Answers::new(tasks.len(), allowed);
         let numbers = ledger.last_number + 1..ledger.last_number + 1 + tasks.len() as u64;
         ledger.last_number = numbers.end - 1;
         let mut numbered: Numbered = numbers.clone().zip(tasks).collect();
@@ -183,12 +183,12 @@ impl Program {
             link(&mut numbered);
         }
         let (given, mut guards) = (ledger.responsiveness.give(), guards.into_iter());
-        for ((number, task), place) in numbered.iter().zip(places) {
+        for ((number, task), slot) in numbered.iter().zip(slots) {
             let _credit = credits.as_mut().and_then(|credits| credits.split(1));
             let debt = Debt { _credit, given, segment: task.waiting_segment(), sequences: task.sequences().collect() };
             let (_guard, tables) = (guards.next().flatten(), CheckpointTables::default());
             let timers = task.delivery().map(|it| (it.emitted.timers.clone(), it.stored.position)).unwrap_or_default();
-            ledger.unanswered.insert(*number, Unanswered { place, debt, _guard, tables, is_cancelled: false, timers });
+            ledger.unanswered.insert(*number, Unanswered { slot, debt, _guard, tables, is_cancelled: false, timers });
         }
         self.wake_by(&mut ledger, answers.until());
         // Its receiver is closed only once it is stopped.
@@ -238,15 +238,15 @@ impl Program {
     /// Records the missed deadlines, and returns the guards of their tasks.
     fn take_missed(&self) -> Vec<Option<Guard>> {
         let (ledger, now) = (&mut *self.ledger.lock(), Instant::now());
-        let is_due = |_: &u64, task: &mut Unanswered| task.place.until().is_some_and(|until| until <= now);
+        let is_due = |_: &u64, task: &mut Unanswered| task.slot.until().is_some_and(|until| until <= now);
         let mut guards = Vec::new();
         for (number, mut task) in ledger.unanswered.extract_if(.., is_due) {
             self.cancel(number, &mut task, "its deadline has passed");
-            let allowed = task.place.miss(ledger.responsiveness.missed(task.debt.given));
+            let allowed = task.slot.miss(ledger.responsiveness.missed(task.debt.given));
             ledger.overdue.insert(number, (task.debt, allowed));
             guards.push(task._guard);
         }
-        let deadlines = ledger.unanswered.values().filter_map(|task| task.place.until());
+        let deadlines = ledger.unanswered.values().filter_map(|task| task.slot.until());
         ledger.wakes_at = deadlines.chain(self.rest_end(ledger)).min();
         guards
     }
@@ -329,14 +329,14 @@ impl Connection {
         let before = ledger.responsiveness.standing(now);
         let (next, is_late) = if let Some(task) = ledger.unanswered.remove(&number) {
             // A worker whose handlers hang still answers the checks of its database.
-            if task.place.until().is_some() || matches!(reply, Reply::Verdict(_) | Reply::CommitBound) {
+            if task.slot.until().is_some() || matches!(reply, Reply::Verdict(_) | Reply::CommitBound) {
                 ledger.responsiveness.answered(is_success);
             }
             let reply = match (reply, task.timers) {
                 (Reply::Emitted(output), (timers, position)) => Reply::Verdict(timers.verdict(position, output)),
                 (reply, _) => reply.after(task.tables),
             };
-            (task.place.answer(reply), false)
+            (task.slot.answer(reply), false)
         } else if let Some((debt, allowed)) = ledger.overdue.remove(&number) {
             ledger.responsiveness.answered_late(now, debt.given, allowed, is_success);
             (program.rest_end(&ledger), true)
@@ -365,7 +365,7 @@ impl Connection {
     /// Moves the deadline of a task to this time from now, unless it was cancelled.
     pub(crate) fn extend(&self, number: u64, time: Duration) {
         if let Some(task) = self.program.ledger.lock().unanswered.get(&number).filter(|task| !task.is_cancelled) {
-            task.place.extend(Instant::now() + time.min(*DEADLINES.end()));
+            task.slot.extend(Instant::now() + time.min(*DEADLINES.end()));
         }
     }
 

@@ -60,19 +60,19 @@ impl Tls {
 pub(super) struct Addresses(Arc<Mutex<HashMap<IpAddr, usize>>>);
 
 /// One connection, which is counted until this is dropped.
-pub(super) struct Place(Addresses, IpAddr);
+pub(super) struct ConnectionPermit(Addresses, IpAddr);
 
 impl Addresses {
     /// Counts a connection, unless the address has `max` already.
-    pub(super) fn enter(&self, address: IpAddr, max: usize) -> Option<Place> {
+    pub(super) fn enter(&self, address: IpAddr, max: usize) -> Option<ConnectionPermit> {
         let count = *self.0.lock().entry(address).and_modify(|count| *count += 1).or_insert(1);
-        // Dropping a refused place takes it out of the count again.
-        let place = Place(self.clone(), address);
-        (count <= max).then_some(place)
+        // Dropping a refused permit takes it out of the count again.
+        let permit = ConnectionPermit(self.clone(), address);
+        (count <= max).then_some(permit)
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut counts = self.0.0.lock();
         if let Some(count @ 2..) = counts.remove(&self.1) {

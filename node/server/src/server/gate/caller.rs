@@ -10,7 +10,7 @@ use std::{
 };
 
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service, Verb, mismatch};
-use evener_cluster::tenant::{Place, work_for};
+use evener_cluster::tenant::{PoolPermit, work_for};
 use evener_core::{
     append::{self, Appended},
     event::EventContent,
@@ -283,8 +283,8 @@ impl Caller {
         &self.0.gate.budget
     }
 
-    /// Reserves a place for a stream.
-    pub(in crate::server) fn stream(&self, kind: StreamKind) -> Answer<Place> {
+    /// Takes a permit for a stream.
+    pub(in crate::server) fn stream(&self, kind: StreamKind) -> Answer<PoolPermit> {
         self.budget().stream(self.tenant(), kind)
     }
 

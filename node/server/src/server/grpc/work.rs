@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_api::internal::cause;
-use evener_cluster::tenant::Place;
+use evener_cluster::tenant::PoolPermit;
 use evener_core::{checkpoint::Save, replay::ReplayPhase};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
@@ -61,7 +61,7 @@ impl Processing for Service {
 
     async fn work(&self, request: Request<Streaming<WorkRequest>>) -> Result<Response<Self::WorkStream>, Status> {
         let caller = caller(&request);
-        let place = caller
+        let permit = caller
             .require(Role::Process)
             .and_then(|()| caller.stream(StreamKind::Other))
             .map_err(|error| status(&error))?;
@@ -104,7 +104,7 @@ impl Processing for Service {
             heartbeats,
             unanswered_heartbeats: None,
             is_stopping: false,
-            _place: place,
+            _permit: permit,
         };
         let deliveries = stream::unfold(Some(working), |working| async {
             let mut working = working?;
@@ -179,7 +179,7 @@ struct Working {
     unanswered_heartbeats: Option<u32>,
     /// Whether the program wants no more events.
     is_stopping: bool,
-    _place: Place,
+    _permit: PoolPermit,
 }
 
 impl Working {

@@ -1,7 +1,7 @@
 //! A client of another protocol as a worker of a remote processor.
 
 use evener_api::internal::CREDITS_MAX;
-use evener_cluster::tenant::Place;
+use evener_cluster::tenant::PoolPermit;
 use evener_core::id::SegmentId;
 use tokio::sync::watch;
 
@@ -21,7 +21,7 @@ pub struct Worker {
     connection: Connection,
     changes: watch::Receiver<()>,
     segments: Vec<SegmentId>,
-    _place: Place,
+    _permit: PoolPermit,
 }
 
 /// A message to a [`Worker`].
@@ -64,11 +64,11 @@ impl Worker {
             name: remote::worker_name(name),
             ..Abilities::default()
         };
-        let (_place, connection) =
+        let (_permit, connection) =
             (caller.stream(StreamKind::ProtocolTail)?, caller.work(&processor, CREDITS_MAX, abilities)?);
         let mut changes = connection.reassignments();
         changes.mark_changed();
-        Ok(Self { caller, processor, connection, changes, segments: Vec::new(), _place })
+        Ok(Self { caller, processor, connection, changes, segments: Vec::new(), _permit })
     }
 
     /// Waits for the next task. Cancelling this loses nothing.

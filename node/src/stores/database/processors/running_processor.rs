@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use evener_api::internal::{
-    RETRIES_POLL, TimeRange, check_promotion, reset_change, reset_needs_hook, reset_place, retried,
+    RETRIES_POLL, TimeRange, check_promotion, reset_change, reset_needs_hook, reset_target, retried,
 };
 use evener_core::{
     command::{Change, LetterChange, Selection},
@@ -27,7 +27,7 @@ use crate::{
     error::ApiError,
     model::{
         promotion::Promotion,
-        reset::{Place, ResetOptions, ResetRequest, not_cleared},
+        reset::{ResetOptions, ResetRequest, ResetTarget, not_cleared},
     },
     stores::database::page,
 };
@@ -98,10 +98,12 @@ impl RunningProcessor {
     /// The same as [`reset`](Self::reset).
     pub async fn reset_with(&self, request: ResetRequest, options: ResetOptions) -> Result<u64, ApiError> {
         let definition = self.table.definition();
-        let to = match reset_place(&request.to, options)? {
-            Place::Known(to) => to,
-            Place::At(time) => ResetTo::At(page::position_at(&*self.table.database, definition.context, time).await?),
-            Place::ProducedAt(time) => {
+        let to = match reset_target(&request.to, options)? {
+            ResetTarget::Known(to) => to,
+            ResetTarget::At(time) => {
+                ResetTo::At(page::position_at(&*self.table.database, definition.context, time).await?)
+            }
+            ResetTarget::ProducedAt(time) => {
                 let database = &*self.table.database;
                 let fetch = |rest| async move { page::read(database, &rest).await };
                 ResetTo::At(TimeRange::first_since(&time, definition, fetch).await?)
