@@ -31,7 +31,7 @@ use crate::{
     blocking,
     catch_up::{
         divergence, heads,
-        join::{self, FOUNDER, Origin},
+        join::{self, FOUNDER, IdentityOrigin},
         repair::StartingNode,
         rollback,
     },
@@ -165,13 +165,13 @@ impl Cluster {
         applied_state.log_recovery(&identity, &recovered, begun.elapsed());
         let (disk, held) = (disk.clone(), rollback::held_in(&journal));
         let (guard, responders) = match origin {
-            Origin::Known => parts.check_log(&identity, &applied_state, &journal).await?,
+            IdentityOrigin::Known => parts.check_log(&identity, &applied_state, &journal).await?,
             // No other member has counted on this node yet.
-            Origin::New | Origin::Restored => (Guard::open(), BTreeSet::new()),
+            IdentityOrigin::New | IdentityOrigin::Restored => (Guard::open(), BTreeSet::new()),
         };
         let cluster = parts.into_cluster(identity, origin, applied_state, journal, guard, responders).await?;
         cluster.enter(origin).await?;
-        if origin == Origin::Restored {
+        if origin == IdentityOrigin::Restored {
             cluster.identity.replace(&*disk)?;
         }
         cluster.spawn_tasks(events, held);
@@ -180,8 +180,8 @@ impl Cluster {
 
     /// Creates the cluster if this node is to do so, or asks the other members whether it was removed, before it is
     /// reported as ready.
-    async fn enter(&self, origin: Origin) -> Result<(), StartError> {
-        if origin == Origin::Restored {
+    async fn enter(&self, origin: IdentityOrigin) -> Result<(), StartError> {
+        if origin == IdentityOrigin::Restored {
             let admitted = join::admit_restored(self).await;
             if admitted.is_err() {
                 self.kill().await;
@@ -199,7 +199,7 @@ impl Cluster {
             self.shutdown().await;
             return Err(error);
         }
-        if origin == Origin::New {
+        if origin == IdentityOrigin::New {
             return Ok(());
         }
         // If no other member answers, it may still learn later that it was removed.
@@ -277,13 +277,13 @@ impl Parts {
         &self,
         settings: JournalSettings,
         identity: &Identity,
-        origin: Origin,
+        origin: IdentityOrigin,
     ) -> Result<(AppliedState, Journal, Recovered), StartError> {
         let (Self { config, disk, .. }, node) = (self, self.starting_node(identity));
         heads::renew_at_rest(config, disk, identity.chunk_bytes).await;
-        if origin == Origin::New && identity.node != FOUNDER {
+        if origin == IdentityOrigin::New && identity.node != FOUNDER {
             node.with_baseline(node.copy_log()).await?;
-        } else if origin == Origin::Known {
+        } else if origin == IdentityOrigin::Known {
             node.with_baseline(node.catch_up()).await?;
         }
         let mut repaired = Vec::new();
@@ -343,7 +343,7 @@ impl Parts {
     async fn into_cluster(
         self,
         identity: Identity,
-        origin: Origin,
+        origin: IdentityOrigin,
         applied_state: AppliedState,
         journal: Journal,
         guard: Guard,
@@ -384,7 +384,7 @@ impl Parts {
             long_checks: Searches::new(crate::config::Searches { running_max: 1, ..config.searches }),
             isolation: Mutex::new(Isolation::new(identity.node, config.isolation_timeout())),
             identity,
-            is_restarted: origin == Origin::Known,
+            is_restarted: origin == IdentityOrigin::Known,
             consensus,
             journal,
             disk,

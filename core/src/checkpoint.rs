@@ -40,8 +40,8 @@
 mod comparison;
 mod contention;
 mod expected;
-mod origin;
 mod sharing;
+mod source_log;
 mod survey;
 
 use alloc::{
@@ -52,13 +52,13 @@ use core::{fmt, ops::RangeInclusive};
 
 use uuid::Uuid;
 
-use self::origin::{claimed_next, valid_next};
+use self::source_log::{claimed_next, valid_next};
 pub use self::{
     comparison::{Doubt, Shortfall, compare, lacks_rows},
     contention::{CONFLICTS_TIME_MAX, Contention, conflict_wait, is_conflict},
     expected::{Expected, RETRIED_MAX, Retried, SKIPPED_MAX},
-    origin::{Origin, Restored, undecided},
     sharing::{CommitBound, SHARED_EVENTS_MAX, Suspects, next_shared},
+    source_log::{Restored, SourceLog, undecided},
     survey::survey,
 };
 pub use crate::command::{Receipts, Repair};
@@ -259,7 +259,7 @@ impl Checkpoint {
     pub fn claim(
         &mut self,
         processor: &Processor,
-        log: Origin<'_>,
+        log: SourceLog<'_>,
         rows: &[Row],
         records: &[Record],
     ) -> Result<Changes, ClaimError> {

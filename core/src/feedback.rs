@@ -10,7 +10,7 @@ use alloc::{string::String, vec, vec::Vec};
 
 use crate::{
     event::Event,
-    process::{self, Origin},
+    process::{self, EmitOrigin},
 };
 
 /// The most steps that one handler may take in a chain: `own_steps_max`.
@@ -42,7 +42,7 @@ impl Chain {
 
     /// Returns the origin that names the next cause, unless the chain is complete.
     #[must_use]
-    pub fn missing(&self) -> Option<Origin<'_>> {
+    pub fn missing(&self) -> Option<EmitOrigin<'_>> {
         self.0.last().filter(|_| self.0.len() < EVENTS_MAX).and_then(emitted)
     }
 
@@ -72,7 +72,7 @@ impl Chain {
         };
         // A manager that records every event also echoes what other managers record about its records.
         let prefix = process::prefix(processor, component);
-        let is_record = Origin::of_record(handled).is_some()
+        let is_record = EmitOrigin::of_record(handled).is_some()
             && handled.stream.as_deref().is_some_and(|stream| process::derives_from(stream, &prefix));
         let is_only_echo = !changes_timers && reaction.iter().all(|event| repeats(event, 0));
         match own.clone().map(|(nth, _)| nth).find(|nth| reaction.iter().any(|event| repeats(event, *nth))) {
@@ -84,8 +84,8 @@ impl Chain {
     }
 }
 
-fn emitted(event: &Event) -> Option<Origin<'_>> {
-    Origin::of(event).filter(|origin| origin.timer.is_none())
+fn emitted(event: &Event) -> Option<EmitOrigin<'_>> {
+    EmitOrigin::of(event).filter(|origin| origin.timer.is_none())
 }
 
 fn link(event: &Event) -> Event {

@@ -60,7 +60,7 @@ impl fmt::Display for Scope {
 
 /// What the id of an emitted event says about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Origin<'e> {
+pub struct EmitOrigin<'e> {
     /// The name of the processor.
     pub processor: &'e str,
     /// The name of its component; `0` if it has none.
@@ -77,7 +77,7 @@ pub struct Origin<'e> {
     pub timer: Option<&'e str>,
 }
 
-impl<'e> Origin<'e> {
+impl<'e> EmitOrigin<'e> {
     /// Returns the origin that an event's id claims. A user's id may have the same form.
     #[must_use]
     pub fn of(event: &'e Event) -> Option<Self> {
@@ -100,7 +100,7 @@ impl<'e> Origin<'e> {
 
     /// Returns whether both come from one handler.
     #[must_use]
-    pub fn has_handler_of(&self, other: &Origin<'_>) -> bool {
+    pub fn has_handler_of(&self, other: &EmitOrigin<'_>) -> bool {
         (self.processor, self.component) == (other.processor, other.component)
     }
 }

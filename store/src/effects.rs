@@ -8,7 +8,7 @@ use evener_core::{
     criteria::{Criteria, Criterion},
     event::Event,
     id::{ContextId, LogIndex, Position, ProcessorId},
-    process::Origin,
+    process::EmitOrigin,
     state::State,
     timer::{Due, NewTimer, Pending, TimerChange, record},
 };
@@ -97,10 +97,10 @@ impl Feed {
         let listed = events.effects(self.target, &cause.id.to_string(), EFFECTS_MAX)?;
         for position in listed.into_iter().filter(|position| *position >= from) {
             let Some(effect) = events.get(self.target, position)? else { continue };
-            let is_effect = match Origin::of(&effect.event).filter(|it| it.cause == cause.id) {
-                Some(Origin { scope: Some(scope), .. }) => scope.context == cause.source,
+            let is_effect = match EmitOrigin::of(&effect.event).filter(|it| it.cause == cause.id) {
+                Some(EmitOrigin { scope: Some(scope), .. }) => scope.context == cause.source,
                 // Unless another source's event with this id is there, a copy has moved the cause.
-                Some(Origin { position: Some(at), .. }) if at != cause.position => {
+                Some(EmitOrigin { position: Some(at), .. }) if at != cause.position => {
                     events.get(self.context, at)?.is_none_or(|other| other.event.id != cause.id)
                 }
                 Some(_) if !self.read_before.is_empty() => !self.is_for_other(events, position, cause.position)?,
@@ -116,7 +116,7 @@ impl Feed {
     pub fn cause_of(
         &self,
         events: &EventReader,
-        origin: Origin<'_>,
+        origin: EmitOrigin<'_>,
         stored: Option<Position>,
     ) -> Result<Option<Position>, ReadError> {
         if let Some(at) = origin.position {
@@ -144,7 +144,7 @@ impl Feed {
         let (Some(pending), Some(record), Some(stored)) = (pending, record, stored) else {
             return self.was_set(events, change, before);
         };
-        let origin = stored.append.events.first().and_then(Origin::of).filter(|it| it.processor == processor);
+        let origin = stored.append.events.first().and_then(EmitOrigin::of).filter(|it| it.processor == processor);
         let is_later = match origin {
             // Its own timers are set late if it lags, so their causes decide.
             Some(origin) => match self.cause_of(events, origin, None)?.cmp(&Some(position)) {
@@ -159,7 +159,7 @@ impl Feed {
 
     /// Returns whether a handler's timer has a record before an entry.
     fn was_set(&self, events: &EventReader, change: &TimerChange, before: LogIndex) -> Result<bool, ReadError> {
-        let Some((timer, origin)) = change.set.as_ref().and_then(|it| Some((it, Origin::of(&it.event)?))) else {
+        let Some((timer, origin)) = change.set.as_ref().and_then(|it| Some((it, EmitOrigin::of(&it.event)?))) else {
             return Ok(false);
         };
         let from = events.position_at(ContextId::TIMERS, self.timers_since)?;
@@ -175,13 +175,13 @@ impl Feed {
             }
             // An earlier release has given it another id, and an earlier handler perhaps another number.
             let earlier = from_record(self.target, &record)?.and_then(|mut it| it.append.events.pop());
-            let is_earlier = |it: Origin<'_>| {
+            let is_earlier = |it: EmitOrigin<'_>| {
                 it.has_handler_of(&origin)
                     && it.cause == origin.cause
                     && it.scope.is_none_or(|it| Some(it) == origin.scope)
             };
             if record::event_id(&record) == Some(timer.event.id)
-                || earlier.as_ref().and_then(Origin::of).is_some_and(is_earlier)
+                || earlier.as_ref().and_then(EmitOrigin::of).is_some_and(is_earlier)
             {
                 return Ok(true);
             }

@@ -9,7 +9,7 @@ use evener_core::{
     criteria::{Criteria, Criterion},
     event::Event,
     id::{ContextId, Position},
-    process::{self, AsOf, CHANGE_TIME_MAX, END_TYPE, LATE_EXTENSION, Origin, START_EXTENSION},
+    process::{self, AsOf, CHANGE_TIME_MAX, END_TYPE, EmitOrigin, LATE_EXTENSION, START_EXTENSION},
     timer::{Schedule, record},
 };
 use uuid::Uuid;
@@ -126,14 +126,15 @@ impl<'p> ProcessStream<'p> {
 
     fn records_of(self, feed: &Feed, cause: Cause) -> Result<Vec<Stored>, ReadError> {
         let mut records = feed.effects(self.events, cause)?;
-        records.retain(|it| it.event.stream.as_deref() == Some(self.name) && Origin::of_record(&it.event).is_some());
+        records
+            .retain(|it| it.event.stream.as_deref() == Some(self.name) && EmitOrigin::of_record(&it.event).is_some());
         Ok(records)
     }
 
     /// Returns whether an end follows an event in the log, and no handler has recorded that end.
     fn is_ended_by_hand(self, input: Input<'_>, end: EventLocation) -> Result<bool, ReadError> {
         let is_record =
-            self.events.get(self.context, end.position)?.is_some_and(|it| Origin::of_record(&it.event).is_some());
+            self.events.get(self.context, end.position)?.is_some_and(|it| EmitOrigin::of_record(&it.event).is_some());
         let place = self.events.position_in(input.feed.context, self.context, end.position)?;
         Ok(!is_record && place > Some(input.stored.position))
     }
@@ -143,8 +144,8 @@ impl<'p> ProcessStream<'p> {
         let position = input.stored.position;
         // Positions of different contexts cannot be compared.
         let later = self.since(if input.feed.context == self.context { position.next() } else { Position(0) });
-        let cause = |record: &Stored| self.cause(input, Origin::of_record(&record.event), Some(record.position));
-        let is_unordered = |it: &Event| Origin::of_record(it).is_none() || process::is_marked(it, LATE_EXTENSION);
+        let cause = |record: &Stored| self.cause(input, EmitOrigin::of_record(&record.event), Some(record.position));
+        let is_unordered = |it: &Event| EmitOrigin::of_record(it).is_none() || process::is_marked(it, LATE_EXTENSION);
         let is_ordered = |it: &Result<Stored, _>| !it.as_ref().is_ok_and(|it| is_unordered(&it.event));
         let near = if input.feed.context == self.context { NEAR_RECORDS } else { 0 };
         let mut records = self.events.walk(later);
@@ -168,13 +169,13 @@ impl<'p> ProcessStream<'p> {
     fn cause(
         self,
         input: Input<'_>,
-        origin: Option<Origin<'_>>,
+        origin: Option<EmitOrigin<'_>>,
         stored: Option<Position>,
     ) -> Result<Option<Position>, ReadError> {
         match origin {
             None => Ok(None),
             // An earlier one only has to sort before the input, so it is not worth a read.
-            Some(Origin { position: Some(position), .. }) if position < input.stored.position => Ok(Some(position)),
+            Some(EmitOrigin { position: Some(position), .. }) if position < input.stored.position => Ok(Some(position)),
             Some(origin) => input.feed.cause_of(self.events, origin, stored),
         }
     }
@@ -221,10 +222,10 @@ impl<'p> ProcessStream<'p> {
     /// Returns whether an end was recorded for the event that has set a timer, or for a later one.
     fn has_ended_after(self, input: Input<'_>, end: EventLocation) -> Result<bool, ReadError> {
         let Some(end) = self.events.get(self.context, end.position)? else { return Ok(false) };
-        let Some(ended) = self.cause(input, Origin::of_record(&end.event), Some(end.position))? else {
+        let Some(ended) = self.cause(input, EmitOrigin::of_record(&end.event), Some(end.position))? else {
             return Ok(false);
         };
-        let (event, origin) = (&input.stored.event, Origin::of(&input.stored.event));
+        let (event, origin) = (&input.stored.event, EmitOrigin::of(&input.stored.event));
         // Its cause has expired, unless a user's id only looks like that of a timer.
         let is_timer = || origin.is_some_and(|it| causation::has_source_of(&event.source, it.processor));
         Ok(self.cause(input, origin, None)?.map_or_else(is_timer, |set| set <= ended))

@@ -106,7 +106,7 @@ pub(crate) fn check_first_chunk(journal: &Journal, disk: &dyn Disk) -> Result<()
 
 /// The origin of a node's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum IdentityOrigin {
     /// It was a member before.
     Known,
     /// It has founded a cluster or joined one, and is still to be persisted.
@@ -124,9 +124,9 @@ pub(crate) async fn become_member(
     peer: &str,
     incarnation: Incarnation,
     founding: &Founding,
-) -> Result<(Identity, Origin), StartError> {
+) -> Result<(Identity, IdentityOrigin), StartError> {
     if let Some(identity) = Identity::read(disk)? {
-        let origin = if identity.name.is_empty() { Origin::Restored } else { Origin::Known };
+        let origin = if identity.name.is_empty() { IdentityOrigin::Restored } else { IdentityOrigin::Known };
         let identity = check_identity(config, identity)?;
         check_join_addresses(config, &disk.name(), links, peer, &identity).await?;
         return Ok((rejoin_if_marked(config, disk, links, peer, identity).await?, origin));
@@ -158,7 +158,7 @@ pub(crate) async fn become_member(
             return Err(StartError::Refused { reason: StartRefusal::NoCluster, message: why });
         }
     };
-    Ok((identity, Origin::New))
+    Ok((identity, IdentityOrigin::New))
 }
 
 /// Joins as a new member if the directory is marked as having lost entries, and returns the identity to start with. As
@@ -226,11 +226,11 @@ fn check_name(name: &str) -> Result<(), StartError> {
 /// has lost entries that it may have acknowledged; such a node must not vote under its number, and is refused.
 pub(crate) fn persist_identity(
     identity: &Identity,
-    origin: Origin,
+    origin: IdentityOrigin,
     fresh: bool,
     disk: &dyn Disk,
 ) -> Result<(), StartError> {
-    if origin == Origin::New {
+    if origin == IdentityOrigin::New {
         return Ok(identity.write(disk)?);
     }
     if fresh {

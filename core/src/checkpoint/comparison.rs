@@ -7,7 +7,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use core::fmt;
 
 use super::{
-    Changes, ClaimError, Expected, Origin, Record, Repair, Retried, Row, cut, is_passed, once_unlisted, valid_next,
+    Changes, ClaimError, Expected, Record, Repair, Retried, Row, SourceLog, cut, is_passed, once_unlisted, valid_next,
 };
 use crate::{
     id::{Epoch, Position},
@@ -45,7 +45,7 @@ pub enum Doubt {
 
 /// Returns whether a database lacks all rows of a processor that has made progress. `rows` are all that it has.
 #[must_use]
-pub fn lacks_rows(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> bool {
+pub fn lacks_rows(processor: &Processor, log: SourceLog<'_>, rows: &[Row]) -> bool {
     let is_own = |row: &Row| {
         row.epoch > processor.created_epoch
             && (row.cluster == log.cluster || log.restores.iter().any(|restored| restored.cluster == row.cluster))
@@ -60,7 +60,7 @@ pub fn lacks_rows(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> bool 
 /// If the rows are [undecided](super::undecided).
 pub fn compare(
     processor: &Processor,
-    log: Origin<'_>,
+    log: SourceLog<'_>,
     segment: Segment,
     rows: &[Row],
     records: &[Record],
@@ -163,7 +163,7 @@ impl Shortfall {
     /// Returns what to change in the tables before the repair. The rows get an epoch that was not issued yet, so that
     /// the comparison remains true, and skipped events lose their records, so that they are not delivered again.
     #[must_use]
-    pub fn changes(self, processor: &Processor, log: Origin<'_>, rows: &[Row], epoch: Epoch) -> Changes {
+    pub fn changes(self, processor: &Processor, log: SourceLog<'_>, rows: &[Row], epoch: Epoch) -> Changes {
         let in_use = rows.iter().filter(|row| row.cluster == log.cluster && row.epoch > processor.created_epoch);
         let affected = in_use.filter(|row| row.epoch < epoch && self.repair.tokens.overlapping(row.part).is_some());
         let (removed, inserted) = affected.map(|row| (row.part, Row { epoch, ..*row })).unzip();

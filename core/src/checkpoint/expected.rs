@@ -11,7 +11,7 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Origin, Receipts, Row, valid_next};
+use super::{Receipts, Row, SourceLog, valid_next};
 use crate::{
     id::{Epoch, Position},
     processor::Processor,
@@ -67,7 +67,7 @@ pub struct Retried {
 impl Receipts {
     /// Returns the receipts for the rows of which the log expects nothing yet, as after an upgrade.
     #[must_use]
-    pub fn of_unknown(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> Self {
+    pub fn of_unknown(processor: &Processor, log: SourceLog<'_>, rows: &[Row]) -> Self {
         let (mut receipts, fence) = (Self::default(), log.expected.map(|it| it.fence).unwrap_or_default());
         for row in rows.iter().filter(|row| log.expected.is_none_or(|it| it.rows.covering(row.part).is_none())) {
             receipts.add_row(fence.next(), row.part, valid_next(row, processor, log).unwrap_or_default());

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::{
-    mark::{Mark, Origin, Shared},
+    mark::{Mark, MarkOrigin, Shared},
     snapshot::TakenAt,
 };
 use super::{Erasure, Target};

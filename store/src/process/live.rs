@@ -8,7 +8,7 @@ use evener_core::{
     erasure::live::{Found, LiveProcesses, Searched},
     event::Event,
     id::{ContextId, LogIndex, Position},
-    process::{END_TYPE, Origin},
+    process::{END_TYPE, EmitOrigin},
 };
 use uuid::Uuid;
 
@@ -85,7 +85,8 @@ pub fn first_cause(
 /// Returns whether a manager has recorded an event. A stub has lost the mark of an event that is no record, and has no
 /// state to spare. In doubt, an id in the form of a record's counts as one.
 fn is_record(events: &EventReader, context: ContextId, live: &LiveProcesses, event: &Event) -> Result<bool, ReadError> {
-    let origin = Origin::of_record(event).filter(|it| live.managers.contains_key(it.processor) && !event.is_erased());
+    let origin =
+        EmitOrigin::of_record(event).filter(|it| live.managers.contains_key(it.processor) && !event.is_erased());
     let Some(origin) = origin else { return Ok(false) };
     Ok(causation::has_source_of(&event.source, origin.processor)
         || causation::extension(event, causation::CAUSATION).is_some()

@@ -3,7 +3,7 @@
 use evener_core::{
     erasure::{
         Erase, StorageChange, Target,
-        requests::{ErasurePlan, Mark, Origin, Requests, RequestsChange, Selector},
+        requests::{ErasurePlan, Mark, MarkOrigin, Requests, RequestsChange, Selector},
     },
     id::{ClusterId, ContextId, LogIndex, Position},
     time::Timestamp,
@@ -32,7 +32,7 @@ pub(crate) fn changes() -> Vec<StorageChange> {
 
 pub(super) fn erase(selector: Selector) -> StorageChange {
     let (id, entry, end) = (Uuid::from_u128(1), LogIndex(9), Position(3));
-    let origin = Origin { cluster: ClusterId(id), entry, end, selector: 4, latest: 5, digest: 6 };
+    let origin = MarkOrigin { cluster: ClusterId(id), entry, end, selector: 4, latest: 5, digest: 6 };
     let mark = Mark { time: Timestamp(7), events: 8, origin: Some(origin) };
     let (range, before) = (Position(1)..end, LogIndex(2));
     let plan = ErasurePlan { selector, mark, prepared: entry, range, before, ids: vec![id], deletes: true, spared: 10 };

@@ -48,6 +48,6 @@ fn latest_view(run: &RunContext) -> Option<LogView> {
 
 fn shortfall(view: &LogView, database: &Database) -> Option<Shortfall> {
     let (rows, records) = database.copy().of_segment(Segment::ROOT);
-    let compared = compare(&view.processor, view.origin(), Segment::ROOT, &rows, &records);
+    let compared = compare(&view.processor, view.source_log(), Segment::ROOT, &rows, &records);
     compared.ok().flatten().filter(|_| !view.is_resetting)
 }

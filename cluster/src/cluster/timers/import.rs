@@ -11,7 +11,7 @@ use evener_core::{
     command::Outcome,
     conceal::{concealed, is_concealed},
     id::{ContextId, LogIndex, Position, Revision},
-    process::Origin,
+    process::EmitOrigin,
     time::Timestamp,
     timer::{
         self, Effect, Guard, NewTimer, Record, Schedule, Seen, TimerChange, record,
@@ -211,7 +211,7 @@ impl Pass {
                 is_same: [original, set].contains(&Some(pending.record)),
                 event,
                 has_id_of_key: stored.as_ref().is_some_and(|it| {
-                    it.recurrence.is_some() && it.append.events.iter().all(|event| Origin::of(event).is_none())
+                    it.recurrence.is_some() && it.append.events.iter().all(|event| EmitOrigin::of(event).is_none())
                 }),
                 is_spent: is_fired || stored.is_none(),
             });

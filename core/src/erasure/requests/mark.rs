@@ -22,12 +22,12 @@ pub struct Mark {
     /// The number of those that were selected.
     pub events: u64,
     /// Their place in the log. Erasures below level 17 have not recorded it.
-    pub origin: Option<Origin>,
+    pub origin: Option<MarkOrigin>,
 }
 
 /// Where an erasure was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub struct MarkOrigin {
     /// The cluster.
     pub cluster: ClusterId,
     /// The events were in the entries before this one.
@@ -83,7 +83,7 @@ impl Mark {
             [time, events, high, low, entry, end, selector, latest, digest] => {
                 let (cluster, entry, end) = (ClusterId(Uuid::from_u64_pair(high, low)), LogIndex(entry), Position(end));
                 let (selector, latest) = (selector.try_into().ok()?, latest.try_into().ok()?);
-                let origin = Origin { cluster, entry, end, selector, latest, digest };
+                let origin = MarkOrigin { cluster, entry, end, selector, latest, digest };
                 Self { time: Timestamp(time), events, origin: Some(origin) }
             }
             _ => return None,
@@ -96,7 +96,7 @@ impl Mark {
 impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}-{:x}", self.time.0, self.events)?;
-        let Some(Origin { cluster, entry, end, selector, latest, digest }) = self.origin else { return Ok(()) };
+        let Some(MarkOrigin { cluster, entry, end, selector, latest, digest }) = self.origin else { return Ok(()) };
         let (high, low) = cluster.0.as_u64_pair();
         write!(f, "-{high:x}-{low:x}-{:x}-{:x}-{selector:x}-{latest:x}-{digest:016x}", entry.0, end.0)
     }
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn golden_text_and_digests_of_a_mark() {
         let (cluster, entry, end) = (cluster(1), LogIndex(20), Position(9));
-        let origin = Some(Origin { cluster, entry, end, selector: 5, latest: 2, digest: 7 });
+        let origin = Some(MarkOrigin { cluster, entry, end, selector: 5, latest: 2, digest: 7 });
         assert_eq!(Mark::parse(GOLDEN), Some(Mark { time: Timestamp(10), events: 2, origin }));
         assert_eq!(Mark::parse("a-2"), Some(Mark { time: Timestamp(10), events: 2, origin: None }));
         for text in ["", "a", "a-2-0", "2026-01-31", "2026-01", &GOLDEN[..GOLDEN.len() - 1]] {

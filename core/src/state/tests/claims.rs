@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::{Log, OnError};
 use crate::{
-    checkpoint::{Checkpoint, ClaimError, Origin, Row},
+    checkpoint::{Checkpoint, ClaimError, Row, SourceLog},
     claim::Motion,
     command::{
         Advance, Assign, Change, Command, Emit, HandOver, Handled, Move, Outcome, Progress, RefusalReason, TokenMove,
@@ -186,7 +186,7 @@ fn p4_a_former_owner_does_not_claim_the_rows_of_a_later_epoch() {
     let claim = |epoch, written| {
         let rows = [Row { part: segment, epoch: written, next: Position(3), cluster }];
         Checkpoint::new(segment, epoch)
-            .claim(log.processor(), Origin { cluster, restores: &[], expected: None, head: Position(0) }, &rows, &[])
+            .claim(log.processor(), SourceLog { cluster, restores: &[], expected: None, head: Position(0) }, &rows, &[])
             .err()
     };
     assert_eq!(claim(old, latest), Some(ClaimError::Fenced { epoch: old, latest }));

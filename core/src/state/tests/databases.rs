@@ -4,7 +4,7 @@ use std::{vec, vec::Vec};
 
 use super::{Log, OnError, letters};
 use crate::{
-    checkpoint::{Doubt, Origin, RETRIED_MAX, Receipts, Record, Row, SKIPPED_MAX, Shortfall, compare},
+    checkpoint::{Doubt, RETRIED_MAX, Receipts, Record, Row, SKIPPED_MAX, Shortfall, SourceLog, compare},
     command::{Command, Outcome, RefusalReason, TokenMove, WorkerChange},
     id::{Epoch, Position},
     replay::{ResetTo, Span},
@@ -38,7 +38,7 @@ impl Log {
         let row =
             |id: u32| Row { part: Segment { id, mask: 1 }, epoch: EPOCH, next: Position(nexts[id as usize]), cluster };
         let records = records.iter().map(|&(at, hash, handled)| Record { position: Position(at), hash, handled });
-        let log = Origin { cluster, restores: &[], expected, head: Position(u64::MAX) };
+        let log = SourceLog { cluster, restores: &[], expected, head: Position(u64::MAX) };
         compare(self.processor(), log, Segment::ROOT, &[row(0), row(1)], &records.collect::<Vec<_>>()).unwrap()
     }
 }
@@ -95,7 +95,7 @@ fn p5_a_node_that_has_missed_a_claim_deletes_none_of_its_records() {
         let row = Row { part: Segment { id: 1, mask: 1 }, epoch: Epoch(epoch), next: Position(3), cluster };
         let changes = shortfall.clone().changes(
             log.processor(),
-            Origin { cluster, restores: &[], expected: None, head: Position(u64::MAX) },
+            SourceLog { cluster, restores: &[], expected: None, head: Position(u64::MAX) },
             &[row],
             Epoch(5),
         );

@@ -7,7 +7,7 @@ use super::{
     letters::{key, place, send, set_up},
 };
 use crate::{
-    checkpoint::{Checkpoint, Origin, Row},
+    checkpoint::{Checkpoint, Row, SourceLog},
     command::{Change, Command, LetterMove, Outcome, RefusalReason, TokenMove},
     id::{Epoch, FeatureLevel, Generation, LogIndex, Position, SegmentId},
     interest::{Interest, Interests},
@@ -215,18 +215,18 @@ fn p5_an_unlisted_letter_that_a_cancelled_replay_has_handled_stays_handled() {
     reset(&mut log, ResetTo::ReplayEnd);
     let cancelled = log.processor().clone();
     first_letters(&mut log).list(Position(3), &positions.map(|position| (position, "t".into())));
-    let origin = Origin { cluster: log.state.cluster, restores: &[], expected: None, head: Position(u64::MAX) };
+    let source_log = SourceLog { cluster: log.state.cluster, restores: &[], expected: None, head: Position(u64::MAX) };
     // The log never learns of the replay's transaction, whichever of these states its claim has seen.
     for seen in [&replaying, &cancelled, log.processor()] {
         let mut replay = Checkpoint::new(Segment::ROOT, epoch);
-        let row = replay.claim(seen, origin, &[], &[]).unwrap().inserted[0];
+        let row = replay.claim(seen, source_log, &[], &[]).unwrap().inserted[0];
         let save = replay.save(&[(hash, positions[0]), (hash, positions[1])]);
         let mut retry = Checkpoint::new(Segment::ROOT, log.state.issued.epoch);
-        retry.claim(log.processor(), origin, &[Row { next: positions[2], ..row }], &save.records).unwrap();
+        retry.claim(log.processor(), source_log, &[Row { next: positions[2], ..row }], &save.records).unwrap();
         assert_eq!(positions.map(|position| retry.has_handled(hash, position)), [true, true, false]);
 
         replay.forget(&[(hash, positions[1])]);
-        let records = replay.claim(seen, origin, &[row], &[]).unwrap().passed_over;
+        let records = replay.claim(seen, source_log, &[row], &[]).unwrap().passed_over;
         assert!(records.iter().all(|record| !record.handled), "the transaction was not committed");
     }
 }

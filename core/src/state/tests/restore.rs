@@ -2,7 +2,7 @@
 
 use super::{claims::events, *};
 use crate::{
-    checkpoint::{Checkpoint, ClaimError, Origin, Record, Row},
+    checkpoint::{Checkpoint, ClaimError, Record, Row, SourceLog},
     command::{Assign, Move},
     id::{Epoch, Position, SegmentId},
     replay::ResetTo,
@@ -86,8 +86,8 @@ fn next_event(state: &State, cluster: u128, epoch: Epoch, next: u64) -> Result<(
         (0..next).map(|position| Record { position: Position(position), hash: 0, handled: false }).collect();
     let mut checkpoint = Checkpoint::new(Segment::ROOT, Epoch(u64::MAX));
     let head = state.head(state.processor("p").unwrap().definition.context);
-    let origin = Origin { cluster: state.cluster, restores: &state.restores, expected: None, head };
-    let changes = checkpoint.claim(state.processor("p").unwrap(), origin, &[row], &records)?;
+    let source_log = SourceLog { cluster: state.cluster, restores: &state.restores, expected: None, head };
+    let changes = checkpoint.claim(state.processor("p").unwrap(), source_log, &[row], &records)?;
     Ok((changes.inserted[0].next.0, changes.settled.len()))
 }
 

@@ -14,7 +14,7 @@ use evener_core::{
     criteria::{Criteria, Criterion},
     erasure::compaction::DROPPED_TYPE,
     idempotency::KEY_TAG,
-    process::Origin,
+    process::EmitOrigin,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -141,7 +141,7 @@ pub async fn search_decision<F: Future<Output = Result<bool, ApiError>>>(
             if found.decided && position.0 != found.next {
                 return Ok(found);
             }
-            let is_copy = match Origin::of(event).map(|origin| origin.cause) {
+            let is_copy = match EmitOrigin::of(event).map(|origin| origin.cause) {
                 Some(cause) => seen.contains(&cause) || has_tag(cause, key.clone()).await?,
                 None => false,
             };

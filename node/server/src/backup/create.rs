@@ -31,7 +31,7 @@ use super::{
     manifest::{FileEntry, MANIFEST, Manifest, PACKED, PLAIN, chunk_in, hex, version_file},
     name::is_name,
     not_read, open_backup,
-    origin::{ORIGIN, Origin},
+    origin::{BackupOrigin, ORIGIN},
     source::{Source, send_with_level},
     tar_file::{TarFile, check_new, is_tar},
 };
@@ -137,7 +137,7 @@ pub(super) async fn preview(
         Some((disk, known)) => Copy::begin(source, &*disk, Some(&known), Medium::Directory).await?.outcome(),
         None => BackupOutcome::of(source.describe(target.display().to_string())),
     };
-    Origin::of(service, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, true))?;
+    BackupOrigin::of(service, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, true))?;
     Ok(BackupOutcome { dry_run: true, ..outcome })
 }
 
@@ -149,7 +149,7 @@ pub(super) async fn backup_in(
     options: &BackupOptions,
 ) -> Result<(Manifest, BackupOutcome), ApiError> {
     let copy = begin_on(service, disk, options.rate, Medium::Directory).await?;
-    Origin::of(service, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, false))?;
+    BackupOrigin::of(service, options, false).await?.map_or(Ok(()), |origin| origin.claim(target, false))?;
     complete_on(copy).await
 }
 

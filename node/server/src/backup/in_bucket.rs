@@ -25,7 +25,7 @@ use super::{
     location::Location,
     manifest::{MANIFEST, Manifest},
     name::is_name,
-    origin::{self, ORIGIN, Origin},
+    origin::{self, BackupOrigin, ORIGIN},
     pruning::{self, Collection, new_name, prune, read_kept},
     restore::{Target, check_backup, check_empty, restore_as},
     runs::{Run, has_single, read_single},
@@ -156,7 +156,7 @@ async fn check_origin(
     options: &BackupOptions,
     has_backup: bool,
 ) -> Result<Option<(String, Vec<u8>)>, ApiError> {
-    let Some(origin) = Origin::of(service, options, true).await? else { return Ok(None) };
+    let Some(origin) = BackupOrigin::of(service, options, true).await? else { return Ok(None) };
     // The damaged upload of a first run protects nothing.
     let recorded = read_origin(root, &origin.file)?.filter(|it| has_backup || Location::decode(it).is_some());
     Ok(origin.check(recorded.as_deref(), &root.name())?.map(|content| (origin.file, content)))

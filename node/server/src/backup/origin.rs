@@ -27,7 +27,7 @@ const AFTER_DAMAGE: &str = "the backups can still be restored; check that the se
                             it up once with --moved";
 
 /// Where a cluster is now.
-pub(super) struct Origin {
+pub(super) struct BackupOrigin {
     /// The file in the target that records it.
     pub file: String,
     location: Location,
@@ -36,7 +36,7 @@ pub(super) struct Origin {
     has_moved: bool,
 }
 
-impl Origin {
+impl BackupOrigin {
     /// Asks the cluster; returns `None` if neither its answer nor the options locate it.
     pub(super) async fn of(
         service: &dyn Service,
@@ -170,7 +170,8 @@ mod tests {
     fn a_backup_without_servers_keeps_the_recorded_addresses() {
         let at = |address: &str| Location { addresses: [address.into()].into(), ..Location::default() };
         let (file, members) = Default::default();
-        let origin = Origin { file, location: at("127.0.0.1:4750"), members, has_servers: false, has_moved: false };
+        let origin =
+            BackupOrigin { file, location: at("127.0.0.1:4750"), members, has_servers: false, has_moved: false };
         assert_eq!(origin.check(Some(&at("db:4750").encode()), "target").unwrap(), None);
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
     id::{Position, ProcessorId},
-    process::Origin,
+    process::EmitOrigin,
     segment::Segment,
     state::{Fate, Routed, State},
     version::split,
@@ -65,7 +65,7 @@ impl Engine {
             let page = self.cluster().timers(context, ("", after.as_deref()), left).await;
             let (timers, has_more) = page.map_err(|error| self.api_error(error))?;
             let events = timers.iter().flat_map(|it| &it.stored).flat_map(|it| &it.append.events);
-            if events.filter_map(Origin::of).any(|origin| origin.processor == name) {
+            if events.filter_map(EmitOrigin::of).any(|origin| origin.processor == name) {
                 return Ok(Some(head));
             }
             left = if has_more { left.saturating_sub(timers.len().max(1)) } else { 0 };
@@ -113,7 +113,7 @@ fn awaited(
         }
         let source = events.source_at(feed.context, position)?;
         let effects = feed.effects(events, Cause { source, position, id: cause_id(feed.context, &event) })?;
-        if effects.iter().filter_map(|it| Origin::of(&it.event)).any(|origin| origin.processor == name) {
+        if effects.iter().filter_map(|it| EmitOrigin::of(&it.event)).any(|origin| origin.processor == name) {
             return Ok(Some(name.to_owned()));
         }
     }

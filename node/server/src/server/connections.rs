@@ -90,7 +90,7 @@ impl Http2 {
 
 /// Where a request comes from.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Origin {
+pub(super) struct RequestOrigin {
     pub address: Option<IpAddr>,
     pub is_tls: bool,
     /// The number of the connection in this process.
@@ -183,7 +183,7 @@ async fn accept(
 ) {
     static ACCEPTED: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
     let number = ACCEPTED.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    let origin = |is_tls| Origin { address: Some(address), is_tls, connection: number };
+    let origin = |is_tls| RequestOrigin { address: Some(address), is_tls, connection: number };
     let Some(tls) = tls else { return connection(stream, origin(false), router, http2, stop).await };
     match stop.run_until_cancelled(Box::pin(tls.handshake(stream))).await {
         Some(Ok(tls::Accepted::Tls(stream))) => connection(stream, origin(true), router, http2, stop).await,
@@ -196,7 +196,7 @@ async fn accept(
 /// Serves one connection, and accepts no more requests after `stop`.
 async fn connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    origin: Origin,
+    origin: RequestOrigin,
     router: Router,
     http2: Http2,
     stop: CancellationToken,

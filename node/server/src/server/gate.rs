@@ -15,7 +15,7 @@ use std::sync::Arc;
 use evener_api::internal::Service;
 use tokio_util::sync::CancellationToken;
 
-use super::{body::Budget, connections::Origin, hosts::Hosts};
+use super::{body::Budget, connections::RequestOrigin, hosts::Hosts};
 pub(super) use crate::engine::AppendOptions;
 use crate::{
     api::SecretText, codes, engine::EngineCell, error::ApiError, metrics::Metrics, process::health::Health,
@@ -78,7 +78,7 @@ impl Gate {
     /// Returns the caller of a request. On a public path, a caller without a valid token is admitted without any role.
     pub(super) async fn admit(
         self: &Arc<Self>,
-        origin: Origin,
+        origin: RequestOrigin,
         secret: Option<SecretText>,
         is_public: bool,
     ) -> Result<Caller, ApiError> {

@@ -51,7 +51,7 @@ pub(crate) use gate::Gate;
 pub(crate) use hosts::Hosts;
 
 use answer::{failed, reply};
-use connections::Origin;
+use connections::RequestOrigin;
 use gate::Caller;
 
 /// Returns the routes that are neither verbs nor gRPC methods, with their paths.
@@ -180,7 +180,7 @@ async fn around_routes(State(gate): State<Arc<Gate>>, request: Request, next: ax
 /// Returns the caller of a request, before its body is read. Refuses another site's page in a browser: such a page has
 /// its own `Origin`, or makes its host name resolve to this machine (DNS rebinding), which TLS prevents by itself.
 async fn admit(gate: &Arc<Gate>, request: &Parts) -> Result<Caller, ApiError> {
-    let origin = request.extensions.get::<Origin>().copied().unwrap_or_default();
+    let origin = request.extensions.get::<RequestOrigin>().copied().unwrap_or_default();
     if let Some(host) = gate.hosts.foreign(&request.uri, &request.headers).filter(|_| !origin.is_tls) {
         let message = format!("the request is addressed to {host:?}, which is not a name of this node");
         return Err(ApiError::new(&codes::OTHER_HOST, message));

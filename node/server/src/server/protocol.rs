@@ -14,7 +14,7 @@ use axum::{
 };
 use tonic::Status;
 
-use super::{Gate, Http2, answer::failed, connections::Origin, grpc::messages, metrics};
+use super::{Gate, Http2, answer::failed, connections::RequestOrigin, grpc::messages, metrics};
 use crate::{
     api::SecretText,
     codes,
@@ -79,7 +79,7 @@ async fn admit(State((gate, protocol)): State<(Arc<Gate>, Arc<Protocol>)>, reque
     }
     let count = metrics::count(&gate.metrics, &request);
     let (mut parts, body) = request.into_parts();
-    let origin = parts.extensions.get::<Origin>().copied().unwrap_or_default();
+    let origin = parts.extensions.get::<RequestOrigin>().copied().unwrap_or_default();
     let secret = parts.headers.remove(protocol.token_header);
     let secret = secret.map(|secret| SecretText(String::from_utf8_lossy(secret.as_bytes()).trim().to_owned()));
     let response = match gate.admit(origin, secret, false).await {

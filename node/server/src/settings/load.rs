@@ -33,7 +33,7 @@ pub struct Sources {
 
 /// The origin of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum SettingOrigin {
     /// The default.
     Default,
     /// The settings file.
@@ -53,7 +53,7 @@ pub struct Loaded {
     pub security: SecuritySettings,
     /// The values for `NodeBuilder::operating`.
     pub operating: OperatingSettings,
-    origins: Vec<Origin>,
+    origins: Vec<SettingOrigin>,
 }
 
 /// One setting as `evener config` shows it.
@@ -79,7 +79,7 @@ pub struct SettingRow {
     pub since: &'static str,
 }
 
-impl std::fmt::Display for Origin {
+impl std::fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
@@ -132,28 +132,28 @@ impl Sources {
             settings: Settings::default(),
             security: SecuritySettings::default(),
             operating: OperatingSettings::default(),
-            origins: vec![Origin::Default; TABLE.len()],
+            origins: vec![SettingOrigin::Default; TABLE.len()],
         };
         if let Some((path, text)) = &self.file {
             for (name, value) in read_file(path, text)? {
-                loaded.set(&name, &value, Origin::File(path.clone()))?;
+                loaded.set(&name, &value, SettingOrigin::File(path.clone()))?;
             }
         }
         for (variable, value) in self.variables.iter().filter(|(_, value)| is_set(value)) {
             if let Some(name) = setting_of(variable)? {
-                loaded.set(name, value, Origin::Variable(variable.clone()))?;
+                loaded.set(name, value, SettingOrigin::Variable(variable.clone()))?;
             }
         }
         for (name, value) in &self.flags {
             let setting = Setting::find(name).expect("flags are generated from the table");
-            loaded.set(name, value, Origin::Flag(setting.flag))?;
+            loaded.set(name, value, SettingOrigin::Flag(setting.flag))?;
         }
         loaded.operating.check().map(|()| loaded)
     }
 }
 
 impl Loaded {
-    fn set(&mut self, name: &str, value: &str, origin: Origin) -> Result<(), ApiError> {
+    fn set(&mut self, name: &str, value: &str, origin: SettingOrigin) -> Result<(), ApiError> {
         let Some(place) = TABLE.iter().position(|setting| setting.name == name) else {
             return Err(unknown(name, &origin.to_string(), TABLE.iter().map(|s| s.name.to_owned())));
         };
@@ -167,7 +167,7 @@ impl Loaded {
 
     /// Returns the origin of the value of this setting.
     #[must_use]
-    pub fn origin(&self, name: &str) -> Option<&Origin> {
+    pub fn origin(&self, name: &str) -> Option<&SettingOrigin> {
         TABLE.iter().position(|setting| setting.name == name).map(|place| &self.origins[place])
     }
 
@@ -334,7 +334,7 @@ mod tests {
         let variables = [("EVENER_LOG", ""), ("EVENER_NODE__NAME", ""), ("EVENER_CLUSTER__LEASE", "")];
         let loaded = sources(&[], &variables, "[node]\nname = \"file\"").load().unwrap();
         assert_eq!((loaded.settings.name.as_str(), loaded.settings.lease.as_secs()), ("file", 5));
-        assert_eq!(loaded.origin("log.filter"), Some(&Origin::Default));
+        assert_eq!(loaded.origin("log.filter"), Some(&SettingOrigin::Default));
         let error = error(sources(&[("node.name", "")], &[], ""));
         assert!(error.message.contains("--name"), "an empty flag is a mistake: {}", error.message);
     }

@@ -10,7 +10,7 @@ mod load;
 
 pub use evener_api::settings::{Address, LogFormat, Size, Value, nearest};
 pub(crate) use load::values;
-pub use load::{Loaded, Origin, SettingRow, Sources};
+pub use load::{Loaded, SettingOrigin, SettingRow, Sources};
 pub use secret::Secret;
 pub use table::{OperatingSettings, SecuritySettings, Settings};
 #[doc(hidden)]

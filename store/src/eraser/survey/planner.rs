@@ -7,7 +7,7 @@ use evener_core::{
     conceal::{is_concealed, is_same},
     criteria::Criteria,
     erasure::{
-        requests::{ErasurePlan, Mark, Origin, Selector, Shared},
+        requests::{ErasurePlan, Mark, MarkOrigin, Selector, Shared},
         snapshot_context,
     },
     event::EventContent,
@@ -173,7 +173,7 @@ impl Planner {
         let digest = selected.digest(reader, local, |event| event.stub_digest());
         let (latest, digest) = digest.map_or((0, 0), |digest| (local.len() as u32, digest));
         let (cluster, entry, end) = (self.cluster, self.next, selected.range.end);
-        let origin = Origin { cluster, entry, end, selector: selector.digest(self.context), latest, digest };
+        let origin = MarkOrigin { cluster, entry, end, selector: selector.digest(self.context), latest, digest };
         let time = selected
             .last_in_range(&reader.index)?
             .map(|last| reader.index.time_of(selected.context, last.position, last.recorded))

@@ -16,7 +16,7 @@ use evener_core::{
     erasure::{Erase, Key, Target, requests::Selector, snapshot_context, snapshot_tag},
     event::{Event, EventContent},
     id::{ContextId, LogIndex, Position},
-    process::{self, END_TYPE, Origin},
+    process::{self, END_TYPE, EmitOrigin},
     state::State,
     timer::record,
 };
@@ -154,7 +154,7 @@ impl Managers {
         let Some(names) = self.names.get(&context) else { return Ok(None) };
         for stored in reader.walk(Query { from: range.start, to: Some(range.end), ..Query::all(context) }) {
             let Stored { position, event, .. } = stored.map_err(io_error)?;
-            let is_record = Origin::of_record(&event).is_some_and(|it| names.contains(it.processor));
+            let is_record = EmitOrigin::of_record(&event).is_some_and(|it| names.contains(it.processor));
             let Some(name) = event.stream.as_deref().filter(|_| is_record && !event.is_erased()) else { continue };
             if (ProcessStream { events: reader, context, name }).last_end(None)?.is_none_or(|it| it.position < position)
             {
@@ -187,7 +187,7 @@ impl Managers {
                         continue;
                     }
                     let Some(Stored { event, .. }) = reader.get(target, position).map_err(io_error)? else { continue };
-                    let is_record = Origin::of_record(&event).is_some_and(|it| {
+                    let is_record = EmitOrigin::of_record(&event).is_some_and(|it| {
                         it.cause == cause && may_name(&it, target, source) && self.names[&target].contains(it.processor)
                     });
                     let Some(stream) = event.stream.filter(|_| is_record && event.kind != END_TYPE) else { continue };
@@ -201,7 +201,7 @@ impl Managers {
 }
 
 /// Returns whether the cause of an event in `target` may be in `source`. Ids are unique only within a context.
-fn may_name(origin: &Origin<'_>, target: ContextId, source: ContextId) -> bool {
+fn may_name(origin: &EmitOrigin<'_>, target: ContextId, source: ContextId) -> bool {
     origin.position.is_some() || origin.scope.map_or(target, |scope| scope.context) == source
 }
 
@@ -248,25 +248,25 @@ impl Search<'_> {
     fn whole_process(&self, range: Range<Position>, known: Position) -> io::Result<Option<Records>> {
         let ProcessStream { events, context, name } = self.stream;
         let known = events.get(context, known).map_err(io_error)?;
-        let sequence = known.as_ref().and_then(|it| Origin::of(&it.event)).and_then(|it| {
+        let sequence = known.as_ref().and_then(|it| EmitOrigin::of(&it.event)).and_then(|it| {
             name.strip_prefix(&process::prefix(it.processor, if it.component == "0" { "" } else { it.component }))
         });
         let (is_named, mut all) = (sequence.is_some() && sequence == self.erased_stream, Records::new());
         for stored in events.walk(self.query(range)) {
             let Stored { position, event, .. } = stored.map_err(io_error)?;
             // In another source of a merged context, the same name is another stream.
-            let is_own = is_named && Origin::of(&event).is_none_or(|it| may_name(&it, context, self.source));
+            let is_own = is_named && EmitOrigin::of(&event).is_none_or(|it| may_name(&it, context, self.source));
             if (!is_own || self.is_for_spared(&event)?) && self.is_of_another(&event)? {
                 return Ok(None);
             }
-            all.insert(position, (event.id, Origin::of(&event).map(|it| it.cause)));
+            all.insert(position, (event.id, EmitOrigin::of(&event).map(|it| it.cause)));
         }
         Ok(Some(all))
     }
 
     /// Returns whether a record is for an event that the erasure spares.
     fn is_for_spared(&self, record: &Event) -> io::Result<bool> {
-        let Some(origin) = Origin::of(record).filter(|_| !self.spared.is_empty()) else { return Ok(false) };
+        let Some(origin) = EmitOrigin::of(record).filter(|_| !self.spared.is_empty()) else { return Ok(false) };
         let cause = self.stream.events.with_id(self.source, origin.cause).map_err(io_error)?;
         Ok(cause
             .is_some_and(|it| self.spared.contains(&it.position) && it.event.stream.as_deref() == self.erased_stream))
@@ -278,9 +278,9 @@ impl Search<'_> {
         if record.is_erased() || [self.causes, self.earlier].iter().any(|ids| ids.contains(&(context, record.id))) {
             return Ok(false);
         }
-        let Some(origin) = Origin::of(record) else { return Ok(true) };
+        let Some(origin) = EmitOrigin::of(record) else { return Ok(true) };
         let cause = events.with_id(context, origin.cause).map_err(io_error)?;
-        Ok(!cause.is_some_and(|it| Origin::of(&it.event).is_some_and(|it| it.has_handler_of(&origin))))
+        Ok(!cause.is_some_and(|it| EmitOrigin::of(&it.event).is_some_and(|it| it.has_handler_of(&origin))))
     }
 }
 

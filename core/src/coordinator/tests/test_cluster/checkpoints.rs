@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::{Faults, TestCluster, TestWorker};
 use crate::{
-    checkpoint::{Changes, Checkpoint, ClaimError, NextChange, Origin, Record, Row, Save, survey},
+    checkpoint::{Changes, Checkpoint, ClaimError, NextChange, Record, Row, Save, SourceLog, survey},
     command::{Command, Outcome},
     coordinator::{Hook, Input, WorkerId, tests::database::Write},
     id::{ClusterId, Epoch, NodeId, Position},
@@ -24,8 +24,8 @@ use crate::{
 };
 
 /// The log with which the rows are compared.
-const ORIGIN: Origin<'static> =
-    Origin { cluster: ClusterId(Uuid::from_u128(1)), restores: &[], expected: None, head: Position(u64::MAX) };
+const SOURCE_LOG: SourceLog<'static> =
+    SourceLog { cluster: ClusterId(Uuid::from_u128(1)), restores: &[], expected: None, head: Position(u64::MAX) };
 /// One transaction in so many loses its answer.
 const LOST_ANSWERS: usize = 7;
 /// The first transaction of an event at such a position is committed late, if at all.
@@ -68,7 +68,7 @@ impl Checkpoints {
     fn claim(&mut self, checkpoint: &mut Checkpoint, processor: &Processor) -> Result<(), ClaimError> {
         if !checkpoint.is_claimed() {
             let segment = checkpoint.segment();
-            let changes = checkpoint.claim(processor, ORIGIN, &self.rows(segment), &self.records(segment))?;
+            let changes = checkpoint.claim(processor, SOURCE_LOG, &self.rows(segment), &self.records(segment))?;
             self.change(changes);
         }
         Ok(())

@@ -2,7 +2,7 @@
 //! that it expects, and so that no entry is applied late because many letters are compared.
 
 use evener_core::{
-    checkpoint::{Expected, Origin, Receipts, Restored},
+    checkpoint::{Expected, Receipts, Restored, SourceLog},
     id::{ClusterId, Epoch, Position, ProcessorId},
     processor::Processor,
     replay::ResetTo,
@@ -52,7 +52,7 @@ impl LogView {
 
     /// Returns the log with which rows are compared.
     #[must_use]
-    pub fn origin(&self) -> Origin<'_> {
-        Origin { cluster: self.cluster, restores: &self.restores, expected: self.expected.as_ref(), head: self.head }
+    pub fn source_log(&self) -> SourceLog<'_> {
+        SourceLog { cluster: self.cluster, restores: &self.restores, expected: self.expected.as_ref(), head: self.head }
     }
 }

@@ -396,7 +396,7 @@ impl SegmentCheckpoint {
     async fn try_claim(&self, store: &dyn Tables, segment: Segment, purpose: Purpose) -> Result<(), Cause> {
         let mut view = self.log_view()?;
         view.expected.take_if(|_| purpose == Purpose::Reset && view.is_rebuilding);
-        let (processor, log, has_other_rows) = (&view.processor, view.origin(), AtomicBool::new(false));
+        let (processor, log, has_other_rows) = (&view.processor, view.source_log(), AtomicBool::new(false));
         let no_rows = ClaimError::Behind(Some(Doubt::NoRows));
         let rule: ClaimRule<'_> = &|rows, records| {
             if lacks_rows(processor, log, rows) && !has_other_rows.load(Relaxed) {

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use uuid::Uuid;
 
 use super::{
-    order::Origin,
+    order::ImportOrigin,
     record::{Record, items, quoted},
     row::plain,
 };
@@ -24,7 +24,7 @@ pub(super) struct Entry {
     pub plain_data: Option<Vec<u8>>,
     /// Whether it is from a row with escapes, which version 0.4.0 stored as they are.
     pub is_unescaped: bool,
-    pub origin: Option<Origin>,
+    pub origin: Option<ImportOrigin>,
     /// If its id was derived, the event whose id was derived before it.
     pub previous: Option<Link>,
 }
@@ -37,7 +37,7 @@ pub(super) struct Link {
 }
 
 impl Entry {
-    pub(super) const fn of_object(line: u64, event: Event, origin: Option<Origin>) -> Self {
+    pub(super) const fn of_object(line: u64, event: Event, origin: Option<ImportOrigin>) -> Self {
         Self { line, event, is_row: false, plain_data: None, is_unescaped: false, origin, previous: None }
     }
 }

@@ -30,7 +30,7 @@ pub(super) enum Sequence {
 }
 
 /// What an event tells about its place in its stream, for the comparison with stored events.
-pub(super) enum Origin {
+pub(super) enum ImportOrigin {
     /// Its number in another store, which is stored with it.
     Numbered(u64),
     /// The same, if `--map` has put it into another stream. That may have the events of several, with their numbers.

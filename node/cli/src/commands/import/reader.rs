@@ -20,7 +20,7 @@ use super::{
     input::Input,
     json::Values,
     mapping::{Mapping, Options},
-    order::{Exported, Order, Origin, Sequence, SourceOrdinal},
+    order::{Exported, ImportOrigin, Order, Sequence, SourceOrdinal},
     record::{Problem, Record, items},
     stores,
     table::Table,
@@ -319,10 +319,10 @@ impl Objects<'_, '_> {
     }
 
     /// Checks the position of a CloudEvent that was read from a log, and returns its origin.
-    fn check_exported(&mut self, line: u64, json: &str) -> Result<Option<Origin>, Problem> {
+    fn check_exported(&mut self, line: u64, json: &str) -> Result<Option<ImportOrigin>, Problem> {
         let Some(exported) = Exported::of(json) else { return Ok(None) };
         self.check_order(line, &SourceOrdinal { sequence: Sequence::Log("position"), number: exported.position })?;
-        Ok(Some(Origin::Exported(exported)))
+        Ok(Some(ImportOrigin::Exported(exported)))
     }
 
     fn check_order(&mut self, line: u64, ordinal: &SourceOrdinal) -> Result<(), Problem> {
@@ -337,12 +337,12 @@ impl Objects<'_, '_> {
 }
 
 /// Returns the origin of an event from another store, if it has a stream.
-fn numbered(event: &Event, ordinal: &SourceOrdinal) -> Option<Origin> {
+fn numbered(event: &Event, ordinal: &SourceOrdinal) -> Option<ImportOrigin> {
     let Sequence::Stream(stream) = &ordinal.sequence else { return None };
     Some(if event.stream.as_ref()? == stream {
-        Origin::Numbered(ordinal.number)
+        ImportOrigin::Numbered(ordinal.number)
     } else {
-        Origin::Mapped(ordinal.number)
+        ImportOrigin::Mapped(ordinal.number)
     })
 }
 

@@ -16,7 +16,7 @@ use jiff::Timestamp;
 
 use super::{
     entry::Entry,
-    order::{ALLOW, Exported, Origin},
+    order::{ALLOW, Exported, ImportOrigin},
     stores,
 };
 use crate::commands::output::some;
@@ -81,7 +81,7 @@ impl StreamEnds {
     pub(super) fn ascending(&self, batch: &[Entry]) -> usize {
         let mut numbers = HashMap::new();
         let goes_back = |entry: &Entry| match (self.key(entry), &entry.origin) {
-            (Some(key), Some(Origin::Numbered(number))) => numbers.insert(key, *number) > Some(*number),
+            (Some(key), Some(ImportOrigin::Numbered(number))) => numbers.insert(key, *number) > Some(*number),
             _ => false,
         };
         batch.iter().position(goes_back).unwrap_or(batch.len())
@@ -117,7 +117,7 @@ impl StreamEnds {
         for entry in batch {
             let Some(end) = self.key(entry).and_then(|key| self.ends.get_mut(&key)) else { continue };
             end.is_continued = true;
-            if let Some(Origin::Numbered(number)) = entry.origin {
+            if let Some(ImportOrigin::Numbered(number)) = entry.origin {
                 end.number = Some(number);
             }
         }
@@ -125,7 +125,7 @@ impl StreamEnds {
 
     /// Returns the key of an event's stream. Each source from another store has its own numbers.
     fn key(&self, Entry { event, origin, .. }: &Entry) -> Option<u64> {
-        let source = (!matches!(origin.as_ref()?, Origin::Exported(_))).then_some(&event.source);
+        let source = (!matches!(origin.as_ref()?, ImportOrigin::Exported(_))).then_some(&event.source);
         Some(self.hasher.hash_one((event.stream.as_ref()?, source)))
     }
 
@@ -145,16 +145,20 @@ impl StreamEnds {
         };
         let events = || some(end.events, "event");
         let (word, number) = match (origin.as_ref()?, end.number) {
-            (Origin::Numbered(number), Some(last)) if *number < last => {
+            (ImportOrigin::Numbered(number), Some(last)) if *number < last => {
                 return late(format!("event {number} of {stream:?}, but that stream already has event {last}"));
             }
             _ if end.is_continued => return None,
-            (Origin::Numbered(number), last) if *number > last.map_or(0, |last| last + 1) && !self.has_forgotten => {
+            (ImportOrigin::Numbered(number), last)
+                if *number > last.map_or(0, |last| last + 1) && !self.has_forgotten =>
+            {
                 return early("event", *number, last.map_or(0, |last| last + 1));
             }
-            (Origin::Numbered(number) | Origin::Mapped(number), Some(last)) if *number >= last => return None,
-            (Origin::Numbered(number) | Origin::Mapped(number), _) => ("event", *number),
-            (Origin::Exported(Exported { revision, .. }), _) => {
+            (ImportOrigin::Numbered(number) | ImportOrigin::Mapped(number), Some(last)) if *number >= last => {
+                return None;
+            }
+            (ImportOrigin::Numbered(number) | ImportOrigin::Mapped(number), _) => ("event", *number),
+            (ImportOrigin::Exported(Exported { revision, .. }), _) => {
                 let revision = (*revision)?;
                 let times = end.time.zip(time_of(&event.time)).filter(|(last, own)| last != own);
                 let is_taken = revision < end.events && end.source == self.hasher.hash_one(&event.source);
@@ -185,7 +189,7 @@ impl StreamEnds {
 
     /// Returns whether this log has an exported event itself, and not a copy of it.
     async fn has_original(&self, entry: &Entry) -> Result<bool, ApiError> {
-        let Some(Origin::Exported(Exported { position, recorded, .. })) = &entry.origin else { return Ok(false) };
+        let Some(ImportOrigin::Exported(Exported { position, recorded, .. })) = &entry.origin else { return Ok(false) };
         let from = Position(*position);
         if Some(from) >= self.head {
             return Ok(false);
@@ -219,7 +223,7 @@ impl StreamEnds {
         };
         let number_of = |stored: &Stored| stores::number(&stored.event).filter(|_| stored.event.source == event.source);
         let mut number = number_of(&last);
-        if number.is_none() && !matches!(origin, Some(Origin::Exported(_))) {
+        if number.is_none() && !matches!(origin, Some(ImportOrigin::Exported(_))) {
             number = self.find(read, |stored| number_of(stored).is_some()).await?.as_ref().and_then(number_of);
         }
         let events = last.revision.map_or(0, |revision| revision.0 + 1);

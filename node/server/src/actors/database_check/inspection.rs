@@ -100,7 +100,7 @@ impl Inspection {
         let unsent = self.services.board.database(self.id).receipts.lock().clone();
         let view = self.services.look(|state, _| LogView::of(state, self.id, &unsent));
         let view = view.ok_or("the processor was deleted")?;
-        let (processor, log, read) = (&view.processor, view.origin(), Mutex::new((Vec::new(), Ok(None))));
+        let (processor, log, read) = (&view.processor, view.source_log(), Mutex::new((Vec::new(), Ok(None))));
         let expected = view.expected.clone().unwrap_or_default();
         let rule: ClaimRule<'_> = &|rows, records| {
             // With this row, a copy from before the first event differs from a database that has lost its rows.
@@ -172,12 +172,12 @@ impl Inspection {
             }
         }
         let rule: ClaimRule<'_> = &|rows, records| {
-            if rows.iter().any(|row| row.cluster == view.origin().cluster && row.epoch > view.next_epoch) {
+            if rows.iter().any(|row| row.cluster == view.source_log().cluster && row.epoch > view.next_epoch) {
                 return Err("it has claims that this node does not know yet".into());
             }
-            let now = compare(&view.processor, view.origin(), Segment::ROOT, rows, records)?;
+            let now = compare(&view.processor, view.source_log(), Segment::ROOT, rows, records)?;
             let now = now.filter(|now| (&now.repair, now.doubt) == (&repair, doubt)).ok_or("it is being repaired")?;
-            Ok(now.changes(&view.processor, view.origin(), rows, view.next_epoch))
+            Ok(now.changes(&view.processor, view.source_log(), rows, view.next_epoch))
         };
         tables.claim(&view.processor.definition.name, Segment::ROOT, rule).await?;
         if self.propose(WorkerChange::Repair(self.id, repair.clone())).await && repair.first().is_some() {

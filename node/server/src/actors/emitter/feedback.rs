@@ -4,7 +4,7 @@ use evener_cluster::{Error, SearchPhase};
 use evener_core::{
     feedback::{Chain, Repetition},
     id::Position,
-    process::Origin,
+    process::EmitOrigin,
     version::split,
 };
 
@@ -38,7 +38,7 @@ impl HandlingNode {
 
     /// Adds the causes to a chain, as far as they can be read. Those of a loop are recent, so they can.
     async fn completed(&self, mut chain: Chain) -> Result<Chain, Error> {
-        while let Some(Origin { processor, cause, scope, .. }) = chain.missing() {
+        while let Some(EmitOrigin { processor, cause, scope, .. }) = chain.missing() {
             let context = self.services.look(|state, _| {
                 let of_processor = || state.processor(processor).map_or(self.context, |it| it.definition.context);
                 Some(scope.map_or_else(of_processor, |scope| scope.context)).filter(|it| !state.is_merged(*it))

@@ -12,7 +12,7 @@ use evener_core::{
     erasure::StorageChange,
     event::Event,
     id::Position,
-    process::{self, END_TYPE, Origin},
+    process::{self, END_TYPE, EmitOrigin},
     state::State,
     timer::Seen,
     version::{AddedPhase, split},
@@ -54,7 +54,7 @@ impl HandlingNode {
         let (stored, context) = (delivery.stored.clone(), self.context);
         let handler = (split(&self.processor).0, if self.component.is_empty() { "0" } else { &self.component });
         let timer =
-            Origin::of(&stored.event).filter(|it| (it.processor, it.component) == handler).and_then(|it| it.timer);
+            EmitOrigin::of(&stored.event).filter(|it| (it.processor, it.component) == handler).and_then(|it| it.timer);
         let timer = timer.map(|given| cloudevent::derived_id(&stored.event.source, given));
         let (hash, position) = (delivery.guard.sequence(), stored.position);
         let (feed, is_added, was_passed) = self.services.look(|state, _| {
@@ -205,7 +205,8 @@ impl HandlingNode {
 
     /// Returns whether an event is one of the manager's own records, or another manager's record about those.
     fn is_echo(&self, state: &State, event: &Event) -> bool {
-        let Some((Origin { processor, .. }, stream)) = Origin::of_record(event).zip(event.stream.as_deref()) else {
+        let Some((EmitOrigin { processor, .. }, stream)) = EmitOrigin::of_record(event).zip(event.stream.as_deref())
+        else {
             return false;
         };
         let name = split(&self.processor).0;

@@ -7,7 +7,7 @@ use evener_core::{
     command::{Emission, Handled, Output},
     event::Event,
     id::{ContextId, LogIndex, Position, ProcessorId},
-    process::Origin,
+    process::EmitOrigin,
     segment::Segment,
     state::State,
     timer::{Pending, transfer},
@@ -113,14 +113,15 @@ const fn position_of(handled: &Handled) -> Position {
 /// the previous one of its key.
 fn remove_renamed(events: &EventReader, feed: &Feed, position: Position, output: &mut Output) -> Result<(), ReadError> {
     let of_timers = output.timers.iter().flat_map(|change| &change.set).map(|timer| &timer.event);
-    let Some(Origin { cause: id, scope, .. }) = output.events.iter().chain(of_timers).find_map(Origin::of) else {
+    let Some(EmitOrigin { cause: id, scope, .. }) = output.events.iter().chain(of_timers).find_map(EmitOrigin::of)
+    else {
         return Ok(());
     };
     let effects = feed.effects(events, Cause { source: scope.map_or(feed.context, |it| it.context), position, id })?;
     let is_stored = |event: &Event| {
         let mut stored =
-            effects.iter().filter(|it| it.event.source == event.source).filter_map(|it| Origin::of(&it.event));
-        Origin::of(event).is_some_and(|own| stored.any(|it| it.has_handler_of(&own) && it.number == own.number))
+            effects.iter().filter(|it| it.event.source == event.source).filter_map(|it| EmitOrigin::of(&it.event));
+        EmitOrigin::of(event).is_some_and(|own| stored.any(|it| it.has_handler_of(&own) && it.number == own.number))
     };
     output.events.retain(|event| !is_stored(event));
     for change in output.timers.iter_mut().filter(|change| change.recurrence().is_none()) {

@@ -2,7 +2,7 @@
 
 use evener_core::{
     event::Event,
-    process::{Origin, Scope},
+    process::{EmitOrigin, Scope},
     state::State,
     timer::TimerChange,
 };
@@ -53,7 +53,7 @@ impl HandlingNode {
 }
 
 fn add(scope: Scope, event: &mut Event) {
-    let Origin { cause, number, .. } = Origin::of(event).expect("an emitted event has an id in this form");
+    let EmitOrigin { cause, number, .. } = EmitOrigin::of(event).expect("an emitted event has an id in this form");
     let handler = Vec::from_iter(event.given_id.iter().flat_map(|given| given.split('/').take(3))).join("/");
     let given = format!("{handler}/{cause}/{scope}/{number}");
     (event.id, event.given_id) = (cloudevent::derived_id(&event.source, &given), Some(given));

@@ -6,7 +6,7 @@ use evener_core::{
     event::Event,
     id::{ContextId, Position},
     limits::Limits,
-    process::Origin,
+    process::EmitOrigin,
     timer::{self, Due, TimerChange},
     version::split,
 };
@@ -85,7 +85,7 @@ impl HandlingNode {
             return Ok(None);
         };
         let event = from_record(context, &record.event)?.and_then(|mut stored| stored.append.events.pop());
-        let origin = event.as_ref().and_then(Origin::of).filter(|origin| origin.timer.is_some());
+        let origin = event.as_ref().and_then(EmitOrigin::of).filter(|origin| origin.timer.is_some());
         let other = origin.map(|origin| origin.processor).filter(|name| *name != split(&self.processor).0);
         Ok(other.filter(|name| self.services.look(|state, _| state.processor(name).is_some())).map(String::from))
     }

@@ -6,7 +6,7 @@ use evener_core::{
     causation::{self, CAUSATION},
     event::Event,
     id::{ContextId, Position, ProcessorId},
-    process::Origin,
+    process::EmitOrigin,
 };
 use evener_store::{
     Stored,
@@ -81,7 +81,7 @@ impl Search<'_> {
 
     /// Returns the event for which a handler has emitted one to a context.
     fn handled_event(&self, context: ContextId, event: &Event) -> Result<Option<EventAddress>, ReadError> {
-        let Some(origin) = Origin::of(event) else { return Ok(None) };
+        let Some(origin) = EmitOrigin::of(event) else { return Ok(None) };
         if let Some(scope) = origin.scope {
             return self.find(scope.context, origin.cause, None);
         }
@@ -104,7 +104,7 @@ impl Search<'_> {
 
     /// Returns the processor that has emitted an event. A user's id may have the same form, but names no stored cause.
     pub(super) fn emitter(&self, context: ContextId, event: &Event) -> Result<Option<String>, ReadError> {
-        let Some(origin) = Origin::of(event) else { return Ok(None) };
+        let Some(origin) = EmitOrigin::of(event) else { return Ok(None) };
         let is_emitted =
             causation::has_source_of(&event.source, origin.processor) || self.handled_event(context, event)?.is_some();
         Ok(is_emitted.then(|| origin.processor.to_owned()))

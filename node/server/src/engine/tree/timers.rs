@@ -6,7 +6,7 @@ use evener_core::{
     conceal::concealed,
     criteria::{Criteria, Criterion},
     id::ContextId,
-    process::Origin,
+    process::EmitOrigin,
     time::Timestamp,
     timer::{
         dropped::{self, Dropped},
@@ -58,7 +58,7 @@ impl Search<'_> {
             let timer = TreeTimer {
                 key,
                 context: self.cluster.state().context_name(owner),
-                set_by: event.as_ref().and_then(Origin::of).map(|origin| origin.processor.to_owned()),
+                set_by: event.as_ref().and_then(EmitOrigin::of).map(|origin| origin.processor.to_owned()),
                 kind: event.map(|event| event.kind),
                 state: state.to_owned(),
                 due: due.map(time_text),

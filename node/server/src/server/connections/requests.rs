@@ -45,7 +45,7 @@ impl Requests {
     pub(super) fn counted(
         &self,
         router: Router,
-        origin: super::Origin,
+        origin: super::RequestOrigin,
     ) -> impl Service<Request<Incoming>, Response = Response, Error = Infallible, Future: Send + 'static> + use<> {
         let (requests, router) = (self.clone(), TowerToHyperService::new(router));
         service_fn(move |mut request: Request<Incoming>| {

@@ -33,7 +33,7 @@ struct TestClient {
 impl TestClient {
     fn new() -> Self {
         let (stream, ours) = duplex(1 << 16);
-        tokio::spawn(connection(ours, Origin::default(), router(), Http2::DEFAULT, CancellationToken::new()));
+        tokio::spawn(connection(ours, RequestOrigin::default(), router(), Http2::DEFAULT, CancellationToken::new()));
         Self { stream, begun: Instant::now() }
     }
 
@@ -177,7 +177,8 @@ async fn a_stream_stays_open_while_the_client_reads() {
 #[tokio::test(start_paused = true)]
 async fn http2_carries_many_requests_and_is_closed_when_it_is_idle() {
     let (stream, ours) = duplex(1 << 16);
-    let serving = tokio::spawn(connection(ours, Origin::default(), router(), Http2::DEFAULT, CancellationToken::new()));
+    let serving =
+        tokio::spawn(connection(ours, RequestOrigin::default(), router(), Http2::DEFAULT, CancellationToken::new()));
     let (mut client, driving) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(driving);
@@ -291,8 +292,13 @@ async fn p10_the_connection_of_a_client_that_reads_nothing_is_closed() {
     let small = Arc::new(Small::default());
     let event = format!(r#"{{"events":[{{"id":"1","source":"s","type":"t","data":"{}"}}]}}"#, "x".repeat(900_000));
     let (stream, ours) = duplex(1 << 10);
-    let serving =
-        tokio::spawn(connection(ours, Origin::default(), router_of(small), Http2::DEFAULT, CancellationToken::new()));
+    let serving = tokio::spawn(connection(
+        ours,
+        RequestOrigin::default(),
+        router_of(small),
+        Http2::DEFAULT,
+        CancellationToken::new(),
+    ));
     let (mut reading, mut writing) = tokio::io::split(stream);
     let head = format!("POST /events HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", event.len());
     writing.write_all((head + &event + "GET /events HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes()).await.unwrap();

@@ -29,7 +29,7 @@ struct Secure {
 /// Returns a request with a token, which in these tests is its own name.
 fn request(token: &str, route: &str, body: impl Into<Body>) -> Request {
     let (method, path) = route.split_once(' ').unwrap();
-    let origin = Origin { address: Some([127, 0, 0, 9].into()), is_tls: true, connection: 0 };
+    let origin = RequestOrigin { address: Some([127, 0, 0, 9].into()), is_tls: true, connection: 0 };
     let request = Request::builder().method(method).uri(path).header("host", "localhost").extension(origin);
     let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
     request.body(body.into()).unwrap()
@@ -218,7 +218,7 @@ async fn plaintext_is_served_only_on_request_and_never_manages_access() {
         let node = Secure::start(&SecuritySettings { insecure_clients, ..SecuritySettings::default() }).await;
         for (route, is_served) in [("GET /events", insecure_clients), ("POST /cluster/invitations", false)] {
             let mut request = request("admin", route, "");
-            request.extensions_mut().insert(Origin::default());
+            request.extensions_mut().insert(RequestOrigin::default());
             assert_eq!(text(node.send(request).await).await.contains("EV0709"), !is_served, "{route}");
         }
     }

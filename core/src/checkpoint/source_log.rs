@@ -25,7 +25,7 @@ pub struct Restored {
 
 /// The log with which rows are compared.
 #[derive(Clone, Copy, Debug)]
-pub struct Origin<'a> {
+pub struct SourceLog<'a> {
     /// Its cluster.
     pub cluster: ClusterId,
     /// The restores from which it emerged, oldest first.
@@ -39,7 +39,7 @@ pub struct Origin<'a> {
 /// Returns the parts whose rows are of another log or of a deleted processor, and need an operator's decision. Each has
 /// the error of a claim on it.
 #[must_use]
-pub fn undecided(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> Vec<(Segment, ClaimError)> {
+pub fn undecided(processor: &Processor, log: SourceLog<'_>, rows: &[Row]) -> Vec<(Segment, ClaimError)> {
     rows.iter().filter_map(|row| Some((row.part, valid_next(row, processor, log).err()?))).collect()
 }
 
@@ -50,7 +50,7 @@ pub fn undecided(processor: &Processor, log: Origin<'_>, rows: &[Row]) -> Vec<(S
 ///
 /// The row says that events were handled which the log does not have, or which the processor would handle again, and
 /// no reset has settled that.
-pub(super) fn valid_next(row: &Row, processor: &Processor, log: Origin<'_>) -> Result<Position, ClaimError> {
+pub(super) fn valid_next(row: &Row, processor: &Processor, log: SourceLog<'_>) -> Result<Position, ClaimError> {
     if is_repeated(row, processor, log) && !processor.replaces_rows {
         return Err(ClaimError::Deleted);
     }
@@ -70,13 +70,13 @@ pub(super) fn valid_next(row: &Row, processor: &Processor, log: Origin<'_>) -> R
 /// # Errors
 ///
 /// Those of [`valid_next`].
-pub(super) fn claimed_next(row: &Row, processor: &Processor, log: Origin<'_>) -> Result<Position, ClaimError> {
+pub(super) fn claimed_next(row: &Row, processor: &Processor, log: SourceLog<'_>) -> Result<Position, ClaimError> {
     let valid = valid_next(row, processor, log)?;
     Ok(if is_repeated(row, processor, log) { common_next(row, processor, log) } else { valid })
 }
 
 /// Returns whether a row is of a deleted processor, which has passed events that this one has yet to handle.
-fn is_repeated(row: &Row, processor: &Processor, log: Origin<'_>) -> bool {
+fn is_repeated(row: &Row, processor: &Processor, log: SourceLog<'_>) -> bool {
     // A row that is beyond the head of its own cluster is about another context.
     is_of_deleted(row, processor, log)
         && (row.cluster != log.cluster || row.next <= log.head)
@@ -84,13 +84,13 @@ fn is_repeated(row: &Row, processor: &Processor, log: Origin<'_>) -> bool {
 }
 
 /// Returns whether a row is from before the processor was created, and not from after the backup that it is in.
-fn is_of_deleted(row: &Row, processor: &Processor, log: Origin<'_>) -> bool {
+fn is_of_deleted(row: &Row, processor: &Processor, log: SourceLog<'_>) -> bool {
     let restored = log.restores.iter().find(|restored| restored.cluster == row.cluster);
     row.epoch <= processor.created_epoch && restored.map_or(row.cluster == log.cluster, |it| row.epoch <= it.epoch)
 }
 
 /// Returns how far a row has come in the events that its cluster has in common with this one.
-fn common_next(row: &Row, processor: &Processor, log: Origin<'_>) -> Position {
+fn common_next(row: &Row, processor: &Processor, log: SourceLog<'_>) -> Position {
     if row.cluster == log.cluster {
         return row.next;
     }
