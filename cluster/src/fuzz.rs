@@ -205,7 +205,7 @@ pub(crate) fn message_samples() -> Vec<Vec<u8>> {
     let admit = Admit { name: name.clone(), incarnation, peer: peer(), http: http.clone(), level };
     let member = Member { node, name: name.clone(), incarnation, peer: peer(), http, level, leaving: true };
     let (cluster, session, members) = (Some(cluster), SessionId(8), vec![member]);
-    let fates = vec![
+    let results = vec![
         ProposalResult::Decided((LogIndex(3), outcomes())),
         ProposalResult::NotLeader(Some(node)),
         ProposalResult::NotLeader(None),
@@ -236,7 +236,7 @@ pub(crate) fn message_samples() -> Vec<Vec<u8>> {
         sample(5, &ReadAt::Index(LogIndex(300))),
         sample(5, &ReadAt::NotLeader),
         sample(6, &TransferLeadership { to: node }),
-        sample(7, &fates),
+        sample(7, &results),
         sample(8, &ReadLog { chunk: LogIndex(4), offset: 5, last: Some(LogIndex(6)) }),
         sample(9, &ReadDerived { file: "checkpoint".into(), offset: 5 }),
     ];

@@ -53,11 +53,11 @@ mod blame;
 mod bounds;
 mod contexts;
 mod databases;
+mod delivery_status;
 mod drain;
 mod drained_nodes;
 mod edit;
 mod emit;
-mod fate;
 mod forget;
 mod letters;
 mod loans;
@@ -83,7 +83,7 @@ mod versions;
 mod workers;
 
 pub use crate::subject::{ChangeKind, Subject};
-pub use fate::{Fate, Routed, Standing};
+pub use delivery_status::{DeliveryStatus, Routed, Standing};
 pub use operation::Operation;
 pub use permits::Scope;
 

@@ -11,7 +11,7 @@ use crate::{
     letter::WaitsFor,
     processor::Processor,
     skips::{Passed, SkippedBy},
-    state::{Fate, Routed, State},
+    state::{DeliveryStatus, Routed, State},
     time::Moment,
 };
 
@@ -84,27 +84,31 @@ impl PlaceEvidence {
         let acquitted = &mut self.acquitted;
         self.streak.retain(|hash, entry| {
             let dead = entry.dead.take();
-            match state.fate(processor, &entry.event) {
-                Fate::SetAside(_, aside) if aside.first().position == entry.event.position => {
+            match state.delivery_status(processor, &entry.event) {
+                DeliveryStatus::SetAside(_, aside) if aside.first().position == entry.event.position => {
                     entry.has_failed_elsewhere |= aside.attempts.iter().any(|attempt| attempt.node != me);
                     entry.dead = (aside.waits_for == WaitsFor::Operator).then(|| dead.unwrap_or(now));
                 }
-                Fate::Stalled(_) => {
+                DeliveryStatus::Stalled(_) => {
                     // A claim moves in the entry that records the failure, and its former owner is barred.
                     let mut bars = processor.share_of(*hash).into_iter().flat_map(|(_, share)| &share.claim.bars);
                     entry.has_failed_elsewhere |= bars.any(|bar| bar.node != me);
                 }
-                Fate::Passed(passed) if entry.is_skipped || passed == Passed::Skipped(SkippedBy::Policy) => {
+                DeliveryStatus::Passed(passed) if entry.is_skipped || passed == Passed::Skipped(SkippedBy::Policy) => {
                     entry.is_skipped = true;
                 }
-                Fate::Passed(passed) => {
+                DeliveryStatus::Passed(passed) => {
                     if passed == Passed::Handled && !entry.has_failed_elsewhere {
                         let ([first, second], _) = acquitted.get_or_insert(([*hash; 2], now));
                         *second = if first == hash { *second } else { *hash };
                     }
                     return false;
                 }
-                Fate::SetAside(..) | Fate::NotSelected | Fate::Pending | Fate::Replaced | Fate::Unknown => {}
+                DeliveryStatus::SetAside(..)
+                | DeliveryStatus::NotSelected
+                | DeliveryStatus::Pending
+                | DeliveryStatus::Replaced
+                | DeliveryStatus::Unknown => {}
             }
             true
         });

@@ -80,7 +80,7 @@ async fn extensions(node: &Node, kind: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tree_has_effects_verdicts_and_the_fate_of_timers_and_outlasts_an_erasure() {
+async fn a_tree_has_effects_verdicts_and_the_status_of_timers_and_outlasts_an_erasure() {
     let node = reacting().await;
     node.append_raw([named("placed", "/shop", "o-1")])
         .timer(Timer::raw_after("own", 3 * DAY, event("checked")))

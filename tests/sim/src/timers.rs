@@ -31,7 +31,7 @@ use super::{
 use crate::oracle::{
     Violation,
     erased::{canary, check_file},
-    timed::{self, Fate, violation},
+    timed::{self, TimerOutcome, violation},
 };
 
 /// Its contexts. The events of the second expire before its timers are due.
@@ -46,7 +46,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(50);
 
 /// The timers of one context, by the ids of their events.
-type Fates = Vec<(Uuid, Fate)>;
+type TimerOutcomes = Vec<(Uuid, TimerOutcome)>;
 
 /// The application. Clones refer to the same one.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ pub(super) struct Timers {
     pub run: RunContext,
     pub cluster: SimCluster,
     seed: u64,
-    fates: Arc<Mutex<[Fates; 2]>>,
+    outcomes: Arc<Mutex<[TimerOutcomes; 2]>>,
     /// The events of timers that were erased before they were due, and the records of processes that have expired.
     pub erased: Arc<Mutex<BTreeSet<Uuid>>>,
 }
@@ -76,12 +76,12 @@ impl Timers {
     }
 
     pub(super) fn new(run: &RunContext, cluster: &SimCluster, seed: u64) -> Self {
-        let (fates, erased) = Default::default();
+        let (outcomes, erased) = Default::default();
         Self {
             run: run.clone(),
             cluster: cluster.clone(),
             seed: SimRng::new(seed).derive("timed").number(),
-            fates,
+            outcomes,
             erased,
         }
     }
@@ -140,7 +140,7 @@ impl Timers {
         self.run.stop.cancelled().await;
         let end = order.change(true, &order.cancellation()).await;
         let is_early = self.has_right_clocks() && sent.elapsed() + 2 * CLOCK_OFFSET_MAX < LONG;
-        order.record(id, if is_early { Fate::Never } else { Fate::EndedBy(end) });
+        order.record(id, if is_early { TimerOutcome::Never } else { TimerOutcome::EndedBy(end) });
     }
 
     /// Sends a request to random nodes until it succeeds.
@@ -173,16 +173,19 @@ impl Timers {
         if members.iter().any(|(_, process)| process.cluster.state().timers != state.timers) {
             found.push(violation("the nodes have different timers".into()));
         }
-        for (name, fates) in CONTEXTS.iter().zip(self.fates.lock().iter()).filter(|(_, fates)| !fates.is_empty()) {
+        for (name, outcomes) in
+            CONTEXTS.iter().zip(self.outcomes.lock().iter()).filter(|(_, outcomes)| !outcomes.is_empty())
+        {
             let log = read_log(node, context::of(name)).unwrap_or_default();
             let has_fired = |id: &Uuid| log.iter().any(|it| it.event.id == *id);
-            let fired = fates.iter().filter(|(id, _)| has_fired(id)).count();
+            let fired = outcomes.iter().filter(|(id, _)| has_fired(id)).count();
             self.cluster.recoveries.lock().add(Recovery::Fired, fired as u64);
             // Each timer that a wrong time has left pending accounts for one that has not fired.
             let pending = state.timers.contexts.get(&context::of(name)).map_or(0, |it| it.count());
-            let lost = fates.iter().filter(|(id, fate)| *fate == Fate::Fires && !has_fired(id)).take(pending);
+            let lost =
+                outcomes.iter().filter(|(id, outcome)| *outcome == TimerOutcome::Fires && !has_fired(id)).take(pending);
             let lost: Vec<_> = lost.collect();
-            found.extend(timed::check(&Vec::from_iter(fates.iter().filter(|it| !lost.contains(it)).copied()), &log));
+            found.extend(timed::check(&Vec::from_iter(outcomes.iter().filter(|it| !lost.contains(it)).copied()), &log));
         }
         if state.storage.erasures.iter().all(|erasure| matches!(erasure.stage, Stage::Complete(_))) {
             let files = members.iter().flat_map(|(machine, _)| machine.disk().image().files());
@@ -203,19 +206,19 @@ impl Order<'_> {
         let request = self.request(with_event);
         self.send(&request, &set).await;
         sleep(self.rng.time(Duration::ZERO, DELAY_MAX / 2)).await;
-        let fate = match kind {
-            0 => Fate::Fires,
-            1 => Fate::EndedBy(self.change(true, &self.cancellation()).await),
-            2 => Fate::EndedBy(self.append(Some(format!("paid={}", self.name))).await),
+        let outcome = match kind {
+            0 => TimerOutcome::Fires,
+            1 => TimerOutcome::EndedBy(self.change(true, &self.cancellation()).await),
+            2 => TimerOutcome::EndedBy(self.append(Some(format!("paid={}", self.name))).await),
             3 => {
                 let (next, set) = self.timer(delay, None);
-                self.record(next, Fate::Fires);
-                Fate::EndedBy(self.change(true, &set).await)
+                self.record(next, TimerOutcome::Fires);
+                TimerOutcome::EndedBy(self.change(true, &set).await)
             }
             4 => {
                 let now = self.app.ask(self.rng, |node| async move { Ok(node.log_time()) }).await;
                 self.erase(Selector::Before(now)).await;
-                Fate::Fires
+                TimerOutcome::Fires
             }
             5 | 7 => {
                 let (stream, tag) = (Selector::Stream(self.name.clone()), Selector::Tag(self.name.clone()));
@@ -226,25 +229,25 @@ impl Order<'_> {
                 if kind == 7 {
                     self.change(false, &self.cancellation()).await;
                 }
-                Fate::EndedBy(end)
+                TimerOutcome::EndedBy(end)
             }
             _ => {
                 self.change(false, &self.cancellation()).await;
-                Fate::EndedBy(self.append(None).await)
+                TimerOutcome::EndedBy(self.append(None).await)
             }
         };
         // A repetition must not revive it.
         self.send(&request, &set).await;
-        self.record(id, fate);
+        self.record(id, outcome);
     }
 
     fn context(&self) -> ContextId {
         context::of(CONTEXTS[self.nth])
     }
 
-    fn record(&self, id: Uuid, fate: Fate) {
-        self.app.run.trace.record(format_args!("the timer of {} with the event {id} is {fate:?}", self.name));
-        self.app.fates.lock()[self.nth].push((id, fate));
+    fn record(&self, id: Uuid, outcome: TimerOutcome) {
+        self.app.run.trace.record(format_args!("the timer of {} with the event {id} is {outcome:?}", self.name));
+        self.app.outcomes.lock()[self.nth].push((id, outcome));
     }
 
     fn event(&mut self, kind: &str) -> Event {
@@ -327,6 +330,6 @@ pub(super) async fn check_restored(node: &Cluster) -> Result<(), String> {
         .into_iter()
         .filter_map(|timer| Some(timer.stored?.append))
         .filter(|append| append.conditions.is_empty());
-    let fates: Vec<_> = plain.map(|append| (append.events[0].id, Fate::Fires)).collect();
-    timed::check(&fates, &read_log(node, context)?).pop().map_or(Ok(()), |violation| Err(violation.what))
+    let outcomes: Vec<_> = plain.map(|append| (append.events[0].id, TimerOutcome::Fires)).collect();
+    timed::check(&outcomes, &read_log(node, context)?).pop().map_or(Ok(()), |violation| Err(violation.what))
 }

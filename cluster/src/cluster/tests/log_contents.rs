@@ -45,8 +45,8 @@ async fn an_undecodable_command_does_not_enter_the_log() {
     // A peer without this check sends it to the leader.
     let groups = proposal::encode([unreadable_group()].iter());
     let answer = cluster.nodes[&leader].proposer.serve(groups, None).await.unwrap();
-    let fates: Vec<ProposalResult> = codec::decode_message(&answer).unwrap();
-    assert!(matches!(&fates[..], [ProposalResult::Refused(why)] if why.contains("could not read it")), "{fates:?}");
+    let results: Vec<ProposalResult> = codec::decode_message(&answer).unwrap();
+    assert!(matches!(&results[..], [ProposalResult::Refused(why)] if why.contains("could not read it")), "{results:?}");
     assert_eq!(cluster.nodes[&leader].status().last, before, "nothing was written");
     assert_eq!(cluster.append(leader, 1).await.unwrap(), Position(0));
 }

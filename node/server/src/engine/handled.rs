@@ -12,7 +12,7 @@ use evener_core::{
     id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, ProcessorId},
     processor::{Handler, Processor},
     skips::Passed,
-    state::{Fate, Routed, Standing, State},
+    state::{DeliveryStatus, Routed, Standing, State},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
@@ -258,13 +258,14 @@ impl Wait<'_> {
         let processor = state.after_resets(self.premises.id).ok_or_else(|| unknown(self.name))?;
         let mut done = Vec::new();
         for (mark, event) in &self.events {
-            let fate = state.fate(&processor, event);
-            self.unconfirmed = self.unconfirmed.max(fate.needs_confirmation().then_some(event.position));
-            match fate.standing(event) {
+            let status = state.delivery_status(&processor, event);
+            self.unconfirmed = self.unconfirmed.max(status.needs_confirmation().then_some(event.position));
+            match status.standing(event) {
                 Standing::Done => done.push(*mark),
                 Standing::Waiting => {}
                 // An owner may know what the log cannot tell.
-                Standing::Failed(_) if matches!(fate, Fate::Passed(Passed::Unknown)) && !have_owners_answered => {}
+                Standing::Failed(_)
+                    if matches!(status, DeliveryStatus::Passed(Passed::Unknown)) && !have_owners_answered => {}
                 Standing::Failed(cause) => return Err(failed(self.name, event.position, &cause)),
             }
         }

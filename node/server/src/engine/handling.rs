@@ -8,7 +8,7 @@ use evener_core::{
     id::{ContextId, Position, ProcessorId},
     processor::Processor,
     skips::Passed,
-    state::{Fate, Routed, State},
+    state::{DeliveryStatus, Routed, State},
 };
 use futures::future::join_all;
 
@@ -94,23 +94,23 @@ pub(super) fn route(
 }
 
 fn handling(state: &State, processor: &Processor, routed: &Routed, confirmed: &Confirmed) -> Handling {
-    let fate = state.fate(processor, routed);
-    let doubt = confirmed.doubt(routed.position).filter(|_| fate.needs_confirmation());
-    let (word, outcome) = match fate {
+    let status = state.delivery_status(processor, routed);
+    let doubt = confirmed.doubt(routed.position).filter(|_| status.needs_confirmation());
+    let (word, outcome) = match status {
         _ if doubt.is_some() => ("pending", None),
-        Fate::NotSelected => ("not-selected", None),
-        Fate::Pending | Fate::Replaced => ("pending", None),
-        Fate::Stalled(_) => ("failing", None),
-        Fate::SetAside(..) => ("set-aside", None),
-        Fate::Passed(Passed::Handled) => ("passed", Some("handled")),
-        Fate::Passed(Passed::Skipped(_)) => ("passed", Some("skipped")),
-        Fate::Passed(Passed::BeforeStart) => ("passed", Some("before-start")),
-        Fate::Passed(_) => ("passed", None),
-        Fate::Unknown => ("unknown", None),
+        DeliveryStatus::NotSelected => ("not-selected", None),
+        DeliveryStatus::Pending | DeliveryStatus::Replaced => ("pending", None),
+        DeliveryStatus::Stalled(_) => ("failing", None),
+        DeliveryStatus::SetAside(..) => ("set-aside", None),
+        DeliveryStatus::Passed(Passed::Handled) => ("passed", Some("handled")),
+        DeliveryStatus::Passed(Passed::Skipped(_)) => ("passed", Some("skipped")),
+        DeliveryStatus::Passed(Passed::BeforeStart) => ("passed", Some("before-start")),
+        DeliveryStatus::Passed(_) => ("passed", None),
+        DeliveryStatus::Unknown => ("unknown", None),
     };
-    let is_untold = word == "passed" && matches!(fate, Fate::Passed(Passed::Unknown));
-    let key = match fate {
-        Fate::SetAside(key, _) => Some(key),
+    let is_untold = word == "passed" && matches!(status, DeliveryStatus::Passed(Passed::Unknown));
+    let key = match status {
+        DeliveryStatus::SetAside(key, _) => Some(key),
         _ => routed.sequence.as_ref().filter(|_| routed.is_selected),
     };
     Handling {
@@ -120,6 +120,6 @@ fn handling(state: &State, processor: &Processor, routed: &Routed, confirmed: &C
         segment: key.and_then(|key| processor.share_of(key.hash())).map(|(id, _)| id.0),
         sequence: key.map(|key| key.name.clone()),
         outcome: outcome.map(str::to_owned),
-        cause: doubt.or_else(|| fate.cause(routed)).filter(|_| !is_untold && !routed.is_erased),
+        cause: doubt.or_else(|| status.cause(routed)).filter(|_| !is_untold && !routed.is_erased),
     }
 }

@@ -8,7 +8,7 @@ use evener_core::{
     id::{Position, ProcessorId},
     process::EmitOrigin,
     segment::Segment,
-    state::{Fate, Routed, State},
+    state::{DeliveryStatus, Routed, State},
     version::split,
 };
 use evener_store::{
@@ -103,7 +103,8 @@ fn awaited(
         let is_new = cluster.with_state(|state, _| {
             let it = state.processors.get(&id).filter(|it| it.replay.iter().all(|replay| replay.until <= position));
             it.filter(|_| state.passed_before(id, Segment::ROOT, position).is_none()).is_some_and(|it| {
-                Routed::all(state, it, &event, position).all(|event| matches!(state.fate(it, &event), Fate::Pending))
+                Routed::all(state, it, &event, position)
+                    .all(|event| matches!(state.delivery_status(it, &event), DeliveryStatus::Pending))
             })
         });
         if !is_new {

@@ -86,10 +86,10 @@ impl Script {
     }
 
     fn add_orders(&mut self, rng: &mut SimRng, guard: Guard) {
-        for fate in ["unpaid", "paid", "transferred", "extended", "open", "prompt", "late"] {
-            let name = format!("{fate}-{guard:?}").to_lowercase();
+        for outcome in ["unpaid", "paid", "transferred", "extended", "open", "prompt", "late"] {
+            let name = format!("{outcome}-{guard:?}").to_lowercase();
             let (order, long) = (|| name.clone(), LONG + rng.between(0, 9));
-            let (at, term) = match fate {
+            let (at, term) = match outcome {
                 "prompt" => (self.draw(rng, 1, 36, 1), 2),
                 "late" => (self.draw(rng, 1, 36, 0), 2),
                 "extended" => (rng.between(1, 3), 2),
@@ -97,7 +97,7 @@ impl Script {
             };
             let (pay, extend) =
                 (Action::Pay { order: order(), guard }, |term| Action::Extend { order: order(), guard, term });
-            let (next, facts) = match fate {
+            let (next, facts) = match outcome {
                 "unpaid" => (None, vec![Fact::Expired(order())]),
                 "paid" | "prompt" => (Some((at + 1, pay)), vec![Fact::Paid(order())]),
                 "transferred" => {

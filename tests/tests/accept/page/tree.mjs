@@ -14,7 +14,7 @@ const item = (type) => tree.getByRole('listitem').filter({ has: page.getByRole('
 
 /** @param {string[]} texts */
 const line = (...texts) =>
-  texts.reduce((lines, hasText) => lines.filter({ hasText }), tree.locator('.fates p')).waitFor();
+  texts.reduce((lines, hasText) => lines.filter({ hasText }), tree.locator('.statuses p')).waitFor();
 
 /** @param {string} type */
 const selects = (type) => control(type, tree.locator('[aria-current]')).waitFor();

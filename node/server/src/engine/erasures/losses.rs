@@ -88,11 +88,11 @@ fn of_processes(taken: io::Result<Vec<Taken>>) -> Vec<String> {
     };
     let records: u64 = taken.iter().map(|it| it.records.len() as u64).sum();
     let erased = format!("{} of process managers would be erased, with their timers", some(records, "record"));
-    let line = |live, fate: &str| {
+    let line = |live, outcome: &str| {
         let mut all = taken.iter().filter(|it| it.live == Some(live));
         let (first, others) = (&all.next()?.stream, all.count());
         Some(format!(
-            "the process {first}{} {fate}",
+            "the process {first}{} {outcome}",
             if others > 0 { format!(" and {others} more") } else { String::new() }
         ))
     };

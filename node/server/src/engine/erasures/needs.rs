@@ -11,7 +11,7 @@ use evener_core::{
     },
     id::{ContextId, Position},
     processor::Processor,
-    state::{Fate, Routed, State},
+    state::{DeliveryStatus, Routed, State},
 };
 use evener_store::{
     EventReader,
@@ -101,9 +101,9 @@ fn needs(
     let stream = if let Selector::BeforeSnapshot(stream, _) = &plan.selector { Some(stream.as_str()) } else { None };
     for stored in reader.walk(Query { from: first.max(start).min(end), to: Some(end), stream, ..Query::all(own) }) {
         let stored = stored?;
-        let is_due = |routed: Routed| match state.fate(processor, &routed) {
-            Fate::NotSelected => false,
-            Fate::Passed(_) => is_reset,
+        let is_due = |routed: Routed| match state.delivery_status(processor, &routed) {
+            DeliveryStatus::NotSelected => false,
+            DeliveryStatus::Passed(_) => is_reset,
             _ => true,
         };
         if !stored.event.is_erased()

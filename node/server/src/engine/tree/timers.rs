@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The state of a timer, its due time, and why it was dropped.
-type Fate = (&'static str, Option<Timestamp>, Option<String>);
+type TimerStatus = (&'static str, Option<Timestamp>, Option<String>);
 
 const CANCELLED: &str = "cancelled";
 
@@ -51,7 +51,7 @@ impl Search<'_> {
             if !event.as_ref().map_or(Ok(owner == context), |it| self.follows(owner, it, (context, cause.position)))? {
                 continue;
             }
-            let ((state, due, detail), key) = (self.fate(owner, id, &stored)?, stored.event.source);
+            let ((state, due, detail), key) = (self.timer_status(owner, id, &stored)?, stored.event.source);
             let is_concealed = event.is_none() && self.events.is_concealed(ContextId::TIMERS, position)?;
             let key = if is_concealed { concealed(&key).into_owned() } else { key };
             self.timers.push((event.as_ref().map_or_else(|| id.to_string(), shown_id), key.clone()));
@@ -74,7 +74,7 @@ impl Search<'_> {
         Ok(timers.into_iter().map(|(_, timer)| timer).collect())
     }
 
-    fn fate(&self, context: ContextId, id: Uuid, record: &Stored) -> Result<Fate, ReadError> {
+    fn timer_status(&self, context: ContextId, id: Uuid, record: &Stored) -> Result<TimerStatus, ReadError> {
         let key = &record.event.source;
         let mut pending =
             self.cluster.state().timers.get(context, key).into_iter().chain(self.pending.get(context, key));

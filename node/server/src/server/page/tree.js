@@ -54,7 +54,8 @@ function item(event, at, all) {
   return h('li', { key: `${context}/${position}`, 'aria-level': depth + 1, 'aria-current': selected },
     rails(depth, all.slice(at + 1)),
     h('span.rail.dot', { class: hasEffects && 'continued' }),
-    h('div.entry', {}, summary(event, cause), h('div.fates', {}, handling.map(handlingLine), timers.map(timerLine))));
+    h('div.entry', {}, summary(event, cause),
+      h('div.statuses', {}, handling.map(handlingLine), timers.map(timerLine))));
 }
 
 /**
@@ -80,18 +81,18 @@ function summary({ context, position, type, stream, recorded, erased, depth, emi
 }
 
 /** @type {(state: Content, ...content: Content[]) => Content} */
-const fate = (state, ...content) => h('p', {}, state, h('span', {}, content));
+const statusLine = (state, ...content) => h('p', {}, state, h('span', {}, content));
 
 /** @param {Handling} handling */
 function handlingLine(handling) {
   const { processor: name, component, sequence, state, cause } = handling;
-  return fate(handlingBadge(handling),
+  return statusLine(handlingBadge(handling),
     state === 'set-aside' ? link(href('letter', { name, sequence, component }), name) : processorLink(name),
     ' ', muted(joined(component, cause && firstLine(cause))));
 }
 
 /** @param {TreeTimer} timer */
 const timerLine = ({ key, context, type, set_by, state, due, detail }) =>
-  fate(badge(TIMER_TONES[state] ?? 'idle', state),
+  statusLine(badge(TIMER_TONES[state] ?? 'idle', state),
     'timer ', state === 'pending' ? link(href('timers', { context, prefix: key }), key) : key, ' ',
     muted(joined(type, set_by && `set by ${set_by}`, due && `due ${dateTime(due)}`, detail)));

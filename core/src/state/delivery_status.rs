@@ -1,7 +1,7 @@
 //! The one rule for whether a processor has handled an event. It follows from tokens, letters, skips and versions.
 //!
 //! The log cannot know whether a processor's database still has what it has committed, so nodes ask that before they
-//! report an event that is [passed](Fate::Passed) as handled.
+//! report an event that is [passed](DeliveryStatus::Passed) as handled.
 
 use alloc::{format, string::String};
 
@@ -38,7 +38,7 @@ pub struct Routed {
 
 /// How far a component is with an event.
 #[derive(Clone, Copy, Debug)]
-pub enum Fate<'p> {
+pub enum DeliveryStatus<'p> {
     /// It does not get the event.
     NotSelected,
     /// It has yet to handle the event.
@@ -55,7 +55,7 @@ pub enum Fate<'p> {
     Unknown,
 }
 
-/// What a fate means for a client that waits for the event.
+/// What a delivery status means for a client that waits for the event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// Nothing is left to do for the event.
@@ -124,7 +124,7 @@ impl Routed {
 impl State {
     /// Returns how far a processor is with an event.
     #[must_use]
-    pub fn fate<'p>(&self, processor: &'p Processor, event: &'p Routed) -> Fate<'p> {
+    pub fn delivery_status<'p>(&self, processor: &'p Processor, event: &'p Routed) -> DeliveryStatus<'p> {
         let (position, part) = (event.position, event.part());
         let lists = |aside: &SetAside| aside.letters.at(position).is_some();
         let aside = match &event.sequence {
@@ -133,11 +133,11 @@ impl State {
         };
         // A letter outlasts an edit of the criteria.
         if !event.is_selected && !aside.is_some_and(|(_, aside)| lists(aside)) {
-            return Fate::NotSelected;
+            return DeliveryStatus::NotSelected;
         }
         let spans = |it: &SetAside| it.first().position <= position && Some(position) <= it.letters.last();
         if let Some((key, aside)) = aside.filter(|(_, aside)| spans(aside)) {
-            return Fate::SetAside(key, aside);
+            return DeliveryStatus::SetAside(key, aside);
         }
         let mut stalls = event.shares(processor).filter_map(|share| share.stalled.as_deref());
         let items =
@@ -146,14 +146,14 @@ impl State {
             event.sequence.is_none() && processor.set_aside.values().any(|it| it.letters.unlisted() > 0 && spans(it))
         };
         if let Some(stall) = stalls.find(|stall| stall.position == position) {
-            Fate::Stalled(stall)
+            DeliveryStatus::Stalled(stall)
         } else if items().all(|item| item.next <= position) {
             let is_replaced = processor.role == Role::Previous && !self.promotions.contains_key(&processor.id);
-            if is_replaced { Fate::Replaced } else { Fate::Pending }
+            if is_replaced { DeliveryStatus::Replaced } else { DeliveryStatus::Pending }
         } else if items().all(|item| item.next > position) && !may_be_unlisted() {
             self.passed(processor, event)
         } else {
-            Fate::Unknown
+            DeliveryStatus::Unknown
         }
     }
 
@@ -164,19 +164,21 @@ impl State {
         self.open_added(processor).filter(|added| added.phase == AddedPhase::Wanted).map(|added| added.range().start)
     }
 
-    /// Returns the fate of an event that the tokens have passed.
-    fn passed(&self, processor: &Processor, event: &Routed) -> Fate<'static> {
+    /// Returns the status of an event that the tokens have passed.
+    fn passed(&self, processor: &Processor, event: &Routed) -> DeliveryStatus<'static> {
         let skips = self.skips.get(&processor.id);
         let passed = skips.map_or(Passed::Unknown, |skips| skips.passed(event.part(), event.position));
-        Fate::Passed(match if passed == Passed::Unknown && event.was_selected { Passed::Handled } else { passed } {
-            Passed::Handled | Passed::Unknown if event.is_erased => Passed::Erased,
-            passed @ (Passed::Handled | Passed::Unknown) if event.is_added => match self.open_added(processor) {
-                Some(added) if added.phase == AddedPhase::Wanted => return Fate::Pending,
-                Some(_) => Passed::Added,
-                None => passed,
+        DeliveryStatus::Passed(
+            match if passed == Passed::Unknown && event.was_selected { Passed::Handled } else { passed } {
+                Passed::Handled | Passed::Unknown if event.is_erased => Passed::Erased,
+                passed @ (Passed::Handled | Passed::Unknown) if event.is_added => match self.open_added(processor) {
+                    Some(added) if added.phase == AddedPhase::Wanted => return DeliveryStatus::Pending,
+                    Some(_) => Passed::Added,
+                    None => passed,
+                },
+                passed => passed,
             },
-            passed => passed,
-        })
+        )
     }
 
     /// Returns the added events of the version in place, until they are delivered or an operator does without that.
@@ -186,7 +188,7 @@ impl State {
     }
 }
 
-impl Fate<'_> {
+impl DeliveryStatus<'_> {
     /// Returns whether the event may be handled, if the processor's database confirms that.
     #[must_use]
     pub const fn needs_confirmation(self) -> bool {
