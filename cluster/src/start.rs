@@ -9,7 +9,7 @@ use std::{
 
 use evener_core::{
     election::{
-        Standing,
+        ElectionStatus,
         guard::{Held, VoteGuard},
     },
     id::{ClusterId, Incarnation, NodeId},
@@ -327,13 +327,13 @@ impl Parts {
             rollback::mark_to_rejoin(&self.config, self.disk.clone(), peers).await;
             return Err(StartError::Failed(rollback::LOST_ENTRIES.into()));
         }
-        // Raft completes the standing when it starts.
-        let own = Standing { vote: vote_of(journal), ..Standing::default() };
+        // Raft completes the election status when it starts.
+        let own = ElectionStatus { vote: vote_of(journal), ..ElectionStatus::default() };
         let (mut rule, mut responders) = (VoteGuard::new(identity.node, own, lost_tail.is_some()), BTreeSet::new());
         for responder in answers.into_iter().map(|answer| answer.responder) {
             if responder.cluster == identity.cluster && responder.node != identity.node {
                 responders.insert(responder.node);
-                rule.on_answer(responder.node, responder.standing);
+                rule.on_answer(responder.node, responder.election_status);
             }
         }
         Ok((Guard::closed(rule, lost_tail), responders))

@@ -1,5 +1,6 @@
 //! The rules that Evener adds to Raft's elections: when a node that has started may vote ([`guard`]), and which voter
-//! succeeds a leader that is gone ([`succession`]). Both decide on the [`Standing`]s that members tell each other.
+//! succeeds a leader that is gone ([`succession`]). Both decide on the [`ElectionStatus`]es that members tell each
+//! other.
 
 pub mod guard;
 pub mod succession;
@@ -15,7 +16,7 @@ pub type LogEnd = Option<(Term, LogIndex)>;
 
 /// What a member has that matters in an election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct ElectionStatus {
     /// The end of its log.
     pub end: LogEnd,
     /// The last entry that it knows to be committed. It may have lost that entry.
@@ -30,7 +31,7 @@ pub struct Standing {
     pub may_campaign: bool,
 }
 
-impl Standing {
+impl ElectionStatus {
     /// Returns whether this member, whose id is `me`, would win an election alone although it may not campaign.
     #[must_use]
     pub fn must_not_elect_itself(&self, me: NodeId) -> bool {
@@ -50,8 +51,8 @@ pub fn is_quorum(quorums: &[BTreeSet<NodeId>], agrees: impl Fn(NodeId) -> bool) 
 }
 
 #[cfg(test)]
-fn standing(voters: u64, term: u64, index: u64) -> Standing {
-    Standing {
+fn status(voters: u64, term: u64, index: u64) -> ElectionStatus {
+    ElectionStatus {
         end: Some((Term(term), LogIndex(index))),
         committed: None,
         vote: (Term(term), NodeId(1)),

@@ -10,7 +10,7 @@ use crate::id::SessionId;
 
 /// What a node that has a session says of itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum HostStatus {
     /// It has not answered, so it may be the host.
     Silent,
     /// It does not serve applications.
@@ -25,10 +25,10 @@ pub enum Standing {
 
 /// Returns the session of the host, or else of the node that should become it; `None` if that is not known yet.
 #[must_use]
-pub fn choose(nodes: &[(SessionId, Standing)]) -> Option<SessionId> {
-    let of = |wanted| nodes.iter().filter(move |(_, standing)| *standing == wanted).map(|(session, _)| *session);
-    let youngest = of(Standing::Free).max().filter(|_| of(Standing::Silent).next().is_none());
-    of(Standing::Host).min().or_else(|| of(Standing::Candidate).max()).or(youngest)
+pub fn choose(nodes: &[(SessionId, HostStatus)]) -> Option<SessionId> {
+    let of = |wanted| nodes.iter().filter(move |(_, status)| *status == wanted).map(|(session, _)| *session);
+    let youngest = of(HostStatus::Free).max().filter(|_| of(HostStatus::Silent).next().is_none());
+    of(HostStatus::Host).min().or_else(|| of(HostStatus::Candidate).max()).or(youngest)
 }
 
 #[cfg(test)]
@@ -37,7 +37,7 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::{Standing::*, *};
+    use super::{HostStatus::*, *};
 
     #[test]
     fn no_free_node_is_chosen_beside_one_that_may_be_the_host() {
@@ -59,8 +59,8 @@ mod tests {
             for (stopped, started) in order.into_iter().zip(7..) {
                 nodes.retain(|(session, _)| session.0 != stopped);
                 let chosen = choose(&nodes);
-                let (_, standing) = nodes.iter_mut().find(|(session, _)| Some(*session) == chosen).unwrap();
-                moves += u32::from(core::mem::replace(standing, Host) == Free);
+                let (_, status) = nodes.iter_mut().find(|(session, _)| Some(*session) == chosen).unwrap();
+                moves += u32::from(core::mem::replace(status, Host) == Free);
                 nodes.push((SessionId(started), Free));
             }
             prop_assert!(moves <= 2);

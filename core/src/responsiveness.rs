@@ -18,7 +18,7 @@ const REST_MAX: Duration = Duration::from_secs(600);
 
 /// How far a worker can be used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Standing {
+pub enum WorkerStatus {
     /// It gets events.
     #[default]
     Responsive,
@@ -92,11 +92,11 @@ impl Responsiveness {
 
     /// Returns how far the worker can be used now.
     #[must_use]
-    pub fn standing(&self, now: Moment) -> Standing {
+    pub fn status(&self, now: Moment) -> WorkerStatus {
         match self {
-            Self { has_failed_probe: true, .. } => Standing::Silent,
-            _ if self.overdue > 0 || self.rest_end(now).is_some() => Standing::Hung,
-            _ => Standing::Responsive,
+            Self { has_failed_probe: true, .. } => WorkerStatus::Silent,
+            _ if self.overdue > 0 || self.rest_end(now).is_some() => WorkerStatus::Hung,
+            _ => WorkerStatus::Responsive,
         }
     }
 }
@@ -113,16 +113,18 @@ mod tests {
         let mut worker = Responsiveness::default();
         let first = worker.give();
         assert!(worker.missed(first));
-        assert_eq!(worker.standing(NOW), Standing::Hung);
+        assert_eq!(worker.status(NOW), WorkerStatus::Hung);
         let (quick, stuck) = (worker.give(), worker.give());
         worker.answered(true);
         assert!(worker.missed(stuck), "it has answered {quick:?} meanwhile");
         let probe = worker.give();
         assert!(!worker.missed(probe));
-        assert_eq!(worker.standing(NOW), Standing::Silent);
-        for (task, standing) in [(first, Standing::Hung), (stuck, Standing::Hung), (probe, Standing::Responsive)] {
+        assert_eq!(worker.status(NOW), WorkerStatus::Silent);
+        for (task, status) in
+            [(first, WorkerStatus::Hung), (stuck, WorkerStatus::Hung), (probe, WorkerStatus::Responsive)]
+        {
             worker.answered_late(NOW, task, ALLOWED, true);
-            assert_eq!(worker.standing(NOW), standing);
+            assert_eq!(worker.status(NOW), status);
         }
     }
 
@@ -147,14 +149,14 @@ mod tests {
             assert_eq!(tasks.map(|task| worker.missed(task)), [true; 3]);
             tasks.into_iter().for_each(|task| worker.answered_late(now, task, ALLOWED, false));
             let end = now.after(Duration::from_secs(seconds));
-            assert_eq!((worker.standing(now), worker.rest_end(now)), (Standing::Hung, Some(end)));
+            assert_eq!((worker.status(now), worker.rest_end(now)), (WorkerStatus::Hung, Some(end)));
             now = end;
-            assert_eq!(worker.standing(now), Standing::Responsive);
+            assert_eq!(worker.status(now), WorkerStatus::Responsive);
         }
         let slow = worker.give();
         worker.answered(true);
         worker.missed(slow);
         worker.answered_late(now, slow, ALLOWED, false);
-        assert_eq!(worker.standing(now), Standing::Responsive, "only that event was slow");
+        assert_eq!(worker.status(now), WorkerStatus::Responsive, "only that event was slow");
     }
 }

@@ -83,7 +83,7 @@ mod versions;
 mod workers;
 
 pub use crate::subject::{ChangeKind, Subject};
-pub use delivery_status::{DeliveryStatus, Routed, Standing};
+pub use delivery_status::{DeliveryStatus, Routed, WaitStatus};
 pub use operation::Operation;
 pub use permits::Scope;
 

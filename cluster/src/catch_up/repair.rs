@@ -230,10 +230,11 @@ impl StartingNode<'_> {
             return true;
         }
         let responders = rollback::ask_all(self.links, members).await.into_iter().map(|answer| answer.responder);
-        let mut voters = responders.filter(|it| it.cluster == self.identity.cluster && it.standing.has_voter(it.node));
+        let mut voters =
+            responders.filter(|it| it.cluster == self.identity.cluster && it.election_status.has_voter(it.node));
         let has_voter = KnownMembers::read(&**self.disk).is_some_and(|known| known.has_voter);
         (has_voter && tail.committed < Some(tail.next))
-            || voters.any(|voter| voter.standing.end.map(|(_, last)| last) >= tail.committed)
+            || voters.any(|voter| voter.election_status.end.map(|(_, last)| last) >= tail.committed)
     }
 
     /// Repairs only entries that this node knows to be committed, and keeps all later ones. That needs no quorum, so a

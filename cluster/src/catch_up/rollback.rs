@@ -60,8 +60,12 @@ pub(crate) fn answer(node: &Cluster, from: &PeerIdentity, question: &[u8]) -> By
     let incarnation = from.identity.incarnation;
     let member = node.state().members.values().find(|member| member.incarnation == incarnation).map(|it| it.node);
     let Held { entries, term } = member.map(|member| node.heartbeats.held_by(member)).unwrap_or_default();
-    let responder =
-        Responder { cluster: node.id(), node: node.me(), askers_term: term, standing: node.consensus.standing() };
+    let responder = Responder {
+        cluster: node.id(),
+        node: node.me(),
+        askers_term: term,
+        election_status: node.consensus.election_status(),
+    };
     PeerReport { entries, responder }.encode()
 }
 

@@ -81,8 +81,8 @@ kinds! {
     READ_LOG = 14 "read-log",
     /// From a member that cannot repair its log: returns whether this node is damaged at the same place.
     DAMAGE = 15 "damage",
-    /// From a member that starts or looks for a new leader: returns what it has reported to hold, and the standing of
-    /// this node.
+    /// From a member that starts or looks for a new leader: returns what it has reported to hold, and the election
+    /// status of this node.
     ENTRIES = 16 "entries",
     /// From a member that has no log yet: returns the names of the index files.
     INDEX_FILES = 17 "index-files",

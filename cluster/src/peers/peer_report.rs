@@ -1,5 +1,5 @@
 //! The answer to [`Kind::ENTRIES`](crate::net::message::Kind::ENTRIES): what a member knows of the asker, and its own
-//! standing in an election.
+//! election status.
 //!
 //! ```text
 //!  0         8        12
@@ -11,7 +11,7 @@
 
 use bytes::{Buf, Bytes};
 use evener_core::{
-    election::{Standing, guard::Held},
+    election::{ElectionStatus, guard::Held},
     id::{ClusterId, NodeId, Term},
 };
 use evener_store::codec::{decode_message, encode_message};
@@ -32,7 +32,7 @@ pub(crate) struct Responder {
     pub node: NodeId,
     /// The latest term that the asker has reported to have voted in.
     pub askers_term: Term,
-    pub standing: Standing,
+    pub election_status: ElectionStatus,
 }
 
 impl PeerReport {
@@ -42,7 +42,7 @@ impl PeerReport {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let responder = encode_message(&self.responder).expect("a standing is shorter than a message");
+        let responder = encode_message(&self.responder).expect("an election status is shorter than a message");
         let length = u32::try_from(responder.len()).expect("a message has a limit");
         [&self.entries.to_le_bytes()[..], &length.to_le_bytes(), &responder].concat().into()
     }
@@ -57,7 +57,7 @@ impl PeerReport {
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn sample() -> Self {
         use evener_core::id::LogIndex;
-        let standing = Standing {
+        let election_status = ElectionStatus {
             end: Some((Term(5), LogIndex(6))),
             committed: Some(LogIndex(7)),
             vote: (Term(8), NodeId(9)),
@@ -66,7 +66,7 @@ impl PeerReport {
             may_campaign: true,
         };
         let cluster = ClusterId(uuid::Uuid::from_u128(2));
-        Self { entries: 1, responder: Responder { cluster, node: NodeId(3), askers_term: Term(4), standing } }
+        Self { entries: 1, responder: Responder { cluster, node: NodeId(3), askers_term: Term(4), election_status } }
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     command::Outcome,
-    election::Standing,
+    election::ElectionStatus,
     id::{LogIndex, NodeId, Term},
 };
 use evener_store::journal::Journal;
@@ -140,7 +140,7 @@ impl Consensus {
         let leader_changes = LeaderChanges::of(raft.server_metrics());
         let consensus =
             Self { raft, me, seed, network, polling, sync_times, journal, diverged, leader_changes, transferred };
-        let own = consensus.standing();
+        let own = consensus.election_status();
         consensus.guard().update(|rule| rule.on_answer(me, own));
         let members = consensus.status().raft_members.into_keys().collect();
         consensus.guard().update(|rule| rule.on_members(members));
@@ -156,15 +156,15 @@ impl Consensus {
     /// Turns Raft's election timer on or off, and returns whether it is on. The only voter elects itself without a
     /// request that the guard could refuse.
     pub(crate) fn apply_guard(&self) -> bool {
-        let may_elect = !self.standing().must_not_elect_itself(self.me);
+        let may_elect = !self.election_status().must_not_elect_itself(self.me);
         self.raft.runtime_config().elect(may_elect);
         may_elect
     }
 
-    /// Returns this node's standing in an election. Unlike the status, it is current while Raft waits for the disk.
-    pub(crate) fn standing(&self) -> Standing {
+    /// Returns this node's election status. Unlike Raft's status, it is current while Raft waits for the disk.
+    pub(crate) fn election_status(&self) -> ElectionStatus {
         let end = self.journal.last().map(|(index, term)| (term, index));
-        Standing {
+        ElectionStatus {
             end,
             committed: self.journal.committed().max(self.guard().lost_tail().and_then(|lost| lost.committed)),
             vote: vote_of(&self.journal),

@@ -31,7 +31,7 @@ pub(crate) async fn run(node: Cluster, held: Held) {
                     return rollback::stop_to_rejoin(&node).await;
                 }
                 node.responders.lock().insert(member);
-                guard.update(|rule| rule.on_answer(member, answer.responder.standing));
+                guard.update(|rule| rule.on_answer(member, answer.responder.election_status));
             }
             () = sleep_until(next_round) => {
                 if guard.is_closed() {
@@ -74,7 +74,7 @@ async fn update(node: &Cluster, logged: &mut Option<String>) {
     }
     // About as long as Raft waits after a start before it campaigns.
     let is_grace_over = node.begun.elapsed() >= node.config.raft.election_max * 2;
-    let (exited, own) = (node.links.exited().borrow().clone(), node.consensus.standing());
+    let (exited, own) = (node.links.exited().borrow().clone(), node.consensus.election_status());
     guard.update(|rule| {
         rule.on_answer(node.me(), own);
         rule.on_tick(exited, is_grace_over);

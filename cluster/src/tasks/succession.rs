@@ -41,7 +41,7 @@ async fn find_successor(node: &Cluster, term: Term, former: NodeId) {
     };
     while begun.elapsed() < raft.election_max * 2 {
         let survey = survey(node, term, former).await;
-        let own = node.consensus.standing();
+        let own = node.consensus.election_status();
         // A vote that was cast after the survey began makes it stale.
         let is_current = survey[&node.me()].vote == own.vote;
         match succession.step(begun.elapsed(), &survey) {
@@ -66,19 +66,19 @@ async fn find_successor(node: &Cluster, term: Term, former: NodeId) {
     }
 }
 
-/// Asks the voters but the former leader for their standings. Once a majority has answered, the rest has little time.
-/// A candidate has more, because without its answer it counts as gone, and a second campaign would depose it.
+/// Asks the voters but the former leader for their election statuses. Once a majority has answered, the rest has little
+/// time. A candidate has more, because without its answer it counts as gone, and a second campaign would depose it.
 async fn survey(node: &Cluster, term: Term, former: NodeId) -> Survey {
-    let (own, raft) = (node.consensus.standing(), node.config.raft);
+    let (own, raft) = (node.consensus.election_status(), node.config.raft);
     let others = node.consensus.status().voters.into_iter().filter(|voter| ![former, node.me()].contains(voter));
     let mut answers: FuturesUnordered<_> =
         others.map(async |voter| (voter, rollback::ask(node, voter).await)).collect();
     let (quorums, mut survey) = (own.quorums.clone(), Survey::from([(node.me(), own)]));
     let (mut deadline, mut quorum_at) = (Instant::now() + raft.election_min, None);
     while let Ok(Some((voter, answer))) = timeout_at(deadline, answers.next()).await {
-        survey.extend(answer.map(|answer| (voter, answer.responder.standing)));
+        survey.extend(answer.map(|answer| (voter, answer.responder.election_status)));
         if is_quorum(&quorums, |voter| survey.contains_key(&voter)) {
-            let latest = survey.values().map(|standing| standing.vote).max();
+            let latest = survey.values().map(|status| status.vote).max();
             let lacks_candidate = latest.is_some_and(|(its, candidate)| its > term && !survey.contains_key(&candidate));
             let grace = if lacks_candidate { raft.heartbeat * 2 } else { raft.heartbeat / 10 };
             deadline = *quorum_at.get_or_insert_with(Instant::now) + grace;

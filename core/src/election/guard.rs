@@ -13,7 +13,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use super::{LogEnd, Standing, is_quorum};
+use super::{ElectionStatus, LogEnd, is_quorum};
 use crate::id::{LogIndex, NodeId, Term};
 
 /// What a node has learned since its start.
@@ -23,7 +23,7 @@ pub struct VoteGuard {
     /// The latest term of which this node may have lost acknowledged entries.
     lost_term: Option<Term>,
     /// The last answer of each member, and of this node.
-    answers: BTreeMap<NodeId, Standing>,
+    answers: BTreeMap<NodeId, ElectionStatus>,
     /// The shortest log that each member has shown. It has all that the member held when this node started, unless the
     /// member has lost that too.
     ends: BTreeMap<NodeId, LogEnd>,
@@ -53,7 +53,7 @@ impl VoteGuard {
     /// Returns the guard of a node that has just started. If it has lost the end of its log, that may have had entries
     /// of any term up to that of its vote.
     #[must_use]
-    pub fn new(me: NodeId, own: Standing, has_lost_tail: bool) -> Self {
+    pub fn new(me: NodeId, own: ElectionStatus, has_lost_tail: bool) -> Self {
         let lost_term = has_lost_tail.then_some(own.vote.0);
         let answers = BTreeMap::from([(me, own)]);
         let (ends, silent, exited, members) = Default::default();
@@ -61,9 +61,9 @@ impl VoteGuard {
     }
 
     /// Records the answer of a member that has not found this node's directory to be an older copy.
-    pub fn on_answer(&mut self, member: NodeId, standing: Standing) {
-        self.on_log(member, standing.end);
-        self.answers.insert(member, standing);
+    pub fn on_answer(&mut self, member: NodeId, status: ElectionStatus) {
+        self.on_log(member, status.end);
+        self.answers.insert(member, status);
         self.silent.remove(&member);
     }
 
@@ -109,16 +109,16 @@ impl VoteGuard {
     #[must_use]
     pub fn objection_to_all(&self) -> Option<Objection> {
         let voters = self.answering().filter(|(member, its)| *member == self.me || its.has_voter(*member));
-        self.objection(self.me, voters.map(|(_, standing)| standing.end).max().flatten())
+        self.objection(self.me, voters.map(|(_, status)| status.end).max().flatten())
     }
 
-    fn answering(&self) -> impl Iterator<Item = (NodeId, &Standing)> {
+    fn answering(&self) -> impl Iterator<Item = (NodeId, &ElectionStatus)> {
         let answers = self.answers.iter().filter(|(member, _)| !self.silent.contains(member));
-        answers.map(|(member, standing)| (*member, standing))
+        answers.map(|(member, status)| (*member, status))
     }
 
-    fn newest(&self) -> &Standing {
-        self.answers.values().max_by_key(|standing| standing.end).expect("this node's own is among them")
+    fn newest(&self) -> &ElectionStatus {
+        self.answers.values().max_by_key(|status| status.end).expect("this node's own is among them")
     }
 
     fn unanswered(&self, candidate: NodeId) -> Option<Objection> {
@@ -156,7 +156,7 @@ impl VoteGuard {
 
     /// A voter that answers can be elected instead, unless it waits for others itself.
     fn behind(&self, candidate: NodeId, end: LogEnd) -> Option<Objection> {
-        let counts = |(voter, its): &(NodeId, &Standing)| {
+        let counts = |(voter, its): &(NodeId, &ElectionStatus)| {
             let is_eligible = its.may_campaign || !its.has_lost_tail || self.lost_term.is_some();
             ![candidate, self.me].contains(voter) && its.has_voter(*voter) && is_eligible
         };
@@ -192,7 +192,7 @@ impl Held {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::election::standing;
+    use crate::election::status;
 
     const ME: NodeId = NodeId(1);
 
@@ -206,10 +206,10 @@ mod tests {
 
     #[test]
     fn p1_a_node_votes_once_a_majority_has_answered_and_the_rest_has_exited_or_had_its_time() {
-        let mut guard = VoteGuard::new(ME, standing(3, 2, 10), false);
+        let mut guard = VoteGuard::new(ME, status(3, 2, 10), false);
         guard.on_tick(nodes([2, 3]), true);
         assert_eq!(guard.objection(ME, end(2, 10)), Some(Objection::Unanswered(nodes([2, 3]))));
-        guard.on_answer(NodeId(2), standing(3, 2, 10));
+        guard.on_answer(NodeId(2), status(3, 2, 10));
         guard.on_tick(nodes([]), false);
         assert_eq!(guard.objection(ME, end(2, 10)), Some(Objection::Unanswered(nodes([3]))));
         for (exited, is_grace_over) in [(nodes([3]), false), (nodes([]), true)] {
@@ -220,29 +220,29 @@ mod tests {
 
     #[test]
     fn a_node_does_not_wait_for_voters_that_were_replaced_while_it_was_down() {
-        let mut guard = VoteGuard::new(ME, standing(5, 2, 10), false);
+        let mut guard = VoteGuard::new(ME, status(5, 2, 10), false);
         guard.on_tick(nodes([]), true);
         assert!(guard.objection(NodeId(2), end(2, 20)).is_some());
-        guard.on_answer(NodeId(2), standing(3, 2, 20));
+        guard.on_answer(NodeId(2), status(3, 2, 20));
         assert_eq!(guard.objection(NodeId(2), end(2, 20)), None, "two of three are a majority");
         guard.on_log(NodeId(6), end(2, 30));
         assert_eq!(guard.objection(NodeId(6), end(2, 30)), Some(Objection::Unanswered(nodes([6]))));
         assert!(guard.members_to_ask().contains(&NodeId(6)));
-        guard.on_answer(NodeId(6), Standing { quorums: [nodes([1, 6, 7])].into(), ..standing(3, 2, 30) });
+        guard.on_answer(NodeId(6), ElectionStatus { quorums: [nodes([1, 6, 7])].into(), ..status(3, 2, 30) });
         assert_eq!(guard.objection(NodeId(6), end(2, 30)), None);
     }
 
     #[test]
     fn p1_a_node_that_has_lost_its_tail_elects_only_the_best_log_of_all_voters() {
-        let mut guard = VoteGuard::new(ME, standing(3, 2, 10), true);
+        let mut guard = VoteGuard::new(ME, status(3, 2, 10), true);
         guard.on_tick(nodes([3]), true);
-        guard.on_answer(NodeId(2), standing(3, 2, 11));
+        guard.on_answer(NodeId(2), status(3, 2, 11));
         assert_eq!(guard.objection(NodeId(2), end(2, 11)), Some(Objection::Unheard(nodes([3]))));
         assert_eq!(guard.objection(NodeId(2), end(3, 11)), None, "a later leader has written this log");
-        guard.on_answer(NodeId(3), standing(3, 2, 13));
+        guard.on_answer(NodeId(3), status(3, 2, 13));
         assert_eq!(guard.objection(NodeId(2), end(2, 11)), Some(Objection::Behind(NodeId(3))));
         assert_eq!(guard.objection(NodeId(3), end(2, 13)), None);
-        guard.on_answer(NodeId(3), standing(3, 2, 20));
+        guard.on_answer(NodeId(3), status(3, 2, 20));
         guard.on_silence(NodeId(3));
         assert_eq!(guard.objection(NodeId(2), end(2, 13)), None, "this node has not acknowledged the later entries");
         assert_eq!(guard.objection_to_all(), Some(Objection::Behind(NodeId(3))), "no voter that answers has entry 13");
@@ -250,9 +250,9 @@ mod tests {
 
     #[test]
     fn p1_no_log_is_elected_that_lacks_an_entry_known_to_be_committed() {
-        let mut guard = VoteGuard::new(ME, standing(3, 2, 10), false);
-        guard.on_answer(NodeId(2), standing(3, 2, 10));
-        guard.on_answer(NodeId(3), Standing { committed: Some(LogIndex(60)), ..standing(3, 2, 60) });
+        let mut guard = VoteGuard::new(ME, status(3, 2, 10), false);
+        guard.on_answer(NodeId(2), status(3, 2, 10));
+        guard.on_answer(NodeId(3), ElectionStatus { committed: Some(LogIndex(60)), ..status(3, 2, 60) });
         assert_eq!(guard.objection(NodeId(2), end(2, 59)), Some(Objection::LacksCommitted(LogIndex(60), NodeId(3))));
         assert_eq!(guard.objection(NodeId(3), end(2, 60)), None);
     }
@@ -260,9 +260,9 @@ mod tests {
     /// This node may have acknowledged the entries of term 3 before its directory was rolled back.
     #[test]
     fn p1_a_long_log_of_an_old_term_is_not_elected_while_a_voter_with_a_better_one_answers() {
-        let mut guard = VoteGuard::new(ME, standing(3, 2, 10), false);
-        guard.on_answer(NodeId(2), standing(3, 2, 20));
-        guard.on_answer(NodeId(3), standing(3, 3, 15));
+        let mut guard = VoteGuard::new(ME, status(3, 2, 10), false);
+        guard.on_answer(NodeId(2), status(3, 2, 20));
+        guard.on_answer(NodeId(3), status(3, 3, 15));
         assert_eq!(guard.objection(NodeId(2), end(2, 20)), Some(Objection::Behind(NodeId(3))));
         assert_eq!(guard.objection(NodeId(3), end(3, 15)), None);
         guard.on_silence(NodeId(3));

@@ -7,11 +7,11 @@
 use alloc::collections::BTreeMap;
 use core::{cmp::Reverse, time::Duration};
 
-use super::{Standing, is_quorum};
+use super::{ElectionStatus, is_quorum};
 use crate::id::{NodeId, Term};
 
 /// The answers of the voters that could be reached, this node among them.
-pub type Survey = BTreeMap<NodeId, Standing>;
+pub type Survey = BTreeMap<NodeId, ElectionStatus>;
 
 /// One voter's part in replacing a leader.
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ impl Succession {
         if !can_win(self.me, own, survey) {
             return Step::Wait;
         }
-        let precedes = |(voter, other): &(&NodeId, &Standing)| {
+        let precedes = |(voter, other): &(&NodeId, &ElectionStatus)| {
             can_win(**voter, other, survey) && (Reverse(other.end), **voter) < (Reverse(own.end), self.me)
         };
         let rank = u32::try_from(survey.iter().filter(precedes).count()).unwrap_or(u32::MAX);
@@ -75,12 +75,12 @@ impl Succession {
 
     /// Returns whether a candidate of the latest term has, or can still get, the votes of a majority.
     fn has_running_campaign(&self, survey: &Survey) -> bool {
-        let votes = || survey.values().map(|standing| standing.vote);
+        let votes = || survey.values().map(|status| status.vote);
         let Some((latest, _)) = votes().max().filter(|(term, _)| *term > self.former.0) else { return false };
         votes().filter(|(term, _)| *term == latest).any(|vote @ (_, candidate)| match survey.get(&candidate) {
             Some(its) => {
                 // A voter with a better log has refused, even if it has taken over the vote to learn its term.
-                let may_agree = |voter: &Standing| {
+                let may_agree = |voter: &ElectionStatus| {
                     let follows = voter.end.is_some_and(|(term, _)| term == latest);
                     (voter.vote == vote || voter.vote.0 < latest) && (voter.end <= its.end || follows)
                 };
@@ -93,28 +93,28 @@ impl Succession {
 }
 
 /// Returns whether a voter would win if it campaigned alone.
-fn can_win(voter: NodeId, its: &Standing, survey: &Survey) -> bool {
+fn can_win(voter: NodeId, its: &ElectionStatus, survey: &Survey) -> bool {
     its.may_campaign && its.has_voter(voter) && has_quorum(its, survey, |other| other.end <= its.end)
 }
 
-fn has_quorum(candidate: &Standing, survey: &Survey, agrees: impl Fn(&Standing) -> bool) -> bool {
+fn has_quorum(candidate: &ElectionStatus, survey: &Survey, agrees: impl Fn(&ElectionStatus) -> bool) -> bool {
     is_quorum(&candidate.quorums, |voter| survey.get(&voter).is_some_and(&agrees))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::election::standing;
+    use crate::election::status;
 
     const PATIENCE: Duration = Duration::from_millis(250);
     const LONG: Duration = Duration::from_secs(60);
 
     /// Returns the survey of three voters whose leader, node 1, is gone: nodes 2 and 3 with their last indexes.
     fn survey(lasts: [u64; 2]) -> Survey {
-        [2, 3].into_iter().zip(lasts).map(|(node, last)| (NodeId(node), standing(3, 1, last))).collect()
+        [2, 3].into_iter().zip(lasts).map(|(node, last)| (NodeId(node), status(3, 1, last))).collect()
     }
 
-    fn change(survey: &mut Survey, node: u64) -> &mut Standing {
+    fn change(survey: &mut Survey, node: u64) -> &mut ElectionStatus {
         survey.get_mut(&NodeId(node)).unwrap()
     }
 

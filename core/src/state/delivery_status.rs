@@ -57,7 +57,7 @@ pub enum DeliveryStatus<'p> {
 
 /// What a delivery status means for a client that waits for the event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum WaitStatus {
     /// Nothing is left to do for the event.
     Done,
     /// The event may yet be handled.
@@ -197,16 +197,16 @@ impl DeliveryStatus<'_> {
 
     /// Returns what it means for a client that waits for the event.
     #[must_use]
-    pub fn standing(self, event: &Routed) -> Standing {
+    pub fn wait_status(self, event: &Routed) -> WaitStatus {
         match (self, self.cause(event)) {
-            (Self::NotSelected | Self::Passed(Passed::Handled), _) => Standing::Done,
+            (Self::NotSelected | Self::Passed(Passed::Handled), _) => WaitStatus::Done,
             // No handler could be called, as during a deployment.
-            (Self::Stalled(stall), _) if stall.failure.attempt == 0 => Standing::Waiting,
-            (Self::SetAside(_, aside), _) if aside.first().attempts == 0 => Standing::Waiting,
+            (Self::Stalled(stall), _) if stall.failure.attempt == 0 => WaitStatus::Waiting,
+            (Self::SetAside(_, aside), _) if aside.first().attempts == 0 => WaitStatus::Waiting,
             (Self::SetAside(_, aside), Some(cause)) if aside.due().is_some() => {
-                Standing::Failed(format!("{cause} (it will be retried)"))
+                WaitStatus::Failed(format!("{cause} (it will be retried)"))
             }
-            (_, cause) => cause.map_or(Standing::Waiting, Standing::Failed),
+            (_, cause) => cause.map_or(WaitStatus::Waiting, WaitStatus::Failed),
         }
     }
 

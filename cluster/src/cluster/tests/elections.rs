@@ -97,7 +97,9 @@ async fn a_late_answer_of_the_candidate_starts_no_second_campaign() {
     cluster.disks.values().for_each(|disk| slow_syncs(disk, Duration::from_millis(150)));
     let term = cluster.nodes[&1].status().leadership.term;
     cluster.kill(1).await;
-    cluster.until("n3 votes for n2", |it| it.nodes[&3].consensus.standing().vote == (term.next(), NodeId(2))).await;
+    cluster
+        .until("n3 votes for n2", |it| it.nodes[&3].consensus.election_status().vote == (term.next(), NodeId(2)))
+        .await;
     cluster.net.partition(&["n2"], &["n3"]);
     pass(Duration::from_millis(200)).await;
     cluster.net.heal();

@@ -12,7 +12,7 @@ use evener_core::{
     id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, ProcessorId},
     processor::{Handler, Processor},
     skips::Passed,
-    state::{DeliveryStatus, Routed, Standing, State},
+    state::{DeliveryStatus, Routed, State, WaitStatus},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
@@ -260,13 +260,13 @@ impl Wait<'_> {
         for (mark, event) in &self.events {
             let status = state.delivery_status(&processor, event);
             self.unconfirmed = self.unconfirmed.max(status.needs_confirmation().then_some(event.position));
-            match status.standing(event) {
-                Standing::Done => done.push(*mark),
-                Standing::Waiting => {}
+            match status.wait_status(event) {
+                WaitStatus::Done => done.push(*mark),
+                WaitStatus::Waiting => {}
                 // An owner may know what the log cannot tell.
-                Standing::Failed(_)
+                WaitStatus::Failed(_)
                     if matches!(status, DeliveryStatus::Passed(Passed::Unknown)) && !have_owners_answered => {}
-                Standing::Failed(cause) => return Err(failed(self.name, event.position, &cause)),
+                WaitStatus::Failed(cause) => return Err(failed(self.name, event.position, &cause)),
             }
         }
         done.iter().for_each(|mark| drop(self.events.remove(mark)));

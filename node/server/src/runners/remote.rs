@@ -30,7 +30,7 @@ use std::{
 };
 
 use evener_api::internal::{CREDITS_MAX, SequenceGuard, Tables, Timing, missed};
-use evener_core::{id::SegmentId, processor::CONCURRENCY_MAX, replay::ReplayPhase, responsiveness::Standing};
+use evener_core::{id::SegmentId, processor::CONCURRENCY_MAX, replay::ReplayPhase, responsiveness::WorkerStatus};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
@@ -299,7 +299,7 @@ impl Remote {
                 credits = &mut credits => return Ok(credits.ok()),
                 () = sleep(self.answer_wait) => {}
             }
-            if program.standing() != Standing::Responsive {
+            if program.status() != WorkerStatus::Responsive {
                 return Err(self.lacks(&format!("only a hung worker, {},", program.name)));
             }
         }

@@ -1,7 +1,7 @@
 //! Finds the [host](evener_core::host) among the nodes that have a session and are not draining.
 
 use evener_core::{
-    host::{self, Standing},
+    host::{self, HostStatus},
     id::{NodeId, SessionId},
 };
 use futures::future::join_all;
@@ -68,27 +68,27 @@ fn sessions(engine: &Engine) -> Option<(SessionId, Sessions)> {
     Some((own, sessions))
 }
 
-/// Asks the nodes for their standing, and remembers a host among them.
+/// Asks the nodes for their status, and remembers a host among them.
 async fn ask(engine: &Engine, own: SessionId, sessions: &Sessions) -> Option<Host> {
     let answers = sessions.iter().map(async |&(session, node)| {
         if session == own {
-            return (Standing::Free, Host::Here);
+            return (HostStatus::Free, Host::Here);
         }
-        let Some(report) = engine.fresh_status(node).await else { return (Standing::Silent, Host::Unknown) };
+        let Some(report) = engine.fresh_status(node).await else { return (HostStatus::Silent, Host::Unknown) };
         let Some(address) = report.details.gateway.address.clone() else {
-            return (Standing::Unfit, Host::Unknown);
+            return (HostStatus::Unfit, Host::Unknown);
         };
-        let standing = match report.details.gateway.claim.filter(|claim| claim.session == session) {
-            Some(Claim { is_confirmed: true, .. }) => Standing::Host,
-            Some(_) => Standing::Candidate,
-            None => Standing::Free,
+        let status = match report.details.gateway.claim.filter(|claim| claim.session == session) {
+            Some(Claim { is_confirmed: true, .. }) => HostStatus::Host,
+            Some(_) => HostStatus::Candidate,
+            None => HostStatus::Free,
         };
-        (standing, Host::Other { node: engine.cluster().state().name_of(node), address })
+        (status, Host::Other { node: engine.cluster().state().name_of(node), address })
     });
     let answers: Vec<_> = sessions.iter().map(|(session, _)| *session).zip(join_all(answers).await).collect();
-    let chosen = host::choose(&Vec::from_iter(answers.iter().map(|(session, (standing, _))| (*session, *standing))))?;
-    let (_, (standing, host)) = answers.into_iter().find(|(session, _)| *session == chosen)?;
-    if standing == Standing::Host {
+    let chosen = host::choose(&Vec::from_iter(answers.iter().map(|(session, (status, _))| (*session, *status))))?;
+    let (_, (status, host)) = answers.into_iter().find(|(session, _)| *session == chosen)?;
+    if status == HostStatus::Host {
         *engine.gateway().host.lock() = Some((chosen, host.clone()));
     }
     Some(host)

@@ -14,7 +14,7 @@ use evener_core::{
     balance::{Quotas, deal},
     command::Announcement,
     id::SegmentId,
-    responsiveness::Standing,
+    responsiveness::WorkerStatus,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -51,8 +51,8 @@ pub(crate) struct Placement {
 /// The programs of one processor.
 pub(super) struct Pool {
     processor: String,
-    /// All programs in the order in which they connected, each with the standing that it had at the last update.
-    pub connected: Mutex<Vec<(Arc<Program>, Standing)>>,
+    /// All programs in the order in which they connected, each with the status that it had at the last update.
+    pub connected: Mutex<Vec<(Arc<Program>, WorkerStatus)>>,
     /// Those at which every call fails.
     pub ejected: Mutex<Ejected>,
     /// Those that get tasks.
@@ -103,7 +103,8 @@ impl RemotePrograms {
         let connected = pool.connected.lock();
         let workers = u16::try_from(pool.programs.borrow().len()).expect("there are at most PROGRAMS_MAX");
         let ejected = pool.ejected.lock();
-        let has_responsive = connected.iter().any(|it| it.1 == Standing::Responsive && !ejected.contains(it.0.place));
+        let has_responsive =
+            connected.iter().any(|it| it.1 == WorkerStatus::Responsive && !ejected.contains(it.0.place));
         let overdue = connected.iter().filter(|(it, _)| it.is_overdue()).map(|(it, _)| it.abilities.instance);
         let overdue = overdue.collect::<BTreeSet<_>>().into_iter().collect();
         Announcement { workers, stand_ins: if has_responsive { 0 } else { workers }, overdue }
@@ -151,13 +152,13 @@ impl RemotePrograms {
     pub(crate) fn list(&self, node: &str) -> Vec<Worker> {
         let mut workers = Vec::new();
         for (processor, pool) in &*self.pools.lock() {
-            workers.extend(pool.connected.lock().iter().map(|(program, standing)| Worker {
+            workers.extend(pool.connected.lock().iter().map(|(program, status)| Worker {
                 processor: processor.clone(),
                 name: program.name.clone(),
                 instance: program.abilities.instance,
                 node: node.into(),
                 segments: pool.count_of(program),
-                hung: *standing != Standing::Responsive,
+                hung: *status != WorkerStatus::Responsive,
                 ejected: pool.ejected.lock().places.contains(&program.place),
             }));
         }
@@ -234,7 +235,7 @@ impl Pool {
         let name = Some(abilities.name.clone()).filter(|name| !name.is_empty());
         let name = name.or_else(|| numbered.find(|name| connected.iter().all(|(it, _)| it.name != *name)))?;
         let (connection, program) = Connection::open(self.clone(), name, credits, abilities);
-        connected.push((program, Standing::Responsive));
+        connected.push((program, WorkerStatus::Responsive));
         drop(connected);
         self.update();
         Some(connection)
@@ -250,22 +251,24 @@ impl Pool {
         let (placement, mut connected) = (self.placement.lock(), self.connected.lock());
         for (program, known) in &mut *connected {
             let instance = program.abilities.instance;
-            let standing = match program.standing() {
-                Standing::Responsive if instance != 0 && placement.hung_elsewhere.contains(&instance) => Standing::Hung,
-                standing => standing,
+            let status = match program.status() {
+                WorkerStatus::Responsive if instance != 0 && placement.hung_elsewhere.contains(&instance) => {
+                    WorkerStatus::Hung
+                }
+                status => status,
             };
             let (processor, worker) = (&self.processor, &program.name);
-            match (std::mem::replace(known, standing) == Standing::Responsive, standing == Standing::Responsive) {
+            match (std::mem::replace(known, status) == WorkerStatus::Responsive, status == WorkerStatus::Responsive) {
                 (true, false) => tracing::warn!(processor, worker, "a worker does not answer in time; using others"),
                 (false, true) => tracing::info!(processor, worker, "a worker gets events again"),
                 _ => {}
             }
         }
-        let of = |wanted| connected.iter().filter(move |(_, standing)| *standing == wanted).map(|(it, _)| it.clone());
+        let of = |wanted| connected.iter().filter(move |(_, status)| *status == wanted).map(|(it, _)| it.clone());
         let (mut usable, ejected): (Vec<_>, _) =
-            of(Standing::Responsive).partition(|it| !self.ejected.lock().contains(it.place));
+            of(WorkerStatus::Responsive).partition(|it| !self.ejected.lock().contains(it.place));
         if usable.is_empty() && !placement.is_responsive_elsewhere {
-            usable = if ejected.is_empty() { of(Standing::Hung).collect() } else { ejected };
+            usable = if ejected.is_empty() { of(WorkerStatus::Hung).collect() } else { ejected };
         }
         self.deal(&placement, &usable);
         let count = usable.len();
@@ -378,7 +381,8 @@ impl Remote {
             if let Err(no_handler) = tasks.iter().flat_map(Task::types).try_for_each(|kind| self.check_handled(kind)) {
                 return NoAnswer::Unable(no_handler.into_cause());
             }
-            let hung = self.pool.connected.lock().iter().find(|it| it.1 != Standing::Responsive).map(|it| it.0.clone());
+            let hung =
+                self.pool.connected.lock().iter().find(|it| it.1 != WorkerStatus::Responsive).map(|it| it.0.clone());
             match (needed, hung) {
                 (_, Some(hung)) => self.lacks(&format!("only a hung worker, {},", hung.name)),
                 (Needed::WithFunction(_, function), _) => {

@@ -12,7 +12,7 @@ use evener_core::{
     blame::PlaceId,
     command::DEADLINES,
     id::{Position, SegmentId},
-    responsiveness::{Given, Responsiveness, Standing},
+    responsiveness::{Given, Responsiveness, WorkerStatus},
     time::Moment,
 };
 use parking_lot::Mutex;
@@ -142,14 +142,14 @@ impl Program {
     }
 
     /// Returns how far it can be used, as far as this connection shows.
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn status(&self) -> WorkerStatus {
         let ledger = self.ledger.lock();
-        if ledger.is_silent { Standing::Silent } else { ledger.responsiveness.standing(self.now()) }
+        if ledger.is_silent { WorkerStatus::Silent } else { ledger.responsiveness.status(self.now()) }
     }
 
     /// Returns whether it has missed a deadline, and is not responsive since.
     pub(super) fn is_overdue(&self) -> bool {
-        self.ledger.lock().responsiveness.standing(self.now()) != Standing::Responsive
+        self.ledger.lock().responsiveness.status(self.now()) != WorkerStatus::Responsive
     }
 
     /// Returns whether a handler that has missed its deadline keeps it from handling these events.
@@ -326,7 +326,7 @@ impl Connection {
         let (program, now) = (&*self.program, self.program.now());
         let is_success = matches!(reply, Reply::Verdict(Verdict::Handled) | Reply::CommitBound | Reply::Emitted(_));
         let mut ledger = program.ledger.lock();
-        let before = ledger.responsiveness.standing(now);
+        let before = ledger.responsiveness.status(now);
         let (next, is_late) = if let Some(task) = ledger.unanswered.remove(&number) {
             // A worker whose handlers hang still answers the checks of its database.
             if task.slot.until().is_some() || matches!(reply, Reply::Verdict(_) | Reply::CommitBound) {
@@ -344,7 +344,7 @@ impl Connection {
             return false;
         };
         program.wake_by(&mut ledger, next);
-        let has_changed = is_late || ledger.responsiveness.standing(now) != before;
+        let has_changed = is_late || ledger.responsiveness.status(now) != before;
         drop(ledger);
         if has_changed {
             self.pool.update();
