@@ -13,7 +13,7 @@
 //!                   see [`Loads`]
 //!   limits          a node is given no more segments than it takes, and the others share the rest; only pins, and
 //!                   segments that no other node can have, exceed that
-//!   bars            are kept, even if a segment has no owner until they end; then `unowned_segments` says so
+//!   cooldowns       are kept, even if a segment has no owner until they end; then `unowned_segments` says so
 //! ```
 
 use alloc::{
@@ -50,7 +50,7 @@ pub use workers::{Layout, Quotas, deal};
 /// Everything from which a plan is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BalanceView {
-    /// The time, to which the ends of bars are compared.
+    /// The time, to which the ends of cooldowns are compared.
     pub now: Timestamp,
     /// Nodes with a session.
     pub nodes: Vec<Candidate>,
@@ -90,7 +90,7 @@ pub struct ProcessorClaims {
 
 impl State {
     /// Returns the view from which a plan is made. `now` is the planner's own clock, since the log's clock does not
-    /// move while nothing happens: a bar that has ended must not wait for the next entry.
+    /// move while nothing happens: a cooldown that has ended must not wait for the next entry.
     #[must_use]
     pub fn balance_view(&self, now: Timestamp) -> BalanceView {
         let segments = || self.processors.values().flat_map(|of| of.segments.values().map(move |share| (of, share)));
@@ -129,11 +129,12 @@ impl State {
 }
 
 impl BalanceView {
-    /// Returns when the next bar ends, because a plan made then may differ; `None` if there are no bars.
+    /// Returns when the next cooldown ends, because a plan made then may differ; `None` if there are no cooldowns.
     #[must_use]
-    pub fn next_bar_end(&self) -> Option<Timestamp> {
-        let bars = self.processors.iter().flat_map(|table| table.claims.values()).flat_map(|claim| &claim.bars);
-        bars.map(|bar| bar.until).filter(|until| *until > self.now).min()
+    pub fn next_cooldown_end(&self) -> Option<Timestamp> {
+        let cooldowns =
+            self.processors.iter().flat_map(|table| table.claims.values()).flat_map(|claim| &claim.cooldowns);
+        cooldowns.map(|cooldown| cooldown.until).filter(|until| *until > self.now).min()
     }
 }
 
@@ -152,8 +153,8 @@ pub fn plan(view: &BalanceView) -> Vec<Move> {
         view.processors.iter().map(|table| place::Board::new(table, &nodes, view.now)).collect();
     let limits: Vec<u64> = nodes.iter().map(|c| c.segments_max.map_or(u64::MAX, u64::from)).collect();
     let networks: Vec<_> = view.processors.iter().map(|table| workers::irregular(table, &nodes)).collect();
-    // Bars can make a target unreachable, and then other targets may cost less. A few rounds settle that, so that a
-    // plan made after this one is empty.
+    // Cooldowns can make a target unreachable, and then other targets may cost less. A few rounds settle that, so that
+    // a plan made after this one is empty.
     for _ in 0..ROUNDS_MAX {
         let mut demands: Vec<_> = boards.iter().map(place::Board::demand).collect();
         workers::fix_targets(&mut demands, &networks, &limits);
@@ -169,7 +170,7 @@ pub fn plan(view: &BalanceView) -> Vec<Move> {
     limits::moves(view, &nodes, &limits, &boards)
 }
 
-/// One round reaches the targets if no bar prevents it.
+/// One round reaches the targets if no cooldown prevents it.
 const ROUNDS_MAX: usize = 8;
 
 /// Returns the node that will own a claim once its present owner has done what it was asked to do.

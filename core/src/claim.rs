@@ -35,7 +35,7 @@ pub struct Claim {
     /// Where the plan moves it next; the owner then hands it over.
     pub motion: Motion,
     /// The nodes that may not have it for now.
-    pub bars: Vec<Bar>,
+    pub cooldowns: Vec<Cooldown>,
     /// The node that an operator pinned it to. Boxed, since few have one.
     pub pin: Option<Box<Pin>>,
 }
@@ -61,20 +61,20 @@ pub struct Pin {
     pub reason: Option<String>,
 }
 
-/// A node that may not have the claim before `until`.
+/// A cooldown: the node may not have the claim before `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Bar {
+pub struct Cooldown {
     /// The node.
     pub node: NodeId,
-    /// The end of the bar, on the log's clock.
+    /// The end of the cooldown, on the log's clock.
     pub until: Timestamp,
     /// The reason.
-    pub cause: BarCause,
+    pub cause: CooldownCause,
 }
 
 /// The reason why a node may not have a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum BarCause {
+pub enum CooldownCause {
     /// An operator released the segment there.
     Released,
     /// The event that the segment waits with failed there (`on_error: stop`).
@@ -105,21 +105,21 @@ impl Claim {
         self.owner == Some(node) && self.epoch == epoch
     }
 
-    /// Returns whether `node` is barred at `now`.
+    /// Returns whether `node` is in a cooldown at `now`.
     #[must_use]
-    pub fn bars(&self, node: NodeId, now: Timestamp) -> bool {
-        self.bars.iter().any(|bar| bar.node == node && now < bar.until)
+    pub fn is_in_cooldown(&self, node: NodeId, now: Timestamp) -> bool {
+        self.cooldowns.iter().any(|cooldown| cooldown.node == node && now < cooldown.until)
     }
 
-    /// Bars a node, and forgets bars that have ended.
-    pub fn bar(&mut self, now: Timestamp, bar: Bar) {
-        self.bars.retain(|known| known.node != bar.node && now < known.until);
-        self.bars.push(bar);
+    /// Starts a cooldown for a node, and forgets cooldowns that have ended.
+    pub fn start_cooldown(&mut self, now: Timestamp, cooldown: Cooldown) {
+        self.cooldowns.retain(|known| known.node != cooldown.node && now < known.until);
+        self.cooldowns.push(cooldown);
     }
 
-    /// Ends the bar of a node on which the handler could not be called.
+    /// Ends the cooldown of a node on which the handler could not be called.
     pub fn admit_again(&mut self, node: NodeId) {
-        self.bars.retain(|bar| (bar.node, bar.cause) != (node, BarCause::Unable));
+        self.cooldowns.retain(|cooldown| (cooldown.node, cooldown.cause) != (node, CooldownCause::Unable));
     }
 
     /// Returns the node that an operator pinned it to.

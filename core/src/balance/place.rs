@@ -20,8 +20,8 @@ struct Slot {
     /// nothing moves at all.
     home: Option<usize>,
     pinned: bool,
-    /// The nodes that may not have a segment, per node; empty if none is barred.
-    barred: Vec<bool>,
+    /// The nodes that may not have a segment, per node; empty if none is in a cooldown.
+    in_cooldown: Vec<bool>,
 }
 
 impl Board {
@@ -37,11 +37,11 @@ impl Board {
         let mut on: Vec<Vec<usize>> = vec![Vec::new(); nodes.len()];
         let mut moving = Vec::new();
         for claim in table.claims.values() {
-            let barred = match claim.bars.iter().any(|bar| now < bar.until) {
-                true => nodes.iter().map(|c| claim.bars(c.node, now)).collect(),
+            let in_cooldown = match claim.cooldowns.iter().any(|cooldown| now < cooldown.until) {
+                true => nodes.iter().map(|c| claim.is_in_cooldown(c.node, now)).collect(),
                 false => Vec::new(),
             };
-            let mut slot = Slot { place: None, home: None, pinned: false, barred };
+            let mut slot = Slot { place: None, home: None, pinned: false, in_cooldown };
             let find = |node| nodes.iter().position(|c| c.node == node);
             let fits = |place: &usize| weights[*place] > 0 && slot.admits(*place);
             let pin = claim.pinned_to().and_then(find).filter(fits);
@@ -86,12 +86,12 @@ impl Board {
         self.slots.iter().map(|slot| slot.place)
     }
 
-    /// Brings every node as near to its target as bars and pins allow; returns whether anything moved.
+    /// Brings every node as near to its target as cooldowns and pins allow; returns whether anything moved.
     pub(super) fn reach(&mut self, target: &[u64]) -> bool {
         let mut moved = false;
         let mut unplaced: Vec<usize> = (0..self.slots.len()).filter(|s| self.slots[*s].place.is_none()).collect();
         // Segments with fewer permitted nodes choose first.
-        unplaced.sort_by_key(|slot| self.slots[*slot].barred.is_empty());
+        unplaced.sort_by_key(|slot| self.slots[*slot].in_cooldown.is_empty());
         for slot in unplaced {
             moved |= self.settle(slot, target);
         }
@@ -171,6 +171,6 @@ impl Board {
 
 impl Slot {
     fn admits(&self, node: usize) -> bool {
-        self.barred.get(node).is_none_or(|barred| !barred)
+        self.in_cooldown.get(node).is_none_or(|in_cooldown| !in_cooldown)
     }
 }

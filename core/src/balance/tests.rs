@@ -5,7 +5,7 @@ use std::{boxed::Box, vec, vec::Vec};
 use proptest::{collection, prelude::*};
 
 use super::*;
-use crate::claim::{Bar, BarCause, Pin};
+use crate::claim::{Cooldown, CooldownCause, Pin};
 
 mod limits;
 mod workers;
@@ -155,15 +155,15 @@ fn any_view(nodes: u64, processors: usize, segments: usize) -> impl Strategy<Val
     })
 }
 
-fn with_bars_and_pins(nodes: u64) -> impl Strategy<Value = BalanceView> {
+fn with_cooldowns_and_pins(nodes: u64) -> impl Strategy<Value = BalanceView> {
     let marks = collection::vec((prop::option::weighted(0.2, 1..=nodes), collection::vec(1..=nodes, 0..=2)), 12);
     (any_view(nodes, 2, 6), marks).prop_map(|(mut view, marks)| {
         let claims = view.processors.iter_mut().flat_map(|processor| processor.claims.values_mut());
-        for (claim, (pin, bars)) in claims.zip(marks) {
+        for (claim, (pin, cooldowns)) in claims.zip(marks) {
             claim.pin = pin.map(|node| Box::new(Pin { node: NodeId(node), reason: None }));
-            claim.bars = bars
+            claim.cooldowns = cooldowns
                 .into_iter()
-                .map(|n| Bar { node: NodeId(n), until: Timestamp(5), cause: BarCause::Released })
+                .map(|n| Cooldown { node: NodeId(n), until: Timestamp(5), cause: CooldownCause::Released })
                 .collect();
         }
         view
@@ -187,12 +187,13 @@ proptest! {
     }
 
     #[test]
-    fn bars_and_pins_are_kept_and_a_second_plan_moves_nothing(view in with_bars_and_pins(4)) {
+    fn cooldowns_and_pins_are_kept_and_a_second_plan_moves_nothing(view in with_cooldowns_and_pins(4)) {
         let planned = after(&view, &plan(&view));
         for processor in &view.processors {
             let after = &planned.processors.iter().find(|t| t.processor == processor.processor).unwrap().claims;
             for (id, before) in &processor.claims {
-                let fits = |n: NodeId| eligible(&view, processor).any(|c| c.node == n) && !before.bars(n, view.now);
+                let fits =
+                    |n: NodeId| eligible(&view, processor).any(|c| c.node == n) && !before.is_in_cooldown(n, view.now);
                 let place = going(&after[id]);
                 if let Some(pin) = before.pinned_to().filter(|pin| fits(*pin)) {
                     prop_assert_eq!(place, Some(pin), "a pin takes precedence");
@@ -205,13 +206,13 @@ proptest! {
     }
 
     #[test]
-    fn every_unowned_segment_has_a_reason(view in with_bars_and_pins(3)) {
+    fn every_unowned_segment_has_a_reason(view in with_cooldowns_and_pins(3)) {
         let arrived = arrived(&after(&view, &plan(&view)));
         for unowned in unowned_segments(&arrived) {
             let processor = arrived.processors.iter().find(|t| t.processor == unowned.processor).unwrap();
             let claim = &processor.claims[&unowned.segment];
             prop_assert!(claim.owner.is_none());
-            let fits = |c: &&Candidate| !claim.bars(c.node, arrived.now);
+            let fits = |c: &&Candidate| !claim.is_in_cooldown(c.node, arrived.now);
             prop_assert_eq!(eligible(&arrived, processor).find(fits), None, "unowned although a node could have it");
             let is_unexpected = matches!(unowned.reason, UnownedReason::GivenTo(_) | UnownedReason::NoWeight);
             prop_assert!(!is_unexpected, "{:?}", unowned);
@@ -249,10 +250,10 @@ fn a_fourth_node_takes_its_share_and_nothing_else_moves() {
 }
 
 #[test]
-fn a_released_segment_is_unowned_until_its_bar_ends() {
+fn a_released_segment_is_unowned_until_its_cooldown_ends() {
     let mut released = claim(Some(1));
     released.motion = Motion::Release;
-    released.bars.push(Bar { node: NodeId(1), until: Timestamp(10), cause: BarCause::Released });
+    released.cooldowns.push(Cooldown { node: NodeId(1), until: Timestamp(10), cause: CooldownCause::Released });
     let mut view = BalanceView {
         now: Timestamp(0),
         nodes: vec![node(1, 1)],
@@ -260,11 +261,11 @@ fn a_released_segment_is_unowned_until_its_bar_ends() {
     };
     assert_eq!(plan(&view), vec![]);
     view = arrived(&view);
-    assert_eq!(unowned_segments(&view)[0].reason, UnownedReason::BarredUntil(Timestamp(10)));
-    assert_eq!(view.next_bar_end(), Some(Timestamp(10)));
+    assert_eq!(unowned_segments(&view)[0].reason, UnownedReason::CooldownUntil(Timestamp(10)));
+    assert_eq!(view.next_cooldown_end(), Some(Timestamp(10)));
     view.now = Timestamp(10);
     assert_eq!(plan(&view), [Move { processor: ProcessorId(0), segment: SegmentId(0), to: NodeId(1) }]);
-    assert_eq!(view.next_bar_end(), None);
+    assert_eq!(view.next_cooldown_end(), None);
 }
 
 #[test]

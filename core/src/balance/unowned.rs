@@ -29,8 +29,8 @@ pub enum UnownedReason {
     NoCapableNode,
     /// All nodes that can run it are leaving or drained.
     AllLeaving,
-    /// All nodes that could have it are barred; the first bar ends then.
-    BarredUntil(Timestamp),
+    /// All nodes that could have it are in a cooldown; the first cooldown ends then.
+    CooldownUntil(Timestamp),
     /// All nodes that can run it have the weight 0.
     NoWeight,
     /// All nodes that could have it own as many segments as they take.
@@ -68,11 +68,11 @@ fn why_no_node(view: &BalanceView, table: &ProcessorClaims, claim: &crate::claim
         return UnownedReason::AllLeaving;
     }
     let stay = |node: NodeId| can.iter().any(|c| c.node == node && !c.draining && c.weight > 0);
-    if can.iter().any(|c| stay(c.node) && !claim.bars(c.node, view.now)) {
+    if can.iter().any(|c| stay(c.node) && !claim.is_in_cooldown(c.node, view.now)) {
         return UnownedReason::AllFull;
     }
-    let bars = claim.bars.iter().filter(|bar| view.now < bar.until && stay(bar.node));
-    bars.map(|bar| bar.until).min().map_or(UnownedReason::NoWeight, UnownedReason::BarredUntil)
+    let cooldowns = claim.cooldowns.iter().filter(|cooldown| view.now < cooldown.until && stay(cooldown.node));
+    cooldowns.map(|cooldown| cooldown.until).min().map_or(UnownedReason::NoWeight, UnownedReason::CooldownUntil)
 }
 
 impl fmt::Display for UnownedReason {
@@ -81,7 +81,7 @@ impl fmt::Display for UnownedReason {
             Self::GivenTo(node) => write!(f, "it is being given to node {node}"),
             Self::NoCapableNode => write!(f, "no active node can run this processor"),
             Self::AllLeaving => write!(f, "all nodes that can run this processor are leaving or drained"),
-            Self::BarredUntil(until) => {
+            Self::CooldownUntil(until) => {
                 write!(f, "the nodes that can run this processor may not have it before {} ms", until.0)
             }
             Self::NoWeight => write!(f, "all nodes that can run this processor have the weight 0"),

@@ -63,7 +63,7 @@ impl State {
     }
 
     /// Returns the processors with a [layout](Self::layout), each with whether its segments are on the nodes where they
-    /// will stay, even after its bars have ended.
+    /// will stay, even after its cooldowns have ended.
     #[must_use]
     pub fn settled_layouts(&self, now: Timestamp) -> Vec<(ProcessorId, Layout, bool)> {
         let layouts = self.processors.values().filter_map(|it| Some((it.id, self.layout(it)?)));
@@ -73,7 +73,7 @@ impl State {
         }
         let mut view = self.balance_view(now);
         let tables = view.processors.iter_mut().filter(|table| layouts.contains_key(&table.processor));
-        tables.flat_map(|table| table.claims.values_mut()).for_each(|claim| claim.bars.clear());
+        tables.flat_map(|table| table.claims.values_mut()).for_each(|claim| claim.cooldowns.clear());
         let moves = plan(&view);
         layouts.into_iter().map(|(id, layout)| (id, layout, moves.iter().all(|it| it.processor != id))).collect()
     }

@@ -313,7 +313,7 @@ fn run_at(
         assert_waits(&cluster); // a retry by an operator follows no schedule
     }
     assert_refusals_do_not_count(&cluster, &planned, on_error);
-    // After a bar has ended, segments may return to the node.
+    // After a cooldown has ended, segments may return to the node.
     cluster.pass(cluster.now + u64::from(limits.unable_bar_ms));
     assert!(cluster.settle(cluster.now + 60_000), "the segments do not return");
     let index = cluster.index;

@@ -90,9 +90,10 @@ impl PlaceEvidence {
                     entry.dead = (aside.waits_for == WaitsFor::Operator).then(|| dead.unwrap_or(now));
                 }
                 DeliveryStatus::Stalled(_) => {
-                    // A claim moves in the entry that records the failure, and its former owner is barred.
-                    let mut bars = processor.share_of(*hash).into_iter().flat_map(|(_, share)| &share.claim.bars);
-                    entry.has_failed_elsewhere |= bars.any(|bar| bar.node != me);
+                    // A claim moves in the entry that records the failure, and its former owner gets a cooldown.
+                    let mut cooldowns =
+                        processor.share_of(*hash).into_iter().flat_map(|(_, share)| &share.claim.cooldowns);
+                    entry.has_failed_elsewhere |= cooldowns.any(|cooldown| cooldown.node != me);
                 }
                 DeliveryStatus::Passed(passed) if entry.is_skipped || passed == Passed::Skipped(SkippedBy::Policy) => {
                     entry.is_skipped = true;

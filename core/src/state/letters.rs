@@ -4,7 +4,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 
 use super::State;
 use crate::{
-    claim::{Bar, BarCause, Claim},
+    claim::{Claim, Cooldown, CooldownCause},
     command::{LetterChange, LetterMove, Outcome, RefusalReason, Selection, SequenceLease},
     id::{Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
     incident::Incident,
@@ -300,7 +300,7 @@ impl State {
             return;
         }
         if *unable {
-            others.retain(|other| !share.claim.bars(*other, now));
+            others.retain(|other| !share.claim.is_in_cooldown(*other, now));
         }
         // If all others are full, too, one of them gets it and gives up another segment.
         if others.iter().any(|other| !full.contains(other)) {
@@ -308,13 +308,13 @@ impl State {
         }
         if (*unable || failure.attempt >= limits.own_attempts) && !others.is_empty() {
             let to = others[failure.attempt as usize % others.len()];
-            let (cause, bar_ms) = match unable {
-                true if is_brief => (BarCause::Unable, failure.wait_ms),
-                true => (BarCause::Unable, limits.unable_bar_ms),
-                false => (BarCause::Failed, limits.release_bar_ms),
+            let (cause, cooldown_ms) = match unable {
+                true if is_brief => (CooldownCause::Unable, failure.wait_ms),
+                true => (CooldownCause::Unable, limits.unable_bar_ms),
+                false => (CooldownCause::Failed, limits.release_bar_ms),
             };
-            let until = now.after(core::time::Duration::from_millis(u64::from(bar_ms)));
-            share.claim.bar(now, Bar { node, until, cause });
+            let until = now.after(core::time::Duration::from_millis(u64::from(cooldown_ms)));
+            share.claim.start_cooldown(now, Cooldown { node, until, cause });
             share.claim.give(Some(to), self.issued.next_epoch(), index);
             let cause = if *unable { MoveCause::Unable } else { MoveCause::Failed };
             self.note_departure(index, (id, *segment), (node, Some(to)), cause);

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::{Goal, IssuedIds, Operation, State, exists, invalid, marks::UNBOUNDED, not_found, processor_not_found};
 use crate::{
     canonical::Canonical,
-    claim::{Bar, BarCause, Claim, Motion, Pin},
+    claim::{Claim, Cooldown, CooldownCause, Motion, Pin},
     command::{Change, Operate, Outcome, Preview, RefusalReason},
     declaration::Policy,
     id::{Epoch, FeatureLevel, Generation, LogIndex, Position, ProcessorId, SegmentId},
@@ -363,7 +363,7 @@ impl State {
         let until = now.after(Duration::from_millis(u64::from(self.limits.release_bar_ms)));
         self.with_claim(index, name, segment, |claim, _| {
             let Some(owner) = claim.owner else { return false };
-            claim.bar(now, Bar { node: owner, until, cause: BarCause::Released });
+            claim.start_cooldown(now, Cooldown { node: owner, until, cause: CooldownCause::Released });
             // The pin asks for the node that the segment is now released from.
             claim.pin = None;
             claim.motion = Motion::Release;
@@ -381,7 +381,7 @@ impl State {
             self.note_arrival(index, (processor.id, segment), node);
         }
         self.with_claim(index, name, segment, |claim, issued| {
-            claim.bars.retain(|bar| bar.node != node);
+            claim.cooldowns.retain(|cooldown| cooldown.node != node);
             let bound = claim.pin.as_deref() == Some(&pin);
             claim.pin = Some(Box::new(pin));
             let Some(owner) = claim.owner else {

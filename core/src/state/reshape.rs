@@ -124,7 +124,7 @@ impl State {
                     let epoch = epochs.next().expect("there is always another epoch");
                     let share = processor.segments.get_mut(&share.segment.name()).expect("it was found above");
                     share.reshape = Some(Reshape::MergeLast);
-                    share.claim.give(owner.filter(|node| !share.claim.bars(*node, now)), epoch, index);
+                    share.claim.give(owner.filter(|node| !share.claim.is_in_cooldown(*node, now)), epoch, index);
                     processor.changed = index;
                 }
                 continue;
@@ -136,7 +136,7 @@ impl State {
             processor.segments.retain(|_, old| !made.iter().any(|new| overlap(old, new)));
             for mut share in made {
                 let epoch = epochs.next().expect("there is always another epoch");
-                share.claim.give(owner.filter(|node| !share.claim.bars(*node, now)), epoch, index);
+                share.claim.give(owner.filter(|node| !share.claim.is_in_cooldown(*node, now)), epoch, index);
                 processor.segments.insert(share.segment.name(), share);
             }
             processor.changed = index;
@@ -165,18 +165,18 @@ fn split(share: &Share) -> Option<Vec<Share>> {
 fn merged(share: &Share, other: &Share, items_max: u32) -> Result<Share, Error> {
     let token = share.token.merge(share.segment, &other.token, other.segment, items_max)?;
     let segment = share.segment.merge(other.segment).ok_or(Error::NotSiblings)?;
-    // If an operator pinned one of them, the result is pinned to that node. The bars of both remain.
+    // If an operator pinned one of them, the result is pinned to that node. The cooldowns of both remain.
     let newest = if share.claim.epoch > other.claim.epoch { &share.claim } else { &other.claim };
-    let mut bars = share.claim.bars.clone();
-    for bar in &other.claim.bars {
-        match bars.iter_mut().find(|known| known.node == bar.node) {
-            Some(known) if known.until >= bar.until => {}
-            Some(known) => *known = *bar,
-            None => bars.push(*bar),
+    let mut cooldowns = share.claim.cooldowns.clone();
+    for cooldown in &other.claim.cooldowns {
+        match cooldowns.iter_mut().find(|known| known.node == cooldown.node) {
+            Some(known) if known.until >= cooldown.until => {}
+            Some(known) => *known = *cooldown,
+            None => cooldowns.push(*cooldown),
         }
     }
     let pin = share.claim.pin.clone().or_else(|| other.claim.pin.clone());
-    let claim = Claim { bars, pin, ..newest.clone() };
+    let claim = Claim { cooldowns, pin, ..newest.clone() };
     Ok(Share { segment, token, claim, stalled: None, reshape: None })
 }
 

@@ -56,7 +56,7 @@ impl State {
         self.restore_storage();
         for share in self.processors.values_mut().flat_map(|processor| processor.segments.values_mut()) {
             share.claim.pin = None;
-            share.claim.bars.clear();
+            share.claim.cooldowns.clear();
         }
         // What they wait for concerns the old nodes.
         self.operations.iter_mut().for_each(|operation| operation.goal = None);

@@ -5,7 +5,7 @@ use alloc::{collections::BTreeSet, string::String};
 
 use super::State;
 use crate::{
-    claim::BarCause,
+    claim::CooldownCause,
     command::Outcome,
     id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId, Term},
     subject::{ChangeKind, Subject},
@@ -76,12 +76,13 @@ impl State {
         let processor = self.processors.get(&id)?;
         let claim = &processor.segments.get(&segment).filter(|share| !processor.must_leave(share))?.claim;
         let session = self.sessions.get(&claim.owner?)?;
-        let mut bars = claim.bars.iter().filter(|bar| bar.node == session.node && self.recorded < bar.until);
+        let mut cooldowns =
+            claim.cooldowns.iter().filter(|cooldown| cooldown.node == session.node && self.recorded < cooldown.until);
         Some(match () {
             () if to.is_some() && claim.pinned_to() == to => MoveCause::Pinned,
             () if session.draining => MoveCause::Stopping,
             () if self.drained.contains(&session.node) => MoveCause::Drained,
-            () if bars.any(|bar| bar.cause == BarCause::Released) => MoveCause::Released,
+            () if cooldowns.any(|cooldown| cooldown.cause == CooldownCause::Released) => MoveCause::Released,
             () if self.is_ejected(session.node, processor) => MoveCause::Ejected,
             () if !self.capable(session, processor) => MoveCause::NoWorker,
             () => MoveCause::Balance,

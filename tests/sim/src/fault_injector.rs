@@ -7,7 +7,6 @@ mod simple;
 mod upgrade;
 mod wrong_year;
 
-mod barred_owner;
 mod cloned_cluster;
 mod crash_points;
 mod damage;
@@ -18,6 +17,7 @@ mod full_disk;
 mod leaderless;
 mod older_copy;
 mod older_majority;
+mod owner_cooldown;
 mod slow_election;
 mod stale_owner;
 mod stall;
@@ -137,7 +137,7 @@ impl FaultInjector {
             FaultKind::DamagedObject => return self.damaged_object(&voters, exclusive).await,
             FaultKind::FullDisk => return self.full_disk(&voters, exclusive),
             FaultKind::Leaderless => return self.leaderless(&voters).await,
-            FaultKind::BarredOwner => return self.barred_owner(&voters).await,
+            FaultKind::OwnerCooldown => return self.owner_cooldown(&voters).await,
             FaultKind::Stall => return self.stall().await,
             FaultKind::FailedSync => return self.failed_sync(&voters).await,
             FaultKind::CrashPoints => return self.crash_points(&voters).await,

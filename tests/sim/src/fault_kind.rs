@@ -66,8 +66,8 @@ pub enum FaultKind {
     LeavingWorker,
     /// After a blackout, one node returns alone and gets an append.
     Leaderless,
-    /// A handler fails on one node until that is barred from a segment.
-    BarredOwner,
+    /// A handler fails on one node until that node gets a cooldown for a segment.
+    OwnerCooldown,
     /// A backup reads from a node with bit rot, and then from an intact one.
     DamagedBackup,
     /// A node starts on an older copy, and reaches only lagging voters that have joined since.
@@ -134,7 +134,7 @@ impl FaultKind {
     pub const SCRIPTED: [Self; 13] = [
         Self::Stall,
         Self::Leaderless,
-        Self::BarredOwner,
+        Self::OwnerCooldown,
         Self::DamagedBackup,
         Self::UnknownCandidate,
         Self::FailedSync,

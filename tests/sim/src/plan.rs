@@ -168,7 +168,7 @@ impl Plan {
             erases: kind == FaultKind::ErasureBurst,
             local_chunks: kind.local_chunks(),
             liveness: LIVENESS,
-            idle: Duration::from_secs(if kind == FaultKind::BarredOwner { 15 } else { 0 }),
+            idle: Duration::from_secs(if kind == FaultKind::OwnerCooldown { 15 } else { 0 }),
             is_busy: false,
             kinds: vec![if is_beside_kills { FaultKind::Kill } else { kind }],
             pause_max: Duration::from_secs(2),

@@ -117,7 +117,7 @@ impl Settling<'_> {
     }
 
     /// Waits until every processor has handled all events and has as many segments as it is scaled to, no event is set
-    /// aside, the segments are balanced, and no bar remains, since the end of a bar rebalances the segments.
+    /// aside, the segments are balanced, and no cooldown remains, since the end of a cooldown rebalances the segments.
     async fn wait_until_caught_up(&self) {
         let members = self.cluster.members();
         let Some((_, process)) = members.first() else { return };
@@ -132,8 +132,8 @@ impl Settling<'_> {
                     p.scale.is_none_or(|scale| (scale.min..=scale.max).contains(&(p.segments.len() as u32)))
                 };
                 let mut done = all.map(|p| p.low() == Some(head(p)) && p.set_aside.is_empty() && is_scaled(p));
-                let barred = state.balance_view(slowest).next_bar_end().is_some();
-                let is_pending = barred
+                let has_cooldown = state.balance_view(slowest).next_cooldown_end().is_some();
+                let is_pending = has_cooldown
                     || state.level < FeatureLevel::CURRENT
                     || !state.promotions.is_empty()
                     || !state.resets.is_empty()
@@ -228,8 +228,8 @@ impl Settling<'_> {
             let (stage, due) = (storage.erasures.last().map(|it| it.stage), storage.sweep_due);
             states.push(format!("{stage:?}; {:?} are unexamined; {:?} of {due}", storage.unexamined, storage.swept));
             states.push(format!(
-                "the next bar ends at {:?}",
-                state.balance_view(process.cluster.log_time()).next_bar_end()
+                "the next cooldown ends at {:?}",
+                state.balance_view(process.cluster.log_time()).next_cooldown_end()
             ));
             states
         })

@@ -44,7 +44,7 @@ cases! { p1_p4_p8_hold_in_scenario, run_once:
 }
 
 cases! { p1_p2_p3_p4_p5_p7_p8_p9_hold_for_seeds_that_once_failed, run_recorded:
-    backup_from_damaged_node cloned_cluster damaged_object diverged_follower erasure_burst idle_with_a_bar
+    backup_from_damaged_node cloned_cluster damaged_object diverged_follower erasure_burst idle_with_a_cooldown
     last_copy_overwritten late_manifest loops_without_waiting lost_object slow_vote spliced_log torn_acknowledged_block
     unanswered_older_copy unknown_candidate wrong_year young_founder early_stand_in moved_after_renewal
     blocked_erasure restored_timer stale_load late_candidate kills_in_a_row reduced_share slow_heartbeat

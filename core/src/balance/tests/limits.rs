@@ -122,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn with_bars_and_pins_a_second_plan_moves_nothing_either(view in with_limits(with_bars_and_pins(4))) {
+    fn with_cooldowns_and_pins_a_second_plan_moves_nothing_either(view in with_limits(with_cooldowns_and_pins(4))) {
         let mut view = view;
         let settled = (0..20).any(|_| {
             let next = arrived(&after(&view, &plan(&view)));
@@ -131,7 +131,7 @@ proptest! {
         prop_assert!(settled, "{view:?}");
         for unowned in unowned_segments(&view) {
             let table = view.processors.iter().find(|table| table.processor == unowned.processor).unwrap();
-            let may_have = |c: &&Candidate| !table.claims[&unowned.segment].bars(c.node, view.now);
+            let may_have = |c: &&Candidate| !table.claims[&unowned.segment].is_in_cooldown(c.node, view.now);
             prop_assert_eq!(eligible(&view, table).filter(may_have).find(|c| has_room(&view, c)), None, "{:?}", unowned);
         }
     }

@@ -123,8 +123,8 @@ proptest! {
     }
 
     #[test]
-    fn a_second_plan_moves_nothing_whatever_the_workers_weights_bars_and_pins(
-        mut view in with_bars_and_pins(4),
+    fn a_second_plan_moves_nothing_whatever_the_workers_weights_cooldowns_and_pins(
+        mut view in with_cooldowns_and_pins(4),
         workers in collection::vec(any_workers(4, 5), 1..=2),
         limits in collection::vec(prop::option::weighted(0.2, 1..=6_u32), 4),
     ) {

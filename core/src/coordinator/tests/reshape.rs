@@ -154,7 +154,7 @@ fn p6_a_half_to_be_merged_is_handled_while_the_handler_of_the_other_runs() {
 }
 
 #[test]
-fn p10_splits_and_merges_do_not_multiply_the_bars_of_a_claim() {
+fn p10_splits_and_merges_do_not_multiply_the_cooldowns_of_a_claim() {
     let mut cluster = scenario(&[]);
     cluster.settle(cluster.now + 60_000);
     cluster.change(Change::Release("p".into(), SegmentId(1)));
@@ -165,5 +165,5 @@ fn p10_splits_and_merges_do_not_multiply_the_bars_of_a_claim() {
         cluster.change(Change::Merge("p".into(), Some(SegmentId(1))));
         assert!(cluster.settle(cluster.now + 1_000));
     }
-    assert!(cluster.processor().segments.values().all(|share| share.claim.bars.len() <= 1));
+    assert!(cluster.processor().segments.values().all(|share| share.claim.cooldowns.len() <= 1));
 }

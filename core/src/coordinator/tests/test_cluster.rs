@@ -493,11 +493,11 @@ impl TestCluster {
         self.nodes.values().filter_map(|node| node.wake).chain(workers).min()
     }
 
-    /// Returns when a segment without an owner can get one, because a node is no longer barred.
+    /// Returns when a segment without an owner can get one, because a node's cooldown has ended.
     fn next_owner_at(&self) -> Option<u64> {
         let is_unowned = self.processor().segments.values().any(|share| share.claim.owner.is_none());
         let view = self.state.balance_view(Timestamp(self.now));
-        view.next_bar_end().filter(|_| is_unowned).map(|end| end.0)
+        view.next_cooldown_end().filter(|_| is_unowned).map(|end| end.0)
     }
 
     /// Advances the time.

@@ -46,7 +46,7 @@ fn a_restored_cluster_has_no_nodes_and_gives_higher_epochs_than_the_old_one_ever
         state.processor("p").unwrap().segments.values().map(|share| share.segment).collect()
     };
     assert_eq!(segments(state), segments(&backup));
-    let free = |claim: &crate::claim::Claim| claim.owner.is_none() && claim.pin.is_none() && claim.bars.is_empty();
+    let free = |claim: &crate::claim::Claim| claim.owner.is_none() && claim.pin.is_none() && claim.cooldowns.is_empty();
     assert!(restored.processor().segments.values().all(|share| free(&share.claim)));
 
     let node = state.issued.node.next();

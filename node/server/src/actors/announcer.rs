@@ -94,8 +94,9 @@ fn reconcile(
 /// Returns what the log says about a processor on the node of `live`, except for the quotas.
 fn placement(state: &State, live: &Session, processor: &Processor) -> Placement {
     let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(live.node));
-    let takes_over =
-        |node| state.can_run(node, processor) && owned.clone().all(|(_, it)| !it.claim.bars(node, state.recorded));
+    let takes_over = |node| {
+        state.can_run(node, processor) && owned.clone().all(|(_, it)| !it.claim.is_in_cooldown(node, state.recorded))
+    };
     let is_served_elsewhere = !state.capable(live, processor) && state.sessions.keys().copied().any(takes_over);
     let owned = owned.map(|(id, _)| *id).collect();
     let has_peers = state.members.len() > 1;

@@ -118,8 +118,8 @@ impl State {
         // Not under the lock of the state, which would stop everything that applies entries.
         let mut moves = plan(&view);
         moves.truncate(MOVES_MAX);
-        if let Some(until) = view.next_bar_end() {
-            // The plan may change when a bar ends.
+        if let Some(until) = view.next_cooldown_end() {
+            // The plan may change when a cooldown ends.
             self.wake(me, until.since(now) + Duration::from_millis(1));
         }
         if moves.is_empty() {

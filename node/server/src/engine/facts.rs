@@ -6,7 +6,7 @@ use evener_api::internal::{Blocker, security_risks};
 use evener_core::{
     blame::Blame,
     checkpoint::ClaimError,
-    claim::BarCause,
+    claim::CooldownCause,
     health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
     id::{Position, SegmentId},
     letter::SetAside,
@@ -65,7 +65,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     let has_failed = |share: &Share| {
         known.definition.on_error == OnError::Stop
             && share.stalled.as_ref().is_some_and(|stall| stall.failure.attempt > 0)
-            && share.claim.bars.iter().all(|bar| bar.cause != BarCause::Unable)
+            && share.claim.cooldowns.iter().all(|cooldown| cooldown.cause != CooldownCause::Unable)
     };
     let stalls = known.segments.values().filter(|share| share.stalled.is_some()).count();
     let blames_events = Blame::of_stalls(stalls, known.segments.len(), facts.is_outage()) == Blame::Event;

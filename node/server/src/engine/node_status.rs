@@ -8,7 +8,7 @@ use std::{
 
 use evener_cluster::Role;
 use evener_core::{
-    claim::{Bar, BarCause},
+    claim::{Cooldown, CooldownCause},
     id::{ContextId, LogIndex, NodeId},
     processor::{Handler, Processor, Share},
     session::Session,
@@ -306,12 +306,13 @@ pub(super) fn why_unassignable(
         });
     }
     let now = state.recorded;
-    let barred = |node: &NodeId| share.claim.bars.iter().find(|bar| bar.node == *node && now < bar.until);
-    let bars: Vec<&Bar> = able.iter().filter_map(barred).collect();
-    if bars.len() == able.len() {
-        return Some(why_barred(state, &bars));
+    let cooldown_of =
+        |node: &NodeId| share.claim.cooldowns.iter().find(|cooldown| cooldown.node == *node && now < cooldown.until);
+    let cooldowns: Vec<&Cooldown> = able.iter().filter_map(cooldown_of).collect();
+    if cooldowns.len() == able.len() {
+        return Some(why_in_cooldown(state, &cooldowns));
     }
-    if able.iter().all(|node| full.contains(node) || barred(node).is_some()) {
+    if able.iter().all(|node| full.contains(node) || cooldown_of(node).is_some()) {
         let full: Vec<String> =
             able.iter().filter(|node| full.contains(node)).map(|node| state.name_of(*node)).collect();
         return Some(format!(
@@ -343,21 +344,21 @@ fn without_program(state: &State, processor: &Processor) -> String {
 }
 
 /// Describes why none of the nodes that can run a segment may claim it now.
-fn why_barred(state: &State, bars: &[&Bar]) -> String {
-    let mut causes = BTreeMap::<BarCause, Vec<String>>::new();
-    for bar in bars {
-        causes.entry(bar.cause).or_default().push(state.name_of(bar.node));
+fn why_in_cooldown(state: &State, cooldowns: &[&Cooldown]) -> String {
+    let mut causes = BTreeMap::<CooldownCause, Vec<String>>::new();
+    for cooldown in cooldowns {
+        causes.entry(cooldown.cause).or_default().push(state.name_of(cooldown.node));
     }
     let why = causes.into_iter().map(|(cause, nodes)| {
         let nodes = nodes.join(", ");
         match cause {
-            BarCause::Released => format!("it was released from {nodes}"),
-            BarCause::Failed => format!("the event that blocks it failed on {nodes}"),
-            BarCause::Unable => format!("its handler could not be called on {nodes}"),
+            CooldownCause::Released => format!("it was released from {nodes}"),
+            CooldownCause::Failed => format!("the event that blocks it failed on {nodes}"),
+            CooldownCause::Unable => format!("its handler could not be called on {nodes}"),
         }
     });
     let why: Vec<String> = why.collect();
-    let until = bars.iter().map(|bar| bar.until).min().map_or_else(String::new, time_text);
+    let until = cooldowns.iter().map(|cooldown| cooldown.until).min().map_or_else(String::new, time_text);
     format!("{}; it may return after {until}", why.join("; "))
 }
 
@@ -368,17 +369,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bar_is_described_with_its_cause() {
-        let bar = |node, cause, until| Bar { node: NodeId(node), until: Timestamp(until), cause };
-        let why = |bars: &[Bar]| why_barred(&State::default(), &bars.iter().collect::<Vec<_>>());
+    fn a_cooldown_is_described_with_its_cause() {
+        let cooldown = |node, cause, until| Cooldown { node: NodeId(node), until: Timestamp(until), cause };
+        let why = |cooldowns: &[Cooldown]| why_in_cooldown(&State::default(), &cooldowns.iter().collect::<Vec<_>>());
         let (first, later) = (1_000, 2_000);
-        let unable = why(&[bar(1, BarCause::Unable, later), bar(2, BarCause::Unable, first)]);
+        let unable = why(&[cooldown(1, CooldownCause::Unable, later), cooldown(2, CooldownCause::Unable, first)]);
         let until = time_text(Timestamp(first));
         let nodes = [1, 2].map(|node| State::default().name_of(NodeId(node))).join(", ");
         assert_eq!(unable, format!("its handler could not be called on {nodes}; it may return after {until}"));
-        let both = why(&[bar(1, BarCause::Unable, first), bar(2, BarCause::Released, later)]);
+        let both = why(&[cooldown(1, CooldownCause::Unable, first), cooldown(2, CooldownCause::Released, later)]);
         assert!(both.starts_with("it was released from ") && both.contains("; its handler could not be called on "));
         assert!(!unable.contains("released"), "{unable}");
-        assert!(why(&[bar(1, BarCause::Failed, first)]).starts_with("the event that blocks it failed on "));
+        assert!(why(&[cooldown(1, CooldownCause::Failed, first)]).starts_with("the event that blocks it failed on "));
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evener_core::{
-    claim::{Bar, Claim, Motion},
+    claim::{Claim, Cooldown, Motion},
     id::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
     letter::{Attempt, Letter, Letters, Loan, SequenceKey, SetAside, WaitsFor},
     processor::{Reshape, Share, Stall},
@@ -46,7 +46,7 @@ pub struct SegmentRow {
     since: LogIndex,
     moves_to: Option<NodeId>,
     #[serde(deserialize_with = "or_default")]
-    barred: Vec<Bar>,
+    barred: Vec<Cooldown>,
     #[serde(deserialize_with = "or_default")]
     stalled: Option<Box<Stall>>,
     /// The token, if the other columns do not have all of it.
@@ -81,9 +81,10 @@ fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(column: 
 }
 
 pub(super) fn share(row: SegmentRow) -> (SegmentId, Share) {
-    let SegmentRow { epoch, owner, since, barred: bars, stalled, reshape, .. } = row;
+    let SegmentRow { epoch, owner, since, barred: cooldowns, stalled, reshape, .. } = row;
     let segment = Segment { id: row.segment, mask: row.mask };
-    let claim = Claim { epoch, owner, since, motion: row.moves_to.map_or(Motion::Stay, Motion::To), bars, pin: None };
+    let claim =
+        Claim { epoch, owner, since, motion: row.moves_to.map_or(Motion::Stay, Motion::To), cooldowns, pin: None };
     let token = row.token.unwrap_or_else(|| token_at(segment, row.next, row.replay_until));
     (segment.name(), Share { segment, token, claim, stalled, reshape })
 }
@@ -144,7 +145,7 @@ pub(super) fn segment_row(share: &Share) -> SegmentRow {
         owner: claim.owner,
         since: claim.since,
         moves_to: if let Motion::To(node) = claim.motion { Some(node) } else { None },
-        barred: claim.bars.clone(),
+        barred: claim.cooldowns.clone(),
         stalled: stalled.clone(),
         token: Some(token).filter(|token| **token != token_at(*segment, next, replay_until)).cloned(),
         reshape: *reshape,

@@ -99,7 +99,7 @@ impl Run<'_> {
             }
             Step::Release => {
                 manager.release(first).await?;
-                // The only node would otherwise be barred from the segment for two leases.
+                // The only node would otherwise have a cooldown of two leases for the segment.
                 manager.claim(first, None).await?;
                 manager.unpin(first).await?
             }
