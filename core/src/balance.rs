@@ -93,10 +93,10 @@ impl State {
     /// move while nothing happens: a cooldown that has ended must not wait for the next entry.
     #[must_use]
     pub fn balance_view(&self, now: Timestamp) -> BalanceView {
-        let segments = || self.processors.values().flat_map(|of| of.segments.values().map(move |share| (of, share)));
+        let segments = || self.processors.values().flat_map(|of| of.segments.values().map(move |record| (of, record)));
         // They are not in the view, and still take room.
         let leaving =
-            limits::used(segments().filter(|(of, share)| of.must_leave(share)).map(|(_, share)| &share.claim));
+            limits::used(segments().filter(|(of, record)| of.must_leave(record)).map(|(_, record)| &record.claim));
         let rest = |node, max: u32| max.saturating_sub(leaving.get(&node).copied().unwrap_or(0));
         let candidate = |(node, session): (&NodeId, &Session)| Candidate {
             node: *node,
@@ -116,8 +116,8 @@ impl State {
             leaves: BTreeMap::new(),
             claims: {
                 // Segments that are handed over to be split or merged are left alone until that is done.
-                let whole = processor.segments.iter().filter(|(_, share)| !processor.must_leave(share));
-                whole.map(|(id, share)| (*id, share.claim.clone())).collect()
+                let whole = processor.segments.iter().filter(|(_, record)| !processor.must_leave(record));
+                whole.map(|(id, record)| (*id, record.claim.clone())).collect()
             },
         };
         BalanceView {

@@ -78,7 +78,7 @@ const PASSED_OVER_MANY: usize = 65_536;
 /// The progress of a part of a processor's events. The parts of all rows are disjoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row {
-    /// The part: a segment, or a share of one after a merge.
+    /// The part: a segment, or a part of one after a merge.
     pub part: Segment,
     /// The epoch of the claim under which it was written.
     pub epoch: Epoch,
@@ -499,7 +499,7 @@ fn once_unlisted(processor: &Processor, segment: Segment) -> BTreeMap<u64, Vec<R
 
 /// Returns whether the token has passed an event, so that it is not delivered again unless it has a letter.
 fn is_passed(processor: &Processor, hash: u64, position: Position) -> bool {
-    processor.share_of(hash).is_some_and(|(_, share)| !share.token.wants(hash, position))
+    processor.segment_of(hash).is_some_and(|(_, record)| !record.token.wants(hash, position))
 }
 
 /// Adds rows that make up `segment`, with the progress of those in `rows` that share events with it.

@@ -309,7 +309,7 @@ impl Evidence {
         }
         self.hear(now, others().flat_map(|(_, trouble)| &trouble.failing_workers));
         let sound: Vec<_> = others().flat_map(|(_, it)| &it.sound_workers).map(|it| PlaceId((*it).into())).collect();
-        let is_owned = |hash| processor.share_of(hash).is_some_and(|(_, share)| share.claim.owner == Some(me));
+        let is_owned = |hash| processor.segment_of(hash).is_some_and(|(_, record)| record.claim.owner == Some(me));
         for (id, place) in &mut self.places {
             place.compare(now, state, processor, me);
             if sound.contains(id) {

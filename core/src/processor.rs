@@ -60,7 +60,7 @@ pub struct Processor {
     /// The last entry that changed anything of it except tokens: its coordinators watch this.
     pub changed: LogIndex,
     /// Its segments.
-    pub segments: BTreeMap<SegmentId, Share>,
+    pub segments: BTreeMap<SegmentId, SegmentRecord>,
     /// Its sequences set aside.
     pub set_aside: SharedMap<SequenceKey, SetAside>,
     /// Loans of sequences whose letters an operator has removed. Later events wait until the borrower returns the loan.
@@ -73,9 +73,9 @@ pub struct Processor {
     pub skipped: u64,
 }
 
-/// One segment of a processor.
+/// What the replicated state records for one segment of a processor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Share {
+pub struct SegmentRecord {
     /// The hashes that it covers.
     pub segment: Segment,
     /// Its progress.
@@ -173,15 +173,15 @@ impl Processor {
 
     /// Returns the segment that covers `hash`.
     #[must_use]
-    pub fn share_of(&self, hash: u64) -> Option<(&SegmentId, &Share)> {
-        self.segments.iter().find(|(_, share)| share.segment.holds(hash))
+    pub fn segment_of(&self, hash: u64) -> Option<(&SegmentId, &SegmentRecord)> {
+        self.segments.iter().find(|(_, record)| record.segment.holds(hash))
     }
 
-    /// Returns whether the event is a replay for the segment `share`.
+    /// Returns whether the event is a replay for the segment of `record`.
     #[must_use]
-    pub fn replays(&self, share: &Share, sequence: &SequenceKey, position: Position) -> bool {
+    pub fn replays(&self, record: &SegmentRecord, sequence: &SequenceKey, position: Position) -> bool {
         let unhandled = || self.replay.as_ref().is_some_and(|replay| replay.is_unhandled(sequence, position));
-        let replays = || share.token.replays(sequence.hash(), position) && !unhandled();
+        let replays = || record.token.replays(sequence.hash(), position) && !unhandled();
         let as_new = self.replay.as_ref().is_some_and(|replay| replay.as_new);
         self.role == Role::Next || (!as_new && replays()) || self.was_committed(sequence.hash(), position)
     }
@@ -189,7 +189,7 @@ impl Processor {
     /// Returns the lowest position that any of its segments has still to read.
     #[must_use]
     pub fn low(&self) -> Option<Position> {
-        self.segments.values().map(|share| share.token.low()).min()
+        self.segments.values().map(|record| record.token.low()).min()
     }
 
     /// Returns the position before which one of its segments at least has passed events.
@@ -200,7 +200,7 @@ impl Processor {
 
     /// Returns the items of all its tokens.
     pub fn token_items(&self) -> impl Iterator<Item = &Item> {
-        self.segments.values().flat_map(|share| share.token.items())
+        self.segments.values().flat_map(|record| record.token.items())
     }
 
     /// Returns the next position of each part.

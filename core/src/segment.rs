@@ -1,4 +1,4 @@
-//! A segment: the share of a processor's events whose hashes end in the same bits.
+//! A segment: the part of a processor's events whose hashes end in the same bits.
 
 mod positions;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use self::positions::Positions;
 use crate::id::SegmentId;
 
-/// A share: all hashes with `hash & mask == id`. The mask is `2^k - 1`, and `id <= mask`.
+/// A segment: all hashes with `hash & mask == id`. The mask is `2^k - 1`, and `id <= mask`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Segment {
     /// The bits in which its hashes end.

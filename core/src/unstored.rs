@@ -31,8 +31,8 @@ impl Cause {
     #[must_use]
     pub fn is_settled(&self, state: &State) -> bool {
         let (node, segment, epoch) = self.claim;
-        let share = state.processors.get(&self.processor).and_then(|processor| processor.segments.get(&segment));
-        share.is_none_or(|share| !share.claim.admits(node, epoch) || share.token.low() > self.position)
+        let record = state.processors.get(&self.processor).and_then(|processor| processor.segments.get(&segment));
+        record.is_none_or(|record| !record.claim.admits(node, epoch) || record.token.low() > self.position)
     }
 }
 

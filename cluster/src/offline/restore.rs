@@ -459,7 +459,7 @@ fn describe(last: LogIndex, state: &State) -> Restored {
 fn progress(state: &State, processor: &Processor) -> RestoredProcessor {
     RestoredProcessor {
         name: state.address(processor),
-        tokens: processor.segments.iter().map(|(segment, share)| (*segment, share.token.low())).collect(),
+        tokens: processor.segments.iter().map(|(segment, record)| (*segment, record.token.low())).collect(),
         set_aside: processor.set_aside.len() as u64,
     }
 }

@@ -35,8 +35,8 @@ impl State {
         if limits.is_empty() {
             return BTreeSet::new();
         }
-        let shares = self.processors.values().flat_map(|processor| processor.segments.values());
-        let used = used(shares.map(|share| &share.claim));
+        let records = self.processors.values().flat_map(|processor| processor.segments.values());
+        let used = used(records.map(|record| &record.claim));
         let is_full = |(node, max): &(NodeId, u32)| used.get(node).copied().unwrap_or(0) >= *max;
         limits.into_iter().filter(is_full).map(|(node, _)| node).collect()
     }

@@ -18,7 +18,7 @@ use crate::{
     backoff::doubled,
     claim::Motion,
     id::{NodeId, Position, ProcessorId, SegmentId},
-    processor::{Processor, Share},
+    processor::{Processor, SegmentRecord},
     state::State,
     time::Moment,
 };
@@ -83,10 +83,10 @@ impl State {
     /// Returns how far the nodes have come with each processor whose segments are free to progress.
     #[must_use]
     pub fn passed_by_nodes(&self) -> Vec<Passed> {
-        let progresses = |share: &Share| share.stalled.is_none() && share.claim.motion == Motion::Stay;
+        let progresses = |record: &SegmentRecord| record.stalled.is_none() && record.claim.motion == Motion::Stay;
         let passed = |processor: &Processor| {
-            let shares = processor.segments.iter().filter(|(_, share)| progresses(share));
-            let segments = shares.filter_map(|(id, share)| Some((*id, (share.claim.owner?, share.token.low()))));
+            let records = processor.segments.iter().filter(|(_, record)| progresses(record));
+            let segments = records.filter_map(|(id, record)| Some((*id, (record.claim.owner?, record.token.low()))));
             Passed { processor: processor.id, head: self.readable_until(processor), segments: segments.collect() }
         };
         let is_free =

@@ -56,7 +56,7 @@ impl State {
             (node, NodeLayout { weight, instances, segments: 0 })
         };
         let mut nodes: BTreeMap<_, _> = self.instances_of(processor.id).into_iter().map(of).collect();
-        for node in processor.segments.values().filter_map(|share| going(&share.claim).or(share.claim.owner)) {
+        for node in processor.segments.values().filter_map(|record| going(&record.claim).or(record.claim.owner)) {
             nodes.entry(node).and_modify(|it| it.segments += 1);
         }
         (!nodes.is_empty()).then_some(Layout(nodes))

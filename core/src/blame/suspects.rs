@@ -174,8 +174,8 @@ impl Suspects {
         let deciding = self.crashed.iter().filter(|(_, decides)| *decides && self.generation == processor.generation);
         let refused = |(call, _): &(Call, bool)| {
             let is_letter = || processor.set_aside_in(call.part).any(|(_, it)| it.first().position == call.first);
-            let (_, share) = processor.share_of(call.part.id.into())?;
-            let is_stall = share.stalled.as_ref().is_some_and(|stall| stall.position == call.first);
+            let (_, record) = processor.segment_of(call.part.id.into())?;
+            let is_stall = record.stalled.as_ref().is_some_and(|stall| stall.position == call.first);
             let Precaution::Refused(crashes) = self.of_event(call.part.id.into(), call.first)? else { return None };
             (is_stall || is_letter()).then_some((call.first, crashes))
         };
@@ -213,8 +213,8 @@ impl Suspects {
         (index, now): (LogIndex, Timestamp),
     ) {
         self.prune(processor);
-        let lost = || processor.segments.values().filter(|share| share.claim.owner == Some(node));
-        let is_open = |watch: &Watch| !self.crashed.is_empty() || lost().any(|share| share.token.low() < watch.until);
+        let lost = || processor.segments.values().filter(|record| record.claim.owner == Some(node));
+        let is_open = |watch: &Watch| !self.crashed.is_empty() || lost().any(|record| record.token.low() < watch.until);
         let is_repeated = self.watch.is_some_and(|watch| now.since(watch.recorded) < LETTERS_WATCH && is_open(&watch));
         self.watch = Some(Watch { until: head, index, recorded: now, is_repeated });
     }

@@ -9,7 +9,7 @@ use crate::{
     command::SequenceLease,
     id::{Epoch, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId},
     letter::{Letters, Loan, SequenceKey, WaitsFor},
-    processor::{Definition, Processor, Share},
+    processor::{Definition, Processor, SegmentRecord},
     replay::{Committed, PendingResets, ReplayPhase},
     segment::Segment,
     state::State,
@@ -135,20 +135,20 @@ impl ProcessorView {
         let session = state.sessions.get(&node)?;
         let pending = state.resets.get(&id);
         let mut segments = BTreeMap::new();
-        for (id, share) in processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(node)) {
-            let stalled = share.stalled.as_ref().map(|stall| {
+        for (id, record) in processor.segments.iter().filter(|(_, record)| record.claim.owner == Some(node)) {
+            let stalled = record.stalled.as_ref().map(|stall| {
                 let wait = stall.failure.wait().saturating_sub(state.recorded.since(stall.recorded));
                 (stall.position, stall.failure.attempt, wait)
             });
-            let (segment, epoch) = (share.segment, share.claim.epoch);
-            let motion = match share.claim.motion {
+            let (segment, epoch) = (record.segment, record.claim.epoch);
+            let motion = match record.claim.motion {
                 // The entry that hands it over also splits or merges it.
-                _ if processor.must_leave(share) => Motion::Release,
+                _ if processor.must_leave(record) => Motion::Release,
                 // A reset needs its final token, but no other owner.
-                Motion::Stay if pending.is_some_and(|pending| pending.awaits(&share.claim)) => Motion::To(node),
+                Motion::Stay if pending.is_some_and(|pending| pending.awaits(&record.claim)) => Motion::To(node),
                 motion => motion,
             };
-            let token = share.token.clone();
+            let token = record.token.clone();
             segments.insert(*id, SegmentView { segment, epoch, token, motion, stalled });
         }
         let set_aside = set_aside_sequences(processor, node, &segments, state.recorded);
@@ -201,8 +201,8 @@ impl ProcessorView {
 /// Returns a node's part of a processor's rate, in millionths of an event per millisecond: the segments that are behind
 /// have equal parts, so that one of them alone gets the whole rate.
 fn part_of_rate(rate: u32, processor: &Processor, node: NodeId, head: Position) -> u64 {
-    let is_own = |share: &&Share| share.claim.owner == Some(node);
-    let behind = || processor.segments.values().filter(|share| share.token.low() < head);
+    let is_own = |record: &&SegmentRecord| record.claim.owner == Some(node);
+    let behind = || processor.segments.values().filter(|record| record.token.low() < head);
     let (own, all) = match behind().count() {
         0 => (processor.segments.values().filter(is_own).count(), processor.segments.len()),
         all => (behind().filter(is_own).count(), all),
@@ -217,14 +217,14 @@ fn hook_of(processor: &Processor, pending: Option<&PendingResets>, node: NodeId)
         (None, Some(replay)) if replay.awaits_hook() => (replay.phase, replay.from, replay.context.clone()),
         _ => return None,
     };
-    let (segment, share) = processor.segments.first_key_value()?;
-    (share.claim.owner == Some(node)).then_some(Hook {
+    let (segment, record) = processor.segments.first_key_value()?;
+    (record.claim.owner == Some(node)).then_some(Hook {
         generation: processor.generation,
         phase,
         segment: *segment,
         // What prepares a replay concerns all segments: its fence overlaps all of theirs.
-        mask: if phase == ReplayPhase::Ending { share.segment.mask } else { 0 },
-        epoch: share.claim.epoch,
+        mask: if phase == ReplayPhase::Ending { record.segment.mask } else { 0 },
+        epoch: record.claim.epoch,
         from,
         context,
     })
@@ -239,7 +239,7 @@ fn set_aside_sequences(
     let mut sequences = Vec::new();
     for (sequence, set_aside) in &processor.set_aside {
         let hash = sequence.hash();
-        let Some((segment, share)) = processor.share_of(hash) else { continue };
+        let Some((segment, record)) = processor.segment_of(hash) else { continue };
         let owned = segments.get(segment);
         let lent = set_aside.loan.filter(|loan| loan.node == node);
         if owned.is_none() && lent.is_none() {
@@ -257,14 +257,14 @@ fn set_aside_sequences(
             loan_lease: lent.map(|Loan { epoch, .. }| SequenceLease::Loan {
                 epoch,
                 segment: *segment,
-                claim: share.claim.epoch,
+                claim: record.claim.epoch,
             }),
             is_recalled: false,
             position: first.position,
             attempts: first.attempts,
             replaying: first.replaying || processor.was_committed(hash, first.position),
             unlisted: set_aside.letters.to_list().map(|part| part.last),
-            mask: share.segment.mask,
+            mask: record.segment.mask,
             revision: set_aside.revision,
             wait,
             recorded: set_aside.recorded,
@@ -275,8 +275,8 @@ fn set_aside_sequences(
     let mut sequences = BTreeMap::from_iter(sequences);
     // Until the loan is returned, the owner queues later events and does not try them.
     for (sequence, loan) in &processor.recalled {
-        let Some((&segment, share)) = processor.share_of(sequence.hash()) else { continue };
-        let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim: share.claim.epoch };
+        let Some((&segment, record)) = processor.segment_of(sequence.hash()) else { continue };
+        let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim: record.claim.epoch };
         let recalled = SequenceView {
             segment,
             is_owned: segments.contains_key(&segment),

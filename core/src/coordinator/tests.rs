@@ -27,7 +27,7 @@ use crate::{
     command::{Change, LetterChange},
     id::{FeatureLevel, NodeId, Position, SegmentId},
     limits::Limits,
-    processor::{OnError, Share},
+    processor::{OnError, SegmentRecord},
 };
 
 const SEQUENCES: u64 = 6;
@@ -233,9 +233,9 @@ fn assert_skips_are_counted_once(cluster: &TestCluster) {
 fn assert_settled(cluster: &TestCluster) {
     let processor = cluster.processor();
     assert!(processor.set_aside.is_empty() && processor.letters == 0, "{:?}", processor.set_aside);
-    for (id, share) in &processor.segments {
-        assert_eq!(share.token.low(), Position(cluster.log.len() as u64), "segment {id}");
-        assert_eq!(share.stalled, None, "segment {id}");
+    for (id, record) in &processor.segments {
+        assert_eq!(record.token.low(), Position(cluster.log.len() as u64), "segment {id}");
+        assert_eq!(record.stalled, None, "segment {id}");
     }
 }
 
@@ -406,8 +406,8 @@ fn p5_a_sequence_stays_set_aside_if_the_answer_about_its_refused_letters_is_lost
     let limits = Limits { sequences_max: 1, ..Limits::DEFAULT };
     let mut cluster = TestCluster::new(3, OnError::SetAside, limits, faults);
     ["s5", "s1"].into_iter().for_each(|sequence| cluster.append(sequence));
-    let (_, share) = cluster.processor().share_of(crate::hash::sequence(b"s1")).unwrap();
-    let owner = share.claim.owner.unwrap();
+    let (_, record) = cluster.processor().segment_of(crate::hash::sequence(b"s1")).unwrap();
+    let owner = record.claim.owner.unwrap();
     let has_sent = |cluster: &TestCluster| {
         let sent = cluster.nodes[&owner].progress.as_ref();
         sent.is_some_and(|(_, progress, _)| progress.letters.iter().any(|letter| letter.holds() == Some(Position(1))))
@@ -449,7 +449,7 @@ fn p6_a_segment_whose_handler_cannot_be_called_moves_to_another_node() {
     let mut cluster = TestCluster::new(3, OnError::SetAside, Limits::DEFAULT, faults);
     (0..4).for_each(|_| cluster.append("s0"));
     let hash = crate::hash::sequence(b"s0");
-    let owner = cluster.processor().share_of(hash).and_then(|(_, share)| share.claim.owner);
+    let owner = cluster.processor().segment_of(hash).and_then(|(_, record)| record.claim.owner);
     assert!(cluster.settle(cluster.now + 600_000));
     assert_all_handled_in_order(&cluster, false);
     assert_settled(&cluster);
@@ -463,7 +463,7 @@ fn p6_the_segments_of_a_node_without_names_of_sequences_move_to_others_and_wait_
     let mut cluster = scenario(&[]);
     cluster.unnamed.insert(NodeId(1), u32::MAX);
     (0..20).for_each(|nth| cluster.append(&std::format!("s{nth}")));
-    assert!(cluster.processor().segments.values().any(|share| share.claim.owner == Some(NodeId(1))));
+    assert!(cluster.processor().segments.values().any(|record| record.claim.owner == Some(NodeId(1))));
     assert!(cluster.settle(cluster.now + 30_000));
     assert_all_handled_in_order(&cluster, false);
     assert_settled(&cluster);
@@ -473,8 +473,8 @@ fn p6_the_segments_of_a_node_without_names_of_sequences_move_to_others_and_wait_
     }
     cluster.append("s0");
     cluster.run_until(|cluster| cluster.unnamed.values().any(|left| *left < 50));
-    let reason = |share: &Share| share.stalled.as_ref().map(|stall| stall.failure.cause.clone());
-    assert!(cluster.processor().segments.values().all(|share| reason(share).is_some()));
+    let reason = |record: &SegmentRecord| record.stalled.as_ref().map(|stall| stall.failure.cause.clone());
+    assert!(cluster.processor().segments.values().all(|record| reason(record).is_some()));
     assert!(cluster.settle(cluster.now + 30_000));
     assert_settled(&cluster);
     assert_eq!((cluster.calls.len(), cluster.calls[20].attempt), (21, 1));
@@ -508,7 +508,7 @@ fn a_stopping_node_does_not_wait_for_stalled_events() {
         cluster.take(step);
     }
     assert!(settled(&cluster));
-    assert!(cluster.processor().segments.values().any(|share| share.token.low().0 < 20), "with events left");
+    assert!(cluster.processor().segments.values().any(|record| record.token.low().0 < 20), "with events left");
 }
 
 #[test]
@@ -547,7 +547,7 @@ fn a_planned_move_handles_nothing_again() {
             cluster.drain(leaving);
             cluster.balance();
             assert!(cluster.settle(cluster.now + 60_000));
-            assert!(cluster.processor().segments.values().all(|share| share.claim.owner != Some(leaving)));
+            assert!(cluster.processor().segments.values().all(|record| record.claim.owner != Some(leaving)));
             cluster.fence(leaving); // returns with a new session
             cluster.balance();
         }
@@ -562,8 +562,8 @@ fn p5_reports_of_an_earlier_worker_settle_nothing_of_its_successor() {
     let mut cluster = scenario(&[(2, 1)]);
     cluster.append("s5");
     assert!(cluster.settle(cluster.now + 60_000), "the idle worker did not stop");
-    let (_, share) = cluster.processor().share_of(crate::hash::sequence(b"s5")).unwrap();
-    let owner = share.claim.owner.unwrap();
+    let (_, record) = cluster.processor().segment_of(crate::hash::sequence(b"s5")).unwrap();
+    let owner = record.claim.owner.unwrap();
     cluster.append("s0"); // of another segment
     cluster.run_until(|cluster| cluster.nodes[&owner].progress.is_some());
 

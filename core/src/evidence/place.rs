@@ -92,7 +92,7 @@ impl PlaceEvidence {
                 DeliveryStatus::Stalled(_) => {
                     // A claim moves in the entry that records the failure, and its former owner gets a cooldown.
                     let mut cooldowns =
-                        processor.share_of(*hash).into_iter().flat_map(|(_, share)| &share.claim.cooldowns);
+                        processor.segment_of(*hash).into_iter().flat_map(|(_, record)| &record.claim.cooldowns);
                     entry.has_failed_elsewhere |= cooldowns.any(|cooldown| cooldown.node != me);
                 }
                 DeliveryStatus::Passed(passed) if entry.is_skipped || passed == Passed::Skipped(SkippedBy::Policy) => {

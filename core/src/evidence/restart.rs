@@ -18,7 +18,7 @@ impl Evidence {
         let refused = state.troubles.get(&processor.id).map(|it| it.suspects.refused(processor)).unwrap_or_default();
         for (sequence, aside) in processor.set_aside.iter().filter(|(_, it)| it.waits_for == WaitsFor::Operator) {
             let (hash, first) = (sequence.hash(), aside.first());
-            let is_owned = processor.share_of(hash).is_some_and(|(_, share)| share.claim.owner == Some(me));
+            let is_owned = processor.segment_of(hash).is_some_and(|(_, record)| record.claim.owner == Some(me));
             let has_just_died = first.attempts >= processor.definition.backoff.attempts
                 && state.recorded.since(aside.recorded) < LOST_STREAK_TIME;
             let is_known = self.places.values().any(|place| place.streak.contains_key(&hash));

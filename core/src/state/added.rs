@@ -47,7 +47,7 @@ impl State {
 
     /// Returns what a version would add if it replaced the present one now.
     pub(super) fn added_to(&self, present: &Processor, next: &Processor) -> Added {
-        let passed = next.segments.values().flat_map(|share| present.passed(share.segment, next.fingerprint));
+        let passed = next.segments.values().flat_map(|record| present.passed(record.segment, next.fingerprint));
         let mut added = self.added.get(&next.id).cloned().unwrap_or_default();
         (added.others, added.until) = (present.definition.criteria.clone(), passed.collect());
         added
@@ -88,7 +88,7 @@ impl State {
                 && processor.letters == 0
                 && !self.resets.contains_key(&processor.id)
                 && processor.replay.iter().all(|replay| replay.phase == ReplayPhase::Ended)
-                && processor.segments.values().all(|share| share.token.replay_end().is_none())
+                && processor.segments.values().all(|record| record.token.replay_end().is_none())
         };
         let wanted = self.added.iter().filter(|(_, added)| added.phase == AddedPhase::Wanted);
         let ready: Vec<Processor> =

@@ -41,17 +41,17 @@ impl State {
         let preparing = processor.is_preparing();
         for moved in &item.tokens {
             match processor.segments.get_mut(&moved.segment) {
-                Some(share) if share.claim.admits(node, moved.epoch) && !preparing => {
-                    share.token.advance(bounded(moved.next, moved.segment, head, &held));
+                Some(record) if record.claim.admits(node, moved.epoch) && !preparing => {
+                    record.token.advance(bounded(moved.next, moved.segment, head, &held));
                 }
                 _ => stale.push(Stale { processor: id, segment: Some(moved.segment), reason: RefusalReason::Fenced }),
             }
         }
         if let Some(scanned) = item.scanned.filter(|_| !preparing) {
-            for (segment, share) in &mut processor.segments {
-                let known = share.claim.owner == Some(node) && share.claim.since <= advance.as_of;
+            for (segment, record) in &mut processor.segments {
+                let known = record.claim.owner == Some(node) && record.claim.since <= advance.as_of;
                 if known && item.tokens.iter().all(|moved| moved.segment != *segment) {
-                    share.token.advance(bounded(scanned, *segment, head, &held));
+                    record.token.advance(bounded(scanned, *segment, head, &held));
                 }
             }
         }
@@ -69,7 +69,7 @@ impl State {
                 .processors
                 .get(id)
                 .and_then(|processor| processor.segments.get(segment))
-                .is_some_and(|share| share.claim.admits(*node, *epoch));
+                .is_some_and(|record| record.claim.admits(*node, *epoch));
         if !admitted {
             return Outcome::Refused(RefusalReason::Fenced);
         }
@@ -77,7 +77,7 @@ impl State {
         let held = self.letters(index, *node, *id, letters, &mut stale);
         let head = self.head_of(*id);
         let may_go_on =
-            |processor: &Processor| processor.segments.get(segment).is_some_and(|share| !processor.must_leave(share));
+            |processor: &Processor| processor.segments.get(segment).is_some_and(|record| !processor.must_leave(record));
         let to = to.filter(|to| {
             self.processors.get(id).is_some_and(|processor| self.can_run(*to, processor) && may_go_on(processor))
         });
@@ -85,10 +85,10 @@ impl State {
             self.note_departure(index, (*id, *segment), (*node, to), cause);
         }
         if let Some(processor) = self.processors.get_mut(id)
-            && let Some(share) = processor.segments.get_mut(segment)
+            && let Some(record) = processor.segments.get_mut(segment)
         {
-            share.token.advance(bounded(*next, *segment, head, &held));
-            share.claim.give(to, self.issued.next_epoch(), index);
+            record.token.advance(bounded(*next, *segment, head, &held));
+            record.claim.give(to, self.issued.next_epoch(), index);
             processor.changed = index;
         }
         self.end_passed_stalls(*id);
@@ -105,8 +105,8 @@ impl State {
             return;
         }
         let Some(processor) = self.processors.get_mut(&id) else { return };
-        for share in processor.segments.values_mut() {
-            share.stalled.take_if(|stall| stall.position < share.token.low());
+        for record in processor.segments.values_mut() {
+            record.stalled.take_if(|stall| stall.position < record.token.low());
         }
     }
 

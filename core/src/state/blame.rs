@@ -104,7 +104,7 @@ impl State {
         let had_work = |it: &&Processor| {
             let mut loans = it.set_aside.values().filter_map(|set_aside| set_aside.loan);
             it.definition.handler == Handler::Embedded
-                && (it.segments.values().any(|share| share.claim.owner == Some(node))
+                && (it.segments.values().any(|record| record.claim.owner == Some(node))
                     || loans.any(|it| it.node == node))
         };
         for processor in self.processors.values().filter(had_work) {
@@ -134,12 +134,12 @@ impl State {
             _ => return false,
         };
         let Some(processor) = self.processor(name) else { return false };
-        let (id, share) = (processor.id, only.and_then(|segment| processor.segments.get(&segment)));
-        if share.is_some_and(|share| share.claim.motion == Motion::Stay) {
+        let (id, record) = (processor.id, only.and_then(|segment| processor.segments.get(&segment)));
+        if record.is_some_and(|record| record.claim.motion == Motion::Stay) {
             return false;
         }
         if let (Change::Release(..), Some(part)) =
-            (change, share.filter(|it| it.stalled.is_some()).map(|it| it.segment))
+            (change, record.filter(|it| it.stalled.is_some()).map(|it| it.segment))
         {
             self.pardon(id, part);
         }
@@ -166,12 +166,12 @@ impl State {
         for call in calls {
             // The claim of a lent event may have changed while its handler ran.
             let is_running = |epoch| if call.is_lent { call.epoch >= troubles.loans_from } else { call.epoch == epoch };
-            let Some(share) = processor.segments.get_mut(&call.segment).filter(|it| is_running(it.claim.epoch)) else {
+            let Some(record) = processor.segments.get_mut(&call.segment).filter(|it| is_running(it.claim.epoch)) else {
                 continue;
             };
-            share.claim.renew(self.issued.next_epoch(), index);
+            record.claim.renew(self.issued.next_epoch(), index);
             if call.is_lent {
-                troubles.loans_from = share.claim.epoch;
+                troubles.loans_from = record.claim.epoch;
             }
             (processor.changed, is_any) = (index, true);
         }

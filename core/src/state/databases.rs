@@ -5,7 +5,7 @@ use crate::{
     checkpoint::{Expected, Receipts, Repair},
     command::{Outcome, RefusalReason},
     id::{FeatureLevel, LogIndex, Position, ProcessorId},
-    processor::Share,
+    processor::SegmentRecord,
     replay::{ReplayPhase, ResetTo, Span},
     skips::SkippedBy,
 };
@@ -29,7 +29,7 @@ impl State {
             ResetTo::Head | ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => return false,
         };
         // The tokens tell how far the database is only while no handler moves them, and if its rows are its own.
-        let runs = |share: &Share| !processor.paused && share.claim.owner.is_some();
+        let runs = |record: &SegmentRecord| !processor.paused && record.claim.owner.is_some();
         let is_unchecked = self.databases.get(&id).is_some_and(|expected| expected.rows.0.is_empty());
         let reached = match is_unchecked || processor.segments.values().any(runs) {
             true => Some(self.head_of(id)),
@@ -77,9 +77,9 @@ impl State {
             expected.known_from.lower(*part, *next);
         }
         expected.retried.retain(|retried| !repair.retried.contains(&(retried.position, retried.hash)));
-        for share in processor.segments.values_mut() {
-            share.token.rewind(&repair.tokens, &expected.replays);
-            share.stalled = None;
+        for record in processor.segments.values_mut() {
+            record.token.rewind(&repair.tokens, &expected.replays);
+            record.stalled = None;
         }
         let tokens = processor.positions();
         let mut replay = processor.replay.as_mut().filter(|replay| replay.phase == ReplayPhase::Running);

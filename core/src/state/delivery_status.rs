@@ -11,7 +11,7 @@ use crate::{
     event::Event,
     id::{ComponentId, Position},
     letter::{SequenceKey, SetAside},
-    processor::{Processor, Share, Stall},
+    processor::{Processor, SegmentRecord, Stall},
     segment::Segment,
     skips::{Passed, SkippedBy},
     version::{Added, AddedPhase, Role},
@@ -85,7 +85,7 @@ impl Routed {
                 added.as_ref().is_some_and(|it| it.contains(part.id.into(), position, event))
                     && !former.iter().any(|it| it.contains(part.id.into(), position, event))
             };
-            let is_added = routed.shares(processor).any(|share| has(routed.part().within(share.segment)));
+            let is_added = routed.segments(processor).any(|record| has(routed.part().within(record.segment)));
             Self { is_added, ..routed }
         })
     }
@@ -111,9 +111,9 @@ impl Routed {
     }
 
     /// Returns the segments that may have it.
-    pub fn shares<'p>(&self, processor: &'p Processor) -> impl Iterator<Item = &'p Share> + use<'p> {
+    pub fn segments<'p>(&self, processor: &'p Processor) -> impl Iterator<Item = &'p SegmentRecord> + use<'p> {
         let part = self.part();
-        processor.segments.values().filter(move |share| share.segment.overlaps(part))
+        processor.segments.values().filter(move |record| record.segment.overlaps(part))
     }
 
     fn part(&self) -> Segment {
@@ -139,9 +139,9 @@ impl State {
         if let Some((key, aside)) = aside.filter(|(_, aside)| spans(aside)) {
             return DeliveryStatus::SetAside(key, aside);
         }
-        let mut stalls = event.shares(processor).filter_map(|share| share.stalled.as_deref());
+        let mut stalls = event.segments(processor).filter_map(|record| record.stalled.as_deref());
         let items =
-            || event.shares(processor).flat_map(|share| share.token.items()).filter(|it| it.part.overlaps(part));
+            || event.segments(processor).flat_map(|record| record.token.items()).filter(|it| it.part.overlaps(part));
         let may_be_unlisted = || {
             event.sequence.is_none() && processor.set_aside.values().any(|it| it.letters.unlisted() > 0 && spans(it))
         };

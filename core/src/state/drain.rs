@@ -38,7 +38,7 @@ impl State {
     #[must_use]
     pub fn is_resetting(&self, id: ProcessorId) -> bool {
         let Some((pending, processor)) = self.resets.get(&id).zip(self.processors.get(&id)) else { return false };
-        let is_owned = processor.segments.values().next().is_some_and(|share| share.claim.owner.is_some());
+        let is_owned = processor.segments.values().next().is_some_and(|record| record.claim.owner.is_some());
         pending.busy_node(processor).is_some() || (is_owned && processor.definition.handler == Handler::Embedded)
     }
 
@@ -92,7 +92,7 @@ impl PendingResets {
     /// Returns a node on which a handler of the processor may still run, if there is one.
     #[must_use]
     pub fn busy_node(&self, processor: &Processor) -> Option<NodeId> {
-        let claims = processor.segments.values().map(|share| &share.claim);
+        let claims = processor.segments.values().map(|record| &record.claim);
         let owners = claims.filter(|claim| self.awaits(claim)).filter_map(|claim| claim.owner);
         let loans = processor.set_aside.values().filter_map(|set_aside| set_aside.loan.as_ref());
         owners.chain(loans.chain(processor.recalled.values()).map(|loan| loan.node)).next()

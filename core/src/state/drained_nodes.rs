@@ -20,12 +20,15 @@ impl State {
     /// Returns how many segments a node owns, and how many loans it holds.
     #[must_use]
     pub fn work_of(&self, node: NodeId) -> (usize, usize) {
-        let shares = self.processors.values().flat_map(|processor| processor.segments.values());
+        let records = self.processors.values().flat_map(|processor| processor.segments.values());
         let loans = self.processors.values().flat_map(|processor| {
             let lent = processor.set_aside.values().filter_map(|set_aside| set_aside.loan);
             lent.chain(processor.recalled.values().copied())
         });
-        (shares.filter(|share| share.claim.owner == Some(node)).count(), loans.filter(|loan| loan.node == node).count())
+        (
+            records.filter(|record| record.claim.owner == Some(node)).count(),
+            loans.filter(|loan| loan.node == node).count(),
+        )
     }
 
     /// Drains a member, or undrains it.
@@ -64,7 +67,7 @@ impl State {
             return;
         }
         for processor in self.processors.values_mut() {
-            for claim in processor.segments.values_mut().map(|share| &mut share.claim) {
+            for claim in processor.segments.values_mut().map(|record| &mut record.claim) {
                 let is_owner_drained = claim.owner.is_some_and(|owner| self.drained.contains(&owner));
                 let motion = match claim.motion {
                     Motion::To(node) if !self.drained.contains(&node) => continue,

@@ -89,8 +89,8 @@ impl State {
         };
         let processor =
             self.processors.get(processor).filter(|it| self.is_active(*node, *session) && !it.is_preparing());
-        let share = processor?.segments.get(segment).filter(|share| share.claim.admits(*node, *epoch));
-        Some(share?.token.low())
+        let record = processor?.segments.get(segment).filter(|record| record.claim.admits(*node, *epoch));
+        Some(record?.token.low())
     }
 
     /// Returns whether the event is not marked as done yet, so that the emitted events are not stored yet either.
@@ -115,11 +115,11 @@ impl State {
         let Some(processor) = self.processors.get_mut(&emit.processor) else { return };
         match &emit.handled {
             Handled::InOrder { segment, next, .. } => {
-                if let Some(share) = processor.segments.get_mut(segment) {
-                    share.token.advance((*next).min(head));
-                    let low = share.token.low();
+                if let Some(record) = processor.segments.get_mut(segment) {
+                    record.token.advance((*next).min(head));
+                    let low = record.token.low();
                     // The segment may have waited for the name of another event.
-                    share.stalled.take_if(|stall| stall.position < low && level >= FeatureLevel::BOUNDS);
+                    record.stalled.take_if(|stall| stall.position < low && level >= FeatureLevel::BOUNDS);
                 }
             }
             Handled::Letter { sequence, .. } => {

@@ -21,7 +21,7 @@ impl State {
             let dropped = processor.replay.iter().flat_map(|replay| replay.dropped.values());
             let letters = processor.set_aside.values().map(|set_aside| &set_aside.letters).chain(dropped);
             let failed = processor.set_aside.values().map(|set_aside| set_aside.first().position);
-            let stalled = processor.segments.values().filter_map(|share| Some(share.stalled.as_ref()?.position));
+            let stalled = processor.segments.values().filter_map(|record| Some(record.stalled.as_ref()?.position));
             let positions = letters.flat_map(Letters::edited).chain(failed).chain(stalled);
             events.extend(positions.map(|position| (processor.definition.context, position)));
         }
@@ -53,7 +53,7 @@ impl State {
                     processor.changed = index;
                 }
             }
-            let stalls = processor.segments.values_mut().filter_map(|share| share.stalled.as_mut());
+            let stalls = processor.segments.values_mut().filter_map(|record| record.stalled.as_mut());
             stalls.filter(|stall| is_erased(&stall.position)).for_each(|stall| stall.failure.cause.clear());
         }
     }

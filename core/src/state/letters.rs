@@ -10,7 +10,7 @@ use crate::{
     incident::Incident,
     letter::{Failure, Letter, Letters, Loan, NO_HANDLER_WAIT, SequenceKey, SetAside, WaitsFor, truncate},
     limits::{LimitName, Limits},
-    processor::{OnError, Processor, Share, Stall},
+    processor::{OnError, Processor, SegmentRecord, Stall},
     reason::{Invalid, LimitReached, NotFound},
     replay::Span,
     segment::Segment,
@@ -92,14 +92,14 @@ impl State {
         let changed = core::mem::replace(&mut processor.changed, index);
         match letter {
             LetterMove::SetAside { segment, epoch, sequence, position, kind, failure } => {
-                let share = processor.held_by(node, *segment, *epoch, Some(sequence))?;
-                if share.token.wants(sequence.hash(), *position) {
+                let record = processor.held_by(node, *segment, *epoch, Some(sequence))?;
+                if record.token.wants(sequence.hash(), *position) {
                     // If no letter is queued before it, it is skipped at once, whether or not there is room.
                     if processor.skips(failure) && !processor.set_aside.contains_key(sequence) {
                         self.skip(id, sequence, *position, SkippedBy::Policy);
                         return Ok(());
                     }
-                    let replaying = processor.replays(share, sequence, *position);
+                    let replaying = processor.replays(record, sequence, *position);
                     let (kind, attempts) = (kind.as_str().into(), failure.attempt);
                     let letter = Letter { position: *position, kind, attempts, replaying, edited: None };
                     let is_new = processor.enqueue(&bounds, sequence, letter, now)?;
@@ -113,9 +113,9 @@ impl State {
                 Ok(())
             }
             LetterMove::Queue { segment, epoch, sequence, position, kind } => {
-                let share = processor.held_by(node, *segment, *epoch, Some(sequence))?;
-                if share.token.wants(sequence.hash(), *position) {
-                    let replaying = processor.replays(share, sequence, *position);
+                let record = processor.held_by(node, *segment, *epoch, Some(sequence))?;
+                if record.token.wants(sequence.hash(), *position) {
+                    let replaying = processor.replays(record, sequence, *position);
                     let (kind, position) = (kind.as_str().into(), *position);
                     let letter = Letter { position, kind, attempts: 0, replaying, edited: None };
                     // A change makes coordinators read all sequences again; they need only first letters.
@@ -128,9 +128,9 @@ impl State {
                 Ok(())
             }
             LetterMove::Skipped { segment, epoch, sequence, position } => {
-                let share = processor.held_by(node, *segment, *epoch, Some(sequence))?;
+                let record = processor.held_by(node, *segment, *epoch, Some(sequence))?;
                 // The token passes it in this same entry, so that it is counted once however often it is reported.
-                if share.token.wants(sequence.hash(), *position) {
+                if record.token.wants(sequence.hash(), *position) {
                     self.skip(id, sequence, *position, self.skipped_by(id, sequence.hash(), *position));
                 }
                 Ok(())
@@ -160,8 +160,8 @@ impl State {
             }
             LetterMove::Resume { segment, epoch, position } => {
                 processor.held_by(node, *segment, *epoch, None)?;
-                let share = processor.segments.get_mut(segment).expect("its claim was checked just now");
-                share.stalled.take_if(|stall| stall.position == *position);
+                let record = processor.segments.get_mut(segment).expect("its claim was checked just now");
+                record.stalled.take_if(|stall| stall.position == *position);
                 Ok(())
             }
             LetterMove::Renew { .. } => Ok(()),
@@ -178,15 +178,15 @@ impl State {
     /// Records that an event blocks a segment whose claim was checked.
     fn stall(&mut self, id: ProcessorId, segment: SegmentId, position: Position, failure: &Failure, unable: bool) {
         let processor = self.processors.get_mut(&id).expect("its claim was checked just now");
-        let share = processor.segments.get_mut(&segment).expect("its claim was checked just now");
+        let record = processor.segments.get_mut(&segment).expect("its claim was checked just now");
         // The handler has failed at this event, and could not be called since.
         let keeps_cause = unable && failure.attempt > 0 && self.level >= FeatureLevel::DEADLINES;
         let is_same = |it: &&Stall| (it.position, it.failure.attempt) == (position, failure.attempt);
-        let failed = share.stalled.as_deref().filter(is_same);
+        let failed = record.stalled.as_deref().filter(is_same);
         let failed = failed.filter(|_| keeps_cause && processor.definition.on_error == OnError::Stop);
         let cause = truncate(&failed.map_or(failure, |it| &it.failure).cause, self.limits.cause_bytes_max);
         let failure = Failure { cause, ..failure.clone() };
-        share.stalled = Some(Box::new(Stall { position, failure, recorded: self.recorded }));
+        record.stalled = Some(Box::new(Stall { position, failure, recorded: self.recorded }));
     }
 
     /// Ends a loan that its holder returns, and lends the sequence again unless the loan was recalled.
@@ -292,15 +292,16 @@ impl State {
         let is_brief = failure.wait() <= NO_HANDLER_WAIT
             && self.level >= FeatureLevel::PROGRAMS
             && self.has_several_programs(name);
-        let Some(share) = self.processors.get_mut(&id).and_then(|processor| processor.segments.get_mut(segment)) else {
+        let Some(record) = self.processors.get_mut(&id).and_then(|processor| processor.segments.get_mut(segment))
+        else {
             return;
         };
-        let waits = share.stalled.as_ref().is_some_and(|stall| stall.position == *position);
-        if !waits || !share.claim.admits(node, *epoch) {
+        let waits = record.stalled.as_ref().is_some_and(|stall| stall.position == *position);
+        if !waits || !record.claim.admits(node, *epoch) {
             return;
         }
         if *unable {
-            others.retain(|other| !share.claim.is_in_cooldown(*other, now));
+            others.retain(|other| !record.claim.is_in_cooldown(*other, now));
         }
         // If all others are full, too, one of them gets it and gives up another segment.
         if others.iter().any(|other| !full.contains(other)) {
@@ -314,8 +315,8 @@ impl State {
                 false => (CooldownCause::Failed, limits.release_bar_ms),
             };
             let until = now.after(core::time::Duration::from_millis(u64::from(cooldown_ms)));
-            share.claim.start_cooldown(now, Cooldown { node, until, cause });
-            share.claim.give(Some(to), self.issued.next_epoch(), index);
+            record.claim.start_cooldown(now, Cooldown { node, until, cause });
+            record.claim.give(Some(to), self.issued.next_epoch(), index);
             let cause = if *unable { MoveCause::Unable } else { MoveCause::Failed };
             self.note_departure(index, (id, *segment), (node, Some(to)), cause);
             self.mark_changed(index);
@@ -412,12 +413,12 @@ impl Processor {
         segment: SegmentId,
         epoch: Epoch,
         sequence: Option<&SequenceKey>,
-    ) -> Result<&Share, RefusalReason> {
-        let share = self.segments.get(&segment).ok_or(RefusalReason::Fenced)?;
-        let Share { claim, segment, .. } = share;
+    ) -> Result<&SegmentRecord, RefusalReason> {
+        let record = self.segments.get(&segment).ok_or(RefusalReason::Fenced)?;
+        let SegmentRecord { claim, segment, .. } = record;
         let admits = Claim::admits(claim, node, epoch);
         let holds = sequence.is_none_or(|sequence| segment.holds(sequence.hash()));
-        if admits && holds { Ok(share) } else { Err(RefusalReason::Fenced) }
+        if admits && holds { Ok(record) } else { Err(RefusalReason::Fenced) }
     }
 
     /// Returns the sequence, if `node` may change its first letter under this lease, and that is the event at
@@ -473,7 +474,7 @@ impl Processor {
     /// Returns whether the epoch that handlers received under this lease is not the present one of the sequence's
     /// segment.
     fn is_outdated(&self, lease: SequenceLease, sequence: &SequenceKey) -> bool {
-        let claim = self.share_of(sequence.hash()).map(|(segment, share)| (*segment, share.claim.epoch));
+        let claim = self.segment_of(sequence.hash()).map(|(segment, record)| (*segment, record.claim.epoch));
         claim != Some(lease.claim())
     }
 

@@ -17,8 +17,8 @@ impl State {
         if loan.or(processor.recalled.remove(sequence)).is_none() {
             return;
         }
-        if let Some(share) = processor.segments.values_mut().find(|share| share.segment.holds(sequence.hash())) {
-            share.claim.renew(self.issued.next_epoch(), index);
+        if let Some(record) = processor.segments.values_mut().find(|record| record.segment.holds(sequence.hash())) {
+            record.claim.renew(self.issued.next_epoch(), index);
         }
         processor.changed = index;
     }
@@ -27,7 +27,7 @@ impl State {
     /// capable node, a different one each time if there are several.
     pub(super) fn lend(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
         let own_attempts = self.limits.own_attempts;
-        let segment = self.processors.get(&id).and_then(|p| p.share_of(sequence.hash())).map(|(id, _)| *id);
+        let segment = self.processors.get(&id).and_then(|p| p.segment_of(sequence.hash())).map(|(id, _)| *id);
         let others = segment.map_or_else(Vec::new, |segment| self.others(id, segment));
         let Some(processor) = self.processors.get_mut(&id) else { return };
         let Some(set_aside) = processor.set_aside.get_mut(sequence) else { return };
@@ -44,7 +44,7 @@ impl State {
     /// can run the processor take turns, including its owner.
     pub(super) fn lend_on(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey, node: NodeId) {
         let Some(processor) = self.processors.get(&id) else { return };
-        let owner = processor.share_of(sequence.hash()).and_then(|(_, share)| share.claim.owner);
+        let owner = processor.segment_of(sequence.hash()).and_then(|(_, record)| record.claim.owner);
         let able = || self.sessions.keys().copied().filter(|other| self.can_run(*other, processor));
         let next = able().find(|other| *other > node).or_else(|| able().next());
         let to = next.filter(|next| *next != node && Some(*next) != owner && !self.resets.contains_key(&id));
@@ -60,7 +60,7 @@ impl State {
     /// Returns the nodes that may be given work of this processor, without the segment's owner, in order.
     pub(super) fn others(&self, id: ProcessorId, segment: SegmentId) -> Vec<NodeId> {
         let Some(processor) = self.processors.get(&id) else { return Vec::new() };
-        let owner = processor.segments.get(&segment).and_then(|share| share.claim.owner);
+        let owner = processor.segments.get(&segment).and_then(|record| record.claim.owner);
         let nodes = self.sessions.keys().copied();
         nodes.filter(|node| Some(*node) != owner && self.can_run(*node, processor)).collect()
     }

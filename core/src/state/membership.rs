@@ -130,8 +130,8 @@ impl State {
         if self.removals.len() > REMOVALS_MAX {
             self.removals.pop_first();
         }
-        for share in self.processors.values_mut().flat_map(|processor| processor.segments.values_mut()) {
-            share.claim.pin.take_if(|pin| pin.node == node);
+        for record in self.processors.values_mut().flat_map(|processor| processor.segments.values_mut()) {
+            record.claim.pin.take_if(|pin| pin.node == node);
         }
     }
 
@@ -183,7 +183,7 @@ impl State {
         if self.level >= FeatureLevel::PROGRAMS {
             // The new process may be able to do what the previous one was not.
             let claims = self.processors.values_mut().flat_map(|processor| processor.segments.values_mut());
-            claims.for_each(|share| share.claim.admit_again(node));
+            claims.for_each(|record| record.claim.admit_again(node));
         }
         self.sessions.insert(node, Session { node, session, since: index, capabilities, weight, nonce, draining });
         self.note_member(index, node, MemberChange::Started);
@@ -227,16 +227,16 @@ impl State {
         self.end_troubles(index, node);
         let (mut returned, mut reshaped, mut vacated) = (Vec::new(), Vec::new(), Vec::new());
         for processor in self.processors.values_mut() {
-            if processor.segments.values().any(|share| share.reshape.is_some() && share.claim.owner == Some(node)) {
+            if processor.segments.values().any(|record| record.reshape.is_some() && record.claim.owner == Some(node)) {
                 reshaped.push(processor.id);
             }
-            for share in processor.segments.values_mut() {
-                if share.claim.owner == Some(node) {
-                    share.claim.give(None, self.issued.next_epoch(), index);
-                    vacated.push((processor.id, share.segment.name()));
+            for record in processor.segments.values_mut() {
+                if record.claim.owner == Some(node) {
+                    record.claim.give(None, self.issued.next_epoch(), index);
+                    vacated.push((processor.id, record.segment.name()));
                     processor.changed = index;
-                } else if share.claim.motion == Motion::To(node) {
-                    share.claim.motion = Motion::Stay;
+                } else if record.claim.motion == Motion::To(node) {
+                    record.claim.motion = Motion::Stay;
                     processor.changed = index;
                 }
             }
@@ -270,12 +270,12 @@ impl State {
                 continue;
             }
             let processor = self.processors.get_mut(&wanted.processor).expect("it was found above");
-            let Some(share) = processor.segments.get_mut(&wanted.segment) else { continue };
-            let owner = share.claim.owner;
+            let Some(record) = processor.segments.get_mut(&wanted.segment) else { continue };
+            let owner = record.claim.owner;
             match owner {
-                None => share.claim.give(Some(wanted.to), self.issued.next_epoch(), index),
-                Some(owner) if owner == wanted.to => share.claim.motion = Motion::Stay,
-                Some(_) => share.claim.motion = Motion::To(wanted.to),
+                None => record.claim.give(Some(wanted.to), self.issued.next_epoch(), index),
+                Some(owner) if owner == wanted.to => record.claim.motion = Motion::Stay,
+                Some(_) => record.claim.motion = Motion::To(wanted.to),
             }
             processor.changed = index;
             given += 1;

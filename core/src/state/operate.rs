@@ -13,7 +13,7 @@ use crate::{
     declaration::Policy,
     id::{Epoch, FeatureLevel, Generation, LogIndex, Position, ProcessorId, SegmentId},
     limits::LimitName,
-    processor::{Definition, Handler, Processor, Share, Start},
+    processor::{Definition, Handler, Processor, SegmentRecord, Start},
     reason::{Existing, Invalid, LimitReached, NotFound},
     replay::Span,
     scale::Scale,
@@ -164,7 +164,7 @@ impl State {
             | Change::Merge(name, Some(segment)) => self.id_of(name).map(|id| Goal::Settled(id, *segment)),
             Change::Split(name, None) | Change::Merge(name, None) => {
                 let processor = self.processor(name)?;
-                let (segment, _) = processor.segments.iter().find(|(_, share)| share.reshape.is_some())?;
+                let (segment, _) = processor.segments.iter().find(|(_, record)| record.reshape.is_some())?;
                 Some(Goal::Settled(processor.id, *segment))
             }
             Change::Promote(name, _) => {
@@ -187,8 +187,8 @@ impl State {
     pub fn reached(&self, goal: &Goal) -> bool {
         match goal {
             Goal::Settled(id, segment) => {
-                let share = self.processors.get(id).and_then(|processor| processor.segments.get(segment));
-                share.is_none_or(|share| share.claim.motion == Motion::Stay && share.reshape.is_none())
+                let record = self.processors.get(id).and_then(|processor| processor.segments.get(segment));
+                record.is_none_or(|record| record.claim.motion == Motion::Stay && record.reshape.is_none())
             }
             Goal::Joined(peer) => self.members.values().any(|member| member.peer == *peer),
             Goal::Left(node) => !self.members.contains_key(node),
@@ -377,7 +377,7 @@ impl State {
         if !self.can_run(node, processor) {
             return invalid(Invalid::CannotRun { node, processor: name.into() });
         }
-        if processor.segments.get(&segment).is_some_and(|share| share.claim.owner.is_none()) {
+        if processor.segments.get(&segment).is_some_and(|record| record.claim.owner.is_none()) {
             self.note_arrival(index, (processor.id, segment), node);
         }
         self.with_claim(index, name, segment, |claim, issued| {
@@ -403,25 +403,25 @@ impl State {
         let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
             return processor_not_found(name);
         };
-        let Some(share) = processor.segments.get_mut(&segment) else {
+        let Some(record) = processor.segments.get_mut(&segment) else {
             return not_found(NotFound::Segment { processor: name.into(), segment });
         };
-        let waits_with = share.stalled.as_ref().map(|stall| stall.position);
+        let waits_with = record.stalled.as_ref().map(|stall| stall.position);
         if waits_with != Some(position) {
             let hung = self.troubles.get(&processor.id).into_iter().flat_map(|it| it.hung()).map(|(_, call)| call);
             let mut hung = hung.filter(|call| call.segment == segment && !call.is_batch && call.position != position);
             let (processor, waits_with) = (name.into(), waits_with.or(hung.next().map(|call| call.position)));
             return invalid(Invalid::WaitsWithOther { processor, segment, position, waits_with });
         }
-        if share.token.low() < position {
+        if record.token.low() < position {
             return invalid(Invalid::NotFirst { processor: name.into(), segment, position });
         }
-        share.token.advance(position.next());
-        share.stalled = None;
-        share.claim.renew(self.issued.next_epoch(), index);
+        record.token.advance(position.next());
+        record.stalled = None;
+        record.claim.renew(self.issued.next_epoch(), index);
         processor.skipped += 1;
         processor.changed = index;
-        let (id, part) = (processor.id, share.segment);
+        let (id, part) = (processor.id, record.segment);
         self.expect_skipped(id, Span { from: position, until: position.next(), part });
         self.finish_replay(index, id);
         self.mark_changed(index);
@@ -442,10 +442,10 @@ impl State {
         let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
             return processor_not_found(name);
         };
-        let Some(share) = processor.segments.get_mut(&segment) else {
+        let Some(record) = processor.segments.get_mut(&segment) else {
             return not_found(NotFound::Segment { processor: name.into(), segment });
         };
-        if !change(&mut share.claim, &mut self.issued) {
+        if !change(&mut record.claim, &mut self.issued) {
             return Outcome::Changed(0);
         }
         processor.changed = index;
@@ -489,9 +489,14 @@ fn fresh(
     // Each component has segments of its own.
     let count = definition.segments.max(definition.sequencing.components().count() as u32);
     let segments = Segment::cover(count).into_iter().map(|segment| {
-        let share =
-            Share { segment, token: Token::new(segment, start), claim: Claim::default(), stalled: None, reshape: None };
-        (segment.name(), share)
+        let record = SegmentRecord {
+            segment,
+            token: Token::new(segment, start),
+            claim: Claim::default(),
+            stalled: None,
+            reshape: None,
+        };
+        (segment.name(), record)
     });
     Processor {
         id,

@@ -81,7 +81,7 @@ impl State {
             return Outcome::Refused(RefusalReason::Fenced);
         };
         // A node that has lost the first segment since may have stopped its hook half way; the new owner runs it again.
-        let owner = processor.segments.values().next().and_then(|share| share.claim.owner);
+        let owner = processor.segments.values().next().and_then(|record| record.claim.owner);
         let is_present = processor.generation == done.generation && owner == Some(done.node);
         let replay = processor.replay.as_mut().filter(|replay| is_present && replay.awaits_hook());
         let Some(replay) = replay.filter(|replay| replay.phase == done.phase) else {
@@ -107,7 +107,7 @@ impl State {
             self.processors.get(&id).is_some_and(|it| it.has_hooks(self.level) && self.replayed_added(it).is_none());
         let Some(processor) = self.processors.get_mut(&id) else { return };
         let running = processor.replay.iter().filter(|replay| replay.phase == ReplayPhase::Running);
-        let is_left = processor.segments.values().any(|share| share.token.replay_end().is_some())
+        let is_left = processor.segments.values().any(|record| record.token.replay_end().is_some())
             || running.flat_map(|replay| &replay.committed.0).any(|span| processor.wants_some(span));
         if let Some(replay) = processor.replay.as_mut().filter(|replay| replay.phase == ReplayPhase::Ended)
             && !is_left
@@ -161,7 +161,7 @@ impl Processor {
                 skipped
             }
             ResetTo::TokensBeyondHead => {
-                let stalled = self.segments.values_mut().filter_map(|share| share.stalled.take()).count();
+                let stalled = self.segments.values_mut().filter_map(|record| record.stalled.take()).count();
                 self.replaces_rows = true;
                 // Segments without events are not stalled in the log, and continue too.
                 return Some(u64::from(level >= FeatureLevel::MANY_SEQUENCES).max(stalled as u64));
@@ -181,7 +181,7 @@ impl Processor {
 
     /// Returns whether its tokens have not passed all events of a span.
     fn wants_some(&self, span: &Span) -> bool {
-        let mut items = self.segments.values().flat_map(|share| share.token.items());
+        let mut items = self.segments.values().flat_map(|record| record.token.items());
         items.any(|item| item.next < span.until && item.part.overlaps(span.part))
     }
 
@@ -211,14 +211,14 @@ impl Processor {
     /// Moves all tokens to `next`, and drops what is set aside from there on: it is handled again. Returns the number
     /// of positions between `next` and the furthest token.
     pub(super) fn move_tokens(&mut self, next: Position, dropped: &mut Dropped) -> u64 {
-        let furthest = |share: &crate::processor::Share| {
-            let ends = share.token.items().iter().map(|item| item.next.0.abs_diff(next.0));
+        let furthest = |record: &crate::processor::SegmentRecord| {
+            let ends = record.token.items().iter().map(|item| item.next.0.abs_diff(next.0));
             ends.max().unwrap_or(0)
         };
         let moved = self.segments.values().map(furthest).max().unwrap_or(0);
-        for share in self.segments.values_mut() {
-            share.token.reset(next);
-            share.stalled = None;
+        for record in self.segments.values_mut() {
+            record.token.reset(next);
+            record.stalled = None;
         }
         self.set_aside.retain(|sequence, set_aside| {
             let letters = set_aside.letters.split_off(next);
@@ -235,10 +235,10 @@ impl Processor {
     /// not go back, which would start a replay, and the others skip no later event. Returns the positions skipped.
     fn skip_to(&mut self, next: Position, committed: &Committed, head: Position) -> u64 {
         let skipped = next.0.saturating_sub(self.low().unwrap_or_default().0);
-        for share in self.segments.values_mut() {
-            let own = committed.0.iter().filter(|span| span.part.overlaps(share.segment));
-            share.token.advance(own.map(|span| span.until.min(head)).fold(next, Position::max));
-            share.stalled = None;
+        for record in self.segments.values_mut() {
+            let own = committed.0.iter().filter(|span| span.part.overlaps(record.segment));
+            record.token.advance(own.map(|span| span.until.min(head)).fold(next, Position::max));
+            record.stalled = None;
         }
         skipped
     }
@@ -252,11 +252,12 @@ impl Processor {
 
     /// Moves all tokens to the end of the replay; returns the number of positions skipped, or `None` if none replays.
     fn end_replay(&mut self) -> Option<u64> {
-        let left = self.segments.values().filter_map(|share| Some(share.token.replay_end()?.0 - share.token.low().0));
+        let left =
+            self.segments.values().filter_map(|record| Some(record.token.replay_end()?.0 - record.token.low().0));
         let skipped = left.max()?;
-        for share in self.segments.values_mut() {
-            share.token.end_replay();
-            share.stalled = None;
+        for record in self.segments.values_mut() {
+            record.token.end_replay();
+            record.stalled = None;
         }
         self.set_aside.values_mut().for_each(|set_aside| set_aside.letters.close());
         Some(skipped)
@@ -267,7 +268,7 @@ impl Processor {
         let mut dropped = self.replay.as_ref().map(|replay| replay.dropped.clone()).unwrap_or_default();
         for (sequence, letters) in &mut dropped {
             let hash = sequence.hash();
-            let next = self.share_of(hash).and_then(|(_, share)| share.token.next(hash));
+            let next = self.segment_of(hash).and_then(|(_, record)| record.token.next(hash));
             *letters = next.map_or_else(Letters::default, |next| letters.split_off(next));
         }
         dropped.retain(|_, letters| !letters.is_empty());
@@ -301,7 +302,7 @@ impl Processor {
     ) {
         committed.0.extend(self.replay.iter().flat_map(|replay| &replay.committed.0));
         let spans = committed.0.iter().filter(|span| reset.to != ResetTo::ReplayEnd && self.wants_some(span));
-        let ends = self.segments.values().filter_map(|share| share.token.replay_end());
+        let ends = self.segments.values().filter_map(|record| record.token.replay_end());
         let until = ends.chain(spans.map(|span| span.until)).max();
         let hooks = self.has_hooks(level);
         self.replay = match (until, self.replay.take()) {
@@ -322,8 +323,8 @@ impl Processor {
 
     /// Renews all claims and takes back all loans: everything begun under them is void.
     pub(super) fn renew_claims(&mut self, issued: &mut IssuedIds, index: LogIndex) {
-        for share in self.segments.values_mut() {
-            share.claim.renew(issued.next_epoch(), index);
+        for record in self.segments.values_mut() {
+            record.claim.renew(issued.next_epoch(), index);
         }
         for set_aside in self.set_aside.values_mut() {
             set_aside.loan = None;

@@ -54,9 +54,9 @@ impl State {
         self.restore_retention();
         self.restore_access();
         self.restore_storage();
-        for share in self.processors.values_mut().flat_map(|processor| processor.segments.values_mut()) {
-            share.claim.pin = None;
-            share.claim.cooldowns.clear();
+        for record in self.processors.values_mut().flat_map(|processor| processor.segments.values_mut()) {
+            record.claim.pin = None;
+            record.claim.cooldowns.clear();
         }
         // What they wait for concerns the old nodes.
         self.operations.iter_mut().for_each(|operation| operation.goal = None);

@@ -34,7 +34,7 @@ impl State {
             skips.known_from = high;
         } else if before.joined(&processor.definition.criteria) != *before {
             // An owner may have passed over more events than it has reported.
-            let is_owned = processor.segments.values().any(|share| share.claim.owner.is_some());
+            let is_owned = processor.segments.values().any(|record| record.claim.owner.is_some());
             skips.known_from = skips.known_from.max(if is_owned { head } else { high });
         }
     }

@@ -257,7 +257,7 @@ impl State {
             !processor.role.is_released() && (own == context || sources.any(|source| source.context == context))
         };
         self.processors.values().filter(reads).filter_map(|processor| {
-            let tokens = processor.segments.values().map(|share| share.token.low());
+            let tokens = processor.segments.values().map(|record| record.token.low());
             let letters = processor.set_aside.values().map(|set_aside| set_aside.first().position);
             let reset = self.resets.contains_key(&processor.id).then_some(Position(0));
             Some((processor, tokens.chain(letters).chain(reset).min()?))

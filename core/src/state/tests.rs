@@ -107,8 +107,8 @@ impl Log {
             let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim };
             letters::send(self, loan.node.0, vec![LetterMove::Return { lease, sequence }], vec![]);
         }
-        for (segment, share) in segments {
-            let (to, epoch, next, letters) = (share.claim.owner, share.claim.epoch, share.token.low(), vec![]);
+        for (segment, record) in segments {
+            let (to, epoch, next, letters) = (record.claim.owner, record.claim.epoch, record.token.low(), vec![]);
             let Some((node, session)) = to.and_then(|node| Some((node, self.session(node.0)?))) else { continue };
             self.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters }));
         }

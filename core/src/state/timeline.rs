@@ -74,7 +74,7 @@ impl State {
     /// Returns why an owner hands a segment over; `None` if the segment is split, merged or replaced instead.
     pub(super) fn move_cause(&self, id: ProcessorId, segment: SegmentId, to: Option<NodeId>) -> Option<MoveCause> {
         let processor = self.processors.get(&id)?;
-        let claim = &processor.segments.get(&segment).filter(|share| !processor.must_leave(share))?.claim;
+        let claim = &processor.segments.get(&segment).filter(|record| !processor.must_leave(record))?.claim;
         let session = self.sessions.get(&claim.owner?)?;
         let mut cooldowns =
             claim.cooldowns.iter().filter(|cooldown| cooldown.node == session.node && self.recorded < cooldown.until);

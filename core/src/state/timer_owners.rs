@@ -45,9 +45,9 @@ impl State {
         }
         if let Handled::InOrder { segment, .. } = emit.handled
             && let Some(processor) = self.processors.get_mut(&emit.processor)
-            && let Some(share) = processor.segments.get_mut(&segment)
+            && let Some(record) = processor.segments.get_mut(&segment)
         {
-            share.claim.renew(self.issued.next_epoch(), index);
+            record.claim.renew(self.issued.next_epoch(), index);
             processor.changed = index;
             self.mark_changed(index);
         }

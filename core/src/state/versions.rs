@@ -170,7 +170,7 @@ impl State {
                 continue;
             }
             let Some(leaving) = self.processors.get_mut(&present) else { continue };
-            let is_free = leaving.segments.values().all(|share| share.claim.owner.is_none());
+            let is_free = leaving.segments.values().all(|record| record.claim.owner.is_none());
             if role == Role::Present {
                 (leaving.role, leaving.changed) = (Role::Leaving, index);
                 self.mark_changed(index);
@@ -274,14 +274,14 @@ impl State {
             self.added.insert(id, added);
         }
         if let Some(previous) = self.processors.get_mut(&present) {
-            for share in next.segments.values_mut() {
-                share.token.replay_passed(&previous.passed(share.segment, next.fingerprint), items_max);
+            for record in next.segments.values_mut() {
+                record.token.replay_passed(&previous.passed(record.segment, next.fingerprint), items_max);
             }
             if self.level >= FeatureLevel::PROGRAMS {
                 next.expect_unhandled(previous, self.level, now);
             }
-            for share in previous.segments.values_mut().filter(|share| share.claim.owner.is_some()) {
-                share.claim.give(None, self.issued.next_epoch(), index);
+            for record in previous.segments.values_mut().filter(|record| record.claim.owner.is_some()) {
+                record.claim.give(None, self.issued.next_epoch(), index);
             }
             (previous.role, previous.changed) = (Role::Previous, index);
         }
@@ -310,7 +310,7 @@ impl Processor {
         let set_aside = previous.set_aside.iter().map(|(sequence, waits)| (sequence, &waits.letters));
         for (sequence, letters) in set_aside.chain(&dropped) {
             let hash = sequence.hash();
-            let Some(next) = self.share_of(hash).and_then(|(_, share)| share.token.next(hash)) else { continue };
+            let Some(next) = self.segment_of(hash).and_then(|(_, record)| record.token.next(hash)) else { continue };
             let letters = letters.clone().split_off(next).unhandled();
             if !letters.is_empty() {
                 unhandled.entry(sequence.clone()).and_modify(|known| known.merge(&letters)).or_insert(letters);
@@ -334,9 +334,9 @@ impl Processor {
         if fingerprint != self.fingerprint {
             return Vec::from([(Segment::ROOT, self.low().unwrap_or_default())]);
         }
-        let same = self.segments.get(&segment.name()).filter(|share| share.segment == segment);
-        let shares = same.into_iter().chain(self.segments.values().filter(|_| same.is_none()));
-        let items = shares.filter(|share| share.segment.overlaps(segment)).flat_map(|share| share.token.items());
+        let same = self.segments.get(&segment.name()).filter(|record| record.segment == segment);
+        let records = same.into_iter().chain(self.segments.values().filter(|_| same.is_none()));
+        let items = records.filter(|record| record.segment.overlaps(segment)).flat_map(|record| record.token.items());
         items.map(|item| (item.part, item.next.max(item.replay_until))).collect()
     }
 }

@@ -143,13 +143,13 @@ impl State {
     pub(super) fn renew_abandoned(&mut self, index: LogIndex, id: ProcessorId, letter: &LetterMove, held: &Held) {
         let LetterMove::Renew { segment, epoch } = letter else { return };
         let Some(processor) = self.processors.get_mut(&id) else { return };
-        if let Some(share) = processor.segments.get_mut(segment).filter(|share| share.claim.epoch == *epoch) {
-            share.claim.renew(self.issued.next_epoch(), index);
+        if let Some(record) = processor.segments.get_mut(segment).filter(|record| record.claim.epoch == *epoch) {
+            record.claim.renew(self.issued.next_epoch(), index);
             // The owner forgets its refused letter with the epoch, and would try the event again at once.
             if let Some(&position) = held.get(segment) {
                 let cause = "its handler did not answer, and no more can be set aside (sequences_max)".into();
                 let failure = Failure { attempt: 0, cause, wait_ms: NO_ROOM_WAIT_MS, random: 0, last: false };
-                share.stalled = Some(Box::new(Stall { position, failure, recorded: self.recorded }));
+                record.stalled = Some(Box::new(Stall { position, failure, recorded: self.recorded }));
             }
             processor.changed = index;
             self.mark_changed(index);
@@ -171,10 +171,10 @@ impl State {
         };
         let Some(processor) = self.processors.get_mut(&id) else { return not_found(NotFound::ProcessorNumber(id)) };
         if u32::from(announced.workers) > live.workers(id) {
-            for share in processor.segments.values_mut() {
-                share.claim.admit_again(node);
+            for record in processor.segments.values_mut() {
+                record.claim.admit_again(node);
                 // The back-off has grown for lack of a worker, and the next owner has one.
-                share.stalled.iter_mut().filter(|_| is_first).for_each(|stall| stall.failure.wait_ms = 0);
+                record.stalled.iter_mut().filter(|_| is_first).for_each(|stall| stall.failure.wait_ms = 0);
             }
         }
         live.announce(id, announced, |other| self.processors.contains_key(&other));

@@ -134,8 +134,8 @@ impl Built {
     /// Returns the segment of a sequence and the epoch of its claim.
     fn claim_of(&self, processor: u32, sequence: &SequenceKey) -> (SegmentId, Epoch) {
         let hash = hash::sequence(sequence.name.as_bytes());
-        let (segment, share) = self.state.processors[&ProcessorId(processor)].share_of(hash).unwrap();
-        (*segment, share.claim.epoch)
+        let (segment, record) = self.state.processors[&ProcessorId(processor)].segment_of(hash).unwrap();
+        (*segment, record.claim.epoch)
     }
 }
 
@@ -299,14 +299,14 @@ fn fields_that_no_command_sets(built: &mut Built) {
     let replay = built.state.processors.get_mut(&ProcessorId(3)).unwrap().replay.as_mut().unwrap();
     replay.dropped = [(SequenceKey { component: ComponentId(0), name: "s".into() }, letters)].into();
     let processor = built.state.processors.get_mut(&ProcessorId(4)).unwrap();
-    let share = processor.segments.get_mut(&SegmentId(0)).unwrap();
-    let (left, right) = share.segment.split().unwrap();
+    let record = processor.segments.get_mut(&SegmentId(0)).unwrap();
+    let (left, right) = record.segment.split().unwrap();
     let item = |part, replay_until, done, again| Item::new(part, Position(1), replay_until, done, again);
     let items = [
-        item(left, share.token.low().max(Position(3)), vec![], vec![]),
-        item(right, share.token.low(), vec![Position(5)], vec![Position(9)]),
+        item(left, record.token.low().max(Position(3)), vec![], vec![]),
+        item(right, record.token.low(), vec![Position(5)], vec![Position(9)]),
     ];
-    share.token = codec::decode_image(&codec::encode_image(&items.to_vec())).unwrap();
+    record.token = codec::decode_image(&codec::encode_image(&items.to_vec())).unwrap();
     (processor.created_epoch, processor.replaces_rows, processor.rate) = (Epoch(2), true, Some(9));
     let heads = [(ContextId::DEFAULT, Position(5))].into();
     built.state.restores = vec![Restored { cluster: ClusterId(Uuid::from_u128(8)), epoch: Epoch(9), heads }];

@@ -304,7 +304,7 @@ impl Trial<'_> {
 }
 
 fn owned_by(processor: &Processor, node: NodeId) -> usize {
-    processor.segments.values().filter(|share| share.claim.owner == Some(node)).count()
+    processor.segments.values().filter(|record| record.claim.owner == Some(node)).count()
 }
 
 fn dead(processor: &Processor) -> Vec<u64> {

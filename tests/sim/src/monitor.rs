@@ -154,7 +154,7 @@ impl Inner {
 fn loans(state: &State) -> impl Iterator<Item = (Epoch, NodeId)> {
     state.processors.values().flat_map(|processor| {
         let lent = processor.set_aside.iter().filter_map(|(sequence, it)| Some((sequence, it.loan?.node)));
-        lent.filter_map(|(sequence, node)| Some((processor.share_of(sequence.hash())?.1.claim.epoch, node)))
+        lent.filter_map(|(sequence, node)| Some((processor.segment_of(sequence.hash())?.1.claim.epoch, node)))
     })
 }
 

@@ -126,11 +126,11 @@ fn has_event(node: &Cluster, &(_, id, _, oldest, is_letter, _): &Front, head: Po
     let Some(processor) = node.state().processors.get(&id).cloned() else { return false };
     let Definition { context, sequencing, .. } = &processor.definition;
     let waits = |stored: Stored| {
-        let mut shares = processor.segments.values().filter(|share| share.token.low() == oldest);
-        shares.any(|share| {
-            let (component, policy) = sequencing.component_of(share.segment);
+        let mut records = processor.segments.values().filter(|record| record.token.low() == oldest);
+        records.any(|record| {
+            let (component, policy) = sequencing.component_of(record.segment);
             let hash = component.hash(&policy.name(&stored.event));
-            !stored.event.is_erased() && share.segment.holds(hash) && share.token.wants(hash, stored.position)
+            !stored.event.is_erased() && record.segment.holds(hash) && record.token.wants(hash, stored.position)
         })
     };
     // Only the program knows the sequences that it names, so any event counts.

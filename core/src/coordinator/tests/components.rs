@@ -138,7 +138,7 @@ fn segments_of_different_components_are_not_merged() {
         let segments = cluster.processor().segments.values();
         let sequencing = &cluster.processor().definition.sequencing;
         let of = |segment| sequencing.component_name(sequencing.component_of(segment).0).unwrap_or_default().into();
-        segments.map(|share| of(share.segment)).collect()
+        segments.map(|record| of(record.segment)).collect()
     };
     assert_eq!(names(&cluster), ["a", "b", "c", "b"]);
     assert!(matches!(cluster.change(Change::Merge("p".into(), Some(SegmentId(0)))), Outcome::Refused(_)));

@@ -66,12 +66,12 @@ pub(super) struct Database {
 impl Database {
     /// Updates the leases from the state of the log.
     pub(super) fn update(&mut self, processor: &Processor) {
-        let claims = processor.segments.values().map(|share| &share.claim).filter(|claim| claim.owner.is_some());
+        let claims = processor.segments.values().map(|record| &record.claim).filter(|claim| claim.owner.is_some());
         let loans = processor.set_aside.values().filter_map(|set_aside| set_aside.loan);
         let loans = loans.chain(processor.recalled.values().copied());
         let leases = claims.map(|claim| claim.epoch).chain(loans.map(|loan| loan.epoch)).collect();
         self.clock += 1;
-        self.claims = processor.segments.iter().map(|(id, share)| (*id, share.claim.epoch)).collect();
+        self.claims = processor.segments.iter().map(|(id, record)| (*id, record.claim.epoch)).collect();
         self.ended.extend(self.leases.difference(&leases).map(|ended| (*ended, self.clock)));
         assert!(self.ended.keys().all(|ended| !leases.contains(ended)), "an epoch was assigned twice");
         self.leases = leases;

@@ -44,20 +44,20 @@ fn send_all(cluster: &mut TestCluster) -> usize {
     processed + take_only(cluster, allowed)
 }
 
-type Share = (SegmentId, Position, Option<NodeId>, Option<Position>);
+type SegmentSummary = (SegmentId, Position, Option<NodeId>, Option<Position>);
 type SetAsideContent = (String, Vec<Letter>, String, u32, Option<NodeId>);
 
 /// Returns the state of the log without times.
-fn known(cluster: &TestCluster) -> (Vec<Share>, Vec<SetAsideContent>, u64) {
+fn known(cluster: &TestCluster) -> (Vec<SegmentSummary>, Vec<SetAsideContent>, u64) {
     let processor = cluster.processor();
-    let shares = processor.segments.iter().map(|(id, share)| {
-        (*id, share.token.low(), share.claim.owner, share.stalled.as_ref().map(|stall| stall.position))
+    let records = processor.segments.iter().map(|(id, record)| {
+        (*id, record.token.low(), record.claim.owner, record.stalled.as_ref().map(|stall| stall.position))
     });
     let set_aside = processor.set_aside.iter().map(|(key, aside)| {
         let letters = aside.letters.iter().collect();
         (key.name.clone(), letters, aside.cause.clone(), aside.wait_ms, aside.loan.map(|loan| loan.node))
     });
-    (shares.collect(), set_aside.collect(), processor.skipped)
+    (records.collect(), set_aside.collect(), processor.skipped)
 }
 
 fn cluster_of(on_error: OnError, faults: &Faults, room: Option<usize>) -> TestCluster {
@@ -128,8 +128,8 @@ fn an_inherited_back_off_ends_when_the_log_ends_it() {
     take_only(&mut cluster, |_| true);
     assert!(cluster.calls.iter().all(|call| !call.ok), "the next owner waits");
     // The first worker of a remote processor has this effect.
-    let shares = cluster.state.processors.values_mut().flat_map(|processor| processor.segments.values_mut());
-    shares.for_each(|share| share.stalled.as_mut().expect("it is stalled").failure.wait_ms = 0);
+    let records = cluster.state.processors.values_mut().flat_map(|processor| processor.segments.values_mut());
+    records.for_each(|record| record.stalled.as_mut().expect("it is stalled").failure.wait_ms = 0);
     cluster.state.processors.values_mut().for_each(|processor| processor.changed = processor.changed.next());
     take_only(&mut cluster, |_| true);
     assert!(cluster.calls.iter().any(|call| call.ok));

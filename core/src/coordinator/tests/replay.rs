@@ -50,8 +50,8 @@ impl Resets {
         let processor = cluster.processor();
         let passed = (0..cluster.log.len() as u64).filter(|position| {
             let hash = hash::sequence(cluster.log[*position as usize].as_bytes());
-            let (_, share) = processor.share_of(hash).expect("every hash has a segment");
-            !share.token.wants(hash, Position(*position))
+            let (_, record) = processor.segment_of(hash).expect("every hash has a segment");
+            !record.token.wants(hash, Position(*position))
         });
         let mut passed: BTreeSet<u64> = passed.collect();
         let current = passed.clone();
@@ -210,15 +210,15 @@ fn p4_progress_in_flight_cannot_skip_a_part_of_a_replay() {
     let owned = cluster.nodes.values().flat_map(|node| node.coordinator.segments.values());
     let handled: BTreeMap<_, _> = owned.map(|owned| (owned.segment, owned.handled_before_reset(true))).collect();
     let is_handled = |position: &u64| {
-        let (_, share) =
-            cluster.processor().share_of(hash::sequence(cluster.log[*position as usize].as_bytes())).unwrap();
-        Position(*position) < handled[&share.segment]
+        let (_, record) =
+            cluster.processor().segment_of(hash::sequence(cluster.log[*position as usize].as_bytes())).unwrap();
+        Position(*position) < handled[&record.segment]
     };
     let done: Vec<u64> = (0..cluster.log.len() as u64).filter(is_handled).collect();
     assert!(done.len() > 30, "the log does not know the last of them");
     let mut resets = Resets::default();
     resets.reset(&mut cluster, ResetTo::Beginning);
-    assert!(cluster.processor().segments.values().all(|share| share.token.low() == Position(0)));
+    assert!(cluster.processor().segments.values().all(|record| record.token.low() == Position(0)));
     assert!(cluster.settle(cluster.now + 60_000));
     resets.assert_marked(&cluster);
     resets.assert_complete_in_order(&cluster, false);

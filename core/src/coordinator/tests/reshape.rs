@@ -77,7 +77,7 @@ proptest! {
         assert_all_handled_in_order(&cluster, on_error == OnError::Skip);
         assert_settled(&cluster);
         let processor = cluster.processor();
-        prop_assert!(processor.segments.values().all(|share| share.reshape.is_none() && share.claim.owner.is_some()));
+        prop_assert!(processor.segments.values().all(|it| it.reshape.is_none() && it.claim.owner.is_some()));
     }
 
     #[test]
@@ -102,7 +102,7 @@ fn a_merge_of_segments_of_two_nodes_waits_for_both_and_keeps_both_tokens() {
     cluster.settle(cluster.now + 60_000);
     // Three segments: 0 and 2 are siblings, 1 is whole.
     let owners = |cluster: &TestCluster| -> std::vec::Vec<_> {
-        cluster.processor().segments.values().map(|share| share.claim.owner).collect()
+        cluster.processor().segments.values().map(|record| record.claim.owner).collect()
     };
     assert_ne!(owners(&cluster)[0], owners(&cluster)[2]);
     assert_eq!(cluster.change(Change::Merge("p".into(), Some(SegmentId(2)))), Outcome::Changed(1));
@@ -120,7 +120,7 @@ fn a_merge_of_segments_of_two_nodes_waits_for_both_and_keeps_both_tokens() {
     assert!(cluster.settle(cluster.now + 60_000));
     assert_all_handled_in_order(&cluster, false);
     assert_few_handled_again(&cluster);
-    assert!(cluster.processor().segments.values().all(|share| share.token.low() == Position(60)));
+    assert!(cluster.processor().segments.values().all(|record| record.token.low() == Position(60)));
 }
 
 #[test]
@@ -165,5 +165,5 @@ fn p10_splits_and_merges_do_not_multiply_the_cooldowns_of_a_claim() {
         cluster.change(Change::Merge("p".into(), Some(SegmentId(1))));
         assert!(cluster.settle(cluster.now + 1_000));
     }
-    assert!(cluster.processor().segments.values().all(|share| share.claim.cooldowns.len() <= 1));
+    assert!(cluster.processor().segments.values().all(|record| record.claim.cooldowns.len() <= 1));
 }

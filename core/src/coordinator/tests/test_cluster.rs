@@ -495,7 +495,7 @@ impl TestCluster {
 
     /// Returns when a segment without an owner can get one, because a node's cooldown has ended.
     fn next_owner_at(&self) -> Option<u64> {
-        let is_unowned = self.processor().segments.values().any(|share| share.claim.owner.is_none());
+        let is_unowned = self.processor().segments.values().any(|record| record.claim.owner.is_none());
         let view = self.state.balance_view(Timestamp(self.now));
         view.next_cooldown_end().filter(|_| is_unowned).map(|end| end.0)
     }

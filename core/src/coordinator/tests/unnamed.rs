@@ -29,7 +29,7 @@ fn p6_no_stall_for_a_name_outlasts_the_emit_that_passes_its_event() {
                 nodes.find(|(_, node)| node.progress.as_ref().is_some_and(|sent| !sent.2.is_empty())).map(|(id, _)| *id)
             };
             cluster.run_until(|cluster| emitter(cluster).is_some());
-            let was_stalled = cluster.processor().segments.values().any(|share| share.stalled.is_some());
+            let was_stalled = cluster.processor().segments.values().any(|record| record.stalled.is_some());
             cluster.pass(cluster.now + delay);
             cluster.take(Step::ApplyProgress(emitter(&cluster).unwrap()));
             assert!(cluster.settle(cluster.now + 60_000));

@@ -173,7 +173,7 @@ impl State {
                 replace_edits(*id, &mut set_aside.letters, replace);
                 set_aside.causes_mut().for_each(|cause| replace_cause(*id, position, cause, replace));
             }
-            for stall in processor.segments.values_mut().filter_map(|share| share.stalled.as_mut()) {
+            for stall in processor.segments.values_mut().filter_map(|record| record.stalled.as_mut()) {
                 replace_cause(*id, stall.position, &mut stall.failure.cause, replace);
             }
         }

@@ -125,9 +125,9 @@ impl State {
             move_start(&mut processor.created);
             processor.replay.iter_mut().for_each(|replay| move_start(&mut replay.started));
             processor.set_aside.values_mut().for_each(|set_aside| move_start(&mut set_aside.recorded));
-            for share in processor.segments.values_mut() {
-                share.claim.cooldowns.iter_mut().for_each(|cooldown| move_deadline(&mut cooldown.until));
-                share.stalled.iter_mut().for_each(|stall| move_start(&mut stall.recorded));
+            for record in processor.segments.values_mut() {
+                record.claim.cooldowns.iter_mut().for_each(|cooldown| move_deadline(&mut cooldown.until));
+                record.stalled.iter_mut().for_each(|stall| move_start(&mut stall.recorded));
             }
             processor.changed = index;
         }

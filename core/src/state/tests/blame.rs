@@ -120,7 +120,7 @@ fn announce(log: &mut Log, node: u64, trouble: Trouble) {
 fn planned_for(log: &Log, node: u64) -> usize {
     let moves = plan(&log.state.balance_view(log.state.recorded));
     let target = |id| moves.iter().find(|it| it.segment == id).map(|it| it.to);
-    let owners = log.processor().segments.iter().filter_map(|(id, share)| target(*id).or(share.claim.owner));
+    let owners = log.processor().segments.iter().filter_map(|(id, record)| target(*id).or(record.claim.owner));
     owners.filter(|owner| *owner == NodeId(node)).count()
 }
 

@@ -211,21 +211,21 @@ fn a_hand_over_passes_token_and_claim_in_one_entry() {
     events(&mut log, 10);
     assign(&mut log, &[(0, 1)]);
     assign(&mut log, &[(0, 2)]);
-    let share = &log.processor().segments[&SegmentId(0)];
-    assert_eq!((share.claim.owner, share.claim.motion), (Some(NodeId(1)), Motion::To(NodeId(2))));
+    let record = &log.processor().segments[&SegmentId(0)];
+    assert_eq!((record.claim.owner, record.claim.motion), (Some(NodeId(1)), Motion::To(NodeId(2))));
     let hand_over = HandOver {
         node: NodeId(1),
         session: log.session(1).unwrap(),
         processor: log.processor().id,
         segment: SegmentId(0),
-        epoch: share.claim.epoch,
+        epoch: record.claim.epoch,
         next: Position(6),
         to: Some(NodeId(2)),
         letters: vec![],
     };
     assert_eq!(log.apply(Command::HandOver(hand_over.clone())), Outcome::Advanced(vec![]));
-    let share = &log.processor().segments[&SegmentId(0)];
-    assert_eq!((share.claim.owner, share.token.low()), (Some(NodeId(2)), Position(6)));
+    let record = &log.processor().segments[&SegmentId(0)];
+    assert_eq!((record.claim.owner, record.token.low()), (Some(NodeId(2)), Position(6)));
     assert_eq!(log.apply(Command::HandOver(hand_over)), Outcome::Refused(RefusalReason::Fenced));
 }
 
@@ -326,19 +326,19 @@ proptest! {
                 }
                 Step::Release(segment) => { log.change(Change::Release("p".into(), SegmentId(segment))); }
             }
-            for (id, share) in &log.processor().segments {
+            for (id, record) in &log.processor().segments {
                 let was = &before[id];
-                prop_assert!(share.token.low() >= was.token.low());
-                prop_assert!(share.claim.epoch >= was.claim.epoch);
-                if share.token != was.token {
+                prop_assert!(record.token.low() >= was.token.low());
+                prop_assert!(record.claim.epoch >= was.claim.epoch);
+                if record.token != was.token {
                     prop_assert_eq!(was.claim.owner, mover.map(NodeId), "a token moved without its owner");
                 }
-                if share.claim.owner != was.claim.owner {
-                    prop_assert!(share.claim.epoch > was.claim.epoch);
+                if record.claim.owner != was.claim.owner {
+                    prop_assert!(record.claim.epoch > was.claim.epoch);
                 }
-                let known = owners.entry((id.0, share.claim.epoch)).or_insert(share.claim.owner);
-                prop_assert_eq!(*known, share.claim.owner);
-                if let Some(owner) = share.claim.owner {
+                let known = owners.entry((id.0, record.claim.epoch)).or_insert(record.claim.owner);
+                prop_assert_eq!(*known, record.claim.owner);
+                if let Some(owner) = record.claim.owner {
                     prop_assert!(log.state.sessions.contains_key(&owner), "an owner has a session");
                 }
             }
@@ -355,7 +355,7 @@ fn all_claims_of_a_lost_node_end_in_one_entry() {
     let session = log.session(1).unwrap();
     log.apply(Command::Expire(NodeId(1), session));
     assert_eq!(log.index, before + 1);
-    let owners: Vec<_> = log.processor().segments.values().map(|share| share.claim.owner).collect();
+    let owners: Vec<_> = log.processor().segments.values().map(|record| record.claim.owner).collect();
     assert_eq!(owners, [None, None, Some(NodeId(2)), Some(NodeId(3))]);
 }
 

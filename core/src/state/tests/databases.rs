@@ -19,7 +19,7 @@ impl Log {
     fn with_database(retried: impl IntoIterator<Item = (u64, u32)>) -> Self {
         let mut log = letters::set_up(OnError::SetAside, 10);
         log.receive(retried);
-        let claims = log.processor().segments.iter().map(|(segment, share)| (*segment, share.claim.epoch));
+        let claims = log.processor().segments.iter().map(|(segment, record)| (*segment, record.claim.epoch));
         let tokens = claims.map(|(segment, epoch)| TokenMove { segment, epoch, next: Position(10) }).collect();
         assert_eq!(letters::send(&mut log, 1, vec![], tokens), []);
         log

@@ -43,8 +43,8 @@ fn p5_events_that_only_the_database_has_are_replayed_between_both_hooks() {
     assert_eq!(survey(&mut log, before, [4]), [Outcome::Refused(RefusalReason::Outdated)]);
     assert_eq!(survey(&mut log, before.next(), [0, 2]), [Outcome::Done]);
     assert_eq!(hook_done(&mut log, 1, ReplayPhase::Preparing), Outcome::Done);
-    let (_, share) = log.processor().share_of(key("s").hash()).unwrap();
-    let replays = [0, 1, 2, 3, 4].map(|at| log.processor().replays(share, &key("s"), Position(at)));
+    let (_, record) = log.processor().segment_of(key("s").hash()).unwrap();
+    let replays = [0, 1, 2, 3, 4].map(|at| log.processor().replays(record, &key("s"), Position(at)));
     assert_eq!((replays, phase(&log)), ([true, false, true, false, false], Some(ReplayPhase::Running)));
     let moves = tokens(&log, 3);
     send(&mut log, 1, vec![], moves);

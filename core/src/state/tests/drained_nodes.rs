@@ -39,13 +39,13 @@ fn assign(log: &mut Log) {
 fn settle(log: &mut Log) -> Vec<usize> {
     assign(log);
     let processor = log.processor().id;
-    for (segment, share) in log.processor().segments.clone() {
-        let to = match share.claim.motion {
+    for (segment, record) in log.processor().segments.clone() {
+        let to = match record.claim.motion {
             Motion::Stay => continue,
             Motion::To(node) => Some(node),
             Motion::Release => None,
         };
-        let (node, epoch, next) = (share.claim.owner.unwrap(), share.claim.epoch, share.token.low());
+        let (node, epoch, next) = (record.claim.owner.unwrap(), record.claim.epoch, record.token.low());
         let session = log.session(node.0).unwrap();
         log.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters: vec![] }));
     }
@@ -107,7 +107,7 @@ fn a_pin_to_a_drained_node_applies_again_once_it_is_undrained() {
     let pin = |segment| Change::Move("p".into(), SegmentId(segment), NodeId(3));
     (0..4).for_each(|segment| drop(log.change(pin(segment))));
     drain(&mut log, 3, true);
-    assert!(log.processor().segments.values().all(|share| share.claim.motion != Motion::To(NodeId(3))));
+    assert!(log.processor().segments.values().all(|record| record.claim.motion != Motion::To(NodeId(3))));
     assert_eq!(settle(&mut log), [2, 2, 0]);
     assert_eq!(log.change(pin(0)), invalid(Invalid::CannotRun { node: NodeId(3), processor: "p".into() }));
     drain(&mut log, 3, false);

@@ -207,8 +207,8 @@ fn a_replay_does_not_count_as_the_delivery_of_events_that_an_edit_has_added() {
             assert_eq!(log.change(Change::Edit("p".into(), edit)), Outcome::Changed(1));
         };
         let pass_all = |log: &mut Log| {
-            let shares = log.state.processors.get_mut(&id).unwrap().segments.values_mut();
-            shares.for_each(|share| share.token.advance(Position(3)));
+            let records = log.state.processors.get_mut(&id).unwrap().segments.values_mut();
+            records.for_each(|record| record.token.advance(Position(3)));
         };
         pass_all(&mut log);
         select(&mut log, &["a", "b"]);

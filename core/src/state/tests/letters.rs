@@ -46,8 +46,8 @@ pub(super) fn set_up(on_error: OnError, n: usize) -> Log {
 
 pub(super) fn place(log: &Log, name: &str) -> (SegmentId, Epoch) {
     let hash = hash::sequence(name.as_bytes());
-    let (id, share) = log.processor().share_of(hash).expect("every hash is in a segment");
-    (*id, share.claim.epoch)
+    let (id, record) = log.processor().segment_of(hash).expect("every hash is in a segment");
+    (*id, record.claim.epoch)
 }
 
 pub(super) fn send(log: &mut Log, node: u64, letters: Vec<LetterMove>, tokens: Vec<TokenMove>) -> Vec<RefusalReason> {
@@ -330,9 +330,9 @@ fn on_error_stop_moves_the_claim_after_the_owners_attempts() {
     send(&mut log, 1, vec![stall(1), stall(2)], vec![]);
     assert_eq!(log.processor().segments[&segment].claim.owner, Some(NodeId(1)));
     send(&mut log, 1, vec![stall(3)], vec![]);
-    let share = &log.processor().segments[&segment];
-    assert_ne!(share.claim.owner, Some(NodeId(1)));
-    assert_eq!(share.stalled.as_ref().map(|stall| stall.failure.attempt), Some(3));
+    let record = &log.processor().segments[&segment];
+    assert_ne!(record.claim.owner, Some(NodeId(1)));
+    assert_eq!(record.stalled.as_ref().map(|stall| stall.failure.attempt), Some(3));
 }
 
 #[test]
@@ -513,9 +513,9 @@ fn an_operator_skips_only_the_event_with_which_a_segment_waits() {
     assert_eq!(log.state.try_change(&skip(segment, 0)), Outcome::Changed(1));
     assert_eq!(log.change(skip(segment, 0)), Outcome::Changed(1));
     let processor = log.processor();
-    let share = &processor.segments[&segment];
-    assert_eq!((share.token.low(), &share.stalled, processor.skipped), (Position(1), &None, 1));
-    assert_eq!((share.claim.owner, share.claim.epoch > epoch), (Some(NodeId(1)), true), "its running try is fenced");
+    let record = &processor.segments[&segment];
+    assert_eq!((record.token.low(), &record.stalled, processor.skipped), (Position(1), &None, 1));
+    assert_eq!((record.claim.owner, record.claim.epoch > epoch), (Some(NodeId(1)), true), "its running try is fenced");
     let late = LetterMove::Stall { segment, epoch, position: Position(0), failure: failure(2, false), unable: false };
     assert_eq!(send(&mut log, 1, vec![late], vec![]), [RefusalReason::Fenced]);
     let again = log.change(skip(segment, 0));

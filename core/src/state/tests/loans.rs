@@ -111,7 +111,7 @@ fn p4_no_epoch_is_assigned_twice_after_deletions_and_repeated_failures() {
     let again = loan_of(&log).expect("it is lent again");
     let (_, renewed) = place(&log, "s0");
     assert!(loan.epoch < renewed && renewed < again.epoch, "{loan:?}, then {renewed:?}, then {again:?}");
-    let highest = log.processor().segments.values().map(|share| share.claim.epoch).max().unwrap();
+    let highest = log.processor().segments.values().map(|record| record.claim.epoch).max().unwrap();
 
     log.change(Change::Delete("p".into()));
     assert_eq!(log.change(Change::Create(definition(OnError::SetAside).into())), Outcome::Changed(1));
@@ -119,7 +119,7 @@ fn p4_no_epoch_is_assigned_twice_after_deletions_and_repeated_failures() {
     for segment in segments {
         assert_eq!(log.change(Change::Claim("p".into(), segment, NodeId(2))), Outcome::Changed(1));
     }
-    let epochs: Vec<Epoch> = log.processor().segments.values().map(|share| share.claim.epoch).collect();
+    let epochs: Vec<Epoch> = log.processor().segments.values().map(|record| record.claim.epoch).collect();
     assert!(epochs.iter().all(|epoch| *epoch > highest), "{epochs:?} after {highest:?}");
 }
 

@@ -39,7 +39,7 @@ pub(super) fn passed() -> Log {
 pub(super) fn tokens(log: &Log, next: u64) -> Vec<TokenMove> {
     let segments = log.processor().segments.iter();
     segments
-        .map(|(segment, share)| TokenMove { segment: *segment, epoch: share.claim.epoch, next: Position(next) })
+        .map(|(segment, record)| TokenMove { segment: *segment, epoch: record.claim.epoch, next: Position(next) })
         .collect()
 }
 
@@ -48,7 +48,7 @@ fn reset(log: &mut Log, to: ResetTo) -> Outcome {
 }
 
 pub(super) fn lows(log: &Log) -> Vec<u64> {
-    log.processor().segments.values().map(|share| share.token.low().0).collect()
+    log.processor().segments.values().map(|record| record.token.low().0).collect()
 }
 
 pub(super) fn phase(log: &Log) -> Option<ReplayPhase> {
@@ -85,13 +85,13 @@ fn a_wait_for_a_processor_ends_at_its_goal_or_a_reset_and_not_at_other_progress(
 fn p4_a_reset_renews_every_claim_and_takes_back_every_loan() {
     let mut log = passed();
     assert!(log.processor().set_aside[&key("s0")].loan.is_some(), "after three attempts it is lent");
-    let before: Vec<Epoch> = log.processor().segments.values().map(|share| share.claim.epoch).collect();
+    let before: Vec<Epoch> = log.processor().segments.values().map(|record| record.claim.epoch).collect();
     let stale = tokens(&log, EVENTS);
     let last = log.state.issued.epoch;
     assert_eq!(reset(&mut log, ResetTo::At(Position(4))), Outcome::Changed(EVENTS - 4));
     assert_eq!(lows(&log), [4; 4]);
-    for (share, before) in log.processor().segments.values().zip(before) {
-        assert!(share.claim.epoch > before && share.claim.epoch > last && share.claim.owner.is_some());
+    for (record, before) in log.processor().segments.values().zip(before) {
+        assert!(record.claim.epoch > before && record.claim.epoch > last && record.claim.owner.is_some());
     }
     assert_eq!(log.processor().set_aside[&key("s0")].loan, None);
     assert_eq!(log.processor().generation, Generation(1));
@@ -285,6 +285,6 @@ fn p4_a_hook_of_a_node_that_has_lost_the_first_segment_does_not_count() {
     assert_eq!(hook_done(&mut log, 2, ReplayPhase::Preparing), outdated);
     let last = log.state.issued.epoch;
     assert_eq!(hook_done(&mut log, 1, ReplayPhase::Preparing), Outcome::Done);
-    let above = log.processor().segments.values().all(|share| share.claim.epoch > last);
+    let above = log.processor().segments.values().all(|record| record.claim.epoch > last);
     assert!(above, "handlers of the replay have higher epochs than the hook");
 }

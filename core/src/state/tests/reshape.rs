@@ -21,8 +21,8 @@ fn merge(segment: impl Into<Option<u32>>) -> Change {
 fn with_tokens(tokens: [u64; 4]) -> Log {
     let mut log = Log::of(1);
     log.create(OnError::SetAside);
-    let shares = log.state.processors.values_mut().flat_map(|processor| processor.segments.values_mut());
-    shares.zip(tokens).for_each(|(share, next)| share.token.advance(Position(next)));
+    let records = log.state.processors.values_mut().flat_map(|processor| processor.segments.values_mut());
+    records.zip(tokens).for_each(|(record, next)| record.token.advance(Position(next)));
     log
 }
 
@@ -32,7 +32,7 @@ fn changed(log: &mut Log, change: Change) -> Vec<u32> {
     let before = log.processor().segments.clone();
     assert_eq!(log.change(change), Outcome::Changed(1));
     let after = &log.processor().segments;
-    before.into_iter().filter(|(id, share)| after.get(id) != Some(share)).map(|(id, _)| id.0).collect()
+    before.into_iter().filter(|(id, record)| after.get(id) != Some(record)).map(|(id, _)| id.0).collect()
 }
 
 #[track_caller]

@@ -43,17 +43,17 @@ fn a_restored_cluster_has_no_nodes_and_gives_higher_epochs_than_the_old_one_ever
     assert_eq!((state.cluster, state.members.len(), state.sessions.len()), (cluster, 0, 0));
     assert!(state.operations.iter().all(|operation| operation.goal.is_none()), "nothing waits for the old nodes");
     let segments = |state: &State| -> Vec<Segment> {
-        state.processor("p").unwrap().segments.values().map(|share| share.segment).collect()
+        state.processor("p").unwrap().segments.values().map(|record| record.segment).collect()
     };
     assert_eq!(segments(state), segments(&backup));
     let free = |claim: &crate::claim::Claim| claim.owner.is_none() && claim.pin.is_none() && claim.cooldowns.is_empty();
-    assert!(restored.processor().segments.values().all(|share| free(&share.claim)));
+    assert!(restored.processor().segments.values().all(|record| free(&record.claim)));
 
     let node = state.issued.node.next();
     assert_eq!(restored.apply(Command::Admit(admit(node.0))), Outcome::Admitted(node), "numbers are not reused");
     restored.begin(node.0);
     assign(&mut restored, node.0);
-    let lowest = restored.processor().segments.values().map(|share| share.claim.epoch).min().unwrap();
+    let lowest = restored.processor().segments.values().map(|record| record.claim.epoch).min().unwrap();
     assert!(lowest > last, "databases that know epoch {last} accept {lowest}");
 }
 

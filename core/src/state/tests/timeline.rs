@@ -31,14 +31,14 @@ fn settle(log: &mut Log) {
         let (generation, moves) = (log.state.generation, plan(&log.state.balance_view(log.state.recorded)));
         log.apply(Command::Assign(Assign { generation, moves }));
         let known = log.processor().clone();
-        for (segment, share) in &known.segments {
-            let to = match share.claim.motion {
+        for (segment, record) in &known.segments {
+            let to = match record.claim.motion {
                 Motion::To(node) => Some(node),
-                Motion::Stay if !known.must_leave(share) => continue,
+                Motion::Stay if !known.must_leave(record) => continue,
                 _ => None,
             };
-            let Some(node) = share.claim.owner else { continue };
-            let (session, epoch, next) = (log.session(node.0).unwrap(), share.claim.epoch, share.token.low());
+            let Some(node) = record.claim.owner else { continue };
+            let (session, epoch, next) = (log.session(node.0).unwrap(), record.claim.epoch, record.token.low());
             let (processor, segment, letters) = (known.id, *segment, vec![]);
             log.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters }));
         }
@@ -58,7 +58,7 @@ fn news(log: &mut Log) -> Vec<String> {
 }
 
 fn of_node(log: &Log, node: u64) -> SegmentId {
-    *log.processor().segments.iter().find(|(_, share)| share.claim.owner == Some(NodeId(node))).unwrap().0
+    *log.processor().segments.iter().find(|(_, record)| record.claim.owner == Some(NodeId(node))).unwrap().0
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn meant(log: &Log, name: &str) -> Option<(String, Role)> {
 /// Gives all segments without an owner to node 1, as far as they may have one.
 fn assign(log: &mut Log) {
     let free = log.state.processors.values().flat_map(|processor| {
-        let free = processor.segments.iter().filter(|(_, share)| share.claim.owner.is_none());
+        let free = processor.segments.iter().filter(|(_, record)| record.claim.owner.is_none());
         free.map(|(segment, _)| Move { processor: processor.id, segment: *segment, to: NodeId(1) })
     });
     let assign = Assign { generation: log.state.generation, moves: free.collect() };
@@ -56,8 +56,8 @@ fn assign(log: &mut Log) {
 /// Reports that all segments of a version have passed the events before `next`.
 fn pass(log: &mut Log, name: &str, next: u64, letters: Vec<LetterMove>) -> Outcome {
     let processor = log.state.processor(name).unwrap();
-    let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner.is_some());
-    let tokens = owned.map(|(id, share)| TokenMove { segment: *id, epoch: share.claim.epoch, next: Position(next) });
+    let owned = processor.segments.iter().filter(|(_, record)| record.claim.owner.is_some());
+    let tokens = owned.map(|(id, record)| TokenMove { segment: *id, epoch: record.claim.epoch, next: Position(next) });
     let items = vec![Progress { processor: processor.id, scanned: None, tokens: tokens.collect(), letters }];
     let (session, as_of) = (log.session(1).unwrap(), LogIndex(log.index));
     log.apply(Command::Advance(Advance { node: NodeId(1), session, as_of, items }))
@@ -67,14 +67,14 @@ fn pass(log: &mut Log, name: &str, next: u64, letters: Vec<LetterMove>) -> Outco
 fn release(log: &mut Log, name: &str, next: impl Fn(SegmentId) -> u64) {
     let session = log.session(1).unwrap();
     let processor = log.state.processor(name).unwrap().clone();
-    for (id, share) in processor.segments.iter().filter(|(_, share)| share.claim.owner.is_some()) {
-        assert!(processor.must_leave(share));
+    for (id, record) in processor.segments.iter().filter(|(_, record)| record.claim.owner.is_some()) {
+        assert!(processor.must_leave(record));
         log.apply(Command::HandOver(HandOver {
             node: NodeId(1),
             session,
             processor: processor.id,
             segment: *id,
-            epoch: share.claim.epoch,
+            epoch: record.claim.epoch,
             next: Position(next(*id)),
             to: Some(NodeId(1)),
             letters: vec![],
@@ -87,8 +87,8 @@ fn release(log: &mut Log, name: &str, next: impl Fn(SegmentId) -> u64) {
 fn replays(log: &Log, name: &str, position: u64) -> Option<bool> {
     let (hash, position) = (hash::sequence(name.as_bytes()), Position(position));
     let processor = log.state.processor("p").unwrap();
-    let share = processor.share_of(hash).unwrap().1;
-    share.token.wants(hash, position).then(|| processor.replays(share, &key(name), position))
+    let record = processor.segment_of(hash).unwrap().1;
+    record.token.wants(hash, position).then(|| processor.replays(record, &key(name), position))
 }
 
 #[test]
@@ -115,14 +115,14 @@ fn a_version_follows_the_present_one_and_continues_exactly_where_that_ended() {
     assert_eq!(meant(&log, "p"), Some(("p@2".into(), Role::Present)));
     assert_eq!(meant(&log, "p@1"), Some(("p".into(), Role::Previous)));
     for name in super::names(8) {
-        let ended = log.state.processor("p@1").unwrap().share_of(hash::sequence(name.as_bytes())).unwrap().1;
+        let ended = log.state.processor("p@1").unwrap().segment_of(hash::sequence(name.as_bytes())).unwrap().1;
         for position in 4..8 {
             let was_passed = Position(position) < ended.token.low();
             assert_eq!(replays(&log, &name, position), Some(was_passed), "{name} at {position}");
         }
     }
     assign(&mut log);
-    assert!(log.state.processor("p@1").unwrap().segments.values().all(|share| share.claim.owner.is_none()));
+    assert!(log.state.processor("p@1").unwrap().segments.values().all(|record| record.claim.owner.is_none()));
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn letters_are_left_only_if_the_operator_says_so() {
     assert_eq!(log.change(Change::Promote("p".into(), forced)), Outcome::Changed(1));
     let previous = log.state.processor("p@1").unwrap();
     assert!(previous.role == Role::Previous && previous.set_aside.contains_key(&key("s0")));
-    assert!(previous.segments.values().all(|share| share.claim.owner.is_none()), "its owners are fenced");
+    assert!(previous.segments.values().all(|record| record.claim.owner.is_none()), "its owners are fenced");
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn segments_that_were_being_split_when_their_version_was_replaced_have_owners_on
     }
     assign(&mut log);
     let processor = log.state.processor("p").unwrap();
-    assert!(processor.segments.values().all(|share| share.claim.owner.is_some() && share.reshape.is_none()));
+    assert!(processor.segments.values().all(|record| record.claim.owner.is_some() && record.reshape.is_none()));
 }
 
 #[test]
@@ -350,7 +350,7 @@ proptest! {
                 prop_assert_eq!(log.state.id_of(&address), Some(*id), "{}", address);
                 let (base, version) = split(&processor.definition.name);
                 prop_assert_eq!(log.state.id_of(&format!("{base}@{version}")), Some(*id));
-                let is_owned = processor.segments.values().any(|share| share.claim.owner.is_some());
+                let is_owned = processor.segments.values().any(|record| record.claim.owner.is_some());
                 prop_assert!(processor.role != Role::Previous || !is_owned);
             }
             let in_place = log.state.processors.values().filter(|processor| processor.role.is_in_place());

@@ -93,7 +93,7 @@ fn reconcile(
 
 /// Returns what the log says about a processor on the node of `live`, except for the quotas.
 fn placement(state: &State, live: &Session, processor: &Processor) -> Placement {
-    let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(live.node));
+    let owned = processor.segments.iter().filter(|(_, record)| record.claim.owner == Some(live.node));
     let takes_over = |node| {
         state.can_run(node, processor) && owned.clone().all(|(_, it)| !it.claim.is_in_cooldown(node, state.recorded))
     };

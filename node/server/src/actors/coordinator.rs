@@ -263,8 +263,8 @@ impl State {
             let table = has_changed.then(|| ProcessorView::of(state, index, id, node)).flatten();
             let lost = if has_changed { taken_over(owners, state, processor, node) } else { Vec::new() };
             // Only the owner of the first segment reports this.
-            let reports_limits =
-                has_changed && processor.segments.values().next().is_some_and(|share| share.claim.owner == Some(node));
+            let reports_limits = has_changed
+                && processor.segments.values().next().is_some_and(|record| record.claim.owner == Some(node));
             let usage = reports_limits.then(|| processor.sequences_usage(&state.limits));
             (table.map(|table| (now, table)), lost, state.readable_until(processor), usage)
         });
@@ -442,12 +442,12 @@ impl State {
         let Some(definition) = &self.definition else { return };
         let (processor, id_in_log) = (self.arguments.name.clone(), self.arguments.id);
         let version = |state: &Replicated| state.processors.get(&id_in_log).map_or(1, |processor| processor.version);
-        let share = id.segment.map_or_else(|| "loans".to_owned(), |segment| segment.to_string());
+        let suffix = id.segment.map_or_else(|| "loans".to_owned(), |segment| segment.to_string());
         let arguments = super::worker::Arguments {
             services: self.arguments.services.clone(),
             coordinator: me.clone(),
             id,
-            name: format!("{processor}/{share}"),
+            name: format!("{processor}/{suffix}"),
             processor,
             processor_id: self.arguments.id,
             context: definition.context,
@@ -571,6 +571,6 @@ impl State {
 
 /// Returns the previous owners of the segments that this node has taken over since the last call.
 fn taken_over(owners: &mut KnownOwners, state: &Replicated, processor: &Processor, node: NodeId) -> Vec<NodeId> {
-    let now = processor.segments.iter().map(|(segment, share)| (*segment, share.claim.owner)).collect();
+    let now = processor.segments.iter().map(|(segment, record)| (*segment, record.claim.owner)).collect();
     owners.update(node, &now, |node| state.sessions.get(&node).map(|live| live.session))
 }

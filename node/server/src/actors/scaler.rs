@@ -7,7 +7,7 @@ use evener_core::{
     claim::Motion,
     command::{Change, Command, Operate, Outcome},
     id::{ContextId, Position, ProcessorId},
-    processor::{Processor, Share},
+    processor::{Processor, SegmentRecord},
     scale::{CHECK_EVERY, Observation, Scale, Scaler as Machine, Scaling},
     state::State as Replicated,
 };
@@ -140,11 +140,11 @@ impl State {
 }
 
 fn scaled(state: &Replicated, processor: &Processor, scale: Scale) -> Scaled {
-    let is_unsettled = |share: &Share| {
-        share.reshape.is_some()
-            || share.stalled.is_some()
-            || share.claim.owner.is_none()
-            || share.claim.motion != Motion::Stay
+    let is_unsettled = |record: &SegmentRecord| {
+        record.reshape.is_some()
+            || record.stalled.is_some()
+            || record.claim.owner.is_none()
+            || record.claim.motion != Motion::Stay
     };
     // More segments do not help if its rate is limited.
     let is_held = processor.paused || processor.rate.is_some() || processor.is_preparing();

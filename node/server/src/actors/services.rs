@@ -401,6 +401,6 @@ fn nothing_left(state: &State, node: NodeId) -> bool {
     state.processors.values().all(|processor| {
         let is_lent = processor.set_aside.values().any(|aside| aside.loan.is_some_and(|loan| loan.node == node));
         let others = state.sessions.keys().any(|other| *other != node && state.can_run(*other, processor));
-        !is_lent && (!others || processor.segments.values().all(|share| share.claim.owner != Some(node)))
+        !is_lent && (!others || processor.segments.values().all(|record| record.claim.owner != Some(node)))
     })
 }

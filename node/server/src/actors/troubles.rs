@@ -228,9 +228,9 @@ impl Review {
         let loans_from = state.troubles.get(&id).map(|it| it.loans_from).unwrap_or_default();
         for call in calls.iter().filter(|call| *call.processor == definition.name) {
             let LongCall { segment, epoch, is_batch, is_lent, .. } = *call;
-            let Some(share) = processor.segments.get(&segment) else { continue };
+            let Some(record) = processor.segments.get(&segment) else { continue };
             // A handler that blocks its thread goes on after it was cancelled.
-            let is_current = if is_lent { epoch >= loans_from } else { share.claim.admits(services.me(), epoch) };
+            let is_current = if is_lent { epoch >= loans_from } else { record.claim.admits(services.me(), epoch) };
             let (edited, position) = (services.deadline(state, id, &**runner), call.event.position);
             let is_overdue = match edited.or(runner.deadline()) {
                 Some(deadline) if call.allowed != edited => call.elapsed > deadline,
@@ -243,7 +243,7 @@ impl Review {
                 continue;
             }
             found.push(Hung { segment, epoch, position, is_batch, is_lent, is_overdue });
-            let key = call.event.sequence(definition.sequencing.component_of(share.segment).1);
+            let key = call.event.sequence(definition.sequencing.component_of(record.segment).1);
             let detail = format!("Its type is {}, and its key is {key:?}.", call.event.kind());
             let (segment, seconds) = (segment.0, call.elapsed.as_secs());
             let kind = SuspicionKind::Hung { segment, position: position.0, is_batch, seconds };

@@ -97,7 +97,8 @@ fn unowned(state: &State, request: &ListActors) -> BTreeMap<String, u64> {
     let only = request.processor.as_ref().map(|name| state.id_of(name));
     let wanted =
         state.processors.values().filter(|it| !it.role.is_released() && only.is_none_or(|id| id == Some(it.id)));
-    let counts = wanted.map(|it| (it, it.segments.values().filter(|share| share.claim.owner.is_none()).count() as u64));
+    let counts =
+        wanted.map(|it| (it, it.segments.values().filter(|record| record.claim.owner.is_none()).count() as u64));
     counts.filter(|(_, count)| *count > 0).take(ACTORS_MAX).map(|(it, count)| (state.address(it), count)).collect()
 }
 

@@ -62,7 +62,7 @@ impl Engine {
             meant.any(|processor| {
                 // An ejected node owns nothing, and knows why.
                 state.troubles.get(&processor.id).is_some_and(|troubles| troubles.nodes.contains_key(&node))
-                    || processor.segments.values().any(|share| share.claim.owner == Some(node))
+                    || processor.segments.values().any(|record| record.claim.owner == Some(node))
             })
         });
         let reported = reported.await;

@@ -84,7 +84,7 @@ fn busiest(processor: &Processor, counts: BTreeMap<SequenceKey, u64>, all: u64) 
     let shown = counts.into_iter().take(LISTED_MAX).map(|(key, events)| BusySequence {
         unnamed: key.name.is_empty().then(|| unnamed(sequencing.of_component(key.component))),
         component: sequencing.component_name(key.component).map(str::to_owned),
-        segment: processor.share_of(key.hash()).map(|(id, _)| id.0),
+        segment: processor.segment_of(key.hash()).map(|(id, _)| id.0),
         sequence: key.name,
         events,
         share: events as f64 / all.max(1) as f64,

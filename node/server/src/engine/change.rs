@@ -413,8 +413,8 @@ pub(super) fn waits_for(engine: &Engine, state: &State, goal: &Goal) -> Option<S
     }
     (!state.reached(goal)).then(|| match goal {
         Goal::Settled(id, segment) => {
-            let share = state.processors.get(id).and_then(|processor| processor.segments.get(segment));
-            let owner = share.and_then(|share| share.claim.owner);
+            let record = state.processors.get(id).and_then(|processor| processor.segments.get(segment));
+            let owner = record.and_then(|record| record.claim.owner);
             let owner = owner.map_or_else(|| "its owner".to_owned(), |owner| state.name_of(owner));
             format!("{owner} first finishes the events that it is handling there")
         }

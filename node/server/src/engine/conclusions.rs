@@ -41,7 +41,7 @@ pub(super) fn of(
     all.extend(places.into_iter().map(place).chain(hung.into_iter().take(EVENTS_MAX)));
     let refused = state.troubles.get(&processor.id).map(|it| it.suspects.refused(processor)).unwrap_or_default();
     all.extend(refused.into_iter().take(EVENTS_MAX).map(|(position, count)| {
-        let mut stalls = processor.segments.iter().filter_map(|(id, share)| Some((id.0, share.stalled.as_ref()?)));
+        let mut stalls = processor.segments.iter().filter_map(|(id, record)| Some((id.0, record.stalled.as_ref()?)));
         let segment = stalls.find(|(_, stall)| stall.position == position).map(|(id, _)| id);
         let sequence = processor.set_aside.iter().find(|(_, it)| it.first().position == position);
         let sequence = sequence.filter(|(_, it)| state.may_show_sequence(processor, it));

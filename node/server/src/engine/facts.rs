@@ -10,7 +10,7 @@ use evener_core::{
     health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
     id::{Position, SegmentId},
     letter::SetAside,
-    processor::{self, Handler, OnError, Share},
+    processor::{self, Handler, OnError, SegmentRecord},
     time::Timestamp,
     version::Role,
 };
@@ -62,12 +62,12 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     let lacks_worker = known.definition.handler == Handler::Remote && state.workers(known.id).next().is_none();
     let facts = ProcessorFacts { conclusions: conclusions::of(state, known, &reported.suspicions), ..facts };
     // A stall uses no attempt if the handler could not be called, and skipping its event would be bad advice.
-    let has_failed = |share: &Share| {
+    let has_failed = |record: &SegmentRecord| {
         known.definition.on_error == OnError::Stop
-            && share.stalled.as_ref().is_some_and(|stall| stall.failure.attempt > 0)
-            && share.claim.cooldowns.iter().all(|cooldown| cooldown.cause != CooldownCause::Unable)
+            && record.stalled.as_ref().is_some_and(|stall| stall.failure.attempt > 0)
+            && record.claim.cooldowns.iter().all(|cooldown| cooldown.cause != CooldownCause::Unable)
     };
-    let stalls = known.segments.values().filter(|share| share.stalled.is_some()).count();
+    let stalls = known.segments.values().filter(|record| record.stalled.is_some()).count();
     let blames_events = Blame::of_stalls(stalls, known.segments.len(), facts.is_outage()) == Blame::Event;
     let blames_event = |id| blames_events && known.segments.get(&SegmentId(id)).is_some_and(has_failed);
     let is_replay_stuck = shown.replay.as_ref().is_some_and(|replay| replay.events_per_second == Some(0.0));
@@ -76,7 +76,8 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     let time_at = |front, position| monitor.standstills.time_at((known.id, known.generation, front, position));
     // A segment is shown as it will be after a pending reset.
     let stood = |segment: &Segment| {
-        let present = known.segments.get(&SegmentId(segment.id)).map(|share| time_at(Front::Token, share.token.low()));
+        let present =
+            known.segments.get(&SegmentId(segment.id)).map(|record| time_at(Front::Token, record.token.low()));
         time_at(Front::Token, Position(segment.token)).max(present.unwrap_or_default())
     };
     let is_resetting = state.resets.contains_key(&known.id);
@@ -84,7 +85,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     let unassignable = |id| why_unassignable(state, known, known.segments.get(&SegmentId(id))?, &full);
     let wait = |segment: &Segment| {
         let blocker = reported.blockers.get(&segment.epoch);
-        let stall = known.segments.get(&SegmentId(segment.id)).and_then(|share| share.stalled.as_ref());
+        let stall = known.segments.get(&SegmentId(segment.id)).and_then(|record| record.stalled.as_ref());
         let is_tagged = stall.is_some_and(|stall| ClaimError::is_beyond_head(&stall.failure.cause));
         match (segment.state.as_str(), segment.waits_with) {
             ("caught-up", _) if is_resetting && stood(segment) > monitor.settings.lag_max => Wait::Handler,

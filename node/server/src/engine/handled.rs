@@ -245,8 +245,8 @@ fn check(state: &State, name: &str, context: ContextId, range: &Range<Position>)
 fn owners(state: &State, id: ProcessorId, events: &BTreeMap<u64, Routed>) -> BTreeMap<NodeId, Vec<u64>> {
     let mut owners = BTreeMap::<NodeId, Vec<u64>>::new();
     for (mark, event) in events.iter().filter(|(_, event)| event.is_proven_by_success()) {
-        let shares = state.processors.get(&id).into_iter().flat_map(|processor| event.shares(processor));
-        shares.filter_map(|share| share.claim.owner).for_each(|owner| owners.entry(owner).or_default().push(*mark));
+        let records = state.processors.get(&id).into_iter().flat_map(|processor| event.segments(processor));
+        records.filter_map(|record| record.claim.owner).for_each(|owner| owners.entry(owner).or_default().push(*mark));
     }
     owners.values_mut().for_each(Vec::dedup);
     owners
@@ -275,13 +275,15 @@ impl Wait<'_> {
 }
 
 fn waits_for(state: &State, processor: &Processor, event: &Routed) -> String {
-    let stall = event.shares(processor).find_map(|share| share.stalled.as_ref());
+    let stall = event.segments(processor).find_map(|record| record.stalled.as_ref());
     match stall {
         _ if processor.paused => "the processor is paused".into(),
         _ if lacks_worker(state, processor) => "no worker is connected".into(),
         Some(stall) => format!("its segment is stalled at event {}: {}", stall.position, stall.failure.cause),
         None if event.is_added => "its added events are still to be delivered".into(),
-        None if event.shares(processor).any(|share| share.claim.owner.is_none()) => "its segment has no owner".into(),
+        None if event.segments(processor).any(|record| record.claim.owner.is_none()) => {
+            "its segment has no owner".into()
+        }
         None => format!("event {} is being handled, or waits for earlier ones", event.position),
     }
 }

@@ -117,7 +117,7 @@ fn handling(state: &State, processor: &Processor, routed: &Routed, confirmed: &C
         processor: state.address(processor),
         component: processor.definition.sequencing.component_name(routed.component).map(str::to_owned),
         state: word.to_owned(),
-        segment: key.and_then(|key| processor.share_of(key.hash())).map(|(id, _)| id.0),
+        segment: key.and_then(|key| processor.segment_of(key.hash())).map(|(id, _)| id.0),
         sequence: key.map(|key| key.name.clone()),
         outcome: outcome.map(str::to_owned),
         cause: doubt.or_else(|| status.cause(routed)).filter(|_| !is_untold && !routed.is_erased),

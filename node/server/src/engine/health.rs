@@ -29,8 +29,8 @@ fn damage(chunks: usize) -> Option<String> {
 /// reports of this node on its segments.
 fn standstill(state: &State, own: &[Standstill]) -> Option<String> {
     let stalled = state.processors.values().flat_map(|processor| {
-        let shares = processor.segments.iter().filter(|_| !processor.role.is_released());
-        let stalled = shares.filter_map(|(segment, share)| Some((segment, share.stalled.as_ref()?)));
+        let records = processor.segments.iter().filter(|_| !processor.role.is_released());
+        let stalled = records.filter_map(|(segment, record)| Some((segment, record.stalled.as_ref()?)));
         stalled.map(|(segment, stall)| {
             let cause = stall.failure.cause.lines().next().unwrap_or_default();
             format!("{}/{segment} is stalled: {cause}", state.address(processor))
@@ -40,8 +40,8 @@ fn standstill(state: &State, own: &[Standstill]) -> Option<String> {
     let unowned =
         unowned.map(|Unowned { processor, segment, reason }| format!("{processor}/{segment} has no owner: {reason}"));
     let is_in_log = |still: &Standstill| {
-        let share = state.processor(&still.processor).and_then(|known| known.segments.get(&SegmentId(still.segment)));
-        share.is_some_and(|share| share.stalled.is_some())
+        let record = state.processor(&still.processor).and_then(|known| known.segments.get(&SegmentId(still.segment)));
+        record.is_some_and(|record| record.stalled.is_some())
     };
     let own = own.iter().filter(|still| still.state == STALLED && !is_in_log(still));
     let own = own.map(|Standstill { processor, segment, reason, .. }| {

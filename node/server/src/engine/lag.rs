@@ -9,7 +9,7 @@ use evener_core::{
     id::{NodeId, Position, SegmentId},
     letter::{self, SequenceKey},
     limits::Limits,
-    processor::{self, Definition, LimitUsage, OnError, Reshape, Share, UsageLevel},
+    processor::{self, Definition, LimitUsage, OnError, Reshape, SegmentRecord, UsageLevel},
     scale::Scale,
     state::State,
     time::Timestamp,
@@ -88,9 +88,9 @@ pub(super) async fn processor(
         let known = &*known;
         let full = state.full_nodes();
         let mut set_aside = set_aside_by_segment(known);
-        let segments = known.segments.iter().map(|(id, share)| {
+        let segments = known.segments.iter().map(|(id, record)| {
             let set_aside = set_aside.remove(id).unwrap_or_default();
-            segment(&state, known, share, &set_aside, &full, now)
+            segment(&state, known, record, &set_aside, &full, now)
         });
         let segments = segments.collect::<Vec<_>>();
         let light = known.without_letters();
@@ -123,8 +123,8 @@ pub(super) async fn processor(
     let lags = if has_lag { engine.lag_counter().count(engine.cluster(), &known, head).await } else { Lags::default() };
     let pace = engine.paces().of(known.id);
     let now = now.log;
-    for (segment, share) in segments.iter_mut().zip(known.segments.values()) {
-        let lag = lags.of(share);
+    for (segment, record) in segments.iter_mut().zip(known.segments.values()) {
+        let lag = lags.of(record);
         segment.lag_events = lag.events;
         let oldest = lag.oldest.map(|oldest| now.since(oldest).as_secs_f64());
         segment.lag_seconds = oldest.unwrap_or(0.0);
@@ -247,7 +247,7 @@ pub(super) type Sequence<'p> = (&'p SequenceKey, &'p letter::SetAside);
 pub(super) fn set_aside_by_segment(processor: &processor::Processor) -> BTreeMap<SegmentId, Vec<Sequence<'_>>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for (key, aside) in &processor.set_aside {
-        if let Some((id, _)) = processor.share_of(key.hash()) {
+        if let Some((id, _)) = processor.segment_of(key.hash()) {
             all.entry(*id).or_default().push((key, aside));
         }
     }
@@ -262,25 +262,25 @@ pub(super) const fn add_set_aside(sum: &mut SetAside, SetAside { sequences, lett
 fn segment(
     state: &State,
     processor: &processor::Processor,
-    share: &Share,
+    record: &SegmentRecord,
     set_aside: &[Sequence<'_>],
     full: &BTreeSet<NodeId>,
     now: Now,
 ) -> Segment {
     let sequencing = &processor.definition.sequencing;
     let mut segment = Segment {
-        id: share.segment.id,
-        mask: share.segment.mask,
-        component: sequencing.component_name(sequencing.component_of(share.segment).0).map(str::to_owned),
-        owner: share.claim.owner.map(|owner| state.name_of(owner)),
-        epoch: share.claim.epoch.0,
-        token: share.token.low().0,
-        replay_until: share.token.replay_end().map(|end| end.0),
+        id: record.segment.id,
+        mask: record.segment.mask,
+        component: sequencing.component_name(sequencing.component_of(record.segment).0).map(str::to_owned),
+        owner: record.claim.owner.map(|owner| state.name_of(owner)),
+        epoch: record.claim.epoch.0,
+        token: record.token.low().0,
+        replay_until: record.token.replay_end().map(|end| end.0),
         ..Segment::default()
     };
-    show_pin(&mut segment, state, processor, share);
+    show_pin(&mut segment, state, processor, record);
     show_set_aside(&mut segment, state, processor, set_aside, now);
-    if let Some(stall) = &share.stalled {
+    if let Some(stall) = &record.stalled {
         segment.state = "stalled".to_owned();
         segment.attempt = Some(stall.failure.attempt);
         segment.retry_at = (!stall.failure.last).then(|| now.due_text(stall.recorded.after(stall.failure.wait())));
@@ -298,32 +298,33 @@ fn segment(
         });
     }
     let mut hung = state.troubles.get(&processor.id).into_iter().flat_map(|troubles| troubles.hung());
-    if let Some((node, call)) = hung.find(|(_, call)| call.segment == share.segment.name() && share.stalled.is_none()) {
+    if let Some((node, call)) = hung.find(|(_, call)| call.segment == record.segment.name() && record.stalled.is_none())
+    {
         segment.waits_with = (!call.is_batch).then_some(call.position.0);
         let (position, node) = (call.position, state.name_of(node));
         segment.reason =
             Some(format!("the handler on node {node} has not returned from the event at position {position}"));
     }
-    if processor.role.is_released() && share.claim.owner.is_none() {
+    if processor.role.is_released() && record.claim.owner.is_none() {
         segment.state = "replaced".to_owned();
         segment.reason.get_or_insert_with(|| "another version has replaced it".to_owned());
         return segment;
     }
-    if processor.must_leave(share) {
-        let what = match share.reshape {
+    if processor.must_leave(record) {
+        let what = match record.reshape {
             _ if processor.role.is_released() => "replaced by another version",
             Some(Reshape::Split) => "split",
             _ => "merged with its sibling",
         };
         segment.state = "moving".to_owned();
         segment.reason = Some(format!("it will be {what} once its running handlers end"));
-    } else if share.claim.owner.is_none() {
+    } else if record.claim.owner.is_none() {
         segment.state = "unowned".to_owned();
-        segment.reason = Some(why_unowned(state, processor, share, full));
-    } else if let Some(reason) = moving(state, &share.claim.motion) {
+        segment.reason = Some(why_unowned(state, processor, record, full));
+    } else if let Some(reason) = moving(state, &record.claim.motion) {
         segment.state = "moving".to_owned();
         segment.reason = Some(reason);
-    } else if share.reshape.is_some() && segment.reason.is_none() {
+    } else if record.reshape.is_some() && segment.reason.is_none() {
         segment.reason = Some("it will be merged with its sibling once the sibling's running handler ends".to_owned());
     }
     if processor.paused {
@@ -333,8 +334,8 @@ fn segment(
 }
 
 /// Shows the node that an operator pinned it to, and the reason.
-fn show_pin(segment: &mut Segment, state: &State, processor: &processor::Processor, share: &Share) {
-    let Some(pin) = &share.claim.pin else { return };
+fn show_pin(segment: &mut Segment, state: &State, processor: &processor::Processor, record: &SegmentRecord) {
+    let Some(pin) = &record.claim.pin else { return };
     let (node, name) = (state.name_of(pin.node), state.address(processor));
     let why = pin.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     let undo = format!("to undo this: `evener processor unpin {name} --segment N`");

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
     id::{Position, ProcessorId},
-    processor::{Processor, Share},
+    processor::{Processor, SegmentRecord},
     segment::Segment,
     time::Timestamp,
 };
@@ -105,8 +105,8 @@ impl LagCounter {
 
 impl Lags {
     /// Returns the lag of a segment.
-    pub(super) fn of(&self, share: &Share) -> Lag {
-        let parts = || share.token.items().iter().filter_map(|item| self.parts.get(&item.part));
+    pub(super) fn of(&self, record: &SegmentRecord) -> Lag {
+        let parts = || record.token.items().iter().filter_map(|item| self.parts.get(&item.part));
         Lag { events: parts().map(|lag| lag.events).sum(), oldest: parts().filter_map(|lag| lag.oldest).min() }
     }
 

@@ -77,7 +77,7 @@ pub fn of_processor(
         attempts: attempts(aside, &name_of),
         retry_at: aside.due().map(&due_text),
         lent_to: aside.loan.map(|loan| name_of(loan.node)),
-        segment: processor.share_of(key.hash()).map(|(id, _)| id.0),
+        segment: processor.segment_of(key.hash()).map(|(id, _)| id.0),
     });
     letters.collect()
 }

@@ -10,7 +10,7 @@ use evener_cluster::Role;
 use evener_core::{
     claim::{Cooldown, CooldownCause},
     id::{ContextId, LogIndex, NodeId},
-    processor::{Handler, Processor, Share},
+    processor::{Handler, Processor, SegmentRecord},
     session::Session,
     state::State,
     version, voters,
@@ -172,8 +172,8 @@ pub(super) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId, Arc<Report
         |node: &NodeId| state.sessions.contains_key(node) && !silent(*node) && (leader.is_some() || answers(*node));
     let live = status.voters.iter().filter(|voter| alive(voter)).count();
     let mut owned: BTreeMap<NodeId, u64> = BTreeMap::new();
-    let shares = || state.processors.values().flat_map(|processor| processor.segments.values());
-    for owner in shares().filter_map(|share| share.claim.owner) {
+    let records = || state.processors.values().flat_map(|processor| processor.segments.values());
+    for owner in records().filter_map(|record| record.claim.owner) {
         *owned.entry(owner).or_default() += 1;
     }
     let members = state.members.values().map(|member| {
@@ -261,8 +261,8 @@ pub(super) fn contexts(state: &State) -> Vec<Context> {
 pub(super) fn unowned(state: &State) -> Vec<Unowned> {
     let (mut list, full) = (Vec::new(), state.full_nodes());
     for processor in state.processors.values().filter(|processor| !processor.role.is_released()) {
-        for (id, share) in processor.segments.iter().filter(|(_, share)| share.claim.owner.is_none()) {
-            let (name, reason) = (state.address(processor), why_unowned(state, processor, share, &full));
+        for (id, record) in processor.segments.iter().filter(|(_, record)| record.claim.owner.is_none()) {
+            let (name, reason) = (state.address(processor), why_unowned(state, processor, record, &full));
             list.push(Unowned { processor: name, segment: id.0, reason });
         }
     }
@@ -270,15 +270,20 @@ pub(super) fn unowned(state: &State) -> Vec<Unowned> {
 }
 
 /// Returns why a segment has no owner. `full` are the nodes that own as many segments as they take.
-pub(super) fn why_unowned(state: &State, processor: &Processor, share: &Share, full: &BTreeSet<NodeId>) -> String {
-    why_unassignable(state, processor, share, full).unwrap_or_else(|| BEING_ASSIGNED.to_owned())
+pub(super) fn why_unowned(
+    state: &State,
+    processor: &Processor,
+    record: &SegmentRecord,
+    full: &BTreeSet<NodeId>,
+) -> String {
+    why_unassignable(state, processor, record, full).unwrap_or_else(|| BEING_ASSIGNED.to_owned())
 }
 
 /// Returns why no node can take a segment, if none can.
 pub(super) fn why_unassignable(
     state: &State,
     processor: &Processor,
-    share: &Share,
+    record: &SegmentRecord,
     full: &BTreeSet<NodeId>,
 ) -> Option<String> {
     let able: Vec<NodeId> = state.sessions.keys().copied().filter(|node| state.can_run(*node, processor)).collect();
@@ -307,7 +312,7 @@ pub(super) fn why_unassignable(
     }
     let now = state.recorded;
     let cooldown_of =
-        |node: &NodeId| share.claim.cooldowns.iter().find(|cooldown| cooldown.node == *node && now < cooldown.until);
+        |node: &NodeId| record.claim.cooldowns.iter().find(|cooldown| cooldown.node == *node && now < cooldown.until);
     let cooldowns: Vec<&Cooldown> = able.iter().filter_map(cooldown_of).collect();
     if cooldowns.len() == able.len() {
         return Some(why_in_cooldown(state, &cooldowns));

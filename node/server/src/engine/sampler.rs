@@ -48,7 +48,7 @@ async fn lag(engine: &Engine) -> Sample {
     });
     for (processor, head) in behind {
         let lags = engine.lag_counter().count(engine.cluster(), &processor, head).await;
-        for lag in processor.segments.values().map(|share| lags.of(share)) {
+        for lag in processor.segments.values().map(|record| lags.of(record)) {
             sample.lag_events += lag.events;
             sample.lag_seconds = sample.lag_seconds.max(now.since(lag.oldest.unwrap_or(now)).as_secs_f64());
         }

@@ -141,14 +141,14 @@ fn activity(
     }
     let head = state.head(processor.definition.context);
     let is_idle = |token| token >= head || quiet.is_some_and(|it| it.start <= token && it.end >= head);
-    for share in processor.segments.values().filter(|share| !is_idle(share.token.low())) {
-        match share.stalled.as_deref() {
+    for record in processor.segments.values().filter(|record| !is_idle(record.token.low())) {
+        match record.stalled.as_deref() {
             Some(it) if it.failure.attempt > 0 && (it.failure.last || it.failure.wait_ms > RETRY_WAIT_MAX_MS) => {
                 fails(it.position, &it.failure.cause)?;
             }
             Some(it) => activity = Some(format!("is stalled at event {}: {}", it.position, it.failure.cause)),
             None if lacks_worker(state, processor) => activity = Some("has no worker".into()),
-            None => activity = activity.or_else(|| Some(format!("has yet to pass event {}", share.token.low()))),
+            None => activity = activity.or_else(|| Some(format!("has yet to pass event {}", record.token.low()))),
         }
     }
     Ok(activity.map(|activity| format!("processor {name} {activity}")))

@@ -6,7 +6,7 @@ use evener_core::{
     claim::{Claim, Cooldown, Motion},
     id::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
     letter::{Attempt, Letter, Letters, Loan, SequenceKey, SetAside, WaitsFor},
-    processor::{Reshape, Share, Stall},
+    processor::{Reshape, SegmentRecord, Stall},
     replay::{Committed, Replay, ReplayPhase},
     segment::Segment,
     session::Session,
@@ -80,13 +80,13 @@ fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(column: 
     Ok(serde_json::from_value(serde_json::Value::deserialize(column)?).unwrap_or_default())
 }
 
-pub(super) fn share(row: SegmentRow) -> (SegmentId, Share) {
+pub(super) fn segment_record(row: SegmentRow) -> (SegmentId, SegmentRecord) {
     let SegmentRow { epoch, owner, since, barred: cooldowns, stalled, reshape, .. } = row;
     let segment = Segment { id: row.segment, mask: row.mask };
     let claim =
         Claim { epoch, owner, since, motion: row.moves_to.map_or(Motion::Stay, Motion::To), cooldowns, pin: None };
     let token = row.token.unwrap_or_else(|| token_at(segment, row.next, row.replay_until));
-    (segment.name(), Share { segment, token, claim, stalled, reshape })
+    (segment.name(), SegmentRecord { segment, token, claim, stalled, reshape })
 }
 
 /// Returns the token of a segment whose parts all have the same progress.
@@ -133,8 +133,8 @@ pub(super) fn sequence(row: SetAsideRow) -> Option<(SequenceKey, SetAside)> {
     (!set_aside.letters.is_empty()).then_some((key, set_aside))
 }
 
-pub(super) fn segment_row(share: &Share) -> SegmentRow {
-    let Share { segment, token, claim, stalled, reshape } = share;
+pub(super) fn segment_row(record: &SegmentRecord) -> SegmentRow {
+    let SegmentRecord { segment, token, claim, stalled, reshape } = record;
     let (next, replay_until) = (token.low(), token.replay_end().unwrap_or_default());
     SegmentRow {
         segment: segment.id,
@@ -219,9 +219,9 @@ mod tests {
         for token in [replayed, merged] {
             let segment = if token.belongs_to(left) { left } else { Segment::ROOT };
             let reshape = Some(Reshape::Split);
-            let share = Share { segment, token, claim: Claim::default(), stalled: None, reshape };
-            let row = serde_json::to_value(segment_row(&share)).unwrap();
-            assert_eq!(super::share(serde_json::from_value(row).unwrap()), (segment.name(), share));
+            let record = SegmentRecord { segment, token, claim: Claim::default(), stalled: None, reshape };
+            let row = serde_json::to_value(segment_row(&record)).unwrap();
+            assert_eq!(super::segment_record(serde_json::from_value(row).unwrap()), (segment.name(), record));
         }
     }
 

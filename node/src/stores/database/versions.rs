@@ -114,7 +114,7 @@ pub(super) fn restore(Version { row, segments, set_aside }: Version, own: &Defin
         changed,
         letters: set_aside.values().map(|aside| aside.letters.len() as u64).sum(),
         unlisted: 0,
-        segments: segments.into_iter().map(rows::share).collect(),
+        segments: segments.into_iter().map(rows::segment_record).collect(),
         set_aside,
         recalled: recalled.into_iter().collect(),
         skipped,
@@ -152,8 +152,8 @@ impl VersionChanges {
             && known.is_some_and(|known| is_same(known, processor))
             && before.promotions.get(&id) == after.promotions.get(&id);
         let Processor { segments, set_aside, .. } = processor;
-        let shares =
-            segments.iter().filter(|(id, share)| known.is_none_or(|known| known.segments.get(*id) != Some(*share)));
+        let records =
+            segments.iter().filter(|(id, record)| known.is_none_or(|known| known.segments.get(*id) != Some(*record)));
         let asides =
             set_aside.iter().filter(|(key, aside)| known.is_none_or(|known| known.set_aside.get(*key) != Some(*aside)));
         let merged = known.into_iter().flat_map(|known| known.segments.keys());
@@ -161,11 +161,11 @@ impl VersionChanges {
         let gone = gone.filter(|key| !set_aside.contains_key(*key));
         Self {
             name: processor.definition.name.clone(),
-            passed: segments.values().map(|share| share.token.low()).min().unwrap_or_default(),
+            passed: segments.values().map(|record| record.token.low()).min().unwrap_or_default(),
             is_resetting: after.resets.contains_key(&id),
             row: (!has_same_row).then(|| version_row(after, processor)),
             replaces_draining,
-            segments: shares.map(|(_, share)| rows::segment_row(share)).collect(),
+            segments: records.map(|(_, record)| rows::segment_row(record)).collect(),
             removed_segments: merged.filter(|id| !segments.contains_key(id)).map(|id| id.0).collect(),
             set_aside: asides.map(|(key, aside)| rows::set_aside_row(key, aside)).collect(),
             removed_set_aside: gone.map(|key| rows::sequence_id(&key.name)).collect(),

@@ -91,8 +91,8 @@ fn report_of_borrower(state: &State) -> Option<Command> {
     let processor = state.processor(VERSIONS[0])?;
     let (sequence, position, loan) =
         processor.set_aside.iter().find_map(|(key, it)| Some((key.clone(), it.first().position, it.loan?)))?;
-    let (&segment, share) = processor.share_of(sequence.hash())?;
-    let lease = SequenceLease::Loan { epoch: Epoch(loan.epoch.0 - 1), segment, claim: share.claim.epoch };
+    let (&segment, record) = processor.segment_of(sequence.hash())?;
+    let lease = SequenceLease::Loan { epoch: Epoch(loan.epoch.0 - 1), segment, claim: record.claim.epoch };
     let letters = vec![LetterMove::Done { lease, sequence, position, skipped: false }];
     let items = vec![Progress { processor: processor.id, scanned: None, tokens: Vec::new(), letters }];
     let session = state.sessions.get(&loan.node)?.session;

@@ -27,15 +27,15 @@ fn find(state: &State, has_equal_shares: bool) -> Vec<Violation> {
         let name = &processor.definition.name;
         let mut owned: BTreeMap<NodeId, usize> =
             state.sessions.keys().filter(|node| state.can_run(**node, processor)).map(|node| (*node, 0)).collect();
-        for (segment, share) in &processor.segments {
-            match share.claim.owner.and_then(|owner| owned.get_mut(&owner)) {
+        for (segment, record) in &processor.segments {
+            match record.claim.owner.and_then(|owner| owned.get_mut(&owner)) {
                 Some(count) => *count += 1,
-                None => found.push(format!("segment {segment} of {name} has no active owner: {:?}", share.claim)),
+                None => found.push(format!("segment {segment} of {name} has no active owner: {:?}", record.claim)),
             }
         }
         // Pinned segments stay where they are, however uneven that is.
-        let movable = processor.segments.values().filter(|share| share.claim.pin.is_none());
-        let most = movable.filter_map(|share| owned.get(&share.claim.owner?)).max().unwrap_or(&0);
+        let movable = processor.segments.values().filter(|record| record.claim.pin.is_none());
+        let most = movable.filter_map(|record| owned.get(&record.claim.owner?)).max().unwrap_or(&0);
         if has_equal_shares && *most > owned.values().min().unwrap_or(&0) + 1 {
             found.push(format!("the segments of {name} are not balanced: {owned:?}"));
         }
@@ -50,7 +50,7 @@ mod tests {
         claim::{Claim, Pin},
         criteria::Criteria,
         id::{ContextId, Epoch, Generation, LogIndex, Position, ProcessorId, SessionId},
-        processor::{Definition, Handler, OnError, Processor, Share, Start},
+        processor::{Definition, Handler, OnError, Processor, SegmentRecord, Start},
         segment::Segment,
         sequence::Sequencing,
         session::Session,
@@ -88,14 +88,14 @@ mod tests {
             backoff: Backoff::default(),
         };
         let cover = Segment::cover(u32::try_from(owners.len()).unwrap());
-        let share = |(segment, owner): (Segment, &Option<u64>)| Share {
+        let record = |(segment, owner): (Segment, &Option<u64>)| SegmentRecord {
             segment,
             token: Token::new(segment, Position(0)),
             claim: Claim { owner: owner.map(NodeId), ..Claim::default() },
             stalled: None,
             reshape: None,
         };
-        let shares = cover.into_iter().zip(owners).map(|(segment, owner)| (segment.name(), share((segment, owner))));
+        let records = cover.into_iter().zip(owners).map(|(segment, owner)| (segment.name(), record((segment, owner))));
         let processor = Processor {
             id: ProcessorId(1),
             fingerprint: 0,
@@ -110,7 +110,7 @@ mod tests {
             created_epoch: Epoch(0),
             replaces_rows: false,
             changed: LogIndex(0),
-            segments: shares.collect(),
+            segments: records.collect(),
             set_aside: evener_core::shared_map::SharedMap::new(),
             recalled: [].into(),
             letters: 0,
@@ -126,7 +126,7 @@ mod tests {
     fn pinned_segments_need_not_be_balanced() {
         let mut state = owned_by(&[Some(1), Some(1)]);
         let segments = state.processors.values_mut().flat_map(|processor| processor.segments.values_mut());
-        segments.for_each(|share| share.claim.pin = Some(Box::new(Pin { node: NodeId(1), reason: None })));
+        segments.for_each(|record| record.claim.pin = Some(Box::new(Pin { node: NodeId(1), reason: None })));
         assert_eq!(check(&state), []);
     }
 

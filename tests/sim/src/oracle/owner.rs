@@ -29,7 +29,7 @@ pub fn check(history: &History) -> Vec<Violation> {
 /// Checks that each claim and each loan has an epoch of its own, which will not be assigned again.
 #[must_use]
 pub fn check_epochs(state: &State) -> Option<Violation> {
-    let claims = state.processors.values().flat_map(|it| it.segments.values()).map(|share| &share.claim);
+    let claims = state.processors.values().flat_map(|it| it.segments.values()).map(|record| &record.claim);
     let loans = state.processors.values().flat_map(|it| it.set_aside.values()).filter_map(|it| Some(it.loan?.epoch));
     let mut epochs = Vec::from_iter(claims.filter_map(|claim| claim.owner.and(Some(claim.epoch))).chain(loans));
     epochs.sort_unstable();

@@ -51,8 +51,8 @@ impl TestCluster {
             mask: test_worker.mask,
             sequence: test_worker.sequence_of(&event, &sequencing),
         };
-        let (_, share) = self.processor().share_of(hash).expect("every hash has a segment");
-        let is_wanted = share.token.wants(hash, position) || !self.database.is_valid(write.lease);
+        let (_, record) = self.processor().segment_of(hash).expect("every hash has a segment");
+        let is_wanted = record.token.wants(hash, position) || !self.database.is_valid(write.lease);
         assert!(is_wanted, "event {position} is handled though the token has passed it");
         let component = write.sequence.component;
         let fault = self.call_once(worker, Event { hash, position, is_letter: false, replaying }, attempt, write);

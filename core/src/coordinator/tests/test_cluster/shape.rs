@@ -6,7 +6,7 @@ use super::TestCluster;
 use crate::{
     claim::Claim,
     id::{LogIndex, NodeId, ProcessorId, SegmentId},
-    processor::{Share, Stall},
+    processor::{SegmentRecord, Stall},
     segment::Segment,
     token::Token,
 };
@@ -18,27 +18,27 @@ impl TestCluster {
     /// Splits one of the segments, if it can be split. Both halves stay with its owner.
     pub(in super::super) fn split(&mut self, which: usize) {
         let ids = self.segment_ids();
-        let share = self.processor().segments[&ids[which % ids.len()]].clone();
-        let Some((low, high)) = share.segment.split().filter(|_| share.segment.mask < MASK_MAX) else { return };
-        let (first, second) = share.token.split(share.segment).expect("its segment can be split");
-        let owner = share.claim.owner;
-        self.replace(&[share.segment.name()], [(low, first, owner), (high, second, owner)], share.stalled);
+        let record = self.processor().segments[&ids[which % ids.len()]].clone();
+        let Some((low, high)) = record.segment.split().filter(|_| record.segment.mask < MASK_MAX) else { return };
+        let (first, second) = record.token.split(record.segment).expect("its segment can be split");
+        let owner = record.claim.owner;
+        self.replace(&[record.segment.name()], [(low, first, owner), (high, second, owner)], record.stalled);
     }
 
     /// Merges one of the segments with its sibling, if that is one of the segments.
     pub(in super::super) fn merge(&mut self, which: usize) {
         let ids = self.segment_ids();
         let segments = &self.processor().segments;
-        let share = segments[&ids[which % ids.len()]].clone();
-        let sibling = share.segment.sibling().and_then(|sibling| segments.get(&sibling.name())).cloned();
+        let record = segments[&ids[which % ids.len()]].clone();
+        let sibling = record.segment.sibling().and_then(|sibling| segments.get(&sibling.name())).cloned();
         let Some(other) = sibling else { return };
-        let Some(whole) = share.segment.merge(other.segment) else { return };
-        if share.stalled.is_some() && other.stalled.is_some() {
+        let Some(whole) = record.segment.merge(other.segment) else { return };
+        if record.stalled.is_some() && other.stalled.is_some() {
             return;
         }
-        let Ok(token) = share.token.merge(share.segment, &other.token, other.segment, 64) else { return };
-        let removed = [share.segment.name(), other.segment.name()];
-        self.replace(&removed, [(whole, token, share.claim.owner)], share.stalled.or(other.stalled));
+        let Ok(token) = record.token.merge(record.segment, &other.token, other.segment, 64) else { return };
+        let removed = [record.segment.name(), other.segment.name()];
+        self.replace(&removed, [(whole, token, record.claim.owner)], record.stalled.or(other.stalled));
     }
 
     /// Returns the ids of the segments, in order.
@@ -63,7 +63,7 @@ impl TestCluster {
             let mut claim = Claim::default();
             claim.give(owner, self.state.issued.epoch, index);
             let stalled = waits.clone().filter(|(hash, _)| segment.holds(*hash)).map(|(_, stall)| stall);
-            processor.segments.insert(segment.name(), Share { segment, token, claim, stalled, reshape: None });
+            processor.segments.insert(segment.name(), SegmentRecord { segment, token, claim, stalled, reshape: None });
         }
         processor.changed = index;
         self.state.changed = index;

@@ -8,7 +8,7 @@ use evener_core::{
     health::{Severity, WorkerState},
     id::{NodeId, SegmentId},
     letter,
-    processor::{Processor, Share},
+    processor::{Processor, SegmentRecord},
     state::State,
     time::Timestamp,
     worker::EventNames,
@@ -110,9 +110,9 @@ pub(super) fn node(
             failing: remote.filter(|it| it.processor == *name && (it.hung || it.ejected)).collect(),
         };
         let set_aside = set_aside_by_segment(processor);
-        let owned = processor.segments.iter().filter(|(_, share)| share.claim.owner == Some(node));
+        let owned = processor.segments.iter().filter(|(_, record)| record.claim.owner == Some(node));
         let own: Vec<_> =
-            owned.map(|(id, share)| on_node.worker(share, set_aside.get(id).map_or(&[], |it| it))).collect();
+            owned.map(|(id, record)| on_node.worker(record, set_aside.get(id).map_or(&[], |it| it))).collect();
         if !own.is_empty() || state.can_run(node, processor) || state.is_ejected(node, processor) {
             coordinators.push(on_node.coordinator(&own));
         }
@@ -184,13 +184,13 @@ impl ProcessorOnNode<'_> {
         last_error(&failure.text, Some(failure.at.elapsed()))
     }
 
-    fn worker(&self, share: &Share, sequences: &[Sequence<'_>]) -> (WorkerState, SegmentWorker) {
-        let (id, name, local) = (share.segment.name(), &self.processor.definition.name, self.source.local());
+    fn worker(&self, record: &SegmentRecord, sequences: &[Sequence<'_>]) -> (WorkerState, SegmentWorker) {
+        let (id, name, local) = (record.segment.name(), &self.processor.definition.name, self.source.local());
         let tally = self.tallies.get(&Some(id));
         let failure = tally.and_then(|it| it.failure(self.state.storage.round));
         let rates = tally.zip(local).map(|(it, local)| it.rates(local.now)).unwrap_or_default();
         let call = local.and_then(|it| it.calls.get(&(name.as_str().into(), id)));
-        let still = local.and_then(|it| it.standstills.get(&share.claim.epoch.0));
+        let still = local.and_then(|it| it.standstills.get(&record.claim.epoch.0));
         let (holder, troubles) = (self.holders.get(&id), self.state.troubles.get(&self.processor.id));
         let dead = sequences.iter().filter(|(_, it)| it.due().is_none()).count() as u64;
         let is_still = |state: &str| still.is_some_and(|still| still.state == state);
@@ -198,38 +198,38 @@ impl ProcessorOnNode<'_> {
             (WorkerState::Hung, troubles.is_some_and(|it| it.hung().any(|(_, call)| call.segment == id))),
             (WorkerState::Hung, self.failing.iter().any(|it| it.hung && Some(&it.name) == holder)),
             (WorkerState::Paused, self.processor.paused),
-            (WorkerState::Stalled, share.stalled.is_some() || is_still("stalled")),
+            (WorkerState::Stalled, record.stalled.is_some() || is_still("stalled")),
             (WorkerState::Flooded, is_still("flooded")),
             (WorkerState::Dead, dead > 0),
             (WorkerState::Retrying, !sequences.is_empty()),
-            (WorkerState::Moving, share.claim.motion != Motion::Stay || self.processor.must_leave(share)),
+            (WorkerState::Moving, record.claim.motion != Motion::Stay || self.processor.must_leave(record)),
             (WorkerState::Preparing, is_still("preparing")),
             (WorkerState::Handling, call.is_some() || rates.handled + rates.failed > 0.0),
         ];
         let least = if let Source::Log(state) = self.source { *state } else { WorkerState::Idle };
         let state = applying.into_iter().filter(|(_, applies)| *applies).map(|(it, _)| it).fold(least, Ord::min);
-        let (failing, cause) = self.failing(share, sequences, failure.as_ref()).unzip();
-        let of_still = still.filter(|_| share.stalled.is_none()).map(|still| last_error(&still.reason, None));
+        let (failing, cause) = self.failing(record, sequences, failure.as_ref()).unzip();
+        let of_still = still.filter(|_| record.stalled.is_none()).map(|still| last_error(&still.reason, None));
         let letters = sequences.iter().map(|(_, it)| it.letters.len() as u64).sum();
         let shown = SegmentWorker {
             processor: self.state.address(self.processor),
             segment: id.0,
             state: state.name().into(),
             severity: state.severity().name().into(),
-            current: call.map(|call| self.current(share, call)),
+            current: call.map(|call| self.current(record, call)),
             failing,
             last_error: of_still.or(cause).or_else(|| failure.as_ref().map(Self::error_of)),
             rates,
             set_aside: SetAside { sequences: sequences.len() as u64, letters, dead },
             queue: local.and_then(|it| it.queues.get(&format!("{name}/{id}")).copied()).unwrap_or_default(),
             remote_worker: holder.map(|name| quote(name)),
-            moving_to: if let Motion::To(node) = share.claim.motion { Some(self.state.name_of(node)) } else { None },
+            moving_to: if let Motion::To(node) = record.claim.motion { Some(self.state.name_of(node)) } else { None },
         };
         (state, shown)
     }
 
-    fn current(&self, share: &Share, LongCall { event, attempt, elapsed, .. }: &LongCall) -> CurrentCall {
-        let policy = self.processor.definition.sequencing.component_of(share.segment).1;
+    fn current(&self, record: &SegmentRecord, LongCall { event, attempt, elapsed, .. }: &LongCall) -> CurrentCall {
+        let policy = self.processor.definition.sequencing.component_of(record.segment).1;
         let key = key(&event.sequence(policy)).filter(|_| event.stub().is_none());
         let (position, kind) = (event.position.0, quote(&event.kind()));
         CurrentCall { position, kind, key, attempt: *attempt, elapsed_ms: millis(*elapsed) }
@@ -238,7 +238,7 @@ impl ProcessorOnNode<'_> {
     /// Returns the event that blocks a segment, or else a dead one, or else the one with the most attempts.
     fn failing(
         &self,
-        share: &Share,
+        record: &SegmentRecord,
         sequences: &[Sequence<'_>],
         latest: Option<&Failure>,
     ) -> Option<(FailingEvent, LastError)> {
@@ -247,7 +247,7 @@ impl ProcessorOnNode<'_> {
             let retry_in_ms = backoff_ms.map(|ms| ms.saturating_sub(millis(self.now.since(recorded))));
             FailingEvent { position, key, attempts, backoff_ms, retry_in_ms, lent_to }
         };
-        if let Some(stall) = &share.stalled {
+        if let Some(stall) = &record.stalled {
             let letter::Failure { attempt, wait_ms, last, ref cause, .. } = stall.failure;
             let key = latest.filter(|it| it.position == stall.position).and_then(|it| it.key.clone());
             let event = shown(stall.position.0, key, attempt, stall.recorded, (!last).then_some(wait_ms), None);

@@ -7,7 +7,7 @@ use evener_core::{
     coordinator::STALLED,
     id::{Epoch, Position, ProcessorId},
     plural::some,
-    processor::{Processor, Share},
+    processor::{Processor, SegmentRecord},
     replay::{Replay, ReplayPhase, ResetTo},
     state::State,
     version::Role,
@@ -111,7 +111,7 @@ pub(super) async fn reset(
     if to == ResetTo::TokensBeyondHead {
         let reported = engine.reported_by_owners(Some(&name)).await.standstills;
         let is_reported = |epoch: Epoch| reported.iter().any(|still| still.epoch == epoch.0 && still.state == STALLED);
-        let is_stalled = |share: &&Share| share.stalled.is_some() || is_reported(share.claim.epoch);
+        let is_stalled = |record: &&SegmentRecord| record.stalled.is_some() || is_reported(record.claim.epoch);
         let stalled = processor(engine, &name)?.segments.values().filter(is_stalled).count();
         let plural = if stalled == 1 { "" } else { "s" };
         let why = format!("{stalled} stalled segment{plural} would continue; nothing was changed");
@@ -231,12 +231,12 @@ async fn touched(engine: &Engine, name: &str, to: ResetTo, as_of: Option<Mark>) 
         let has_dropped = from.is_some_and(|from| from.max(state.start(before.definition.context)) < first);
         (head, edited, has_dropped.then_some(first))
     };
-    for share in after.segments.values_mut() {
+    for record in after.segments.values_mut() {
         match to {
-            ResetTo::Beginning => share.token.reset(Position(0)),
-            ResetTo::Head => share.token.advance(head),
-            ResetTo::At(position) => share.token.reset(position),
-            ResetTo::ReplayEnd => share.token.end_replay(),
+            ResetTo::Beginning => record.token.reset(Position(0)),
+            ResetTo::Head => record.token.advance(head),
+            ResetTo::At(position) => record.token.reset(position),
+            ResetTo::ReplayEnd => record.token.end_replay(),
             ResetTo::TokensBeyondHead => {}
         }
     }
@@ -251,7 +251,7 @@ fn count(events: &EventReader, before: &Processor, after: &Processor, head: Posi
     let mut touched = Touched::default();
     let mut from = before.low().into_iter().chain(after.low()).min().unwrap_or(head);
     // Events beyond the furthest token are not affected.
-    let tokens = [before, after].map(|processor| processor.segments.values().flat_map(|share| share.token.items()));
+    let tokens = [before, after].map(|processor| processor.segments.values().flat_map(|record| record.token.items()));
     let head = tokens.into_iter().flatten().map(|item| item.next).max().unwrap_or(head).min(head);
     while from < head {
         if touched.again + touched.skipped >= COUNT_EVENTS_MAX {
@@ -267,7 +267,7 @@ fn count(events: &EventReader, before: &Processor, after: &Processor, head: Posi
                 true => processor.low().is_some_and(|low| low <= stored.position),
                 false => definition.sequencing.components().any(|(component, policy)| {
                     let hash = component.hash(&policy.name(&stored.event));
-                    processor.share_of(hash).is_some_and(|(_, share)| share.token.wants(hash, stored.position))
+                    processor.segment_of(hash).is_some_and(|(_, record)| record.token.wants(hash, stored.position))
                 }),
             };
             match (wants(before), wants(after)) {

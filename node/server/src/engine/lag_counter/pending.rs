@@ -110,7 +110,7 @@ impl Pending {
 
 /// Returns the items of all tokens of a processor and their parts, in the same order.
 pub(super) fn token_items(processor: &Processor) -> (Vec<&Item>, SegmentSet) {
-    let mut items: Vec<&Item> = processor.segments.values().flat_map(|share| share.token.items()).collect();
+    let mut items: Vec<&Item> = processor.segments.values().flat_map(|record| record.token.items()).collect();
     items.sort_unstable_by_key(|item| item.part);
     let parts = items.iter().map(|item| item.part).collect();
     (items, parts)
