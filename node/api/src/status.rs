@@ -47,7 +47,8 @@ pub struct ActorStatus {
 
 /// A segment that is not progressing, for a reason that only its owner knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
-pub struct Standstill {
+#[schemars(rename = "Standstill")]
+pub struct LocalStall {
     /// The processor.
     pub processor: String,
     /// The segment.
@@ -97,10 +98,10 @@ struct Board {
     /// The number of restarts of all actors.
     restarts: Mutex<u64>,
     /// By the actor that reports them.
-    standstills: Mutex<BTreeMap<String, Vec<Standstill>>>,
+    stalls: Mutex<BTreeMap<String, Vec<LocalStall>>>,
     /// The same, each with the epoch of its claim.
     blockers: Mutex<BTreeMap<String, Vec<(u64, Blocker)>>>,
-    /// The events that the error and the standstills of each actor may quote.
+    /// The events that the error and the stalls of each actor may quote.
     quoted: Mutex<BTreeMap<String, Vec<LogEvent>>>,
     /// Each with the event that its detail may quote.
     suspicions: Mutex<Vec<(Suspicion, Option<LogEvent>)>>,
@@ -157,13 +158,13 @@ impl StatusBoard {
         *self.0.restarts.lock()
     }
 
-    /// Replaces the standstills that an actor reports.
-    pub fn set_standstills(&self, actor: &str, standstills: Vec<Standstill>) {
-        let mut board = self.0.standstills.lock();
-        if standstills.is_empty() {
+    /// Replaces the stalls that an actor reports.
+    pub fn set_stalls(&self, actor: &str, stalls: Vec<LocalStall>) {
+        let mut board = self.0.stalls.lock();
+        if stalls.is_empty() {
             board.remove(actor);
         } else {
-            board.insert(actor.to_owned(), standstills);
+            board.insert(actor.to_owned(), stalls);
         }
     }
 
@@ -198,10 +199,10 @@ impl StatusBoard {
         self.0.segments_wanted.lock().insert(processor.to_owned(), wanted);
     }
 
-    /// Removes the status and standstills of a stopped actor.
+    /// Removes the status and stalls of a stopped actor.
     pub fn remove(&self, name: &str) {
         self.0.actors.lock().remove(name);
-        self.0.standstills.lock().remove(name);
+        self.0.stalls.lock().remove(name);
         self.0.blockers.lock().remove(name);
         self.0.quoted.lock().remove(name);
     }
@@ -231,12 +232,12 @@ impl StatusBoard {
         self.0.segments_wanted.lock().clone()
     }
 
-    /// Returns all standstills on this node.
+    /// Returns all stalls on this node.
     #[must_use]
-    pub fn standstills(&self) -> Vec<Standstill> {
-        let mut all = self.0.standstills.lock().clone();
-        for (_, standstills) in all.iter_mut().filter(|(actor, _)| self.quotes_erased(actor)) {
-            standstills.iter_mut().for_each(|standstill| standstill.reason = ERASED_CAUSE.into());
+    pub fn stalls(&self) -> Vec<LocalStall> {
+        let mut all = self.0.stalls.lock().clone();
+        for (_, stalls) in all.iter_mut().filter(|(actor, _)| self.quotes_erased(actor)) {
+            stalls.iter_mut().for_each(|stall| stall.reason = ERASED_CAUSE.into());
         }
         all.into_values().flatten().collect()
     }
@@ -262,9 +263,9 @@ mod tests {
         board.publish(ActorStatus { name: "balances".into(), ..worker });
         let listed: Vec<_> = board.list().into_iter().map(|status| (status.name, status.phase)).collect();
         assert_eq!(listed, [("balances".into(), "idle".into()), ("balances/3".to_string(), "handling".to_string())]);
-        board.set_standstills("balances/3", vec![Standstill::default()]);
-        assert_eq!(board.standstills().len(), 1);
+        board.set_stalls("balances/3", vec![LocalStall::default()]);
+        assert_eq!(board.stalls().len(), 1);
         board.remove("balances/3");
-        assert_eq!((board.list().len(), board.standstills().len()), (1, 0));
+        assert_eq!((board.list().len(), board.stalls().len()), (1, 0));
     }
 }

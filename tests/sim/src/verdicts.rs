@@ -31,7 +31,7 @@ use crate::oracle::Violation;
 /// The nodes' `health.lag_max`.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(2);
 /// An event may wait for that long in its segment and then as a letter, and a node measures every two seconds.
-const STANDSTILL_MAX: Duration = Duration::from_secs(2 * LAG_MAX.as_secs() + 5);
+const STALL_MAX: Duration = Duration::from_secs(2 * LAG_MAX.as_secs() + 5);
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// How the handlers of the temporary processor treat a few events at the end of a run.
@@ -77,7 +77,7 @@ pub(super) async fn observe(cluster: SimCluster) {
             let known = |front| (front, since.get(&front).cloned().unwrap_or_else(|| new(&front)));
             seen.extend(fronts().into_keys().map(known));
             let is_overdue = |front: &Front| {
-                let old = since.get(front).filter(|(at, ..)| at.elapsed() > STANDSTILL_MAX);
+                let old = since.get(front).filter(|(at, ..)| at.elapsed() > STALL_MAX);
                 old.is_some_and(|(.., head)| has_event(&process.cluster, front, *head))
             };
             let overdue: Vec<_> = fronts().into_keys().filter(is_overdue).collect();
@@ -153,5 +153,5 @@ pub(super) async fn get_stuck(cluster: &SimCluster, mut rng: SimRng) {
         let outcome = process.cluster.propose(Command::Operate(operate)).await;
         cluster.trace.record(format_args!("a processor is changed for that: {outcome:?}"));
     }
-    sleep(STANDSTILL_MAX + 4 * INTERVAL).await;
+    sleep(STALL_MAX + 4 * INTERVAL).await;
 }

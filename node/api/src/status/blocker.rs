@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The cause of a standstill that has a remedy of its own.
+/// The cause of a stall that has a remedy of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Blocker {

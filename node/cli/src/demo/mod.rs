@@ -46,7 +46,7 @@ const PROCESSOR: &str = "demo";
 /// The folder that the handlers write to.
 const HANDLED: &str = "handled";
 /// How long the cluster may go without progress once all nodes run and the load has ended.
-const STANDSTILL_MAX: Duration = Duration::from_secs(120);
+const STALL_MAX: Duration = Duration::from_secs(120);
 /// How long the demo waits for even shares, before the load and after it.
 const EVEN_WAIT: Duration = Duration::from_secs(20);
 
@@ -141,7 +141,7 @@ async fn prepare(
     nodes.start().await?;
     let (handled, observer) = (folder.join(HANDLED), Observer::start(client.clone(), start));
     std::fs::create_dir(&handled).map_err(|error| format!("cannot create {}: {error}", handled.display()))?;
-    let patient = client.clone().with_retry_time(STANDSTILL_MAX);
+    let patient = client.clone().with_retry_time(STALL_MAX);
     create(options, &patient, &handled).await.map_err(|error| format!("failed to create the processor: {error}"))?;
     observer.wait_even(EVEN_WAIT).await;
     Ok(observer)
@@ -161,10 +161,10 @@ async fn tell_and_check(
     stage.begin_check();
     stage.say(&format!("the load has ended after {} events; reading them back from every node", load.acked()));
     let (seconds, machine) = (load.started().elapsed().as_secs_f64(), machine.shares());
-    let (acked, started) = tokio::join!(timeout(STANDSTILL_MAX, load.end()), nodes.start());
+    let (acked, started) = tokio::join!(timeout(STALL_MAX, load.end()), nodes.start());
     started?;
-    let acked = acked.map_err(|_| format!("an append was not acknowledged within {} s", STANDSTILL_MAX.as_secs()))?;
-    observer.wait_caught_up(STANDSTILL_MAX, acked.len() as u64).await?;
+    let acked = acked.map_err(|_| format!("an append was not acknowledged within {} s", STALL_MAX.as_secs()))?;
+    observer.wait_caught_up(STALL_MAX, acked.len() as u64).await?;
     observer.wait_even(EVEN_WAIT).await;
     observer.completed(Step::Check.name());
     let observed = observer.end().await;
@@ -214,7 +214,7 @@ async fn read_back(url: &str) -> Result<Vec<records::Read>, String> {
         number: u64,
     }
     let failed = |error: &dyn std::fmt::Display| format!("failed to read the events back from {url}: {error}");
-    let client = Client::connect(url).map_err(|error| failed(&error))?.with_retry_time(STANDSTILL_MAX);
+    let client = Client::connect(url).map_err(|error| failed(&error))?.with_retry_time(STALL_MAX);
     let mut reading = client.read(Read::default());
     let mut all = Vec::new();
     while let Some(line) = reading.next().await.map_err(|error| failed(&error))? {

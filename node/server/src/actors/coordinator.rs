@@ -42,7 +42,7 @@ use super::{
 use crate::{
     event::LogEvent,
     handler::{Reset, Runner},
-    status::Standstill,
+    status::LocalStall,
     text::describe,
 };
 use evener_store::events::BLOCK_BYTES_MAX;
@@ -524,7 +524,7 @@ impl State {
     }
 
     fn publish(&mut self) {
-        let (mut busy, mut open, mut count, mut reason, mut still) = (false, 0, 0, None, Vec::new());
+        let (mut busy, mut open, mut count, mut reason, mut stalls) = (false, 0, 0, None, Vec::new());
         let (mut blockers, slowed_by) = (Vec::new(), self.database.slowed_by());
         for segment in self.machine.segments() {
             count += 1;
@@ -535,11 +535,11 @@ impl State {
             let limit = matches!(segment.reason, Some(Halt::Limit(_))).then_some(Blocker::Limit);
             blockers.extend(blocker.or(limit).or(slowed_by).map(|blocker| (segment.epoch.0, blocker)));
             if [STALLED, PREPARING].contains(&segment.phase) {
-                still.push(self.standstill(&segment, why.clone().unwrap_or_default(), segment.until));
+                stalls.push(self.local_stall(&segment, why.clone().unwrap_or_default(), segment.until));
             } else if let Some(reason) = of_database {
-                still.push(self.standstill(&segment, reason, None));
+                stalls.push(self.local_stall(&segment, reason, None));
             } else if let Some((cause, _)) = &self.refusal {
-                still.push(self.standstill(&segment, format!("the log refuses its progress: {cause}"), None));
+                stalls.push(self.local_stall(&segment, format!("the log refuses its progress: {cause}"), None));
             }
             reason = reason.or(why.map(|why| format!("segment {}: {why}", segment.segment)));
         }
@@ -553,12 +553,12 @@ impl State {
         let refusal = self.refusal.as_ref().map(|(cause, _)| format!("the log refuses its progress: {cause}"));
         let reason = refusal.or(reason);
         self.row.set_blockers(blockers);
-        self.row.set_standstills(still);
+        self.row.set_stalls(stalls);
         self.row.set_phase(self.arguments.services.wall(), phase, open, reason);
     }
 
-    fn standstill(&self, segment: &SegmentStatus, reason: String, until: Option<Moment>) -> Standstill {
-        Standstill {
+    fn local_stall(&self, segment: &SegmentStatus, reason: String, until: Option<Moment>) -> LocalStall {
+        LocalStall {
             processor: self.arguments.name.to_string(),
             segment: segment.segment.0,
             epoch: segment.epoch.0,

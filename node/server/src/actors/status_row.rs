@@ -3,14 +3,14 @@
 use evener_api::internal::Blocker;
 use evener_core::time::Timestamp;
 
-use crate::status::{ActorStatus, Standstill, StatusBoard};
+use crate::status::{ActorStatus, LocalStall, StatusBoard};
 
 /// An actor's row.
 #[derive(Debug)]
 pub(super) struct StatusRow {
     board: StatusBoard,
     shown: ActorStatus,
-    standstills: Vec<Standstill>,
+    stalls: Vec<LocalStall>,
     blockers: Vec<(u64, Blocker)>,
 }
 
@@ -26,7 +26,7 @@ impl StatusRow {
             ..ActorStatus::default()
         };
         board.publish(shown.clone());
-        Self { board: board.clone(), shown, standstills: Vec::new(), blockers: Vec::new() }
+        Self { board: board.clone(), shown, stalls: Vec::new(), blockers: Vec::new() }
     }
 
     /// Publishes the actor's phase, queue length and last error.
@@ -44,10 +44,10 @@ impl StatusRow {
     }
 
     /// Publishes the segments that are not progressing.
-    pub(super) fn set_standstills(&mut self, standstills: Vec<Standstill>) {
-        if self.standstills != standstills {
-            self.board.set_standstills(&self.shown.name, standstills.clone());
-            self.standstills = standstills;
+    pub(super) fn set_stalls(&mut self, stalls: Vec<LocalStall>) {
+        if self.stalls != stalls {
+            self.board.set_stalls(&self.shown.name, stalls.clone());
+            self.stalls = stalls;
         }
     }
 

@@ -39,7 +39,7 @@ use crate::{
     event::LogEvent,
     handler::Runner,
     metrics::{HandlerMetrics, activity::Tally},
-    status::Standstill,
+    status::LocalStall,
 };
 
 /// See the [module](self).
@@ -362,7 +362,7 @@ impl State {
         let status = self.handling.machine.status();
         let services = &self.arguments.services;
         let flood = (status.phase == FLOODED).then_some(self.arguments.settings.claim).flatten();
-        let still = flood.map(|(segment, epoch)| Standstill {
+        let stall = flood.map(|(segment, epoch)| LocalStall {
             processor: self.arguments.processor.to_string(),
             segment: segment.0,
             epoch: epoch.0,
@@ -370,7 +370,7 @@ impl State {
             reason: status.reason.clone().unwrap_or_default(),
             retry_at: status.retry_at.map(|at| services.wall_at(at)),
         });
-        self.row.set_standstills(still.into_iter().collect());
+        self.row.set_stalls(stall.into_iter().collect());
         self.row.set_phase(self.arguments.services.wall(), status.phase, status.queue as u64, status.reason);
     }
 }

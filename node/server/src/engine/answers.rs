@@ -67,7 +67,7 @@ impl Engine {
         });
         let reported = reported.await;
         let wanted = node_status::segments_wanted(&self.cluster().state(), self.board());
-        let here = (self.cluster().status().name, self.board().standstills(), wanted);
+        let here = (self.cluster().status().name, self.board().stalls(), wanted);
         let there = |peers::Report { status, .. }: &peers::Report| {
             (status.node.clone(), status.standstills.clone(), status.segments_wanted.clone())
         };
@@ -81,8 +81,8 @@ impl Engine {
         for (node, suspicions) in details.chain([(&here.0, self.board().suspicions())]) {
             of.suspicions.extend(suspicions.into_iter().map(|suspicion| (node.clone(), suspicion)));
         }
-        for (node, standstills, wanted) in reported.values().map(AsRef::as_ref).map(there).chain([here]) {
-            of.standstills.extend(standstills);
+        for (node, stalls, wanted) in reported.values().map(AsRef::as_ref).map(there).chain([here]) {
+            of.stalls.extend(stalls);
             of.segments_wanted.extend(wanted.into_iter().map(|wanted| (node.clone(), wanted)));
         }
         of

@@ -20,7 +20,7 @@ use super::{
     local::{Engine, OfProcessors},
     node_status::why_unassignable,
     peers::Report,
-    standstills::Front,
+    stall_timer::Front,
 };
 use crate::{
     api::{Processor, Security, Segment},
@@ -73,7 +73,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     let is_replay_stuck = shown.replay.as_ref().is_some_and(|replay| replay.events_per_second == Some(0.0));
     // An event has not waited for this processor since before it was created or reset.
     let running = now.since(known.replay.as_ref().map_or(known.created, |replay| replay.started));
-    let time_at = |front, position| monitor.standstills.time_at((known.id, known.generation, front, position));
+    let time_at = |front, position| monitor.stall_timer.time_at((known.id, known.generation, front, position));
     // A segment is shown as it will be after a pending reset.
     let stood = |segment: &Segment| {
         let present =
@@ -134,7 +134,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
 pub(super) fn failing_time(engine: &Engine, of: &processor::Processor, aside: &SetAside, now: Timestamp) -> Duration {
     // The attempts cover the time before this node has started.
     let since_attempt = aside.attempts.first().map(|attempt| now.since(attempt.recorded));
-    let stood = engine.monitor().standstills.time_at((of.id, of.generation, Front::Letter, aside.first().position));
+    let stood = engine.monitor().stall_timer.time_at((of.id, of.generation, Front::Letter, aside.first().position));
     stood.max(since_attempt.unwrap_or_default())
 }
 

@@ -6,7 +6,7 @@ use super::{leader, local::Engine, node_status::unowned, quotes, votes};
 use crate::{
     api::Unowned,
     process::{health::Check, log_writer},
-    status::Standstill,
+    status::LocalStall,
 };
 
 /// The check of processors.
@@ -27,7 +27,7 @@ fn damage(chunks: usize) -> Option<String> {
 
 /// Returns why segments of processors make no progress, if any: the first one, and how many there are. `own` are the
 /// reports of this node on its segments.
-fn standstill(state: &State, own: &[Standstill]) -> Option<String> {
+fn stall_note(state: &State, own: &[LocalStall]) -> Option<String> {
     let stalled = state.processors.values().flat_map(|processor| {
         let records = processor.segments.iter().filter(|_| !processor.role.is_released());
         let stalled = records.filter_map(|(segment, record)| Some((segment, record.stalled.as_ref()?)));
@@ -39,12 +39,12 @@ fn standstill(state: &State, own: &[Standstill]) -> Option<String> {
     let unowned = unowned(state).into_iter();
     let unowned =
         unowned.map(|Unowned { processor, segment, reason }| format!("{processor}/{segment} has no owner: {reason}"));
-    let is_in_log = |still: &Standstill| {
-        let record = state.processor(&still.processor).and_then(|known| known.segments.get(&SegmentId(still.segment)));
+    let is_in_log = |stall: &LocalStall| {
+        let record = state.processor(&stall.processor).and_then(|known| known.segments.get(&SegmentId(stall.segment)));
         record.is_some_and(|record| record.stalled.is_some())
     };
-    let own = own.iter().filter(|still| still.state == STALLED && !is_in_log(still));
-    let own = own.map(|Standstill { processor, segment, reason, .. }| {
+    let own = own.iter().filter(|stall| stall.state == STALLED && !is_in_log(stall));
+    let own = own.map(|LocalStall { processor, segment, reason, .. }| {
         format!("{processor}/{segment} is stalled: {}", reason.lines().next().unwrap_or_default())
     });
     let mut all = stalled.chain(own).chain(unowned);
@@ -69,8 +69,8 @@ impl Engine {
         // Dropped log lines do not make it refuse requests.
         let log = Check { name: "log", vital: false, trouble: None, note: log_writer::trouble() };
         // Other processors continue, and this node can answer.
-        let own = self.board().standstills();
-        let note = standstill(&cluster.state(), &own);
+        let own = self.board().stalls();
+        let note = stall_note(&cluster.state(), &own);
         let note =
             note.map(|note| if self.is_cut_off() { format!("a segment waits; {}", quotes::HIDDEN) } else { note });
         let processors = Check { name: PROCESSORS, vital: false, trouble: None, note };

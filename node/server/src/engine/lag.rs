@@ -31,7 +31,7 @@ use crate::{
     codes,
     error::ApiError,
     model::definition::Fields,
-    status::{SegmentsWanted, Standstill},
+    status::{LocalStall, SegmentsWanted},
     text::describe::time_text,
 };
 
@@ -40,7 +40,7 @@ pub async fn measure_paces(engine: Engine) {
     loop {
         tokio::time::sleep(pace::INTERVAL).await;
         engine.paces().measure(tokio::time::Instant::now(), &engine.cluster().state());
-        engine.monitor().standstills.measure(tokio::time::Instant::now(), &engine.cluster().state());
+        engine.monitor().stall_timer.measure(tokio::time::Instant::now(), &engine.cluster().state());
         engine.metrics().activity.measure(tokio::time::Instant::now(), &engine.cluster().state());
         engine.lag_counter().forget_unused();
         engine.cluster().with_state(|state, _| engine.board().retain_databases(|id| state.processors.contains_key(id)));
@@ -128,8 +128,8 @@ pub(super) async fn processor(
         segment.lag_events = lag.events;
         let oldest = lag.oldest.map(|oldest| now.since(oldest).as_secs_f64());
         segment.lag_seconds = oldest.unwrap_or(0.0);
-        if let Some(still) = reported.standstills.iter().find(|still| is_of(still, name, segment)) {
-            show_standstill(segment, still, reported.blockers.get(&still.epoch));
+        if let Some(stall) = reported.stalls.iter().find(|stall| is_of(stall, name, segment)) {
+            show_stall(segment, stall, reported.blockers.get(&stall.epoch));
         }
         if segment.state.is_empty() {
             let replays = segment.replay_until.is_some();
@@ -404,25 +404,25 @@ fn moving(state: &State, motion: &Motion) -> Option<String> {
     }
 }
 
-/// Returns whether a standstill belongs to this segment under its current claim.
-fn is_of(still: &Standstill, processor: &str, segment: &Segment) -> bool {
-    (still.processor.as_str(), still.segment, still.epoch) == (processor, segment.id, segment.epoch)
+/// Returns whether a stall belongs to this segment under its current claim.
+fn is_of(stall: &LocalStall, processor: &str, segment: &Segment) -> bool {
+    (stall.processor.as_str(), stall.segment, stall.epoch) == (processor, segment.id, segment.epoch)
 }
 
-/// Shows the standstill that its owner reports, unless the applied state has a reason (paused, moving or stalled).
-fn show_standstill(segment: &mut Segment, still: &Standstill, blocker: Option<&Blocker>) {
+/// Shows the stall that its owner reports, unless the applied state has a reason (paused, moving or stalled).
+fn show_stall(segment: &mut Segment, stall: &LocalStall, blocker: Option<&Blocker>) {
     if !segment.state.is_empty() {
         return;
     }
-    segment.state = still.state.clone();
+    segment.state = stall.state.clone();
     segment.attempt = None;
-    segment.retry_at = still.retry_at.map(time_text);
-    let name = &still.processor;
-    let see = match blocker == Some(&Blocker::Limit) || still.state == "flooded" {
+    segment.retry_at = stall.retry_at.map(time_text);
+    let name = &stall.processor;
+    let see = match blocker == Some(&Blocker::Limit) || stall.state == "flooded" {
         true => format!("; see the set-aside sequences: `evener dead-letter list {name}`"),
         false => String::new(),
     };
-    segment.reason = Some(format!("{}{see}", still.reason));
+    segment.reason = Some(format!("{}{see}", stall.reason));
 }
 
 /// Returns the time, in seconds, after which a processor will have caught up with the log, if it gets nearer to it.

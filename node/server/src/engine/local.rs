@@ -25,7 +25,7 @@ use crate::{
     metrics::Metrics,
     security::OwnCa,
     settings::{OperatingSettings, SecuritySettings, Settings},
-    status::{SegmentsWanted, Standstill, StatusBoard},
+    status::{LocalStall, SegmentsWanted, StatusBoard},
     text::describe::time_text,
 };
 
@@ -90,7 +90,7 @@ impl fmt::Debug for Engine {
 #[derive(Debug, Default)]
 pub(super) struct OfProcessors {
     /// Segments that are stalled.
-    pub(super) standstills: Vec<Standstill>,
+    pub(super) stalls: Vec<LocalStall>,
     /// What blocks them, by the epochs of their claims.
     pub(super) blockers: BTreeMap<u64, Blocker>,
     /// What the nodes suspect about failures, each with the name of its node.

@@ -53,7 +53,7 @@ mod rotation;
 mod sampler;
 pub(crate) mod snapshot_rules;
 mod snapshots;
-mod standstills;
+mod stall_timer;
 mod system_events;
 mod test_time;
 mod time;

@@ -11,7 +11,7 @@ use evener_core::{health::Thresholds, id::ProcessorId, time::Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{bridge_reports::Bridges, last_backup::LastBackup, standstills::Standstills};
+use super::{bridge_reports::Bridges, last_backup::LastBackup, stall_timer::StallTimer};
 use crate::{
     api::{ActivitySample, NodeStorage, Sample},
     metrics::activity::Counts,
@@ -39,7 +39,7 @@ pub(crate) struct Monitor {
     pub(super) last_backup: LastBackup,
     /// What tells this node from a copy of its disk: `EVENER_SITE`.
     pub(super) site: Option<String>,
-    pub(super) standstills: Standstills,
+    pub(super) stall_timer: StallTimer,
     pub(super) bridges: Bridges,
     /// When the first event was stored.
     pub(super) first_event: OnceLock<Timestamp>,

@@ -134,7 +134,7 @@ pub(super) fn status(engine: &Engine) -> Status {
         security: None,
         state_hash: StateHash { index: index.0, hash: format!("{chain:016x}") },
         actors: super::actor_rows::rows(engine, &state),
-        standstills: engine.board().standstills(),
+        standstills: engine.board().stalls(),
         segments_wanted: segments_wanted(&state, engine.board()),
     }
 }

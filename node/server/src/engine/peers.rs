@@ -153,7 +153,7 @@ mod tests {
             node_status,
             tests::{alone, joined},
         },
-        status::{ActorStatus, Standstill},
+        status::{ActorStatus, LocalStall},
     };
 
     fn read(bytes: &[u8]) -> Option<Status> {
@@ -164,21 +164,21 @@ mod tests {
         super::write(Report { status, details: Details::default() })
     }
 
-    fn still(segment: u32) -> Standstill {
-        Standstill { processor: "p".into(), segment, ..Standstill::default() }
+    fn stall(segment: u32) -> LocalStall {
+        LocalStall { processor: "p".into(), segment, ..LocalStall::default() }
     }
 
     #[tokio::test]
     async fn p10_the_status_for_a_member_has_only_what_it_uses_and_fits_the_limit() {
         let engine = alone().await;
         engine.board().publish(ActorStatus { name: "p/3".into(), ..ActorStatus::default() });
-        engine.board().set_standstills("p/3", vec![still(3)]);
+        engine.board().set_stalls("p/3", vec![stall(3)]);
         let status = node_status::status(&engine);
         let sent = read(&write(status.clone())).unwrap();
         assert_eq!((status.actors.len(), sent.actors.len()), (1, 0));
         assert_eq!(sent, Status { actors: Vec::new(), ..status.clone() });
 
-        let many = Status { standstills: (0..100_000).map(still).collect(), ..status };
+        let many = Status { standstills: (0..100_000).map(stall).collect(), ..status };
         let written = write(many.clone());
         let kept = read(&written).unwrap().standstills;
         assert!((STATUS_BYTES_MAX / 2 - 1_000..=STATUS_BYTES_MAX).contains(&written.len()), "{}", written.len());
@@ -204,15 +204,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_reports_its_progress_and_standstills() {
+    async fn a_member_reports_its_progress_and_stalls() {
         let (engine, other) = joined().await;
         let node = other.cluster().me();
-        other.board().set_standstills("p/3", vec![still(3)]);
+        other.board().set_stalls("p/3", vec![stall(3)]);
         let peers = Peers::default();
         let members = vec![node, NodeId(9)];
         let answers = peers.ask(engine.cluster(), members.clone()).await;
         assert_eq!(answers.keys().collect::<Vec<_>>(), [&node], "a member that does not answer is left out");
-        assert_eq!(answers[&node].status.standstills, [still(3)]);
+        assert_eq!(answers[&node].status.standstills, [stall(3)]);
         assert!(answers[&node].status.applied > 0);
         other.board().remove("p/3");
         let again = peers.ask(engine.cluster(), members).await;

@@ -34,7 +34,7 @@ use crate::{
     error::ApiError,
     metrics::Metrics,
     model::definition::Fields,
-    status::{Standstill, StatusBoard},
+    status::{LocalStall, StatusBoard},
 };
 use evener_core::limits::Limits;
 
@@ -477,7 +477,7 @@ async fn a_stalled_segment_shows_the_reason_and_a_remedy() {
     change(&engine, create(r#"{"name":"p","exec":"cat","segments":2,"on_error":"stop"}"#)).await.unwrap();
     own_all(&engine).await;
     let shown = processor(&engine, "p").await;
-    let flood = |segment: u32, epoch| Standstill {
+    let flood = |segment: u32, epoch| LocalStall {
         processor: "p".into(),
         segment,
         epoch,
@@ -486,7 +486,7 @@ async fn a_stalled_segment_shows_the_reason_and_a_remedy() {
         retry_at: Some(evener_core::time::Timestamp(1_000)),
     };
     // The first one belongs to an earlier claim.
-    engine.board().set_standstills("p", vec![flood(0, 0), flood(1, shown.segments[1].epoch)]);
+    engine.board().set_stalls("p", vec![flood(0, 0), flood(1, shown.segments[1].epoch)]);
     let shown = processor(&engine, "p").await;
     assert_eq!((shown.state.as_str(), shown.segments[0].state.as_str()), ("flooded", "caught-up"));
     let segment = &shown.segments[1];

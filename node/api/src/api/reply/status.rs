@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Disk, StateHash};
-use crate::status::{ActorStatus, SegmentsWanted, Standstill};
+use crate::status::{ActorStatus, LocalStall, SegmentsWanted};
 
 /// The status of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -46,7 +46,7 @@ pub struct Status {
     pub actors: Vec<ActorStatus>,
     /// Segments of this node that are stalled for reasons that are not in the replicated state.
     #[serde(default)]
-    pub standstills: Vec<Standstill>,
+    pub standstills: Vec<LocalStall>,
     /// Processors for which this node's program requests a different number of segments than they were created with.
     #[serde(default)]
     pub segments_wanted: Vec<SegmentsWanted>,

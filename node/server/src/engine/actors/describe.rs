@@ -26,7 +26,7 @@ use crate::{
         local::Engine,
     },
     metrics::activity::{Failure, Tally, quote, total},
-    status::Standstill,
+    status::LocalStall,
 };
 
 /// What is known of a node.
@@ -44,7 +44,7 @@ pub(super) struct Local<'e> {
     /// The longest call of each segment, by the name of its processor.
     calls: BTreeMap<(Arc<str>, SegmentId), LongCall>,
     /// By the epoch of the claim.
-    standstills: BTreeMap<u64, Standstill>,
+    stalls: BTreeMap<u64, LocalStall>,
     /// By the name of the actor.
     queues: BTreeMap<String, u64>,
     suspicions: Vec<Suspicion>,
@@ -61,7 +61,7 @@ impl<'e> Source<'e> {
             engine,
             now: Instant::now(),
             calls: calls.into_iter().map(|call| ((call.processor.clone(), call.segment), call)).collect(),
-            standstills: board.standstills().into_iter().map(|still| (still.epoch, still)).collect(),
+            stalls: board.stalls().into_iter().map(|stall| (stall.epoch, stall)).collect(),
             queues: board.list().into_iter().map(|row| (row.name, row.queue)).collect(),
             suspicions: board.suspicions(),
             remote: monitor.remote.list(""),
@@ -190,26 +190,26 @@ impl ProcessorOnNode<'_> {
         let failure = tally.and_then(|it| it.failure(self.state.storage.round));
         let rates = tally.zip(local).map(|(it, local)| it.rates(local.now)).unwrap_or_default();
         let call = local.and_then(|it| it.calls.get(&(name.as_str().into(), id)));
-        let still = local.and_then(|it| it.standstills.get(&record.claim.epoch.0));
+        let stall = local.and_then(|it| it.stalls.get(&record.claim.epoch.0));
         let (holder, troubles) = (self.holders.get(&id), self.state.troubles.get(&self.processor.id));
         let dead = sequences.iter().filter(|(_, it)| it.due().is_none()).count() as u64;
-        let is_still = |state: &str| still.is_some_and(|still| still.state == state);
+        let has_stall = |state: &str| stall.is_some_and(|stall| stall.state == state);
         let applying = [
             (WorkerState::Hung, troubles.is_some_and(|it| it.hung().any(|(_, call)| call.segment == id))),
             (WorkerState::Hung, self.failing.iter().any(|it| it.hung && Some(&it.name) == holder)),
             (WorkerState::Paused, self.processor.paused),
-            (WorkerState::Stalled, record.stalled.is_some() || is_still("stalled")),
-            (WorkerState::Flooded, is_still("flooded")),
+            (WorkerState::Stalled, record.stalled.is_some() || has_stall("stalled")),
+            (WorkerState::Flooded, has_stall("flooded")),
             (WorkerState::Dead, dead > 0),
             (WorkerState::Retrying, !sequences.is_empty()),
             (WorkerState::Moving, record.claim.motion != Motion::Stay || self.processor.must_leave(record)),
-            (WorkerState::Preparing, is_still("preparing")),
+            (WorkerState::Preparing, has_stall("preparing")),
             (WorkerState::Handling, call.is_some() || rates.handled + rates.failed > 0.0),
         ];
         let least = if let Source::Log(state) = self.source { *state } else { WorkerState::Idle };
         let state = applying.into_iter().filter(|(_, applies)| *applies).map(|(it, _)| it).fold(least, Ord::min);
         let (failing, cause) = self.failing(record, sequences, failure.as_ref()).unzip();
-        let of_still = still.filter(|_| record.stalled.is_none()).map(|still| last_error(&still.reason, None));
+        let of_stall = stall.filter(|_| record.stalled.is_none()).map(|stall| last_error(&stall.reason, None));
         let letters = sequences.iter().map(|(_, it)| it.letters.len() as u64).sum();
         let shown = SegmentWorker {
             processor: self.state.address(self.processor),
@@ -218,7 +218,7 @@ impl ProcessorOnNode<'_> {
             severity: state.severity().name().into(),
             current: call.map(|call| self.current(record, call)),
             failing,
-            last_error: of_still.or(cause).or_else(|| failure.as_ref().map(Self::error_of)),
+            last_error: of_stall.or(cause).or_else(|| failure.as_ref().map(Self::error_of)),
             rates,
             set_aside: SetAside { sequences: sequences.len() as u64, letters, dead },
             queue: local.and_then(|it| it.queues.get(&format!("{name}/{id}")).copied()).unwrap_or_default(),

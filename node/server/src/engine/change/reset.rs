@@ -109,7 +109,7 @@ pub(super) async fn reset(
         return Ok(done.noting(lost.as_deref()).noting(note));
     }
     if to == ResetTo::TokensBeyondHead {
-        let reported = engine.reported_by_owners(Some(&name)).await.standstills;
+        let reported = engine.reported_by_owners(Some(&name)).await.stalls;
         let is_reported = |epoch: Epoch| reported.iter().any(|still| still.epoch == epoch.0 && still.state == STALLED);
         let is_stalled = |record: &&SegmentRecord| record.stalled.is_some() || is_reported(record.claim.epoch);
         let stalled = processor(engine, &name)?.segments.values().filter(is_stalled).count();

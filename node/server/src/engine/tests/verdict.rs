@@ -52,7 +52,7 @@ async fn a_processor_that_stands_still_is_late_although_a_reset_is_pending() {
         propose(&engine, Command::Operate(reset)).await;
         assert_eq!(engine.cluster().state().resets.len(), 1, "its owner never drains it");
         let long_ago = Instant::now().checked_sub(engine.monitor().settings.lag_max + Duration::from_secs(1));
-        engine.monitor().standstills.measure(long_ago.unwrap(), &engine.cluster().state());
+        engine.monitor().stall_timer.measure(long_ago.unwrap(), &engine.cluster().state());
         let findings = GetHealth::default().send(&engine).await.unwrap().findings;
         assert!(findings.iter().any(|it| it.code == "segments-lagging"), "{to:?}: {findings:?}");
     }

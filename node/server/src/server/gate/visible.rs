@@ -190,9 +190,9 @@ impl View<'_> {
     fn status(&self, status: &mut Status) {
         status.head = self.head(status.head);
         status.segments_wanted.retain(|wanted| self.sees(&wanted.processor));
-        status.standstills.retain(|standstill| self.sees(&standstill.processor));
-        for standstill in status.standstills.iter_mut().filter(|standstill| !self.reads(&standstill.processor)) {
-            standstill.reason = HIDDEN.into();
+        status.standstills.retain(|stall| self.sees(&stall.processor));
+        for stall in status.standstills.iter_mut().filter(|stall| !self.reads(&stall.processor)) {
+            stall.reason = HIDDEN.into();
         }
         status.actors.retain_mut(|actor| {
             let processor = processor_of(&actor.kind, &actor.name);

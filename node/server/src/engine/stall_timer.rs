@@ -1,4 +1,4 @@
-//! How long processors have stood still, by this node's monotonic clock. The log's times cannot tell: a sequence keeps
+//! How long processors have been stalled, by this node's monotonic clock. The log's times cannot tell: a sequence keeps
 //! only its latest attempts, replayed events are old, and the log's time stands while it is ahead of the clocks.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -11,7 +11,7 @@ use evener_core::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What may stand still.
+/// What may stall.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Front {
     /// The lowest token.
@@ -22,11 +22,11 @@ pub(super) enum Front {
 
 /// See the [module](self).
 #[derive(Default)]
-pub(super) struct Standstills(Mutex<BTreeMap<FrontPosition, Instant>>);
+pub(super) struct StallTimer(Mutex<BTreeMap<FrontPosition, Instant>>);
 
 type FrontPosition = (ProcessorId, Generation, Front, Position);
 
-impl Standstills {
+impl StallTimer {
     pub(super) fn measure(&self, now: Instant, state: &State) {
         let positions = state.processors.iter().flat_map(|(id, processor)| {
             let unread = |it: &Processor| it.low().filter(|low| *low < state.readable_until(processor));
