@@ -87,7 +87,7 @@ pub struct Failed {
 
 /// What a failure means for its event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RetryDecision {
     /// The evidence points at the event, so this may be its last attempt.
     Retry,
     /// The attempt counts, but is not the last one.
@@ -227,29 +227,29 @@ impl Evidence {
         self.update_doubt(now);
     }
 
-    /// Returns what a failure means for its event, if another attempt may help: [`Verdict::Retry`] if the evidence
-    /// points at the event.
-    pub fn verdict(&mut self, now: Moment, call: &Attempted, failed: &Failed) -> Verdict {
-        let Some(id) = call.place else { return Verdict::Retry };
+    /// Returns what a failure means for its event, if another attempt may help: [`RetryDecision::Retry`] if the
+    /// evidence points at the event.
+    pub fn decide_retry(&mut self, now: Moment, call: &Attempted, failed: &Failed) -> RetryDecision {
+        let Some(id) = call.place else { return RetryDecision::Retry };
         let is_doubted = self.doubts(id);
         let place = self.places.entry(id).or_default();
         let is_alone = call.is_alone && (!call.takes_rows || failed.attempt >= OWN_ATTEMPTS);
         let may_be_bystander = (call.is_lost && !is_alone) || call.began < self.recovered;
         let refusal = match call.sign(failed.position) {
             Sign::Refused(refusal) if is_doubted || !may_be_bystander => refusal,
-            Sign::Answered => return Verdict::Retry,
-            _ if is_doubted || may_be_bystander => return Verdict::Doubted,
-            _ => return Verdict::Retry,
+            Sign::Answered => return RetryDecision::Retry,
+            _ if is_doubted || may_be_bystander => return RetryDecision::Doubted,
+            _ => return RetryDecision::Retry,
         };
         if is_doubted {
             // An endpoint that is down gets few requests. Now and then a segment tries its next event, in case only the
             // previous ones are bad.
             let (probed, wait) = *place.probe.get_or_insert((now, PROBE_WAIT_STEP));
             if failed.is_letter || now < probed.after(wait) {
-                return Verdict::Wait;
+                return RetryDecision::Wait;
             }
             place.probe = Some((now, PROBE_WAIT_MAX.min(wait + PROBE_WAIT_STEP)));
-            return Verdict::Doubted;
+            return RetryDecision::Doubted;
         }
         // A request that was under way is no evidence.
         let since = |first: &Moment| *first < now && place.success.is_some_and(|(_, began)| began >= *first);
@@ -259,7 +259,7 @@ impl Evidence {
             Refusal::NotFound => failed.attempt > 1 && self.refused.get(&failed.position).is_some_and(since),
             Refusal::Other => false,
         };
-        if is_final { Verdict::Dead } else { Verdict::Retry }
+        if is_final { RetryDecision::Dead } else { RetryDecision::Retry }
     }
 
     /// Returns the workers that should not get an event, the worst last. One that has failed before avoids all that are

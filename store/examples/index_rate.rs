@@ -15,7 +15,7 @@ use evener_core::{
     time::Timestamp,
 };
 use evener_store::{
-    Disk, EventReader, FileDisk, Frame, FrameKind, Journal, JournalSettings, Verdict,
+    ApplyResult, Disk, EventReader, FileDisk, Frame, FrameKind, Journal, JournalSettings,
     events::Query,
     index::{Index, PART_EVENTS},
     payload::{Payload, decode_entry, encode_entry},
@@ -132,7 +132,7 @@ fn write(journal: &Journal, number: u64, payload: Bytes) {
     journal
         .append(vec![frame], Box::new(|result| result.expect("the disk accepts it")))
         .expect("the log accepts entries");
-    let verdict = Verdict {
+    let apply_result = ApplyResult {
         index,
         context: ContextId::DEFAULT,
         first: Position(number * ENTRY_APPENDS),
@@ -140,7 +140,7 @@ fn write(journal: &Journal, number: u64, payload: Bytes) {
         events: count,
         recorded: Timestamp(number),
     };
-    journal.applied(vec![verdict]);
+    journal.applied(vec![apply_result]);
 }
 
 /// The time spent on a number of events.

@@ -9,7 +9,7 @@ use evener_core::{
     id::{ContextId, LogIndex, Position, Term},
     time::Timestamp,
 };
-use evener_store::{FileDisk, Frame, FrameKind, Journal, JournalSettings, Verdict};
+use evener_store::{ApplyResult, FileDisk, Frame, FrameKind, Journal, JournalSettings};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -48,7 +48,7 @@ fn write(journal: &Journal, entries: u64) -> Result<()> {
         let kind = FrameKind::Commands;
         let frame = |index| Frame { index, term: Term(1), kind, context, count: 1, payload: payload.clone() };
         append(journal, batch.clone().map(frame).collect())?;
-        let verdict = |index: LogIndex| Verdict {
+        let apply_result = |index: LogIndex| ApplyResult {
             index,
             context,
             first: Position(index.0),
@@ -56,7 +56,7 @@ fn write(journal: &Journal, entries: u64) -> Result<()> {
             events: 1,
             recorded: Timestamp(index.0),
         };
-        journal.applied(batch.map(verdict).collect());
+        journal.applied(batch.map(apply_result).collect());
     }
     // It completes after the last footer is written.
     append(journal, Vec::new())

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
+    apply_result::ApplyResult,
     checkpoint::{self, Checkpoint},
     chunk::{CHUNK_DIR, chunk_file, chunk_first},
     codec,
@@ -34,7 +35,6 @@ use crate::{
     scan::{Scan, ScanStep},
     sealed::SealedChunk,
     small::SmallFile,
-    verdict::Verdict,
 };
 
 const MAGIC_AND_VERSION: &[u8; 10] = b"EVNRBASE\x07\0";
@@ -128,11 +128,12 @@ impl Baseline {
         self.state.safeguards.compaction.with_baseline(BaselineLocation { at: self.at, end: self.at })
     }
 
-    /// Reads the latest baseline of a log at rest that is complete before any entry with a verdict that `is_late`.
-    pub fn find(disk: &dyn Disk, chunk_bytes: u64, is_late: impl Fn(&Verdict) -> bool) -> io::Result<Option<Self>> {
+    /// Reads the latest baseline of a log at rest that is complete before any entry with an apply result that
+    /// `is_late`.
+    pub fn find(disk: &dyn Disk, chunk_bytes: u64, is_late: impl Fn(&ApplyResult) -> bool) -> io::Result<Option<Self>> {
         let mut chunks = sealed_chunks(disk, chunk_bytes)?;
         for (nth, chunk) in chunks.iter().enumerate() {
-            if chunk.read_footer(disk)?.0.verdicts.iter().any(&is_late) {
+            if chunk.read_footer(disk)?.0.apply_results.iter().any(&is_late) {
                 chunks.truncate(nth);
                 break;
             }
@@ -209,19 +210,19 @@ fn sealed_chunks(disk: &dyn Disk, chunk_bytes: u64) -> io::Result<Vec<SealedChun
     Ok(chunks)
 }
 
-/// Visits the entries of a log at rest up to that of a baseline, each with its chunk and verdict. Damage is passed
+/// Visits the entries of a log at rest up to that of a baseline, each with its chunk and apply result. Damage is passed
 /// over.
 pub fn for_each_until(
     disk: &dyn Disk,
     chunk_bytes: u64,
     at: LogIndex,
-    mut visit: impl FnMut(LogIndex, &Frame, &Verdict),
+    mut visit: impl FnMut(LogIndex, &Frame, &ApplyResult),
 ) -> io::Result<()> {
     for chunk in sealed_chunks(disk, chunk_bytes)?.iter().take_while(|chunk| chunk.first <= at) {
         let mut scan = Scan::new(disk, chunk.first, chunk.end);
-        for verdict in &chunk.read_footer(disk)?.0.verdicts {
+        for apply_result in &chunk.read_footer(disk)?.0.apply_results {
             let ScanStep::Frame(frame, _) = scan.step()? else { break };
-            visit(chunk.first, &frame, verdict);
+            visit(chunk.first, &frame, apply_result);
         }
     }
     Ok(())

@@ -15,11 +15,11 @@ use evener_core::{
 };
 
 use crate::{
+    apply_result::{ACCEPTED_MAX, ApplyResult, decode_accepted, encode_accepted},
     disk::{Disk, Op},
     frame::PAYLOAD_BYTES_MAX,
     small::{BodyReader, SmallFile, put_sized},
     varint,
-    verdict::{ACCEPTED_MAX, Verdict, decode_accepted, encode_accepted},
 };
 
 /// The largest checkpoint, including the image.
@@ -93,12 +93,12 @@ pub struct Checkpoint {
     pub image: Bytes,
 }
 
-/// A checkpoint, and the verdicts up to it of frames in chunks that are not sealed.
+/// A checkpoint, and the apply results up to it of frames in chunks that are not sealed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SavedCheckpoint {
     pub checkpoint: Checkpoint,
-    /// The verdicts of consecutive frames; the last has the checkpoint's index.
-    pub open: Vec<Verdict>,
+    /// The apply results of consecutive frames; the last has the checkpoint's index.
+    pub open: Vec<ApplyResult>,
 }
 
 impl SavedCheckpoint {
@@ -177,12 +177,12 @@ impl SavedCheckpoint {
         put_sized(&self.checkpoint.membership, &mut body);
         put_sized(&self.checkpoint.image, &mut body);
         body.extend_from_slice(&(self.open.len() as u64).to_le_bytes());
-        for verdict in &self.open {
-            varint::encode(u64::from(verdict.context.0), &mut body);
-            varint::encode(verdict.first.0, &mut body);
-            varint::encode(u64::from(verdict.events), &mut body);
-            varint::encode(verdict.recorded.0, &mut body);
-            encode_accepted(&verdict.accepted, &mut body);
+        for apply_result in &self.open {
+            varint::encode(u64::from(apply_result.context.0), &mut body);
+            varint::encode(apply_result.first.0, &mut body);
+            varint::encode(u64::from(apply_result.events), &mut body);
+            varint::encode(apply_result.recorded.0, &mut body);
+            encode_accepted(&apply_result.accepted, &mut body);
         }
         body
     }
@@ -214,7 +214,7 @@ impl SavedCheckpoint {
             let recorded = Timestamp(varint::decode(&mut rest).ok()?);
             let accepted = decode_accepted(&mut rest, left.min(PAYLOAD_BYTES_MAX)).ok()?;
             left -= accepted.len();
-            open.push(Verdict { index: LogIndex(index), context, first, accepted, events, recorded });
+            open.push(ApplyResult { index: LogIndex(index), context, first, accepted, events, recorded });
         }
         rest.is_empty().then_some(Self { checkpoint, open })
     }
@@ -257,7 +257,7 @@ mod tests {
             membership: Bytes::from_static(b"abc"),
             image: Bytes::from_static(b"state"),
         };
-        let verdict = |index| Verdict {
+        let apply_result = |index| ApplyResult {
             index: LogIndex(index),
             context: ContextId(1),
             first: Position(70),
@@ -265,7 +265,7 @@ mod tests {
             events: 4,
             recorded: Timestamp(5),
         };
-        for open in [vec![], vec![verdict(8), verdict(9)]] {
+        for open in [vec![], vec![apply_result(8), apply_result(9)]] {
             let saved = SavedCheckpoint { checkpoint: checkpoint.clone(), open };
             let body = saved.encode();
             assert_eq!(SavedCheckpoint::decode(&body), Some(saved));

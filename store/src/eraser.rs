@@ -24,13 +24,13 @@ pub use self::survey::{
     Live, Managers, Planner, Snapshots, Survey, Taken, Unrepeatable, count_from, may_concern, selected_from,
 };
 use crate::{
+    apply_result::ApplyResult,
     codec::{EncodedEvent, borrow_event},
     events::EventReader,
     frame::{Frame, FrameKind, STEP_BYTES},
     index::Wanted,
     journal::Rewritten,
     payload::{Blanking, blank},
-    verdict::Verdict,
 };
 
 /// Blanks one chunk.
@@ -76,10 +76,9 @@ impl Eraser {
 
     /// Returns a sealed chunk without what is erased, as the archive's `object` unless that is empty.
     pub fn rewrite(&mut self, chunk: LogIndex, object: &str) -> io::Result<Rewritten> {
-        self.reader
-            .journal
-            .clone()
-            .rewrite(chunk, object, false, &self.compacted.clone(), |frame, verdict| self.blank(frame, verdict))
+        self.reader.journal.clone().rewrite(chunk, object, false, &self.compacted.clone(), |frame, apply_result| {
+            self.blank(frame, apply_result)
+        })
     }
 
     /// Returns a damaged chunk with the frames of its copy, of whatever version that is, and without erased events.
@@ -90,7 +89,7 @@ impl Eraser {
         self.reader
             .journal
             .clone()
-            .rewrite(chunk, "", true, &self.compacted.clone(), |frame, verdict| self.blank(frame, verdict))
+            .rewrite(chunk, "", true, &self.compacted.clone(), |frame, apply_result| self.blank(frame, apply_result))
     }
 
     /// Reads the applied entries of `[from, to)` until it has found anything that is erased.
@@ -99,16 +98,16 @@ impl Eraser {
             let frames = self.reader.journal.read_applied(from, to, STEP_BYTES)?;
             let (last, _) = frames.last().ok_or_else(|| io::Error::other(format!("entry {from} is not applied")))?;
             from = last.index.next();
-            for (frame, verdict) in frames.iter().filter(|(frame, _)| frame.kind == FrameKind::Commands) {
-                self.blank(frame, verdict)?;
+            for (frame, apply_result) in frames.iter().filter(|(frame, _)| frame.kind == FrameKind::Commands) {
+                self.blank(frame, apply_result)?;
             }
         }
         Ok(())
     }
 
-    fn blank(&mut self, frame: &Frame, verdict: &Verdict) -> io::Result<Vec<u8>> {
+    fn blank(&mut self, frame: &Frame, apply_result: &ApplyResult) -> io::Result<Vec<u8>> {
         self.has_padding |= frame.needs_baseline();
-        blank(&frame.payload, &mut InEntry { eraser: self, verdict })
+        blank(&frame.payload, &mut InEntry { eraser: self, apply_result })
     }
 
     /// Returns whether the rules erase the event at a position, also of a merged context.
@@ -166,12 +165,12 @@ impl Eraser {
 
 struct InEntry<'e> {
     eraser: &'e mut Eraser,
-    verdict: &'e Verdict,
+    apply_result: &'e ApplyResult,
 }
 
 impl InEntry<'_> {
     fn is_superseded(&self, event: &EncodedEvent<'_>) -> io::Result<bool> {
-        let Verdict { index, context, first, events, .. } = *self.verdict;
+        let ApplyResult { index, context, first, events, .. } = *self.apply_result;
         let before = self.eraser.rules.superseded_before(context, event);
         if index >= before || event.stream().is_none() || self.eraser.rules.keeps(event.id()) {
             return Ok(false);
@@ -186,7 +185,7 @@ impl InEntry<'_> {
 
 impl Blanking for InEntry<'_> {
     fn event(&mut self, command: usize, event: &EncodedEvent<'_>) -> io::Result<bool> {
-        let (&Verdict { index, context, ref accepted, .. }, rules) = (self.verdict, &self.eraser.rules);
+        let (&ApplyResult { index, context, ref accepted, .. }, rules) = (self.apply_result, &self.eraser.rules);
         let is_refused = accepted.binary_search(&(command as u32)).is_err();
         let owner = || snapshot_of(context, event).or_else(|| record::owner(context, event));
         let owners = || [context].into_iter().chain(is_refused.then(owner).flatten());
@@ -212,13 +211,13 @@ impl Blanking for InEntry<'_> {
 
     fn cause(&mut self, processor: ProcessorId, position: Position, cause: &str) -> io::Result<Option<String>> {
         let eraser = &mut *self.eraser;
-        let is_erased = eraser.erases_quote(self.verdict.index, processor, position)?;
+        let is_erased = eraser.erases_quote(self.apply_result.index, processor, position)?;
         eraser.has_erased |= is_erased;
         Ok(is_erased.then(|| eraser.copies.blank_cause(position, cause)))
     }
 
     fn edit(&mut self, data: &[u8]) -> io::Result<bool> {
-        let (eraser, index) = (&mut *self.eraser, self.verdict.index);
+        let (eraser, index) = (&mut *self.eraser, self.apply_result.index);
         let mut is_erased = index <= eraser.copies.as_of;
         let letters: Vec<_> = eraser.copies.edited(index, data).collect();
         eraser.left.is_due |= letters.is_empty() && !is_erased;

@@ -1,5 +1,5 @@
-//! The footer that seals a chunk: the verdicts of its frames, and the hash of the whole file. The same frames have the
-//! same footer on every node, so sealed chunks can be compared, repaired and shipped as files.
+//! The footer that seals a chunk: the apply results of its frames, and the hash of the whole file. The same frames have
+//! the same footer on every node, so sealed chunks can be compared, repaired and shipped as files.
 //!
 //! ```text
 //!  offset  bytes
@@ -34,11 +34,11 @@ use evener_core::{
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
+    apply_result::{ACCEPTED_MAX, ApplyResult, decode_accepted, encode_accepted, skip_accepted},
     chunk::CHUNK_HEADER_BYTES,
     disk::SECTOR_BYTES,
     frame::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES},
     varint,
-    verdict::{ACCEPTED_MAX, Verdict, decode_accepted, encode_accepted, skip_accepted},
 };
 
 const MAGIC: &[u8; 8] = b"EVNRFOOT";
@@ -60,8 +60,8 @@ pub(crate) struct Footer {
     pub ends: Vec<u32>,
     /// The first index of each term.
     pub terms: Vec<(LogIndex, Term)>,
-    /// The verdict of each frame.
-    pub verdicts: Vec<Verdict>,
+    /// The apply result of each frame.
+    pub apply_results: Vec<ApplyResult>,
     /// xxh3-128 of the file up to the hash.
     pub hash: u128,
 }
@@ -90,31 +90,31 @@ struct ContextRow {
 }
 
 /// Encodes the footer of the chunk whose frames end at `ends`, and returns it with its hash. `hash` has consumed the
-/// bytes of the file before it. Fails if the verdicts leave a gap in the positions of a context.
+/// bytes of the file before it. Fails if the apply results leave a gap in the positions of a context.
 pub(crate) fn encode(
     first: LogIndex,
     ends: &[u32],
     terms: &[(LogIndex, Term)],
-    verdicts: &[Verdict],
+    apply_results: &[ApplyResult],
     mut hash: Xxh3,
 ) -> Result<(Vec<u8>, u128), String> {
-    assert_eq!(ends.len(), verdicts.len(), "a chunk is sealed when all of it is applied");
+    assert_eq!(ends.len(), apply_results.len(), "a chunk is sealed when all of it is applied");
     let mut out = vec![0; FIXED_BYTES];
     let mut contexts: Vec<ContextRow> = Vec::new();
     let mut rows = Vec::new();
-    let (mut start, mut recorded) = (CHUNK_HEADER_BYTES as u32, verdicts[0].recorded);
-    for (end, verdict) in ends.iter().zip(verdicts) {
-        let row = contexts.iter().position(|row| row.context == verdict.context).unwrap_or_else(|| {
-            contexts.push(ContextRow { context: verdict.context, first: verdict.first, events: 0 });
+    let (mut start, mut recorded) = (CHUNK_HEADER_BYTES as u32, apply_results[0].recorded);
+    for (end, apply_result) in ends.iter().zip(apply_results) {
+        let row = contexts.iter().position(|row| row.context == apply_result.context).unwrap_or_else(|| {
+            contexts.push(ContextRow { context: apply_result.context, first: apply_result.first, events: 0 });
             contexts.len() - 1
         });
-        contexts[row].take(verdict)?;
+        contexts[row].take(apply_result)?;
         varint::encode(u64::from(end - start), &mut rows);
-        varint::encode(verdict.recorded.0.wrapping_sub(recorded.0), &mut rows);
+        varint::encode(apply_result.recorded.0.wrapping_sub(recorded.0), &mut rows);
         varint::encode(row as u64, &mut rows);
-        varint::encode(u64::from(verdict.events), &mut rows);
-        encode_accepted(&verdict.accepted, &mut rows);
-        (start, recorded) = (*end, verdict.recorded);
+        varint::encode(u64::from(apply_result.events), &mut rows);
+        encode_accepted(&apply_result.accepted, &mut rows);
+        (start, recorded) = (*end, apply_result.recorded);
     }
     for row in &contexts {
         out.extend_from_slice(&row.context.0.to_le_bytes());
@@ -133,7 +133,7 @@ pub(crate) fn encode(
     out[20..24].copy_from_slice(&(ends.len() as u32).to_le_bytes());
     out[24..28].copy_from_slice(&(contexts.len() as u32).to_le_bytes());
     out[28..32].copy_from_slice(&(terms.len() as u32).to_le_bytes());
-    out[32..40].copy_from_slice(&verdicts[0].recorded.0.to_le_bytes());
+    out[32..40].copy_from_slice(&apply_results[0].recorded.0.to_le_bytes());
     out[40..48].copy_from_slice(&recorded.0.to_le_bytes());
     // The checksum covers the hash, and the hash all bytes before it, with the checksum as 0.
     hash.update(&out);
@@ -147,19 +147,19 @@ pub(crate) fn encode(
 }
 
 impl ContextRow {
-    fn take(&mut self, verdict: &Verdict) -> Result<(), String> {
-        if verdict.events == 0 {
+    fn take(&mut self, apply_result: &ApplyResult) -> Result<(), String> {
+        if apply_result.events == 0 {
             return Ok(());
         }
         if self.events == 0 {
-            self.first = verdict.first;
+            self.first = apply_result.first;
         }
         let next = self.first.0 + self.events;
-        if verdict.first.0 != next {
-            let Verdict { index, first, .. } = verdict;
+        if apply_result.first.0 != next {
+            let ApplyResult { index, first, .. } = apply_result;
             return Err(format!("frame {index} was applied at position {first}, but the next position was {next}"));
         }
-        self.events += u64::from(verdict.events);
+        self.events += u64::from(apply_result.events);
         Ok(())
     }
 }
@@ -261,7 +261,7 @@ fn parse_rows(summary: Summary, bytes: &[u8]) -> Option<Footer> {
         .map(|at| Some((ContextId(u32_at(at)?), Position(u64_at(at + 4)?), u64_at(at + 12)?)))
         .collect::<Option<Vec<_>>>()?;
     let (mut rest, frames) = (&bytes[rows], (next.0 - first.0) as usize);
-    let (mut ends, mut verdicts) = (Vec::with_capacity(frames), Vec::with_capacity(frames));
+    let (mut ends, mut apply_results) = (Vec::with_capacity(frames), Vec::with_capacity(frames));
     let (mut end, mut recorded, mut accepted_left) = (CHUNK_HEADER_BYTES as u64, u64_at(32)?, ACCEPTED_MAX);
     for number in 0..frames {
         let length = take_length(&mut rest)?;
@@ -275,7 +275,7 @@ fn parse_rows(summary: Summary, bytes: &[u8]) -> Option<Footer> {
         let accepted = decode_accepted(&mut rest, accepted_left.min(length as usize)).ok()?;
         accepted_left -= accepted.len();
         ends.push(u32::try_from(end).ok()?);
-        verdicts.push(Verdict {
+        apply_results.push(ApplyResult {
             index: LogIndex(first.0.checked_add(number as u64)?),
             context: *context,
             first: *head,
@@ -286,7 +286,7 @@ fn parse_rows(summary: Summary, bytes: &[u8]) -> Option<Footer> {
         head.0 = head.0.checked_add(u64::from(events))?;
     }
     let whole = rest.is_empty() && end == u64::from(offset) && heads.iter().all(|(_, _, left)| *left == 0);
-    (whole && recorded == u64_at(40)?).then_some(Footer { ends, terms, verdicts, hash })
+    (whole && recorded == u64_at(40)?).then_some(Footer { ends, terms, apply_results, hash })
 }
 
 fn rows_end(start: usize, rows: usize, bytes: usize, end_max: usize) -> Option<usize> {
@@ -307,8 +307,8 @@ mod tests {
 
     use super::*;
 
-    fn verdict(index: u64, context: u32, first: u64, accepted: &[u32], events: u32) -> Verdict {
-        Verdict {
+    fn apply_result(index: u64, context: u32, first: u64, accepted: &[u32], events: u32) -> ApplyResult {
+        ApplyResult {
             index: LogIndex(index),
             context: ContextId(context),
             first: Position(first),
@@ -319,30 +319,30 @@ mod tests {
     }
 
     /// Returns frames of 40 and 50 bytes of one context, then a blank frame and a frame of another context.
-    fn sample() -> (Vec<u32>, Vec<(LogIndex, Term)>, Vec<Verdict>) {
-        let verdicts = vec![
-            verdict(7, 0, 100, &[0, 1, 2, 5], 9),
-            verdict(8, 0, 109, &[], 0),
-            verdict(9, 0, 0, &[], 0),
-            verdict(10, 1, 3, &[0], 1),
-            verdict(11, 0, 109, &[1], 2),
+    fn sample() -> (Vec<u32>, Vec<(LogIndex, Term)>, Vec<ApplyResult>) {
+        let apply_results = vec![
+            apply_result(7, 0, 100, &[0, 1, 2, 5], 9),
+            apply_result(8, 0, 109, &[], 0),
+            apply_result(9, 0, 0, &[], 0),
+            apply_result(10, 1, 3, &[0], 1),
+            apply_result(11, 0, 109, &[1], 2),
         ];
-        (vec![72, 122, 158, 200, 240], vec![(LogIndex(7), Term(1)), (LogIndex(9), Term(4))], verdicts)
+        (vec![72, 122, 158, 200, 240], vec![(LogIndex(7), Term(1)), (LogIndex(9), Term(4))], apply_results)
     }
 
     fn encoded() -> (Vec<u8>, u128) {
-        let (ends, terms, verdicts) = sample();
+        let (ends, terms, apply_results) = sample();
         let mut hash = Xxh3::new();
         hash.update(&[9; 240]);
-        encode(LogIndex(7), &ends, &terms, &verdicts, hash).unwrap()
+        encode(LogIndex(7), &ends, &terms, &apply_results, hash).unwrap()
     }
 
     #[test]
     fn a_footer_round_trips_and_a_frame_without_events_has_the_position_of_the_head() {
-        let (ends, terms, mut verdicts) = sample();
-        verdicts[2].first = Position(109);
+        let (ends, terms, mut apply_results) = sample();
+        apply_results[2].first = Position(109);
         let (bytes, hash) = encoded();
-        assert_eq!(decode(LogIndex(7), 240, &bytes), Ok(Footer { ends, terms, verdicts, hash }));
+        assert_eq!(decode(LogIndex(7), 240, &bytes), Ok(Footer { ends, terms, apply_results, hash }));
         assert_eq!(length(&bytes[bytes.len() - TRAILER_BYTES..]), Some(bytes.len()));
     }
 
@@ -385,12 +385,13 @@ mod tests {
     /// The footer does not record the kinds of commands, so new kinds that store events need no new footer.
     #[test]
     fn positions_are_assigned_to_commands_of_any_number() {
-        let verdicts: Vec<_> = vec![verdict(7, 0, 100, &[0, 3, 4, 70_000], 9), verdict(8, 0, 109, &[2], 1)];
+        let apply_results: Vec<_> =
+            vec![apply_result(7, 0, 100, &[0, 3, 4, 70_000], 9), apply_result(8, 0, 109, &[2], 1)];
         let (ends, terms) = ([72, 122], [(LogIndex(7), Term(1))]);
         let mut hash = Xxh3::new();
         hash.update(&[9; 122]);
-        let (bytes, _) = encode(LogIndex(7), &ends, &terms, &verdicts, hash).unwrap();
-        assert_eq!(decode(LogIndex(7), 122, &bytes).unwrap().verdicts, verdicts);
+        let (bytes, _) = encode(LogIndex(7), &ends, &terms, &apply_results, hash).unwrap();
+        assert_eq!(decode(LogIndex(7), 122, &bytes).unwrap().apply_results, apply_results);
     }
 
     #[test]
@@ -410,9 +411,9 @@ mod tests {
 
     #[test]
     fn a_gap_in_the_positions_is_rejected() {
-        let (ends, terms, mut verdicts) = sample();
-        verdicts[4].first = Position(110);
-        let error = encode(LogIndex(7), &ends, &terms, &verdicts, Xxh3::new()).unwrap_err();
+        let (ends, terms, mut apply_results) = sample();
+        apply_results[4].first = Position(110);
+        let error = encode(LogIndex(7), &ends, &terms, &apply_results, Xxh3::new()).unwrap_err();
         assert_eq!(error, "frame 11 was applied at position 110, but the next position was 109");
     }
 

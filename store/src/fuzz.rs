@@ -13,6 +13,7 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
+    apply_result::{ACCEPTED_MAX, ApplyResult},
     baseline::Baseline,
     boot,
     checkpoint::{Checkpoint, SavedCheckpoint},
@@ -27,7 +28,6 @@ use crate::{
     packed::{self, Layout, Packer},
     payload::{self, EncodedCommand},
     rejoin::Rejoin,
-    verdict::{ACCEPTED_MAX, Verdict},
     vote::VoteRecord,
     watermark::Watermark,
 };
@@ -187,7 +187,7 @@ fn footer(bytes: &[u8]) {
 
 fn footers() -> Vec<Vec<u8>> {
     let (ends, terms) = ([132, 232, 332], [(LogIndex(5), Term(1)), (LogIndex(7), Term(2))]);
-    vec![footer::encode(FIRST, &ends, &terms, &verdicts(), Xxh3::new()).expect("it is a footer").0]
+    vec![footer::encode(FIRST, &ends, &terms, &apply_results(), Xxh3::new()).expect("it is a footer").0]
 }
 
 const FIRST: LogIndex = LogIndex(5);
@@ -211,8 +211,8 @@ fn states() -> Vec<Vec<u8>> {
     images
 }
 
-fn verdicts() -> Vec<Verdict> {
-    let verdict = |index, accepted: &[u32]| Verdict {
+fn apply_results() -> Vec<ApplyResult> {
+    let apply_result = |index, accepted: &[u32]| ApplyResult {
         index: LogIndex(index),
         context: ContextId::DEFAULT,
         first: Position(if index > 5 { 8 } else { 5 }),
@@ -220,7 +220,7 @@ fn verdicts() -> Vec<Verdict> {
         events: accepted.len() as u32,
         recorded: Timestamp(index),
     };
-    vec![verdict(5, &[0, 1, 5]), verdict(6, &[]), verdict(7, &[2])]
+    vec![apply_result(5, &[0, 1, 5]), apply_result(6, &[]), apply_result(7, &[2])]
 }
 
 fn checkpoint(bytes: &[u8]) {
@@ -231,7 +231,7 @@ fn saved() -> Vec<Vec<u8>> {
     let images = states().into_iter().map(|image| {
         let membership = Bytes::from_static(&[1, 0, 0, 0]);
         let checkpoint = Checkpoint { index: LogIndex(7), term: Term(2), membership, image: image.into() };
-        file([SavedCheckpoint { checkpoint, open: verdicts() }.write(), SavedCheckpoint::replace(false)].concat())
+        file([SavedCheckpoint { checkpoint, open: apply_results() }.write(), SavedCheckpoint::replace(false)].concat())
     });
     images.collect()
 }

@@ -5,9 +5,9 @@
 //! most, however long the log is.
 //!
 //! Reads and [`HistorySearch`](crate::history::HistorySearch) use it. It is derived from the log alone: what a start
-//! does not find in files is built from verdicts and payloads, and `apply` extends it. Readers lock it for short steps
-//! in memory only, so that no search delays the log. Entries in it never change, so an [`IndexView`], which stores the
-//! heads at one moment, always sees the same history.
+//! does not find in files is built from apply results and payloads, and `apply` extends it. Readers lock it for short
+//! steps in memory only, so that no search delays the log. Entries in it never change, so an [`IndexView`], which
+//! stores the heads at one moment, always sees the same history.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -186,7 +186,7 @@ impl fmt::Debug for Index {
     }
 }
 
-/// Why a verdict cannot be indexed.
+/// Why an apply result cannot be indexed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// Events before it are missing.
@@ -204,8 +204,8 @@ pub enum ApplyError {
         /// The head of the index.
         head: Position,
     },
-    /// The verdict accepts a command that cannot hold events.
-    #[error("failed to index entry {index}: its verdict accepts command {command}, which holds no events")]
+    /// The apply result accepts a command that cannot hold events.
+    #[error("failed to index entry {index}: its apply result accepts command {command}, which holds no events")]
     HoldsNoEvents {
         /// The index of the entry.
         index: LogIndex,
@@ -256,11 +256,11 @@ impl Index {
             .expect("entries are applied in the order of the log");
     }
 
-    /// Adds the events of a payload that a verdict accepts, without evaluating the conditions again.
+    /// Adds the events of a payload that an apply result accepts, without evaluating the conditions again.
     ///
     /// # Errors
     ///
-    /// The payload cannot be decoded or does not match the verdict, or events before it are missing.
+    /// The payload cannot be decoded or does not match the apply result, or events before it are missing.
     pub fn apply_accepted(
         &self,
         index: LogIndex,

@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
+    apply_result::ApplyResult,
     checkpoint::{CHECKPOINT_BYTES_MAX, Checkpoint, SavedCheckpoint},
     chunk::{CHUNK_HEADER_BYTES, chunk_file, damaged_frame, read_written},
     disk::{Disk, Done, Space},
@@ -38,7 +39,6 @@ use crate::{
     scan::{Scan, ScanStep},
     sealed::SealedChunk,
     settings::JournalSettings,
-    verdict::Verdict,
     writer::{Effects, Input, Writer},
 };
 
@@ -69,8 +69,8 @@ struct Inner {
     chunk_bytes: u64,
     writer: Mutex<Writer>,
     offsets: SealedOffsets,
-    /// The verdicts of the sealed chunk that was read last, by its first index.
-    footer: Mutex<Option<(LogIndex, Arc<Vec<Verdict>>)>>,
+    /// The apply results of the sealed chunk that was read last, by its first index.
+    footer: Mutex<Option<(LogIndex, Arc<Vec<ApplyResult>>)>>,
     /// The chunks in which a read has found damage.
     damaged: Mutex<BTreeSet<LogIndex>>,
     on_damage: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -217,42 +217,42 @@ impl Journal {
         self.inner.writer.lock().log.chunks.iter().map(bytes).sum()
     }
 
-    /// Returns the verdict of a frame, or `None` if it is not applied.
-    pub fn verdict(&self, index: LogIndex) -> io::Result<Option<Verdict>> {
+    /// Returns the apply result of a frame, or `None` if it is not applied.
+    pub fn apply_result(&self, index: LogIndex) -> io::Result<Option<ApplyResult>> {
         let chunk = {
             let writer = self.inner.writer.lock();
             let Some(chunk) = writer.log.chunk_of(index) else { return Ok(None) };
             let Some(sealed) = chunk.sealed() else {
-                let first = writer.verdicts.front().map_or(LogIndex(u64::MAX), |verdict| verdict.index);
+                let first = writer.apply_results.front().map_or(LogIndex(u64::MAX), |apply_result| apply_result.index);
                 let number = index.0.checked_sub(first.0);
-                return Ok(number.and_then(|number| writer.verdicts.get(number as usize).cloned()));
+                return Ok(number.and_then(|number| writer.apply_results.get(number as usize).cloned()));
             };
             sealed
         };
-        let verdicts = self.inner.sealed_verdicts(&chunk)?;
-        Ok(verdicts.get((index.0 - chunk.first.0) as usize).cloned())
+        let apply_results = self.inner.sealed_apply_results(&chunk)?;
+        Ok(apply_results.get((index.0 - chunk.first.0) as usize).cloned())
     }
 
-    /// Records the verdicts of applied frames, and seals the chunks that are full: see [`record`](Self::record).
-    pub fn applied(&self, verdicts: Vec<Verdict>) {
-        if self.record(verdicts) {
+    /// Records the results of applied frames, and seals the chunks that are full: see [`record`](Self::record).
+    pub fn applied(&self, apply_results: Vec<ApplyResult>) {
+        if self.record(apply_results) {
             self.seal_full_chunks();
         }
     }
 
-    /// Records the verdicts of applied frames, one per frame, in order. Returns whether a chunk is full, applied and
+    /// Records the results of applied frames, one per frame, in order. Returns whether a chunk is full, applied and
     /// synced: the caller then calls [`seal_full_chunks`](Self::seal_full_chunks), at any time and on any thread.
     ///
-    /// The verdicts of frames that a start replays must equal those in the footers: otherwise the footers or the state
-    /// are damaged, and the journal stops.
+    /// The apply results of frames that a start replays must equal those in the footers: otherwise the footers or the
+    /// state are damaged, and the journal stops.
     #[must_use]
-    pub fn record(&self, verdicts: Vec<Verdict>) -> bool {
-        if let Err(error) = self.check_replayed(&verdicts) {
+    pub fn record(&self, apply_results: Vec<ApplyResult>) -> bool {
+        if let Err(error) = self.check_replayed(&apply_results) {
             self.step(Input::Failed(error.to_string()));
             return false;
         }
         let mut writer = self.inner.writer.lock();
-        let Err(reason) = record_verdicts(&mut writer, verdicts) else {
+        let Err(reason) = record_apply_results(&mut writer, apply_results) else {
             return full_chunk(&writer).is_some();
         };
         let completions = self.inner.step_locked(&mut writer, Input::Failed(reason));
@@ -293,18 +293,22 @@ impl Journal {
         }
     }
 
-    /// Compares the verdicts of frames in sealed chunks, which are the first ones, with those in the footers.
-    fn check_replayed(&self, verdicts: &[Verdict]) -> io::Result<()> {
-        let mut rest = verdicts;
+    /// Compares the apply results of frames in sealed chunks, which are the first ones, with those in the footers.
+    fn check_replayed(&self, apply_results: &[ApplyResult]) -> io::Result<()> {
+        let mut rest = apply_results;
         while let Some(first) = rest.first() {
             let Some(chunk) = self.sealed_chunk_of(first.index) else { return Ok(()) };
-            let sealed = self.inner.sealed_verdicts(&chunk)?;
-            let (here, later) = rest.split_at(rest.partition_point(|verdict| verdict.index < chunk.next));
-            let recorded = |verdict: &Verdict| sealed.get((verdict.index.0 - chunk.first.0) as usize);
-            let differs = |verdict: &&Verdict| !recorded(verdict).is_some_and(|sealed| sealed.agrees_with(verdict));
-            if let Some(verdict) = here.iter().find(differs) {
+            let sealed = self.inner.sealed_apply_results(&chunk)?;
+            let (here, later) = rest.split_at(rest.partition_point(|apply_result| apply_result.index < chunk.next));
+            let recorded = |apply_result: &ApplyResult| sealed.get((apply_result.index.0 - chunk.first.0) as usize);
+            let differs = |apply_result: &&ApplyResult| {
+                !recorded(apply_result).is_some_and(|sealed| sealed.agrees_with(apply_result))
+            };
+            if let Some(apply_result) = here.iter().find(differs) {
                 let found = "its footer records another result of applying the frame";
-                return Err(Damage::new(chunk_file(chunk.first), chunk.end, found).with_frame(verdict.index).into());
+                return Err(Damage::new(chunk_file(chunk.first), chunk.end, found)
+                    .with_frame(apply_result.index)
+                    .into());
             }
             rest = later;
         }
@@ -316,13 +320,15 @@ impl Journal {
         self.inner.writer.lock().applied_next
     }
 
-    /// Saves an image of the replicated state. It must not be newer than the verdicts passed to [`Journal::applied`].
-    /// Blocks while the image is written; appends do not wait for that. The checkpoint takes effect once all frames
-    /// appended before it are synced, so it is never newer than the synced log. A second one is refused until then.
+    /// Saves an image of the replicated state. It must not be newer than the apply results passed to
+    /// [`Journal::applied`]. Blocks while the image is written; appends do not wait for that. The checkpoint takes
+    /// effect once all frames appended before it are synced, so it is never newer than the synced log. A second one is
+    /// refused until then.
     pub fn save_checkpoint(&self, checkpoint: Checkpoint, done: Done) {
         let writer = self.inner.writer.lock();
         let index = checkpoint.index;
-        let open: Vec<_> = writer.verdicts.iter().take_while(|verdict| verdict.index <= index).cloned().collect();
+        let open: Vec<_> =
+            writer.apply_results.iter().take_while(|apply_result| apply_result.index <= index).cloned().collect();
         let saved = SavedCheckpoint { checkpoint, open };
         let refused = if writer.applied_next.is_none_or(|next| index >= next) {
             Some(format!("a checkpoint of frame {index} cannot be saved before the frame is applied"))
@@ -402,24 +408,24 @@ impl Journal {
     }
 }
 
-/// Records verdicts in memory, except those of frames in sealed chunks, whose footers hold them.
-fn record_verdicts(writer: &mut Writer, verdicts: Vec<Verdict>) -> Result<(), String> {
-    for verdict in verdicts {
+/// Records apply results in memory, except those of frames in sealed chunks, whose footers hold them.
+fn record_apply_results(writer: &mut Writer, apply_results: Vec<ApplyResult>) -> Result<(), String> {
+    for apply_result in apply_results {
         let next = writer.applied_next.or_else(|| writer.log.base()).unwrap_or_default();
-        if verdict.index < next {
+        if apply_result.index < next {
             continue;
         }
-        if verdict.index > next {
-            return Err(format!("frame {} was applied, but the next frame is {next}", verdict.index));
+        if apply_result.index > next {
+            return Err(format!("frame {} was applied, but the next frame is {next}", apply_result.index));
         }
-        let Some(chunk) = writer.log.chunk_of(verdict.index) else {
+        let Some(chunk) = writer.log.chunk_of(apply_result.index) else {
             return Err(format!("frame {next} was applied, but is not in the log"));
         };
         let sealed = chunk.is_sealed();
         writer.applied_next = Some(next.next());
         // They have no gap, although a repair may have put a sealed chunk after an unsealed one.
-        if !sealed || !writer.verdicts.is_empty() {
-            writer.verdicts.push_back(verdict);
+        if !sealed || !writer.apply_results.is_empty() {
+            writer.apply_results.push_back(apply_result);
         }
     }
     Ok(())
@@ -430,7 +436,7 @@ struct SealInput {
     first: LogIndex,
     ends: Vec<u32>,
     terms: Vec<(LogIndex, Term)>,
-    verdicts: Vec<Verdict>,
+    apply_results: Vec<ApplyResult>,
     /// The hash of the header and the frames; `None` if they have to be read.
     hash: Option<Xxh3>,
 }
@@ -446,15 +452,15 @@ fn full_chunk(writer: &Writer) -> Option<usize> {
 
 fn begin_sealing(writer: &mut Writer, damaged: &BTreeSet<LogIndex>) -> Option<SealInput> {
     let at = full_chunk(writer).filter(|at| !damaged.contains(&writer.log.chunks[*at].first))?;
-    let Writer { log, verdicts, hashes, .. } = writer;
+    let Writer { log, apply_results, hashes, .. } = writer;
     let chunk = &mut log.chunks[at];
     chunk.phase = Phase::Sealing;
     let (first, next, ends) = (chunk.first, chunk.next(), chunk.ends.clone());
     let hash = hashes.take(first, chunk.end());
-    let oldest = verdicts.front().map_or(first, |verdict| verdict.index);
+    let oldest = apply_results.front().map_or(first, |apply_result| apply_result.index);
     let skip = (first.0 - oldest.0) as usize;
-    let verdicts = verdicts.iter().skip(skip).take(ends.len()).cloned().collect();
-    Some(SealInput { first, ends, terms: log.terms_in(first, next), verdicts, hash })
+    let apply_results = apply_results.iter().skip(skip).take(ends.len()).cloned().collect();
+    Some(SealInput { first, ends, terms: log.terms_in(first, next), apply_results, hash })
 }
 
 /// Callbacks with their results, to be called once the writer is unlocked.
@@ -512,19 +518,19 @@ impl Inner {
         Ok(frames)
     }
 
-    fn sealed_verdicts(&self, chunk: &SealedChunk) -> io::Result<Arc<Vec<Verdict>>> {
-        if let Some((_, verdicts)) = self.footer.lock().as_ref().filter(|(first, _)| *first == chunk.first) {
-            return Ok(verdicts.clone());
+    fn sealed_apply_results(&self, chunk: &SealedChunk) -> io::Result<Arc<Vec<ApplyResult>>> {
+        if let Some((_, apply_results)) = self.footer.lock().as_ref().filter(|(first, _)| *first == chunk.first) {
+            return Ok(apply_results.clone());
         }
         let (_held, chunk) = self.current(chunk);
         let (footer, _) = self.noting_damage(chunk.first, chunk.read_footer(&*self.disk))?;
-        let verdicts = Arc::new(footer.verdicts);
-        *self.footer.lock() = Some((chunk.first, verdicts.clone()));
-        Ok(verdicts)
+        let apply_results = Arc::new(footer.apply_results);
+        *self.footer.lock() = Some((chunk.first, apply_results.clone()));
+        Ok(apply_results)
     }
 
-    /// Checks that a sealed chunk has exactly the footer that follows from its frames and verdicts. Returns the damage
-    /// that comes first in the file, which nodes compare.
+    /// Checks that a sealed chunk has exactly the footer that follows from its frames and apply results. Returns the
+    /// damage that comes first in the file, which nodes compare.
     fn verify_sealed(&self, chunk: &SealedChunk) -> io::Result<()> {
         let (_held, chunk) = self.current(chunk);
         let SealedChunk { first, next, end, .. } = chunk;
@@ -534,8 +540,13 @@ impl Inner {
         }
         let footer = chunk.read_footer(&*self.disk);
         let (footer, read) = footer.or_else(|error| self.hash_frames(first, next, end, &[]).and(Err(error)))?;
-        let sealing =
-            SealInput { first, ends: footer.ends, terms: footer.terms, verdicts: footer.verdicts, hash: None };
+        let sealing = SealInput {
+            first,
+            ends: footer.ends,
+            terms: footer.terms,
+            apply_results: footer.apply_results,
+            hash: None,
+        };
         let (made, _) = self.footer_of(&sealing)?;
         if made != read {
             return Err(chunk.damaged_footer("its footer does not match its frames"));
@@ -546,7 +557,8 @@ impl Inner {
     /// Encodes the footer of a chunk. Unless its hash is known, reads it and checks each frame.
     fn footer_of(&self, sealing: &SealInput) -> io::Result<(Vec<u8>, u128)> {
         let hash = sealing.hash.clone().map_or_else(|| self.hash_frames_ending(sealing.first, &sealing.ends), Ok)?;
-        footer::encode(sealing.first, &sealing.ends, &sealing.terms, &sealing.verdicts, hash).map_err(io::Error::other)
+        footer::encode(sealing.first, &sealing.ends, &sealing.terms, &sealing.apply_results, hash)
+            .map_err(io::Error::other)
     }
 
     /// Reads and checks the header of a chunk and the frames that end at these offsets, and returns their hash.

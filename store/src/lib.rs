@@ -10,12 +10,12 @@
 pub mod disk;
 pub mod error;
 
+pub mod apply_result;
 pub mod chunk;
 mod chunk_hashes;
 mod footer;
 pub mod frame;
 mod varint;
-pub mod verdict;
 
 mod boot;
 pub mod checkpoint;
@@ -71,6 +71,7 @@ pub mod history;
 pub mod fuzz;
 
 pub use self::{
+    apply_result::ApplyResult,
     checkpoint::Checkpoint,
     chunk_disk::ChunkDisk,
     disk::{Disk, Done, FileDisk},
@@ -81,6 +82,5 @@ pub use self::{
     journal::{ChunkInfo, Journal},
     recovery::{Recovered, TornWrite},
     settings::JournalSettings,
-    verdict::Verdict,
     writer::{GROUP_BYTES_MAX, TORN_BYTES_MAX},
 };

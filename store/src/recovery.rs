@@ -25,6 +25,7 @@ use std::io;
 use evener_core::id::{ClusterId, LogIndex};
 
 use crate::{
+    apply_result::ApplyResult,
     boot,
     checkpoint::{Checkpoint, SavedCheckpoint},
     chunk::{
@@ -41,7 +42,6 @@ use crate::{
     sealed::{SealedChunk, read_footer_bytes},
     settings::JournalSettings,
     small::SmallFile,
-    verdict::Verdict,
     vote::VoteRecord,
     watermark::Watermark,
     writer::{TORN_BYTES_MAX, Writer, truncation_ops},
@@ -127,8 +127,10 @@ pub(crate) fn recover(
         assert!(Some(checkpoint.index) < writer.log.next(), "a checkpoint is never ahead of its log");
         writer.applied_next = Some(checkpoint.index.next());
         // They must have no gap, although a repair may have put a sealed chunk between unsealed ones.
-        let unsealed = |verdict: &Verdict| writer.log.chunk_of(verdict.index).is_some_and(|chunk| !chunk.is_sealed());
-        writer.verdicts = open.into_iter().skip_while(|verdict| !unsealed(verdict)).collect();
+        let unsealed = |apply_result: &ApplyResult| {
+            writer.log.chunk_of(apply_result.index).is_some_and(|chunk| !chunk.is_sealed())
+        };
+        writer.apply_results = open.into_iter().skip_while(|apply_result| !unsealed(apply_result)).collect();
         recovered.checkpoint = Some(checkpoint);
     }
     Ok((writer, recovered))
@@ -470,7 +472,7 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Returns the newest usable checkpoint: its frame is in the log, and the verdicts before it are in it or in
+    /// Returns the newest usable checkpoint: its frame is in the log, and the apply results before it are in it or in
     /// footers. The previous checkpoint is read only if the newest cannot be used.
     fn checkpoint(&self, accept: &mut AcceptCheckpoint<'_>) -> Result<(Option<SavedCheckpoint>, bool), OpenError> {
         let exists = SavedCheckpoint::exists(self.disk).map_err(OpenError::io("look for a checkpoint"))?;
@@ -489,7 +491,7 @@ impl<'a> Recovery<'a> {
             if contradiction.is_none() && !self.covers(&saved) {
                 tracing::warn!(
                     %index,
-                    "a checkpoint lacks verdicts of frames before it; replaying more of the log"
+                    "a checkpoint lacks apply results of frames before it; replaying more of the log"
                 );
                 continue;
             }
@@ -535,10 +537,10 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Returns whether the verdicts up to a checkpoint are in footers, and from the first unsealed chunk on in it.
+    /// Returns whether the apply results up to a checkpoint are in footers, and from the first unsealed chunk on in it.
     fn covers(&self, saved: &SavedCheckpoint) -> bool {
         let index = saved.checkpoint.index;
-        let covered_from = saved.open.first().map_or(index.next(), |verdict| verdict.index);
+        let covered_from = saved.open.first().map_or(index.next(), |apply_result| apply_result.index);
         let mut open = self.log.chunks.iter().filter(|chunk| chunk.first <= index && !chunk.is_sealed());
         open.next().is_none_or(|chunk| chunk.first >= covered_from)
     }

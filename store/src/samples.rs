@@ -27,6 +27,7 @@ use proptest::{collection::vec, option, prelude::*, sample::select};
 use uuid::Uuid;
 
 use crate::{
+    apply_result::ApplyResult,
     chunk::CHUNK_BYTES_MIN,
     disk::{Disk, MemoryDisk},
     frame::{Frame, FrameKind},
@@ -34,7 +35,6 @@ use crate::{
     journal::Journal,
     payload::encode_entry,
     settings::JournalSettings,
-    verdict::Verdict,
 };
 
 const KINDS: [&str; 4] = ["ordered", "paid", "sent", "never-seen-before"];
@@ -179,7 +179,7 @@ impl Log {
         let (journal, _) = Journal::open(disk, settings).unwrap();
         let mut next = LogIndex(1);
         for (index, recorded, entry, outcomes) in &self.entries {
-            let (mut frames, mut verdicts) = (Vec::new(), Vec::new());
+            let (mut frames, mut apply_results) = (Vec::new(), Vec::new());
             while next <= *index {
                 let blank = Frame {
                     index: next,
@@ -189,7 +189,7 @@ impl Log {
                     count: 0,
                     payload: Bytes::new(),
                 };
-                verdicts.push(Verdict { index: next, recorded: *recorded, ..Verdict::default() });
+                apply_results.push(ApplyResult { index: next, recorded: *recorded, ..ApplyResult::default() });
                 frames.push(if next == *index {
                     Frame { kind: FrameKind::Commands, context: entry.context, payload: self.payload(next), ..blank }
                 } else {
@@ -198,12 +198,12 @@ impl Log {
                 next = next.next();
             }
             let (first, accepted, events) = accepted(outcomes);
-            let last = verdicts.last_mut().unwrap();
-            *last = Verdict { context: entry.context, first, accepted, events, ..last.clone() };
+            let last = apply_results.last_mut().unwrap();
+            *last = ApplyResult { context: entry.context, first, accepted, events, ..last.clone() };
             let (done, synced) = std::sync::mpsc::channel();
             journal.append(frames, Box::new(move |result| done.send(result).unwrap())).unwrap();
             synced.recv().unwrap().unwrap();
-            journal.applied(verdicts);
+            journal.applied(apply_results);
         }
         journal
     }
@@ -229,7 +229,7 @@ pub(crate) fn emitted(append: Append) -> Command {
     Command::Emit(Emit { node: NodeId(1), session: SessionId(2), processor: ProcessorId(4), handled, append })
 }
 
-/// Returns the verdict of these outcomes: the first position, the accepted commands, and the number of events.
+/// Returns the apply result of these outcomes: the first position, the accepted commands, and the number of events.
 pub(crate) fn accepted(outcomes: &[Outcome]) -> (Position, Vec<u32>, u32) {
     let (mut first, mut accepted, mut events) = (None, Vec::new(), 0);
     for (number, outcome) in (0..).zip(outcomes) {

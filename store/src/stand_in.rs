@@ -26,12 +26,12 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     EventReader,
+    apply_result::ApplyResult,
     footer::{self, Footer},
     frame::{FRAME_HEADER_BYTES, Frame, FrameKind, FrameLocation},
     index::{ALIAS_BYTES, Remains, UNKNOWN_NAME, is_alias},
     packed::{Packed, Packer},
     payload::{EncodedCommand, EntryBuilder, Everything, KIND_APPEND, blank},
-    verdict::Verdict,
 };
 
 /// A stand-in that is not written yet.
@@ -65,9 +65,9 @@ pub struct Lost {
 impl StandIn {
     /// Builds the stand-in for a chunk. The entries of dropped events are compacted.
     pub fn of(reader: &EventReader, chunk: LogIndex) -> io::Result<Self> {
-        let (header, Footer { ends, terms, verdicts, .. }) = reader.journal.outline(chunk)?;
+        let (header, Footer { ends, terms, apply_results, .. }) = reader.journal.outline(chunk)?;
         let mut lost = BTreeMap::<_, Lost>::new();
-        for it in verdicts.iter().filter(|it| it.events > 0 && it.first >= reader.index.first(it.context)) {
+        for it in apply_results.iter().filter(|it| it.events > 0 && it.first >= reader.index.first(it.context)) {
             let first = || Lost { positions: it.positions(), recorded: (it.recorded, it.recorded), ..Lost::default() };
             let known = lost.entry(it.context).or_insert_with(first);
             (known.positions.end, known.recorded.1) = (it.positions().end, it.recorded);
@@ -77,18 +77,18 @@ impl StandIn {
 
         let (mut hash, mut packer, mut offset) = (Xxh3::new(), Packer::default(), header.len());
         hash.update(&header);
-        for (end, verdict) in ends.iter().map(|end| *end as usize).zip(&verdicts) {
-            let (_, term) = terms[terms.partition_point(|(first, _)| *first <= verdict.index) - 1];
+        for (end, apply_result) in ends.iter().map(|end| *end as usize).zip(&apply_results) {
+            let (_, term) = terms[terms.partition_point(|(first, _)| *first <= apply_result.index) - 1];
             let (len, mut bytes) = (end - offset - FRAME_HEADER_BYTES, Vec::new());
-            let compacted = Frame::compacted(verdict.index, term, len);
-            let frame = match lost.get_mut(&verdict.context).zip(remains.get_mut(&verdict.context)) {
+            let compacted = Frame::compacted(apply_result.index, term, len);
+            let frame = match lost.get_mut(&apply_result.context).zip(remains.get_mut(&apply_result.context)) {
                 _ if len == 0 => Frame { kind: FrameKind::Blank, context: ContextId::DEFAULT, ..compacted },
-                _ if end as u32 == ends[ends.len() - 1] && matches!(verdict.context, SEALING | BASELINE_END) => {
+                _ if end as u32 == ends[ends.len() - 1] && matches!(apply_result.context, SEALING | BASELINE_END) => {
                     Frame { context: LOST_END, ..compacted }
                 }
-                _ if verdict.events == 0 => Frame { context: LOST, ..compacted },
-                Some((lost, remains)) if lost.positions.contains(&verdict.first) => {
-                    Frame { context: LOST, payload: lost.payload(verdict, remains, len)?, ..compacted }
+                _ if apply_result.events == 0 => Frame { context: LOST, ..compacted },
+                Some((lost, remains)) if lost.positions.contains(&apply_result.first) => {
+                    Frame { context: LOST, payload: lost.payload(apply_result, remains, len)?, ..compacted }
                 }
                 _ => compacted,
             };
@@ -98,7 +98,7 @@ impl StandIn {
             packer.add_frame(&frame, &bytes);
             offset = end;
         }
-        let (footer, hash) = footer::encode(chunk, &ends, &terms, &verdicts, hash).map_err(io::Error::other)?;
+        let (footer, hash) = footer::encode(chunk, &ends, &terms, &apply_results, hash).map_err(io::Error::other)?;
         Ok(Self { hash, entries: chunk..LogIndex(chunk.0 + ends.len() as u64), lost, packer, header, footer })
     }
 
@@ -111,21 +111,26 @@ impl StandIn {
 
 impl Lost {
     /// Counts the events of an entry, and returns a payload of `len` bytes with their stubs.
-    fn payload(&mut self, verdict: &Verdict, remains: impl Iterator<Item = Remains>, len: usize) -> io::Result<Bytes> {
+    fn payload(
+        &mut self,
+        apply_result: &ApplyResult,
+        remains: impl Iterator<Item = Remains>,
+        len: usize,
+    ) -> io::Result<Bytes> {
         let (mut stubs, mut tags) = (Vec::new(), Vec::new());
         for (at, Remains { command, stream, kind, aliases }) in
-            (verdict.first.0..verdict.positions().end.0).zip(remains)
+            (apply_result.first.0..apply_result.positions().end.0).zip(remains)
         {
-            let (id, kind) = (stub_id(verdict.context, Position(at)), kind.unwrap_or_else(|| UNKNOWN_NAME.into()));
+            let (id, kind) = (stub_id(apply_result.context, Position(at)), kind.unwrap_or_else(|| UNKNOWN_NAME.into()));
             *self.types.entry(kind.clone()).or_default() += 1;
             self.streams.extend(stream.clone().filter(|stream| !is_alias(stream)));
             stubs.push((command, Event { id, kind, stream, data_kind: DataKind::Binary, ..Event::default() }));
             tags.push(aliases);
         }
-        let mut room = len.checked_sub(encode(verdict, &stubs).len()).ok_or_else(|| {
+        let mut room = len.checked_sub(encode(apply_result, &stubs).len()).ok_or_else(|| {
             io::Error::other(format!(
                 "this node lacks the names of the streams in entry {}; make another member the leader",
-                verdict.index
+                apply_result.index
             ))
         })?;
         for ((_, stub), mut tags) in stubs.iter_mut().zip(tags) {
@@ -137,14 +142,14 @@ impl Lost {
             stub.tags = tags;
         }
         stubs.last_mut().expect("the entry has events").1.data = vec![0; room];
-        Ok(blank(&encode(verdict, &stubs), &mut Everything)?.into())
+        Ok(blank(&encode(apply_result, &stubs), &mut Everything)?.into())
     }
 }
 
 /// Returns an entry with these events, each in the command of its number.
-fn encode(verdict: &Verdict, mut events: &[(u32, Event)]) -> Bytes {
+fn encode(apply_result: &ApplyResult, mut events: &[(u32, Event)]) -> Bytes {
     let mut entry = EntryBuilder::default();
-    for command in &verdict.accepted {
+    for command in &apply_result.accepted {
         while entry.len() < *command as usize {
             entry.push(&EncodedCommand::from_parts(KIND_APPEND, Bytes::new()));
         }
@@ -153,5 +158,5 @@ fn encode(verdict: &Verdict, mut events: &[(u32, Event)]) -> Bytes {
         entry.push_command(&Command::Append(append));
         events = rest;
     }
-    entry.finish(verdict.recorded, verdict.context)
+    entry.finish(apply_result.recorded, apply_result.context)
 }

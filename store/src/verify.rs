@@ -13,6 +13,7 @@ use evener_core::{
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
+    apply_result::ApplyResult,
     archive::Unavailable,
     checkpoint::{Checkpoint, SavedCheckpoint},
     chunk::{CHUNK_HEADER_BYTES, chunk_file, chunk_file_bytes_max, damaged_frame, decode_header},
@@ -22,12 +23,11 @@ use crate::{
     frame::{Frame, FrameLocation},
     recovery::{chunk_files, read_footer},
     scan::{Scan, ScanStep},
-    verdict::Verdict,
 };
 
-/// Applies the frame at a location and returns its verdict; `None` if no more frames are to be applied. An error is why
+/// Applies the frame at a location and returns the result; `None` if no more frames are to be applied. An error is why
 /// this build cannot apply the frame.
-pub type Apply<'a> = dyn FnMut(FrameLocation, &Frame) -> Result<Option<Verdict>, String> + 'a;
+pub type Apply<'a> = dyn FnMut(FrameLocation, &Frame) -> Result<Option<ApplyResult>, String> + 'a;
 
 /// The result of reading a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -260,12 +260,12 @@ impl<'a, 'b> Verification<'a, 'b> {
         bytes: &[u8],
         mut intact: bool,
     ) -> io::Result<()> {
-        let Footer { ends, verdicts, .. } = footer;
+        let Footer { ends, apply_results, .. } = footer;
         let end = u64::from(*ends.last().expect("a full chunk has a frame"));
         let (mut hash, mut terms) = (Xxh3::new(), Vec::<(LogIndex, Term)>::new());
         hash.update(header);
         let mut scan = Scan::of_file(self.disk, self.file_of(first), first, end).yielding();
-        for (frame_end, verdict) in ends.iter().zip(&verdicts) {
+        for (frame_end, apply_result) in ends.iter().zip(&apply_results) {
             let (offset, frame_end) = (scan.location.offset, u64::from(*frame_end));
             let damage = match scan.step()? {
                 ScanStep::Frame(frame, bytes) if scan.location.offset == frame_end => {
@@ -273,21 +273,21 @@ impl<'a, 'b> Verification<'a, 'b> {
                     if terms.last().is_none_or(|(_, term)| *term != frame.term) {
                         terms.push((frame.index, frame.term));
                     }
-                    self.frame(first, offset, &frame, Some(verdict));
+                    self.frame(first, offset, &frame, Some(apply_result));
                     continue;
                 }
                 ScanStep::Frame(..) => Damage::new(self.file_of(first), offset, "its footer records another length"),
                 ScanStep::WrongIndex(other) => {
                     Damage::new(self.file_of(first), offset, format!("found a frame with index {other} here"))
                 }
-                ScanStep::Invalid(error) => damaged_frame(first, offset, verdict.index, &error),
+                ScanStep::Invalid(error) => damaged_frame(first, offset, apply_result.index, &error),
             };
-            self.damaged(damage.with_frame(verdict.index), verdict);
-            scan.skip_to(frame_end, verdict.index.next());
+            self.damaged(damage.with_frame(apply_result.index), apply_result);
+            scan.skip_to(frame_end, apply_result.index.next());
             intact = false;
         }
         self.next = Some(LogIndex(first.0 + ends.len() as u64));
-        let made = footer::encode(first, &ends, &terms, &verdicts, hash);
+        let made = footer::encode(first, &ends, &terms, &apply_results, hash);
         if intact && made.is_ok_and(|(made, _)| made != bytes) {
             self.report
                 .damage
@@ -329,22 +329,23 @@ impl<'a, 'b> Verification<'a, 'b> {
     }
 
     /// Applies a valid frame, and compares the result with its chunk's footer.
-    fn frame(&mut self, chunk: LogIndex, offset: u64, frame: &Frame, sealed: Option<&Verdict>) {
+    fn frame(&mut self, chunk: LogIndex, offset: u64, frame: &Frame, sealed: Option<&ApplyResult>) {
         self.report.frames += 1;
         let location = FrameLocation { chunk, offset };
-        let is_skipped = self.replaced.as_ref().zip(sealed).is_some_and(|(replaced, verdict)| {
+        let is_skipped = self.replaced.as_ref().zip(sealed).is_some_and(|(replaced, apply_result)| {
             frame.index <= replaced.baseline.at
-                && (!frame.is_compacted() || replaced.covers(frame.index, verdict.context, verdict.positions()))
+                && (!frame.is_compacted()
+                    || replaced.covers(frame.index, apply_result.context, apply_result.positions()))
         });
-        let verdict = match (self.applies && !is_skipped).then(|| (self.apply)(location, frame)) {
+        let apply_result = match (self.applies && !is_skipped).then(|| (self.apply)(location, frame)) {
             None => sealed.cloned(),
             Some(Ok(None)) => {
                 self.applies = false;
                 sealed.cloned()
             }
-            Some(Ok(Some(verdict))) if sealed.is_none_or(|sealed| sealed.agrees_with(&verdict)) => {
+            Some(Ok(Some(apply_result))) if sealed.is_none_or(|sealed| sealed.agrees_with(&apply_result)) => {
                 self.report.applied = Some(frame.index);
-                Some(verdict)
+                Some(apply_result)
             }
             Some(Ok(_)) => {
                 let found = "its footer records another result of applying the frame";
@@ -360,39 +361,39 @@ impl<'a, 'b> Verification<'a, 'b> {
                 sealed.cloned()
             }
         };
-        if let Some(verdict) = verdict {
-            self.located(&verdict);
+        if let Some(apply_result) = apply_result {
+            self.located(&apply_result);
         }
     }
 
-    /// Updates the position of the head from a verdict.
-    fn located(&mut self, verdict: &Verdict) {
-        if verdict.context != ContextId::DEFAULT {
+    /// Updates the position of the head from an apply result.
+    fn located(&mut self, apply_result: &ApplyResult) {
+        if apply_result.context != ContextId::DEFAULT {
             return;
         }
         if let Some(gap) = self.gap.take() {
             let damaged = &mut self.report.damage[gap];
-            damaged.to = Some(verdict.first);
+            damaged.to = Some(apply_result.first);
             if damaged.from == damaged.to {
                 (damaged.from, damaged.to) = (None, None);
             }
         }
-        self.head = Position(verdict.first.0 + u64::from(verdict.events));
+        self.head = Position(apply_result.first.0 + u64::from(apply_result.events));
     }
 
     /// Records damage of one frame, whose events are known.
-    fn damaged(&mut self, damage: Damage, verdict: &Verdict) {
+    fn damaged(&mut self, damage: Damage, apply_result: &ApplyResult) {
         self.applies = false;
-        self.located(verdict);
-        let affected = verdict.context == ContextId::DEFAULT && verdict.events > 0;
-        let (from, to) = (affected.then_some(verdict.first), affected.then_some(self.head));
+        self.located(apply_result);
+        let affected = apply_result.context == ContextId::DEFAULT && apply_result.events > 0;
+        let (from, to) = (affected.then_some(apply_result.first), affected.then_some(self.head));
         self.report.damage.push(Damaged { damage, from, to });
     }
 
     /// Records damage after which the next frames cannot be located.
     fn lost(&mut self, damage: Damage) {
         self.applies = false;
-        // Until a later verdict shows where the events continue, the earlier gap covers this one.
+        // Until a later apply result shows where the events continue, the earlier gap covers this one.
         let from = self.gap.is_none().then_some(self.head);
         self.gap.get_or_insert(self.report.damage.len());
         self.report.damage.push(Damaged { damage, from, to: None });

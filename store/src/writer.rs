@@ -25,6 +25,7 @@ use bytes::Bytes;
 use evener_core::id::{LogIndex, Term};
 
 use crate::{
+    apply_result::ApplyResult,
     checkpoint::SavedCheckpoint,
     chunk::{CHUNK_DIR, chunk_file, create, encode_header},
     chunk_hashes::ChunkHashes,
@@ -32,7 +33,6 @@ use crate::{
     error::stopped_error,
     frame::{FRAME_BYTES_MAX, Frame, FrameLocation, PAYLOAD_BYTES_MAX},
     log::{Log, Phase},
-    verdict::Verdict,
     vote::{VOTE_BYTES_MAX, VoteRecord},
     watermark::Watermark,
 };
@@ -89,8 +89,8 @@ pub(crate) struct Writer {
     pub log: Log,
     /// The vote and the last hidden frame after all queued writes.
     pub vote_record: VoteRecord,
-    /// The verdicts of consecutive frames: all in unsealed chunks.
-    pub verdicts: VecDeque<Verdict>,
+    /// The apply results of consecutive frames: all in unsealed chunks.
+    pub apply_results: VecDeque<ApplyResult>,
     /// The next frame to apply; `None` while the log was always empty.
     pub applied_next: Option<LogIndex>,
     /// Why the writer has stopped, if it has.
@@ -167,7 +167,7 @@ impl Writer {
         Self {
             log,
             vote_record,
-            verdicts: VecDeque::new(),
+            apply_results: VecDeque::new(),
             applied_next: None,
             failed: None,
             hashes: ChunkHashes::default(),
@@ -379,7 +379,7 @@ impl Writer {
             ops.extend(more);
             then = lowered;
             self.applied_next = None;
-            self.verdicts.clear();
+            self.apply_results.clear();
         }
         self.enqueue(ops, then, Some(done));
     }
@@ -466,17 +466,17 @@ impl Writer {
             }
             Work::Ops(_, OnDone::Sealed { chunk, hash, bytes }) => {
                 self.log.chunk_mut(chunk).expect("a sealed chunk stays").seal(hash, bytes);
-                self.forget_verdicts();
+                self.forget_apply_results();
             }
         }
         effects.completions.extend(group.done.into_iter().map(|done| (done, Ok(()))));
     }
 
-    /// Drops the verdicts of frames in sealed chunks, whose footers hold them.
-    fn forget_verdicts(&mut self) {
+    /// Drops the apply results of frames in sealed chunks, whose footers hold them.
+    fn forget_apply_results(&mut self) {
         let open = self.log.chunks.iter().find(|chunk| !chunk.is_sealed());
         let keep = open.map_or(LogIndex(u64::MAX), |chunk| chunk.first);
-        while self.verdicts.pop_front_if(|verdict| verdict.index < keep).is_some() {}
+        while self.apply_results.pop_front_if(|apply_result| apply_result.index < keep).is_some() {}
     }
 
     fn fail(&mut self, reason: String, effects: &mut Effects) {

@@ -18,7 +18,7 @@ use evener_core::{
     time::Timestamp,
 };
 use evener_store::{
-    Checkpoint, Disk, Identity, Journal, OpenError, Recovered, Verdict,
+    ApplyResult, Checkpoint, Disk, Identity, Journal, OpenError, Recovered,
     index::{Index, PART_NAMES},
     recovery::UnusableCheckpoint,
     verify::verify_checkpoints,
@@ -210,13 +210,13 @@ impl AppliedState {
 
     /// Records that entries were applied: the journal may seal their chunks, and the applied mark advances. Starts a
     /// checkpoint if one is due.
-    pub(crate) fn applied(&self, verdicts: Vec<Verdict>, bytes: usize) {
-        if verdicts.is_empty() {
+    pub(crate) fn applied(&self, apply_results: Vec<ApplyResult>, bytes: usize) {
+        if apply_results.is_empty() {
             return;
         }
-        let entries = self.pace.entries.fetch_add(verdicts.len() as u64, Relaxed) + verdicts.len() as u64;
+        let entries = self.pace.entries.fetch_add(apply_results.len() as u64, Relaxed) + apply_results.len() as u64;
         let bytes = self.pace.bytes.fetch_add(bytes as u64, Relaxed) + bytes as u64;
-        if self.journal.as_ref().is_some_and(|journal| journal.record(verdicts)) {
+        if self.journal.as_ref().is_some_and(|journal| journal.record(apply_results)) {
             self.seal_full_chunks();
         }
         self.view.publish();
@@ -323,7 +323,7 @@ impl AppliedState {
         // Before the image is taken, so that the checkpoint covers the part.
         let has_part = self.index.complete_recent_part(self.pace.settings.index_events);
         let (Some(journal), Some((index, encode))) = (&self.journal, self.view.image()) else { return Ok(()) };
-        // The image may be of the middle of a batch: the journal accepts it once it has the verdicts of the whole
+        // The image may be of the middle of a batch: the journal accepts it once it has the apply results of the whole
         // batch.
         if timeout(SETTLE_WAIT, self.view.wait_applied(index)).await.is_err() {
             return Err(io::Error::other(format!("the batch that contains entry {index} was not applied in time")));
@@ -491,9 +491,9 @@ mod tests {
         for (index, (context, command)) in (1..).zip(steps) {
             let command = command.unwrap_or_else(|| append(&state, context));
             let entry = Entry { proposed: Timestamp(index), context, commands: vec![command] };
-            let (outcomes, verdict) = state.view.apply(Term(1), LogIndex(index), &entry);
+            let (outcomes, apply_result) = state.view.apply(Term(1), LogIndex(index), &entry);
             assert!(!matches!(outcomes[0], Outcome::Refused(_)), "{outcomes:?}");
-            state.index_events(LogIndex(index), verdict.recorded, &entry, &[], &outcomes);
+            state.index_events(LogIndex(index), apply_result.recorded, &entry, &[], &outcomes);
             heads.push(state.index.head(all));
             assert_eq!(heads.last(), Some(&state.view.with_state(|state, _| state.head(all))), "after entry {index}");
         }

@@ -13,7 +13,7 @@ use evener_core::{
     log_match::Digests,
     state::State,
 };
-use evener_store::{Checkpoint, Verdict, baseline::Baseline, codec};
+use evener_store::{ApplyResult, Checkpoint, baseline::Baseline, codec};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{oneshot, watch};
 
@@ -136,14 +136,14 @@ impl StateView {
     }
 
     /// Applies an entry without commands, which may set the membership.
-    pub(crate) fn apply_without_commands(&self, term: Term, index: LogIndex, membership: Option<Bytes>) -> Verdict {
+    pub(crate) fn apply_without_commands(&self, term: Term, index: LogIndex, membership: Option<Bytes>) -> ApplyResult {
         let mut inner = self.inner.write();
         inner.record_applied(term, index);
         if let Some(layout) = membership {
             inner.membership = AppliedMembership { at: Some((term, index)), layout: layout.to_vec() };
         }
         let head = inner.state.head(ContextId::DEFAULT);
-        verdict(index, ContextId::DEFAULT, head, &inner.state, &[])
+        apply_result(index, ContextId::DEFAULT, head, &inner.state, &[])
     }
 
     /// Replaces the state with that of a checkpoint, see [`Self::recover`].
@@ -163,19 +163,19 @@ impl StateView {
         term: Term,
         index: LogIndex,
         entry: &Entry<impl EventContent>,
-    ) -> (Vec<Outcome>, Verdict) {
+    ) -> (Vec<Outcome>, ApplyResult) {
         let mut inner = self.inner.write();
         let head = inner.state.head(entry.context);
         let outcomes = inner.state.apply(index, entry);
         inner.record_applied(term, index);
-        let verdict = verdict(index, entry.context, head, &inner.state, &outcomes);
+        let apply_result = apply_result(index, entry.context, head, &inner.state, &outcomes);
         if inner.state.safeguards.compaction.step == Step::Writing(index)
             && let Some(wanted) = self.baseline_wanted.lock().take()
         {
             let (membership, state) = (codec::encode_image(&inner.membership).into(), inner.state.clone());
             drop(wanted.send(Baseline { at: index, term, membership, revisions: Default::default(), state }));
         }
-        (outcomes, verdict)
+        (outcomes, apply_result)
     }
 
     /// Returns a receiver of the next baseline that an entry begins, without its revisions.
@@ -227,7 +227,13 @@ fn mark(inner: &Inner) -> Applied {
 }
 
 /// Returns which of an entry's appends were stored, and at which positions.
-fn verdict(index: LogIndex, context: ContextId, head: Position, state: &State, outcomes: &[Outcome]) -> Verdict {
+fn apply_result(
+    index: LogIndex,
+    context: ContextId,
+    head: Position,
+    state: &State,
+    outcomes: &[Outcome],
+) -> ApplyResult {
     let mut accepted = Vec::new();
     for (number, outcome) in (0..).zip(outcomes) {
         if let Outcome::Appended(Appended { repeated: false, .. }) = outcome {
@@ -236,5 +242,5 @@ fn verdict(index: LogIndex, context: ContextId, head: Position, state: &State, o
     }
     let events = state.head(context).0 - head.0;
     let events = u32::try_from(events).expect("an entry has fewer events than bytes");
-    Verdict { index, context, first: head, accepted, events, recorded: state.recorded }
+    ApplyResult { index, context, first: head, accepted, events, recorded: state.recorded }
 }

@@ -79,7 +79,7 @@ impl Cluster {
 
     pub(crate) fn dispute(&self, markers: &Markers, unannounced: Option<ObjectId>) -> Option<Dispute> {
         let (state, storage) = (self.state(), &self.config.storage);
-        let recorded = |index| Some(self.journal.verdict(index).ok()??.recorded);
+        let recorded = |index| Some(self.journal.apply_result(index).ok()??.recorded);
         if storage.created.is_some_and(|created| state.may_be_older_copy(created, recorded)) {
             return Some(Dispute::MaybeCopied);
         }

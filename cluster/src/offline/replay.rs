@@ -7,7 +7,7 @@ use evener_core::{
     erasure::compaction::Compacted,
     state::State,
 };
-use evener_store::{Checkpoint, Frame, FrameKind, Verdict, baseline::Baseline, codec::EncodedEvent, payload};
+use evener_store::{ApplyResult, Checkpoint, Frame, FrameKind, baseline::Baseline, codec::EncodedEvent, payload};
 
 use crate::{applied::view::StateView, raft::check_membership};
 
@@ -43,12 +43,12 @@ impl Replay {
     /// # Errors
     ///
     /// Why this build cannot apply it; the state is unchanged then.
-    pub(crate) fn apply(&self, frame: &Frame) -> Result<Verdict, String> {
-        self.apply_with_outcomes(frame).map(|(_, verdict)| verdict)
+    pub(crate) fn apply(&self, frame: &Frame) -> Result<ApplyResult, String> {
+        self.apply_with_outcomes(frame).map(|(_, apply_result)| apply_result)
     }
 
     /// Applies the next frame as [`apply`](Self::apply) does, and also returns the outcomes of its commands.
-    pub(crate) fn apply_with_outcomes(&self, frame: &Frame) -> Result<(Vec<Outcome>, Verdict), String> {
+    pub(crate) fn apply_with_outcomes(&self, frame: &Frame) -> Result<(Vec<Outcome>, ApplyResult), String> {
         let Frame { index, term, payload, .. } = frame;
         match frame.kind {
             FrameKind::Blank => Ok((Vec::new(), self.view.apply_without_commands(*term, *index, None))),

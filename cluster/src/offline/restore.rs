@@ -25,7 +25,7 @@ use evener_core::{
     time::Timestamp,
 };
 use evener_store::{
-    Disk, Done, Frame, FrameKind, Identity, Journal, JournalSettings, OpenError, Verdict,
+    ApplyResult, Disk, Done, Frame, FrameKind, Identity, Journal, JournalSettings, OpenError,
     baseline::Baseline,
     chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first},
     chunk_disk::pack,
@@ -202,10 +202,10 @@ impl Cut {
             RestorePoint::Time(time) => super::time_reset::search_start(source, chunk_bytes, time)?,
             RestorePoint::End | RestorePoint::Position(..) => LogIndex(0),
         };
-        let baseline = Baseline::find(source, chunk_bytes, |verdict| match to {
+        let baseline = Baseline::find(source, chunk_bytes, |apply_result| match to {
             RestorePoint::End => false,
-            RestorePoint::Position(context, at) => verdict.context == context && verdict.positions().end > at,
-            RestorePoint::Time(time) => verdict.index >= start && verdict.recorded > time,
+            RestorePoint::Position(context, at) => apply_result.context == context && apply_result.positions().end > at,
+            RestorePoint::Time(time) => apply_result.index >= start && apply_result.recorded > time,
         })?;
         if to == RestorePoint::End {
             return Ok(Self { baseline, ..Self::default() });
@@ -355,15 +355,15 @@ impl RestoredLog {
     }
 
     fn apply(&self, frames: &[Frame]) -> io::Result<()> {
-        let mut verdicts = Vec::<Verdict>::with_capacity(frames.len());
+        let mut apply_results = Vec::<ApplyResult>::with_capacity(frames.len());
         for frame in frames {
-            let verdict = self.replay.apply(frame).map_err(io::Error::other)?;
+            let apply_result = self.replay.apply(frame).map_err(io::Error::other)?;
             if let Some(index) = &self.index {
-                upload::add_to_index(index, &self.replay.state(), frame, &verdict)?;
+                upload::add_to_index(index, &self.replay.state(), frame, &apply_result)?;
             }
-            verdicts.push(verdict);
+            apply_results.push(apply_result);
         }
-        self.journal.applied(verdicts);
+        self.journal.applied(apply_results);
         self.journal.stopped().map_or(Ok(()), |why| Err(io::Error::other(why)))
     }
 

@@ -82,7 +82,7 @@ pub fn verify_directory(disk: &dyn Disk) -> Result<Option<DirectoryReport>, Open
     let replay = replay_of(disk, chunk_bytes);
     let (mut compared, mut end) = (Vec::new(), None);
     let mut log = verify_log_after(disk, chunk_bytes, replay.replaced.clone(), &mut |location, frame: &Frame| {
-        let verdict = replay.apply(frame)?;
+        let apply_result = replay.apply(frame)?;
         end = Some(FrameLocation { offset: location.offset + frame.bytes() as u64, ..location });
         for (file, checkpoint) in checkpoints.iter().filter(|(_, checkpoint)| checkpoint.index == frame.index) {
             match replay.matches(checkpoint) {
@@ -90,7 +90,7 @@ pub fn verify_directory(disk: &dyn Disk) -> Result<Option<DirectoryReport>, Open
                 false => damage.push(other_state(file, checkpoint)),
             }
         }
-        Ok(Some(verdict))
+        Ok(Some(apply_result))
     })?;
     log.damage.extend(damage.into_iter().map(Damaged::from));
     let is_applied = log.damage.is_empty();

@@ -1,5 +1,5 @@
-//! The state machine: the replicated state decides on each committed entry, its events enter the index, its verdict
-//! is recorded in the journal, the mark moves, and its proposer is answered, in this order.
+//! The state machine: the replicated state decides on each committed entry, its events enter the index, its apply
+//! result is recorded in the journal, the mark moves, and its proposer is answered, in this order.
 //!
 //! openraft only announces how far the log is committed, and which entries have a waiting proposer. The entries are
 //! read here, one part at a time, so memory does not depend on how many are committed at once.
@@ -15,7 +15,7 @@ use evener_core::{
     erasure::compaction::COMPACTED,
     id::{LogIndex, Term},
 };
-use evener_store::{Checkpoint, Verdict, codec::EncodedEvent, payload};
+use evener_store::{ApplyResult, Checkpoint, codec::EncodedEvent, payload};
 use futures::{Stream, TryStreamExt};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
@@ -62,7 +62,7 @@ type Responders = VecDeque<(u64, ApplyResponder<Types>)>;
 /// Applied entries whose results are not published yet.
 #[derive(Default)]
 struct Batch {
-    verdicts: Vec<Verdict>,
+    apply_results: Vec<ApplyResult>,
     bytes: usize,
     answers: Vec<(ApplyResponder<Types>, Vec<Outcome>)>,
 }
@@ -98,7 +98,7 @@ impl Machine {
         for entry in entries {
             let id = entry.log_id();
             let (term, index) = (Term(id.leader_id.term), LogIndex(id.index));
-            let (outcomes, verdict) = match &entry.payload {
+            let (outcomes, apply_result) = match &entry.payload {
                 EntryPayload::Normal(payload) => {
                     batch.bytes += payload.bytes.len();
                     self.apply_entry(term, index, payload)?
@@ -109,12 +109,13 @@ impl Machine {
                 ),
                 EntryPayload::Blank => (Vec::new(), self.applied_state.view.apply_without_commands(term, index, None)),
             };
-            assert_eq!(verdict.index, index, "each entry gets its own verdict");
-            batch.verdicts.push(verdict);
+            assert_eq!(apply_result.index, index, "each entry gets its own apply result");
+            batch.apply_results.push(apply_result);
             let responder = responders.pop_front_if(|(of, _)| *of == index.0);
             batch.answers.extend(responder.map(|(_, responder)| (responder, outcomes)));
             let answers: usize = batch.answers.iter().map(|(_, outcomes)| outcomes.len()).sum();
-            if batch.verdicts.len() >= BATCH_ENTRIES_MAX || batch.bytes >= BATCH_BYTES || answers >= BATCH_ANSWERS {
+            if batch.apply_results.len() >= BATCH_ENTRIES_MAX || batch.bytes >= BATCH_BYTES || answers >= BATCH_ANSWERS
+            {
                 self.settle(&mut batch);
                 // Yields from time to time, so that a long replay does not block its thread.
                 tokio::task::yield_now().await;
@@ -124,16 +125,16 @@ impl Machine {
         Ok(())
     }
 
-    fn apply_entry(&self, term: Term, index: LogIndex, payload: &Payload) -> io::Result<(Vec<Outcome>, Verdict)> {
+    fn apply_entry(&self, term: Term, index: LogIndex, payload: &Payload) -> io::Result<(Vec<Outcome>, ApplyResult)> {
         if let (COMPACTED, 0, Some(journal)) = (payload.context, payload.count, &self.applied_state.journal) {
             return Err(journal.lacks_baseline());
         }
         let entry: Entry<EncodedEvent<'_>> = payload::read_entry(&payload.bytes)
             .map_err(|error| io::Error::other(format!("failed to apply entry {index} of the log: {error}")))?;
-        let (outcomes, verdict) = self.applied_state.view.apply(term, index, &entry);
+        let (outcomes, apply_result) = self.applied_state.view.apply(term, index, &entry);
         debug_assert_eq!(outcomes.len(), entry.commands.len(), "each command has one outcome");
-        self.applied_state.index_events(index, verdict.recorded, &entry, &payload.bytes, &outcomes);
-        Ok((outcomes, verdict))
+        self.applied_state.index_events(index, apply_result.recorded, &entry, &payload.bytes, &outcomes);
+        Ok((outcomes, apply_result))
     }
 
     fn membership(&self) -> io::Result<StoredMembership> {
@@ -149,8 +150,8 @@ impl Machine {
 
     /// Moves the mark and then answers the waiting proposers, so that their reads see their writes.
     fn settle(&self, batch: &mut Batch) {
-        let Batch { verdicts, bytes, answers } = std::mem::take(batch);
-        self.applied_state.applied(verdicts, bytes);
+        let Batch { apply_results, bytes, answers } = std::mem::take(batch);
+        self.applied_state.applied(apply_results, bytes);
         for (responder, outcomes) in answers {
             responder.send(outcomes);
         }

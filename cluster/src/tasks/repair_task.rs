@@ -19,8 +19,8 @@ use crate::{
 
 /// The delay before a repair that has failed is tried again.
 const REPAIR_PAUSE: Duration = Duration::from_secs(5);
-/// The most chunks that stay unsealed because the first of them is damaged: their verdicts are in memory, and in every
-/// checkpoint.
+/// The most chunks that stay unsealed because the first of them is damaged: their apply results are in memory, and in
+/// every checkpoint.
 const UNSEALED_CHUNKS_MAX: usize = 16;
 
 /// Repairs damaged chunks until the node stops.

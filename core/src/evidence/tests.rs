@@ -1,8 +1,8 @@
-//! The verdicts that follow from a node's own calls. Those that need the log are tested with the state.
+//! The retry decisions that follow from a node's own calls. Those that need the log are tested with the state.
 
 use std::{format, vec::Vec};
 
-use super::{Verdict::*, *};
+use super::{RetryDecision::*, *};
 use crate::{blame::Blame, id::ComponentId};
 
 /// A place at which each call takes a millisecond.
@@ -25,7 +25,7 @@ impl Calls {
         self.evidence.succeeded(self.now, &call);
     }
 
-    fn fail_in(&mut self, call: &Attempted, position: u64, attempt: u32) -> Verdict {
+    fn fail_in(&mut self, call: &Attempted, position: u64, attempt: u32) -> RetryDecision {
         let sequence = SequenceKey { component: ComponentId(0), name: format!("s{position}") };
         let failed = Failed {
             sequence,
@@ -35,10 +35,10 @@ impl Calls {
             is_borrowed: self.borrows,
         };
         self.evidence.failed(self.now, call, &failed, false);
-        self.evidence.verdict(self.now, call, &failed)
+        self.evidence.decide_retry(self.now, call, &failed)
     }
 
-    fn fail(&mut self, position: u64, attempt: u32, sign: Sign) -> Verdict {
+    fn fail(&mut self, position: u64, attempt: u32, sign: Sign) -> RetryDecision {
         let call = Attempted { signs: [(Position(position), sign)].into(), ..self.call() };
         self.fail_in(&call, position, attempt)
     }
@@ -120,12 +120,12 @@ fn the_success_of_a_call_that_began_before_an_outage_does_not_hide_it() {
 fn workers_that_exit_at_every_call_are_an_outage() {
     let mut calls = Calls::default();
     calls.succeed();
-    let verdicts = [1, 2, 3, 4, 5].map(|worker| {
+    let decisions = [1, 2, 3, 4, 5].map(|worker| {
         let call = Attempted { place: Some(PlaceId(worker)), ..calls.call() };
         calls.evidence.set_workers(calls.now, &Workers::new());
         calls.fail_in(&call, worker, 1)
     });
-    assert_eq!(verdicts, [Retry, Retry, Retry, Retry, Doubted]);
+    assert_eq!(decisions, [Retry, Retry, Retry, Retry, Doubted]);
     calls.succeed();
     calls.evidence.set_workers(calls.now, &Workers::new());
     assert!(calls.evidence.is_clear());

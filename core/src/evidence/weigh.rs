@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Evidence, Failed, Verdict};
+use super::{Evidence, Failed, RetryDecision};
 use crate::{
     blame::{Attempted, PlaceId},
     time::Moment,
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Evidence {
-    /// Adds the result of a worker's run or try, and replaces the kinds of its faults with the verdicts.
+    /// Adds the result of a worker's run or try, and replaces the kinds of its faults with the retry decisions.
     pub fn weigh<T>(&mut self, now: Moment, worker: &Worker<T>, call: &Attempted, result: &mut Input<T>)
     where
         T: EventNames + Clone,
@@ -71,12 +71,12 @@ impl Evidence {
         let done = results.iter().rposition(Option::is_none).unwrap_or(0);
         for (nth, result) in results.iter_mut().enumerate() {
             let Some((failed, fault)) = result.as_mut().filter(|(_, it)| it.kind == FaultKind::Retry) else { continue };
-            fault.kind = match self.verdict(now, call, failed) {
-                Verdict::Retry => FaultKind::Retry,
-                Verdict::Doubted => FaultKind::Doubted,
-                Verdict::Wait if nth < done => FaultKind::Deferred,
-                Verdict::Wait => FaultKind::Outage,
-                Verdict::Dead => FaultKind::SetAside,
+            fault.kind = match self.decide_retry(now, call, failed) {
+                RetryDecision::Retry => FaultKind::Retry,
+                RetryDecision::Doubted => FaultKind::Doubted,
+                RetryDecision::Wait if nth < done => FaultKind::Deferred,
+                RetryDecision::Wait => FaultKind::Outage,
+                RetryDecision::Dead => FaultKind::SetAside,
             };
         }
     }

@@ -40,23 +40,31 @@ fn disk_with(bytes: &[u8]) -> ChunkDisk {
 
 /// Returns a chunk in which all frames but the last are compacted: plain, and packed.
 fn compacted_chunk(frames: u64) -> (Vec<u8>, Vec<u8>) {
-    let (mut plain, mut ends, mut verdicts) = (encode_header(FIRST, CHUNK_BYTES_DEFAULT).to_vec(), vec![], vec![]);
+    let (mut plain, mut ends, mut apply_results) = (encode_header(FIRST, CHUNK_BYTES_DEFAULT).to_vec(), vec![], vec![]);
     for nth in 0..=frames {
         let (index, recorded) = (LogIndex(nth), Timestamp(nth + nth / 5 * 200));
         let mut frame = Frame::compacted(index, Term(1 + nth.min(1)), 200 + nth as usize % 20);
-        let mut verdict =
-            Verdict { index, first: Position(nth), accepted: vec![0], events: 1, recorded, ..Verdict::default() };
+        let mut apply_result = ApplyResult {
+            index,
+            first: Position(nth),
+            accepted: vec![0],
+            events: 1,
+            recorded,
+            ..ApplyResult::default()
+        };
         if nth == frames {
             frame = Frame { kind: FrameKind::Commands, context: SEALING, payload: "kept".into(), ..frame };
-            verdict = Verdict { index, context: SEALING, recorded, ..Verdict::default() };
+            apply_result = ApplyResult { index, context: SEALING, recorded, ..ApplyResult::default() };
         }
         frame.encode(FrameLocation { chunk: FIRST, offset: plain.len() as u64 }, &mut plain);
         ends.push(plain.len() as u32);
-        verdicts.push(verdict);
+        apply_results.push(apply_result);
     }
     let mut hash = xxhash_rust::xxh3::Xxh3::new();
     hash.update(&plain);
-    plain.extend(footer::encode(FIRST, &ends, &[(FIRST, Term(1)), (LogIndex(1), Term(2))], &verdicts, hash).unwrap().0);
+    plain.extend(
+        footer::encode(FIRST, &ends, &[(FIRST, Term(1)), (LogIndex(1), Term(2))], &apply_results, hash).unwrap().0,
+    );
     let packed = pack(&disk_with(&plain), FIRST, CHUNK_BYTES_DEFAULT).unwrap().unwrap();
     (plain, packed.bytes.into())
 }

@@ -440,7 +440,7 @@ fn of_version_24() -> State {
 }
 
 fn saved() -> SavedCheckpoint {
-    let verdict = |index, accepted: &[u32]| Verdict {
+    let apply_result = |index, accepted: &[u32]| ApplyResult {
         index: LogIndex(index),
         context: ContextId::DEFAULT,
         first: Position(index),
@@ -454,7 +454,7 @@ fn saved() -> SavedCheckpoint {
         membership: Bytes::from_static(b"\x01\x03\x27\x02ab"),
         image: codec::encode_image(&rich()),
     };
-    SavedCheckpoint { checkpoint, open: vec![verdict(39, &[]), verdict(40, &[0, 1, 4])] }
+    SavedCheckpoint { checkpoint, open: vec![apply_result(39, &[]), apply_result(40, &[0, 1, 4])] }
 }
 
 fn bytes_of(hex: &str) -> Bytes {

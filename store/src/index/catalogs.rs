@@ -17,7 +17,7 @@ use super::{
     name::{NameKind, is_alias},
     pages::UNFINISHED,
 };
-use crate::{disk::Op, payload::Payload, verdict::Verdict};
+use crate::{apply_result::ApplyResult, disk::Op, payload::Payload};
 
 /// The names that are written between two checks of the free space.
 const CHECKED_NAMES: usize = 4_096;
@@ -83,9 +83,9 @@ impl Files {
             if self.stopped.load(Relaxed) {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            for (frame, verdict) in frames.iter().filter(|(frame, it)| it.events > 0 && !frame.is_compacted()) {
-                if verdict.first >= first_position(floors, verdict.context) {
-                    add_names(&mut names, &frame.payload, verdict)?;
+            for (frame, apply_result) in frames.iter().filter(|(frame, it)| it.events > 0 && !frame.is_compacted()) {
+                if apply_result.first >= first_position(floors, apply_result.context) {
+                    add_names(&mut names, &frame.payload, apply_result)?;
                 }
             }
             if names.len() >= PART_NAMES {
@@ -113,15 +113,15 @@ fn postpone(written: io::Result<()>) {
     }
 }
 
-fn add_names(names: &mut BTreeMap<Vec<u8>, Position>, payload: &[u8], verdict: &Verdict) -> io::Result<()> {
-    let (payload, mut position) = (Payload::parse(payload).map_err(io::Error::other)?, verdict.first);
-    for command in &verdict.accepted {
+fn add_names(names: &mut BTreeMap<Vec<u8>, Position>, payload: &[u8], apply_result: &ApplyResult) -> io::Result<()> {
+    let (payload, mut position) = (Payload::parse(payload).map_err(io::Error::other)?, apply_result.first);
+    for command in &apply_result.accepted {
         let Some(events) = payload.events(*command as usize).map_err(io::Error::other)? else { continue };
         for nth in 0..events.len() {
             let event = events.read(nth).map_err(io::Error::other)?;
             let stream = event.stream().map(|stream| (NameKind::Stream, stream));
             for (kind, name) in stream.into_iter().chain([(NameKind::Type, event.kind())]) {
-                names.insert(key(verdict.context, kind, name.as_bytes()), position);
+                names.insert(key(apply_result.context, kind, name.as_bytes()), position);
             }
             position = position.next();
         }

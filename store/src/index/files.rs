@@ -157,12 +157,12 @@ impl Index {
             let missing = || io::Error::other(format!("failed to index entry {from}: the log lacks it or its result"));
             let (last, _) = frames.last().ok_or_else(missing)?;
             from = last.index.next();
-            for (frame, verdict) in &frames {
+            for (frame, apply_result) in &frames {
                 if has_drops && frame.index == dropped_at {
                     self.end_part(dropped_at.next());
                     self.write_complete_parts()?;
                 }
-                if verdict.events == 0 || verdict.first < first_position(&floors, verdict.context) {
+                if apply_result.events == 0 || apply_result.first < first_position(&floors, apply_result.context) {
                     continue;
                 } else if frame.is_compacted() {
                     return Err(journal.lacks_baseline());
@@ -170,8 +170,14 @@ impl Index {
                     *self.0.parts.read().recent.revisions.lock() = revisions.clone();
                 }
                 has_aliases |= frame.is_lost();
-                self.apply_accepted(frame.index, verdict.recorded, verdict.first, &verdict.accepted, &frame.payload)
-                    .map_err(io::Error::other)?;
+                self.apply_accepted(
+                    frame.index,
+                    apply_result.recorded,
+                    apply_result.first,
+                    &apply_result.accepted,
+                    &frame.payload,
+                )
+                .map_err(io::Error::other)?;
                 if self.complete_recent_part(sizes.part_events) {
                     self.write_complete_parts()?;
                 }

@@ -1,5 +1,5 @@
 //! Where contexts begin that were deleted and created again. Readers and appends see nothing of the earlier events: no
-//! stubs, ids, tags or revisions. Positions continue, because the log's verdicts have them.
+//! stubs, ids, tags or revisions. Positions continue, because the log's apply results have them.
 
 use std::{
     collections::BTreeMap,

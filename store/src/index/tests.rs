@@ -178,7 +178,7 @@ proptest! {
     }
 
     #[test]
-    fn verdicts_and_payloads_build_the_same_index_as_apply(entries in samples::entries()) {
+    fn apply_results_and_payloads_build_the_same_index_as_apply(entries in samples::entries()) {
         let log = Log::new(entries);
         let (applied, rebuilt) = (log.index(), Index::default());
         for (index, recorded, entry, outcomes) in &log.entries {
@@ -339,7 +339,7 @@ fn files_are_merged_only_if_the_disk_has_space_and_a_failed_write_leaves_no_file
 }
 
 #[test]
-fn events_missing_before_a_verdict_are_reported() {
+fn events_missing_before_an_apply_result_are_reported() {
     let log = one_by_one(3, |_| vec![]);
     let index = Index::default();
     let (at, recorded, entry, _) = &log.entries[2];

@@ -33,7 +33,7 @@ impl Journal {
             // The node applies the rest of the baseline even without a leader, and can then pass it on.
             self.save_committed(self.end_of_baseline(baseline.at)?);
             let mut writer = self.inner.writer.lock();
-            assert!(writer.verdicts.is_empty(), "the footers have all verdicts up to a baseline");
+            assert!(writer.apply_results.is_empty(), "the footers have all apply results up to a baseline");
             writer.applied_next = Some(baseline.at.next());
         }
         Ok(baseline)

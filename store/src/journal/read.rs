@@ -6,12 +6,12 @@ use evener_core::id::LogIndex;
 
 use super::{Inner, Journal};
 use crate::{
+    apply_result::ApplyResult,
     chunk::chunk_file,
     frame::{FRAME_HEADER_BYTES, Frame, FrameLocation},
     log::{Chunk, Extent, FrameSource},
     offsets::Page,
     sealed::SealedChunk,
-    verdict::Verdict,
 };
 
 impl Journal {
@@ -117,15 +117,20 @@ impl Journal {
         self.inner.disk.read(&chunk_file(location.chunk), location.offset, len)
     }
 
-    /// Reads the applied frames of `[from, to)` as [`Journal::read`] does, with their verdicts.
-    pub fn read_applied(&self, from: LogIndex, to: LogIndex, bytes_max: usize) -> io::Result<Vec<(Frame, Verdict)>> {
+    /// Reads the applied frames of `[from, to)` as [`Journal::read`] does, with their apply results.
+    pub fn read_applied(
+        &self,
+        from: LogIndex,
+        to: LogIndex,
+        bytes_max: usize,
+    ) -> io::Result<Vec<(Frame, ApplyResult)>> {
         let frames = self.read(from, to, bytes_max)?;
-        let mut with_verdicts = Vec::with_capacity(frames.len());
+        let mut with_apply_results = Vec::with_capacity(frames.len());
         for frame in frames {
-            let Some(verdict) = self.verdict(frame.index)? else { break };
-            with_verdicts.push((frame, verdict));
+            let Some(apply_result) = self.apply_result(frame.index)? else { break };
+            with_apply_results.push((frame, apply_result));
         }
-        Ok(with_verdicts)
+        Ok(with_apply_results)
     }
 
     pub(crate) fn sealed_chunk_of(&self, index: LogIndex) -> Option<SealedChunk> {

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{Inner, Journal};
 use crate::{
+    apply_result::ApplyResult,
     chunk::{CHUNK_HEADER_BYTES, chunk_file, encode_header},
     disk::Form,
     error::Damage,
@@ -19,7 +20,6 @@ use crate::{
     repair::{self, copy_file},
     scan::Scan,
     sealed::SealedChunk,
-    verdict::Verdict,
 };
 
 /// How long a new version waits for readers that hold the chunks, and may be waiting for the archive.
@@ -73,7 +73,7 @@ impl Journal {
         object: &str,
         mends: bool,
         compacted: &Compacted,
-        mut blank: impl FnMut(&Frame, &Verdict) -> io::Result<Vec<u8>>,
+        mut blank: impl FnMut(&Frame, &ApplyResult) -> io::Result<Vec<u8>>,
     ) -> io::Result<Rewritten> {
         let (disk, _held) = (&*self.inner.disk, self.hold_chunks());
         let chunk = self.sealed_chunk_of(first).ok_or_else(|| io::Error::other("the chunk is not sealed"))?;
@@ -83,7 +83,7 @@ impl Journal {
         }
         let own_footer = chunk.read_footer(disk).map(|(footer, _)| footer);
         let footer = own_footer.or_else(|error| if mends { self.footer_of_copy(&chunk) } else { Err(error) });
-        let Footer { ends, terms, verdicts, .. } = footer?;
+        let Footer { ends, terms, apply_results, .. } = footer?;
         let files = mends.then(|| copy_file(first)).into_iter().chain([chunk_file(first)]);
         let scan = |file: String| {
             let len = disk.len(&file)?.unwrap_or(0);
@@ -95,17 +95,18 @@ impl Journal {
         let (mut hash, mut packer, mut bytes) = (Xxh3::new(), Packer::default(), Vec::new());
         hash.update(&header);
         let mut offset = CHUNK_HEADER_BYTES as u64;
-        for (end, verdict) in ends.iter().map(|end| u64::from(*end)).zip(&verdicts) {
-            let (_, term) = terms[terms.partition_point(|(first, _)| *first <= verdict.index) - 1];
+        for (end, apply_result) in ends.iter().map(|end| u64::from(*end)).zip(&apply_results) {
+            let (_, term) = terms[terms.partition_point(|(first, _)| *first <= apply_result.index) - 1];
             let fits = |frame: &Frame| frame.term == term && offset + frame.bytes() as u64 == end;
-            let read = |scan| frame_at(scan, offset, verdict.index).map(|frame| frame.filter(fits)).transpose();
+            let read = |scan| frame_at(scan, offset, apply_result.index).map(|frame| frame.filter(fits)).transpose();
             let lost = || Err(Damage::new(chunk_file(first), offset, "the frame is invalid").into());
             let mut frame = scans.iter_mut().find_map(read).unwrap_or_else(lost)?;
             if frame.kind == FrameKind::Commands {
-                if !frame.ends_chunk() && compacted.covers(frame.index, verdict.context, verdict.positions()) {
+                if !frame.ends_chunk() && compacted.covers(frame.index, apply_result.context, apply_result.positions())
+                {
                     frame = Frame::compacted(frame.index, frame.term, frame.payload.len());
                 }
-                frame.payload = blank(&frame, verdict)?.into();
+                frame.payload = blank(&frame, apply_result)?.into();
             }
             assert!(fits(&frame), "blanking keeps the length of an entry");
             bytes.clear();
@@ -114,7 +115,7 @@ impl Journal {
             packer.add_frame(&frame, &bytes);
             offset = end;
         }
-        let (footer, hash) = footer::encode(first, &ends, &terms, &verdicts, hash).map_err(io::Error::other)?;
+        let (footer, hash) = footer::encode(first, &ends, &terms, &apply_results, hash).map_err(io::Error::other)?;
         Ok(Rewritten { packed: packer.finish(&header, &footer, object), hash })
     }
 
@@ -147,7 +148,7 @@ impl Journal {
         let Inner { disk, chunk_bytes, .. } = &*self.inner;
         let chunk = self.sealed_chunk_of(first).ok_or_else(|| io::Error::other("the chunk is not sealed"))?;
         let (own, copy) = (chunk.read_footer(&**disk)?.0, self.footer_of_copy(&chunk)?);
-        if (own.ends, own.verdicts) != (copy.ends, copy.verdicts) {
+        if (own.ends, own.apply_results) != (copy.ends, copy.apply_results) {
             return Err(io::Error::other("it has the entries of another history"));
         }
         repair::verify_copy(&**disk, first, *chunk_bytes)

@@ -4,7 +4,7 @@ use evener_core::id::{ContextId, Term};
 
 use super::*;
 use crate::{
-    Damage, Frame, FrameKind, Journal, JournalSettings, Verdict,
+    ApplyResult, Damage, Frame, FrameKind, Journal, JournalSettings,
     disk::{DiskImage, Done, FaultyDisk, Op, Space},
     repair,
 };
@@ -82,9 +82,9 @@ fn written() -> (Arc<CountingDisk>, Journal) {
     let (journal, _) = Journal::open(disk.clone(), SETTINGS).unwrap();
     journal.append((0..FRAMES).map(frame).collect(), Box::new(Result::unwrap)).unwrap();
     disk.run();
-    let verdict =
-        |index| Verdict { index: LogIndex(index), accepted: vec![0; index as usize % 2], ..Verdict::default() };
-    journal.applied((0..FRAMES).map(verdict).collect());
+    let apply_result =
+        |index| ApplyResult { index: LogIndex(index), accepted: vec![0; index as usize % 2], ..ApplyResult::default() };
+    journal.applied((0..FRAMES).map(apply_result).collect());
     disk.run();
     (disk, journal)
 }

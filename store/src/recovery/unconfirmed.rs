@@ -39,8 +39,9 @@ pub(super) fn rewrites(
         let last_group = chunk.end().saturating_sub((TORN_BYTES_MAX + CHUNK_HEADER_BYTES) as u64);
         (chunk.first, synced.max(last_group)..chunk.end())
     });
-    // A checkpoint has the verdicts of a chunk until its footer is synced.
-    let confirmed = saved.map(|it| it.open.first().map_or(it.checkpoint.index.next(), |verdict| verdict.index));
+    // A checkpoint has the apply results of a chunk until its footer is synced.
+    let confirmed =
+        saved.map(|it| it.open.first().map_or(it.checkpoint.index.next(), |apply_result| apply_result.index));
     let newest = log.chunks.iter().rev().find_map(Chunk::sealed).filter(|chunk| Some(chunk.next) > confirmed);
     let mut ops = Vec::new();
     for (chunk, range) in newest.map(|it| (it.first, it.end..it.bytes)).into_iter().chain(frames).chain(patches) {

@@ -11,7 +11,7 @@ use evener_core::{
     id::{ContextId, LogIndex, Position, Term},
     time::Timestamp,
 };
-use evener_store::{Done, Frame, FrameKind, Verdict, disk::Scheduler};
+use evener_store::{ApplyResult, Done, Frame, FrameKind, disk::Scheduler};
 
 /// Returns a frame with two events and a payload derived from its index.
 pub(crate) fn frame(index: u64) -> Frame {
@@ -36,10 +36,10 @@ pub(crate) fn frames(range: Range<u64>) -> Vec<Frame> {
     range.map(frame).collect()
 }
 
-/// Returns the verdict of a frame. Of every third frame, one of the two events is rejected.
-pub(crate) fn verdict(index: u64) -> Verdict {
+/// Returns the apply result of a frame. Of every third frame, one of the two events is rejected.
+pub(crate) fn apply_result(index: u64) -> ApplyResult {
     let events = |index: u64| if index.is_multiple_of(3) { 1 } else { 2 };
-    Verdict {
+    ApplyResult {
         index: LogIndex(index),
         context: ContextId(0),
         first: Position((0..index).map(events).sum()),

@@ -10,7 +10,7 @@ use evener_core::{
     id::{LogIndex, Position, Term},
 };
 use evener_store::{
-    Checkpoint, Done, Frame, Journal, JournalSettings, OpenError, Recovered, Verdict,
+    ApplyResult, Checkpoint, Done, Frame, Journal, JournalSettings, OpenError, Recovered,
     chunk::chunk_file,
     disk::{DiskImage, FaultyDisk, Op},
     garbled_tail::GarbledTail,
@@ -30,12 +30,13 @@ fn frame_of(index: u64, term: u64) -> Frame {
     if may_end_chunk(index) && term % 2 == 1 { Frame { context: SEALING, count: 0, ..frame } } else { frame }
 }
 
-fn verdict(index: u64) -> Verdict {
-    let verdict = Verdict { index: LogIndex(index), ..crate::common::verdict(index - index / SEALING_INTERVAL) };
+fn apply_result(index: u64) -> ApplyResult {
+    let apply_result =
+        ApplyResult { index: LogIndex(index), ..crate::common::apply_result(index - index / SEALING_INTERVAL) };
     if may_end_chunk(index) {
-        return Verdict { context: SEALING, first: Position(0), accepted: Vec::new(), events: 0, ..verdict };
+        return ApplyResult { context: SEALING, first: Position(0), accepted: Vec::new(), events: 0, ..apply_result };
     }
-    verdict
+    apply_result
 }
 
 /// A request and the log after it: the term of each frame.
@@ -144,7 +145,7 @@ impl Run {
     fn apply(&mut self, rng: &mut Rng) {
         let durable = self.journal.durable().map_or(0, |index| index.0 + 1);
         let to = self.applied + rng.below(durable.saturating_sub(self.applied) + 1);
-        self.journal.applied((self.applied..to).map(verdict).collect());
+        self.journal.applied((self.applied..to).map(apply_result).collect());
         self.applied = to;
     }
 
@@ -232,7 +233,11 @@ impl Scenario {
         let Some(found) = &recovered.checkpoint else { return };
         assert_eq!(*found, checkpoint(found.index.0, found.term.0), "{case}");
         for index in 0..=found.index.0 {
-            assert_eq!(journal.verdict(LogIndex(index)).unwrap(), Some(verdict(index)), "{case}: verdict {index}");
+            assert_eq!(
+                journal.apply_result(LogIndex(index)).unwrap(),
+                Some(apply_result(index)),
+                "{case}: apply result {index}"
+            );
         }
     }
 }
@@ -258,7 +263,7 @@ fn continue_running(
 ) {
     let mut log = logged(journal);
     let from = recovered.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.index.0 + 1);
-    journal.applied((from..log.len() as u64).map(verdict).collect());
+    journal.applied((from..log.len() as u64).map(apply_result).collect());
     for count in [1, 30] {
         let next = log.len() as u64;
         log.resize(log.len() + count, 99);

@@ -3,11 +3,11 @@
 
 use std::{io, sync::Arc};
 
-use crate::common::{ManualScheduler, frame_of, frames, verdict};
+use crate::common::{ManualScheduler, apply_result, frame_of, frames};
 use bytes::Bytes;
 use evener_core::id::{ClusterId, ContextId, Incarnation, LogIndex, NodeId, Term};
 use evener_store::{
-    Checkpoint, Identity, Journal, JournalSettings, OpenError, Recovered, Verdict,
+    ApplyResult, Checkpoint, Identity, Journal, JournalSettings, OpenError, Recovered,
     disk::{Disk, DiskImage, FaultyDisk, Op, SECTOR_BYTES},
     recovery::UnusableCheckpoint,
 };
@@ -35,7 +35,7 @@ fn directory() -> DiskImage {
     for (from, to, applied) in [(0, 50, 20), (50, FRAMES, 125)] {
         journal.append(frames(from..to), Box::new(Result::unwrap)).unwrap();
         scheduler.run();
-        journal.applied((0..=applied).map(verdict).collect());
+        journal.applied((0..=applied).map(apply_result).collect());
         scheduler.run();
         journal.save_checkpoint(checkpoint(applied), Box::new(Result::unwrap));
         journal.save_committed(LogIndex(applied));
@@ -80,11 +80,11 @@ fn start_and_use(image: DiskImage, case: &str) -> Observed {
         assert_eq!(found, checkpoint(found.index.0), "{case}");
         found.index.0 + 1
     });
-    journal.applied((replay..FRAMES).map(verdict).collect());
+    journal.applied((replay..FRAMES).map(apply_result).collect());
     scheduler.run();
     assert_eq!(journal.stopped(), None, "{case}");
     for index in 0..FRAMES {
-        assert_eq!(journal.verdict(LogIndex(index)).unwrap(), Some(verdict(index)), "{case}");
+        assert_eq!(journal.apply_result(LogIndex(index)).unwrap(), Some(apply_result(index)), "{case}");
     }
     Observed::Served
 }
@@ -231,10 +231,10 @@ fn p8_a_checkpoint_whose_image_cannot_be_read_is_skipped() {
         let (journal, recovered) = Journal::open_with(Arc::new(disk.clone()), SMALL_CHUNKS, &mut accept).unwrap();
         assert_eq!(recovered.checkpoint, used.map(checkpoint));
         assert_eq!(journal.applied_next(), used.map(|index| LogIndex(index + 1)));
-        journal.applied((used.map_or(0, |index| index + 1)..FRAMES).map(verdict).collect());
+        journal.applied((used.map_or(0, |index| index + 1)..FRAMES).map(apply_result).collect());
         scheduler.run();
         for index in 0..FRAMES {
-            assert_eq!(journal.verdict(LogIndex(index)).unwrap(), Some(verdict(index)));
+            assert_eq!(journal.apply_result(LogIndex(index)).unwrap(), Some(apply_result(index)));
         }
         journal.save_checkpoint(checkpoint(FRAMES - 1), Box::new(Result::unwrap));
         scheduler.run();
@@ -254,7 +254,7 @@ fn p8_a_checkpoint_of_another_cluster_is_skipped_and_one_beyond_the_log_is_damag
         let frames = (0..=index).map(|at| frame_of(at, if at == index { term } else { 1 }));
         journal.append(frames.collect(), Box::new(Result::unwrap)).unwrap();
         scheduler.run();
-        journal.applied((0..=index).map(verdict).collect());
+        journal.applied((0..=index).map(apply_result).collect());
         scheduler.run();
         let image = Bytes::from_static(b"theirs");
         let theirs = Checkpoint { term: Term(term), image, ..checkpoint(index) };
@@ -289,12 +289,12 @@ fn p8_a_checkpoint_of_another_cluster_is_skipped_and_one_beyond_the_log_is_damag
 
 #[test]
 fn p8_a_replay_that_a_footer_contradicts_is_damage() {
-    let changes: [fn(&mut Verdict); 5] = [
-        |verdict| verdict.context = ContextId(1),
-        |verdict| verdict.first.0 += 1,
-        |verdict| verdict.accepted.push(9),
-        |verdict| verdict.events += 1,
-        |verdict| verdict.recorded.0 += 1,
+    let changes: [fn(&mut ApplyResult); 5] = [
+        |apply_result| apply_result.context = ContextId(1),
+        |apply_result| apply_result.first.0 += 1,
+        |apply_result| apply_result.accepted.push(9),
+        |apply_result| apply_result.events += 1,
+        |apply_result| apply_result.recorded.0 += 1,
     ];
     let mut refuse =
         |_: &Checkpoint| Err(UnusableCheckpoint::Unreadable(io::Error::other("its image has another layout")));
@@ -305,11 +305,11 @@ fn p8_a_replay_that_a_footer_contradicts_is_damage() {
         let sealed = journal.chunks().into_iter().filter(|chunk| chunk.hash.is_some());
         assert!(sealed.map(|chunk| chunk.last).max() > Some(LogIndex(index)), "the frame is in a sealed chunk");
         let replayed = |at| {
-            let mut verdict = verdict(at);
+            let mut apply_result = apply_result(at);
             if at == index {
-                change(&mut verdict);
+                change(&mut apply_result);
             }
-            verdict
+            apply_result
         };
         // In batches, as they are applied.
         for from in (0..FRAMES).step_by(7) {
@@ -329,7 +329,7 @@ fn p8_a_log_without_its_first_frames_is_not_opened_without_a_checkpoint() {
     let (journal, _) = Journal::open(Arc::new(disk.clone()), SMALL_CHUNKS).unwrap();
     journal.append(frames(5..30), Box::new(Result::unwrap)).unwrap();
     scheduler.run();
-    journal.applied((5..=20).map(verdict).collect());
+    journal.applied((5..=20).map(apply_result).collect());
     journal.save_checkpoint(checkpoint(20), Box::new(Result::unwrap));
     scheduler.run();
     drop(journal);

@@ -16,7 +16,7 @@ use evener_core::{
     time::Timestamp,
 };
 use evener_store::{
-    ChunkDisk, Damage, Disk, EventReader, Frame, FrameKind, Journal, JournalSettings, Verdict,
+    ApplyResult, ChunkDisk, Damage, Disk, EventReader, Frame, FrameKind, Journal, JournalSettings,
     archive::{self, Archive, Bucket, BucketFault, DOWNLOADS_MAX, MemoryBucket, Reply, Unavailable},
     chunk::chunk_file,
     disk::{DiskImage, FaultyDisk, MemoryDisk, Op},
@@ -57,12 +57,12 @@ fn log(chunk_bytes: u64) -> DiskImage {
         let (done, synced) = mpsc::channel();
         journal.append(vec![frame], Box::new(move |result| done.send(result).unwrap())).unwrap();
         synced.recv().unwrap().unwrap();
-        journal.applied(vec![Verdict {
+        journal.applied(vec![ApplyResult {
             index,
             first: Position(nth),
             accepted: vec![0],
             events: 1,
-            ..Verdict::default()
+            ..ApplyResult::default()
         }]);
     }
     disk.image()

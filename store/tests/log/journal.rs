@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::common::{ManualScheduler, frame, frame_of, frames, verdict, wait_for};
+use crate::common::{ManualScheduler, apply_result, frame, frame_of, frames, wait_for};
 use bytes::Bytes;
 use evener_core::id::{ContextId, LogIndex, Position, Term};
 use evener_store::{
@@ -41,14 +41,14 @@ fn a_chunk_that_is_applied_is_sealed() {
     let disk = Arc::new(MemoryDisk::new());
     let (journal, _) = Journal::open(disk.clone(), SMALL_CHUNKS).unwrap();
     wait_for(|done| journal.append(frames(0..300), done).unwrap());
-    journal.applied((0..300).map(verdict).collect());
+    journal.applied((0..300).map(apply_result).collect());
     wait_for(|done| journal.save_vote("x".into(), done));
     let chunks = journal.chunks();
     assert!(chunks.len() > 3);
     let (open, sealed) = chunks.split_last().unwrap();
     assert!(sealed.iter().all(|chunk| chunk.hash.is_some()) && open.hash.is_none());
     for index in 0..300 {
-        assert_eq!(journal.verdict(LogIndex(index)).unwrap(), Some(verdict(index)));
+        assert_eq!(journal.apply_result(LogIndex(index)).unwrap(), Some(apply_result(index)));
     }
     let (journal, _) = Journal::open(disk, SMALL_CHUNKS).unwrap();
     assert_eq!(journal.chunks(), chunks);
@@ -60,7 +60,7 @@ fn p8_a_copy_with_a_damaged_frame_does_not_replace_its_chunk() {
     let disk = Arc::new(MemoryDisk::new());
     let (journal, _) = Journal::open(disk.clone(), SMALL_CHUNKS).unwrap();
     wait_for(|done| journal.append(frames(0..100), done).unwrap());
-    journal.applied((0..100).map(verdict).collect());
+    journal.applied((0..100).map(apply_result).collect());
     wait_for(|done| journal.append(Vec::new(), done).unwrap());
     let ChunkInfo { first, bytes, .. } = journal.chunks()[0];
     let read = || disk.read(&chunk_file(first), 0, bytes as usize).unwrap();
@@ -75,13 +75,13 @@ fn p8_a_copy_with_a_damaged_frame_does_not_replace_its_chunk() {
 }
 
 #[test]
-fn p8_verdicts_are_found_if_a_sealed_chunk_was_copied_between_unsealed_ones() {
+fn p8_apply_results_are_found_if_a_sealed_chunk_was_copied_between_unsealed_ones() {
     for has_checkpoint in [false, true] {
         let filled = || {
             let disk = Arc::new(MemoryDisk::new());
             let (journal, _) = Journal::open(disk.clone(), SMALL_CHUNKS).unwrap();
             wait_for(|done| journal.append(frames(0..300), done).unwrap());
-            assert!(journal.record((0..300).map(verdict).collect()));
+            assert!(journal.record((0..300).map(apply_result).collect()));
             (disk, journal)
         };
         let ((other_disk, other), (disk, journal)) = (filled(), filled());
@@ -98,9 +98,9 @@ fn p8_verdicts_are_found_if_a_sealed_chunk_was_copied_between_unsealed_ones() {
 
         let (journal, recovered) = Journal::open(disk, SMALL_CHUNKS).unwrap();
         assert_eq!(recovered.checkpoint.is_some(), has_checkpoint);
-        let _ = journal.record((0..300).map(verdict).collect());
+        let _ = journal.record((0..300).map(apply_result).collect());
         for index in 0..300 {
-            assert_eq!(journal.verdict(LogIndex(index)).unwrap(), Some(verdict(index)));
+            assert_eq!(journal.apply_result(LogIndex(index)).unwrap(), Some(apply_result(index)));
         }
     }
 }
@@ -220,7 +220,7 @@ fn applied_frames_are_not_truncated() {
     let (_, journal) = journal_on(&scheduler);
     journal.append(frames(0..10), Box::new(|_| ())).unwrap();
     scheduler.run();
-    journal.applied((0..5).map(verdict).collect());
+    journal.applied((0..5).map(apply_result).collect());
     journal.truncate_after(Some(LogIndex(4)), Box::new(Result::unwrap));
     scheduler.run();
     let answer = Arc::new(Mutex::new(None));
@@ -240,7 +240,7 @@ fn sealed_chunks_are_the_same_on_every_node() {
         let disk = Arc::new(MemoryDisk::new());
         let (journal, _) = Journal::open(disk.clone(), SMALL_CHUNKS).unwrap();
         wait_for(|done| journal.append(log(0, 250), done).unwrap());
-        journal.applied((0..250).map(verdict).collect());
+        journal.applied((0..250).map(apply_result).collect());
         wait_for(|done| journal.truncate_after(Some(LogIndex(249)), done));
         journal.verify().unwrap();
         (disk.image(), journal.chunks())
@@ -259,7 +259,7 @@ fn sealed_chunks_are_the_same_on_every_node() {
             journal.append(log(from, from + 5), Box::new(|_| ())).unwrap();
             scheduler.run();
             if from % 20 == 0 {
-                journal.applied((applied..from + 3).map(verdict).collect());
+                journal.applied((applied..from + 3).map(apply_result).collect());
                 applied = from + 3;
                 let (index, membership) = (LogIndex(applied - 1), Bytes::new());
                 let checkpoint = Checkpoint { index, term: Term(term(index.0)), membership, image: Bytes::new() };
@@ -273,7 +273,7 @@ fn sealed_chunks_are_the_same_on_every_node() {
                 applied = journal.applied_next().map_or(0, |next| next.0);
             }
         }
-        journal.applied((applied..250).map(verdict).collect());
+        journal.applied((applied..250).map(apply_result).collect());
         scheduler.run();
         journal.verify().unwrap();
         (disk.image(), journal.chunks())
@@ -297,17 +297,17 @@ fn blank_frames_are_sealed_with_the_others() {
     let system = Frame { context: ContextId::SYSTEM, ..frame(1) };
     wait_for(|done| journal.append([vec![blank, system], frames(2..90)].concat(), done).unwrap());
     let of = |index: u64| match index {
-        0 => evener_store::Verdict { index: LogIndex(0), ..Default::default() },
-        1 => evener_store::Verdict { context: ContextId::SYSTEM, first: Position(0), ..verdict(1) },
-        2 => evener_store::Verdict { first: Position(5), ..verdict(2) },
-        _ => evener_store::Verdict { first: Position(verdict(index).first.0 + 2), ..verdict(index) },
+        0 => evener_store::ApplyResult { index: LogIndex(0), ..Default::default() },
+        1 => evener_store::ApplyResult { context: ContextId::SYSTEM, first: Position(0), ..apply_result(1) },
+        2 => evener_store::ApplyResult { first: Position(5), ..apply_result(2) },
+        _ => evener_store::ApplyResult { first: Position(apply_result(index).first.0 + 2), ..apply_result(index) },
     };
     journal.applied((0..90).map(of).collect());
     wait_for(|done| journal.save_vote(Bytes::new(), done));
     assert!(journal.chunks()[0].hash.is_some(), "{:?}", journal.stopped());
     let (journal, _) = Journal::open(disk, SMALL_CHUNKS).unwrap();
     for index in 1..journal.chunks()[1].first.0 {
-        assert_eq!(journal.verdict(LogIndex(index)).unwrap(), Some(of(index)));
+        assert_eq!(journal.apply_result(LogIndex(index)).unwrap(), Some(of(index)));
     }
     assert_eq!(journal.read_applied(LogIndex(1), LogIndex(3), usize::MAX).unwrap()[0].1, of(1));
 }
@@ -315,12 +315,12 @@ fn blank_frames_are_sealed_with_the_others() {
 /// The head of a merged context changes with its sources, and appends to it are refused.
 #[test]
 fn a_replay_agrees_with_footers_about_frames_without_events_wherever_the_head_was() {
-    let refused = |index| evener_store::Verdict {
+    let refused = |index| evener_store::ApplyResult {
         index: LogIndex(index),
         context: ContextId(1),
         first: Position(index),
-        recorded: verdict(index).recorded,
-        ..evener_store::Verdict::default()
+        recorded: apply_result(index).recorded,
+        ..evener_store::ApplyResult::default()
     };
     let disk = Arc::new(MemoryDisk::new());
     for again in [false, true] {
@@ -336,12 +336,12 @@ fn a_replay_agrees_with_footers_about_frames_without_events_wherever_the_head_wa
 }
 
 #[test]
-fn verdicts_with_a_gap_stop_the_node() {
+fn apply_results_with_a_gap_stop_the_node() {
     let scheduler = ManualScheduler::default();
     let (_, journal) = journal_on(&scheduler);
     journal.append(frames(0..10), Box::new(|_| ())).unwrap();
     scheduler.run();
-    journal.applied(vec![verdict(0), verdict(2)]);
+    journal.applied(vec![apply_result(0), apply_result(2)]);
     assert_eq!(journal.stopped().unwrap(), "frame 2 was applied, but the next frame is 1");
 }
 
@@ -386,7 +386,7 @@ fn vote_committed_and_checkpoint_are_found_again() {
     journal.save_vote(Bytes::from_static(b"me"), Box::new(Result::unwrap));
     journal.save_committed(LogIndex(7));
     scheduler.run();
-    journal.applied((0..8).map(verdict).collect());
+    journal.applied((0..8).map(apply_result).collect());
     let checkpoint = |index| Checkpoint {
         index: LogIndex(index),
         term: Term(1),

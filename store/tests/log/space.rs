@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use crate::common::{ManualScheduler, frame, frames, verdict};
+use crate::common::{ManualScheduler, apply_result, frame, frames};
 use bytes::Bytes;
 use evener_core::id::{LogIndex, Term};
 use evener_store::{
@@ -37,7 +37,7 @@ fn a_full_disk_makes_the_writer_wait_and_nothing_is_lost() {
             journal.append(vec![frame(index)], done).unwrap();
             scheduler.run();
             let next = acknowledged.load(Relaxed);
-            journal.applied((0..next).map(verdict).collect());
+            journal.applied((0..next).map(apply_result).collect());
             if index == 20 && next > 0 {
                 let image = Bytes::from(vec![7; 500]);
                 let (index, membership) = (LogIndex(next - 1), Bytes::from_static(b"us"));

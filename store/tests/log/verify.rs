@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::common::{ManualScheduler, frames, verdict};
+use crate::common::{ManualScheduler, apply_result, frames};
 use evener_core::id::{LogIndex, Position};
 use evener_store::{
     Journal, JournalSettings,
@@ -20,7 +20,7 @@ fn log() -> DiskImage {
     let (journal, _) = Journal::open(Arc::new(disk.clone()), SMALL_CHUNKS).unwrap();
     journal.append(frames(0..FRAMES), Box::new(Result::unwrap)).unwrap();
     scheduler.run();
-    journal.applied((0..FRAMES).map(verdict).collect());
+    journal.applied((0..FRAMES).map(apply_result).collect());
     scheduler.run();
     disk.image()
 }
@@ -30,7 +30,7 @@ fn disk(image: &DiskImage) -> FaultyDisk {
 }
 
 fn verify(image: &DiskImage) -> LogReport {
-    verify_log(&disk(image), SMALL_CHUNKS.chunk_bytes, &mut |_, frame| Ok(Some(verdict(frame.index.0)))).unwrap()
+    verify_log(&disk(image), SMALL_CHUNKS.chunk_bytes, &mut |_, frame| Ok(Some(apply_result(frame.index.0)))).unwrap()
 }
 
 fn chunks(image: &DiskImage) -> Vec<(String, Vec<u8>)> {
@@ -50,7 +50,7 @@ fn an_undamaged_log_is_read_and_applied_whole() {
 #[test]
 fn p8_a_flipped_bit_of_any_byte_is_found_and_its_events_are_named() {
     let whole = log();
-    let end = |at: u64| verdict(at).first.0 + u64::from(verdict(at).events);
+    let end = |at: u64| apply_result(at).first.0 + u64::from(apply_result(at).events);
     let chunks = chunks(&whole);
     for (number, (file, bytes)) in chunks.iter().enumerate() {
         let is_last = number + 1 == chunks.len();
@@ -64,7 +64,7 @@ fn p8_a_flipped_bit_of_any_byte_is_found_and_its_events_are_named() {
             let [damaged] = found[..] else { panic!("byte {at} of {file}: {found:?}") };
             assert_eq!(&damaged.damage.file, file, "byte {at}");
             let (Some(frame), false) = (damaged.damage.frame, is_last) else { continue };
-            let expected = (Some(verdict(frame.0).first), Some(Position(end(frame.0))));
+            let expected = (Some(apply_result(frame.0).first), Some(Position(end(frame.0))));
             assert_eq!((damaged.from, damaged.to), expected, "byte {at} of {file}");
             assert_eq!(report.frames, FRAMES - 1, "the other frames are read");
         }
@@ -82,7 +82,7 @@ fn all_damage_is_found_and_not_only_the_first() {
     let found: Vec<_> = report.damage.iter().map(|found| (&found.damage.file, found.from, found.to)).collect();
     let first = |file: &String| {
         let digits = file.trim_start_matches("chunks/").trim_end_matches(".chunk");
-        verdict(digits.parse().unwrap()).first
+        apply_result(digits.parse().unwrap()).first
     };
     assert_eq!(found.len(), 3, "{report:?}");
     assert_eq!(found[2], (&files[2], Some(first(&files[1])), Some(first(&files[2]))), "the missing chunk");
@@ -92,9 +92,9 @@ fn all_damage_is_found_and_not_only_the_first() {
 fn another_result_of_applying_a_sealed_frame_is_found() {
     let image = log();
     let mut apply = |_, frame: &evener_store::Frame| {
-        let mut verdict = verdict(frame.index.0);
-        verdict.events += u32::from(frame.index == LogIndex(7));
-        Ok(Some(verdict))
+        let mut apply_result = apply_result(frame.index.0);
+        apply_result.events += u32::from(frame.index == LogIndex(7));
+        Ok(Some(apply_result))
     };
     let report = verify_log(&disk(&image), SMALL_CHUNKS.chunk_bytes, &mut apply).unwrap();
     let [damaged] = &report.damage[..] else { panic!("{report:?}") };

@@ -13,7 +13,7 @@ use evener_sim::{
     case::{COMMAND, Case},
     fault_kind::{FaultKind, Recovery},
     plan::Plan,
-    report::Verdict,
+    report::RunVerdict,
     run,
     soak::Soak,
 };
@@ -111,13 +111,13 @@ fn run_one(args: &Args, case: Case) -> ExitCode {
     eprintln!("{:.0} times as fast as real time ({took:.1} s)", report.virtual_time.as_secs_f64() / took);
     let missing = args.expect.filter(|expected| report.recoveries.kinds().all(|kind| kind != expected));
     match report.verdict() {
-        Verdict::Held if let Some(missing) = missing => {
+        RunVerdict::Held if let Some(missing) = missing => {
             eprintln!("the run had no {missing:?}; choose a seed that has one");
             ExitCode::from(2)
         }
-        Verdict::Held => ExitCode::SUCCESS,
-        Verdict::Broken => ExitCode::from(1),
-        Verdict::Invalid => ExitCode::from(2),
+        RunVerdict::Held => ExitCode::SUCCESS,
+        RunVerdict::Broken => ExitCode::from(1),
+        RunVerdict::Invalid => ExitCode::from(2),
     }
 }
 

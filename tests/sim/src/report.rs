@@ -45,7 +45,7 @@ pub struct Report {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Summary {
     /// The verdict.
-    pub verdict: Verdict,
+    pub verdict: RunVerdict,
     /// The virtual time of the run.
     pub virtual_seconds: u64,
     /// The number of faults that took effect, by kind.
@@ -56,7 +56,7 @@ pub struct Summary {
 
 /// The verdict on a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum RunVerdict {
     /// Every promise held under faults and load.
     Held,
     /// A promise was broken.
@@ -69,11 +69,11 @@ pub enum Verdict {
 impl Report {
     /// Returns the verdict.
     #[must_use]
-    pub fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> RunVerdict {
         match (self.violations.is_empty(), self.is_valid() && !self.is_beyond_promises) {
-            (false, _) => Verdict::Broken,
-            (true, false) => Verdict::Invalid,
-            (true, true) => Verdict::Held,
+            (false, _) => RunVerdict::Broken,
+            (true, false) => RunVerdict::Invalid,
+            (true, true) => RunVerdict::Held,
         }
     }
 
@@ -117,7 +117,7 @@ impl std::fmt::Display for Report {
         if self.is_beyond_promises {
             writeln!(f, "  no leader can be elected: a voter with a torn log waits for one that has lost its disk")?;
         }
-        if self.verdict() != Verdict::Held {
+        if self.verdict() != RunVerdict::Held {
             writeln!(f, "  repeat: {}", self.plan.case().command())?;
         }
         Ok(())
@@ -149,18 +149,18 @@ mod tests {
             virtual_time: Duration::from_secs(80),
             trace: (1, 1),
         };
-        assert_eq!(report.verdict(), Verdict::Held);
+        assert_eq!(report.verdict(), RunVerdict::Held);
         report.acknowledged = 119;
-        assert_eq!(report.verdict(), Verdict::Invalid);
+        assert_eq!(report.verdict(), RunVerdict::Invalid);
         report.acknowledged = 120;
         report.effective_faults = kills(5);
-        assert_eq!(report.verdict(), Verdict::Invalid);
+        assert_eq!(report.verdict(), RunVerdict::Invalid);
         report.plan.scenario = Some(FaultKind::Kill);
-        assert_eq!(report.verdict(), Verdict::Held);
+        assert_eq!(report.verdict(), RunVerdict::Held);
         report.plan.scenario = Some(FaultKind::TornWrite);
-        assert_eq!(report.verdict(), Verdict::Invalid);
+        assert_eq!(report.verdict(), RunVerdict::Invalid);
         report.violations.push(Violation { promise: "P1", what: "x".into() });
-        assert_eq!(report.verdict(), Verdict::Broken);
+        assert_eq!(report.verdict(), RunVerdict::Broken);
         assert!(report.to_string().contains("--seed 1 --seconds 60"));
     }
 }

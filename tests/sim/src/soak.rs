@@ -15,7 +15,7 @@ use tokio::{process::Command, time::timeout};
 
 use super::{
     case::Case,
-    report::{Summary, Verdict},
+    report::{RunVerdict, Summary},
     tally::{Outcome, Tally},
 };
 
@@ -68,8 +68,8 @@ impl Soak {
         let output = output?;
         let summary: Option<Summary> = serde_json::from_slice(&output.stdout).ok();
         let failure = match summary.as_ref().map(|summary| summary.verdict) {
-            Some(Verdict::Held | Verdict::Invalid) => None,
-            Some(Verdict::Broken) => Some(log.keep("a promise is broken")),
+            Some(RunVerdict::Held | RunVerdict::Invalid) => None,
+            Some(RunVerdict::Broken) => Some(log.keep("a promise is broken")),
             None => Some(log.keep(&format!("crashed with {}", output.status))),
         };
         Ok(Outcome { summary, failure })

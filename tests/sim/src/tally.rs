@@ -6,7 +6,7 @@ use super::{
     case::Case,
     counts::Counts,
     fault_kind::{FaultKind, Recovery},
-    report::{Summary, Verdict},
+    report::{RunVerdict, Summary},
 };
 
 /// How the process of a run ended.
@@ -37,7 +37,7 @@ impl Tally {
         self.runs += 1;
         self.failures.extend(outcome.failure.map(|failure| (case, failure)));
         let Some(summary) = outcome.summary else { return };
-        self.invalid.extend((summary.verdict == Verdict::Invalid).then_some(case));
+        self.invalid.extend((summary.verdict == RunVerdict::Invalid).then_some(case));
         self.virtual_seconds += summary.virtual_seconds;
         self.faults.merge(summary.faults);
         self.recoveries.merge(summary.recoveries);
@@ -71,7 +71,7 @@ mod tests {
     fn an_invalid_run_does_not_fail_the_soak_and_can_be_repeated() {
         let (held, invalid) = (Case::new(1, 20), Case::new(2, 20));
         let mut tally = Tally::default();
-        for (case, verdict) in [(held, Verdict::Held), (invalid, Verdict::Invalid)] {
+        for (case, verdict) in [(held, RunVerdict::Held), (invalid, RunVerdict::Invalid)] {
             let (faults, recoveries) = Default::default();
             let summary = Summary { verdict, virtual_seconds: 20, faults, recoveries };
             tally.add(case, Outcome { summary: Some(summary), failure: None });

@@ -98,13 +98,13 @@ fn writable(files: &Arc<dyn Disk>, unsealed: LogIndex, scratch: Arc<dyn Disk>) -
 /// events.
 fn compacted_floors(disk: &dyn Disk, chunk_bytes: u64, index: &Index, at: LogIndex) -> io::Result<Floors> {
     let mut floors = Floors::new();
-    for_each_until(disk, chunk_bytes, at, |_, frame, verdict| {
-        let (position, recorded, entry) = (verdict.positions().end, verdict.recorded, frame.index);
+    for_each_until(disk, chunk_bytes, at, |_, frame, apply_result| {
+        let (position, recorded, entry) = (apply_result.positions().end, apply_result.recorded, frame.index);
         if frame.is_compacted() {
             floors.entry(COMPACTED).or_insert(Floor { first_entry: entry, ..Floor::default() });
         }
-        if frame.is_compacted() && verdict.events > 0 && position > index.first(verdict.context) {
-            floors.insert(verdict.context, Floor { position, first_entry: entry, last_entry: entry, recorded });
+        if frame.is_compacted() && apply_result.events > 0 && position > index.first(apply_result.context) {
+            floors.insert(apply_result.context, Floor { position, first_entry: entry, last_entry: entry, recorded });
         }
     })?;
     for (context, floor) in floors.iter_mut().filter(|(context, _)| **context != COMPACTED) {

@@ -13,7 +13,7 @@ use evener_core::{
     state::State,
 };
 use evener_store::{
-    Disk, Frame, Verdict,
+    ApplyResult, Disk, Frame,
     archive::Bucket,
     baseline::for_each_until,
     chunk::chunk_file,
@@ -100,11 +100,11 @@ impl Plan {
         let mut cut = Cut::find(&*source, chunk_bytes, to)?;
         let (whole, mut at_cut, mut sizes) = (Replay::after(cut.baseline.take())?, None, Sizes::default());
         if let Some(replaced) = &whole.replaced {
-            for_each_until(&*source, chunk_bytes, replaced.baseline.at, |chunk, frame, verdict| {
+            for_each_until(&*source, chunk_bytes, replaced.baseline.at, |chunk, frame, apply_result| {
                 if frame.index == chunk {
                     sizes.begin(&*source, chunk, true);
                 }
-                sizes.add(frame, verdict);
+                sizes.add(frame, apply_result);
             })?;
         }
         let report = verify_log_after(&*source, chunk_bytes, whole.replaced.clone(), &mut |location, frame| {
@@ -118,11 +118,11 @@ impl Plan {
                     sizes.add(rest, &fork.apply(rest)?);
                 }
             }
-            let verdict = whole.apply(frame)?;
+            let apply_result = whole.apply(frame)?;
             if at_cut.is_none() {
-                sizes.add(frame, &verdict);
+                sizes.add(frame, &apply_result);
             }
-            Ok(Some(verdict))
+            Ok(Some(apply_result))
         })?;
         check_applied(report)?;
         let at_cut = at_cut.unwrap_or_else(|| whole.fork());
@@ -185,19 +185,19 @@ impl Sizes {
         self.chunks.insert(chunk, ChunkSize { bytes: 0, is_packed, is_sealed });
     }
 
-    fn add(&mut self, frame: &Frame, verdict: &Verdict) {
+    fn add(&mut self, frame: &Frame, apply_result: &ApplyResult) {
         let (first, chunk) = self.chunks.iter_mut().next_back().expect("a chunk's first frame has added it");
         self.last = frame.index;
         if frame.needs_baseline() {
-            *self.stubs.entry(verdict.context).or_default() += u64::from(verdict.events);
+            *self.stubs.entry(apply_result.context).or_default() += u64::from(apply_result.events);
         }
         if frame.is_compacted() && chunk.is_packed {
             return chunk.bytes += COMPACTED_ENTRY_BYTES;
         }
         let words = if chunk.is_packed { frame.payload.as_chunks::<8>().0 } else { &[] };
         chunk.bytes += (frame.bytes() - 8 * words.iter().filter(|word| **word == [0; 8]).count()) as u64;
-        self.derived += FOOTER_BYTES_PER_ENTRY + INDEX_BYTES_PER_EVENT * u64::from(verdict.events);
-        if verdict.events == 0 || frame.is_compacted() {
+        self.derived += FOOTER_BYTES_PER_ENTRY + INDEX_BYTES_PER_EVENT * u64::from(apply_result.events);
+        if apply_result.events == 0 || frame.is_compacted() {
             return;
         }
         self.indexed = *first;
@@ -205,9 +205,9 @@ impl Sizes {
             return;
         }
         let entry: Entry<EncodedEvent<'_>> = read_entry(&frame.payload).expect("it was applied");
-        let appends = verdict.accepted.iter().filter_map(|command| entry.commands[*command as usize].append());
+        let appends = apply_result.accepted.iter().filter_map(|command| entry.commands[*command as usize].append());
         let stubs = appends.flat_map(|append| &append.events).filter(|event| event.is_erased());
-        *self.stubs.entry(verdict.context).or_default() += stubs.count() as u64;
+        *self.stubs.entry(apply_result.context).or_default() += stubs.count() as u64;
     }
 }
 

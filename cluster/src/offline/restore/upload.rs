@@ -14,7 +14,7 @@ use evener_core::{
     state::State,
 };
 use evener_store::{
-    Disk, EventReader, Frame, Verdict,
+    ApplyResult, Disk, EventReader, Frame,
     archive::{Bucket, wait_for_reply},
     chunk::{CHUNK_DIR, chunk_file},
     chunk_disk::Packed,
@@ -117,11 +117,11 @@ impl<'u> Uploads<'u> {
 }
 
 /// Adds the frame that has led to this state to an index, and writes its full parts.
-pub(super) fn add_to_index(index: &Index, state: &State, frame: &Frame, verdict: &Verdict) -> io::Result<()> {
+pub(super) fn add_to_index(index: &Index, state: &State, frame: &Frame, apply_result: &ApplyResult) -> io::Result<()> {
     if state.changed == frame.index {
         index.set_compaction(state.safeguards.compaction.clone());
     }
-    let Verdict { recorded, first, accepted, events: 1.., .. } = verdict else { return Ok(()) };
+    let ApplyResult { recorded, first, accepted, events: 1.., .. } = apply_result else { return Ok(()) };
     index.apply_accepted(frame.index, *recorded, *first, accepted, &frame.payload).map_err(io::Error::other)?;
     if index.complete_recent_part(PART_EVENTS) {
         index.write_files()?;

@@ -12,7 +12,7 @@ use crate::{
     command::{
         Assign, Change, Command, LetterChange, LetterMove, Outcome, Selection, SequenceLease, TokenMove, WorkerChange,
     },
-    evidence::{Ejection, Evidence, Failed, Verdict},
+    evidence::{Ejection, Evidence, Failed, RetryDecision},
     id::{NodeId, Position, SessionId},
     letter::SequenceKey,
     replay::ResetTo,
@@ -49,7 +49,7 @@ impl Owner {
     }
 
     /// Fails at the event of the stream with this number, and sets it aside after so many attempts.
-    fn fail(&mut self, nth: u64, attempts: u32) -> Verdict {
+    fn fail(&mut self, nth: u64, attempts: u32) -> RetryDecision {
         let (call, name) = (self.call(), std::format!("s{nth}"));
         let event =
             Failed { sequence: key(&name), position: Position(nth), attempt: 1, is_letter: false, is_borrowed: false };
@@ -59,7 +59,7 @@ impl Owner {
             send(&mut self.log, 1, vec![letter], vec![TokenMove { segment, epoch, next: Position(nth + 1) }]),
             []
         );
-        self.evidence.verdict(self.now, &call, &event)
+        self.evidence.decide_retry(self.now, &call, &event)
     }
 
     /// Lets the borrower of a sequence handle its event, or fail at it.
@@ -154,7 +154,7 @@ fn the_waits_between_trials_double_and_a_success_ends_them() {
         owner.wait(Duration::from_secs(seconds));
         assert_eq!(owner.ejection(), Some(Ejection::OnTrial(until.after(TRIAL_TIME))));
         assert!(planned_for(&owner.log, 1) > 0);
-        assert_eq!(owner.fail(nth, 1), Verdict::Doubted);
+        assert_eq!(owner.fail(nth, 1), RetryDecision::Doubted);
     }
     owner.wait(Duration::from_secs(120));
     owner.succeed();
@@ -254,7 +254,7 @@ fn p6_the_restart_of_a_worker_does_not_hide_an_outage() {
     (0..5).for_each(|nth| _ = owner.fail(nth, 1));
     owner.restart(Some(5), 1);
     owner.is_lost = false;
-    assert_eq!(owner.fail(6, 1), Verdict::Doubted);
+    assert_eq!(owner.fail(6, 1), RetryDecision::Doubted);
 }
 
 #[test]
@@ -304,9 +304,9 @@ fn p6_a_success_on_one_node_ends_the_doubt_of_the_others() {
     announce(&mut owner.log, 2, Trouble { failing: 5, ..Trouble::default() });
     owner.wait(Duration::from_secs(1));
     assert!(!owner.evidence.trouble(owner.now).succeeds, "its success is older");
-    assert_eq!(owner.fail(0, 1), Verdict::Doubted);
+    assert_eq!(owner.fail(0, 1), RetryDecision::Doubted);
     announce(&mut owner.log, 3, Trouble { succeeds: true, ..Trouble::default() });
-    assert_eq!(owner.fail(1, 1), Verdict::Retry);
+    assert_eq!(owner.fail(1, 1), RetryDecision::Retry);
     owner.succeed();
     assert!(owner.evidence.trouble(owner.now).succeeds);
 }
@@ -314,14 +314,14 @@ fn p6_a_success_on_one_node_ends_the_doubt_of_the_others() {
 #[test]
 fn the_failures_of_all_nodes_add_up_to_an_outage_which_revives_the_dead_once() {
     let mut owner = Owner::new();
-    assert_eq!(owner.fail(0, 1), Verdict::Retry);
+    assert_eq!(owner.fail(0, 1), RetryDecision::Retry);
     let last = failed(&owner.log, "s0", 0, 2, true);
     send(&mut owner.log, 1, vec![last], vec![]);
     assert_eq!(owner.wait(Duration::ZERO), []);
     [2, 3].into_iter().for_each(|node| announce(&mut owner.log, node, Trouble { failing: 2, ..Trouble::default() }));
     assert_eq!(owner.wait(Duration::ZERO), [key("s0")]);
     owner.evidence.revived(owner.now, &key("s0"));
-    assert_eq!((owner.wait(Duration::ZERO), owner.fail(1, 1)), (vec![], Verdict::Doubted));
+    assert_eq!((owner.wait(Duration::ZERO), owner.fail(1, 1)), (vec![], RetryDecision::Doubted));
 }
 
 #[test]

@@ -51,5 +51,5 @@ pub fn may_concern(reader: &EventReader, erasure: &Erasure, chunk: LogIndex, cop
         return Ok(true);
     }
     Ok(has_dropped(chunk)
-        && reader.journal.outline(chunk)?.1.verdicts.iter().any(|it| it.context == context && it.events > 0))
+        && reader.journal.outline(chunk)?.1.apply_results.iter().any(|it| it.context == context && it.events > 0))
 }

@@ -202,8 +202,8 @@ impl Planner {
         while !entries.is_empty() {
             let frames = reader.journal.read_applied(entries.start, entries.end, SEARCH_BYTES)?;
             entries.start = frames.last().map_or(entries.end, |(last, _)| last.index.next());
-            for (frame, verdict) in frames {
-                if verdict.recorded.since(*stored.get_or_insert(verdict.recorded)) > SETTING_TIME_MAX {
+            for (frame, apply_result) in frames {
+                if apply_result.recorded.since(*stored.get_or_insert(apply_result.recorded)) > SETTING_TIME_MAX {
                     return Ok(None);
                 }
                 let commands = decode_entry(&frame.payload).map(|entry| entry.commands).unwrap_or_default();

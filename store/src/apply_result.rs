@@ -1,4 +1,4 @@
-//! The verdict of a frame: which of its appends were stored, and at which positions.
+//! The result of applying a frame: which of its appends were stored, and at which positions.
 
 use std::ops::Range;
 
@@ -9,10 +9,10 @@ use evener_core::{
 
 use crate::varint::{self, InvalidVarint};
 
-/// The result of applying one frame. Every frame has a verdict, even a blank one: from then on the journal knows that
+/// The result of applying one frame. Every frame has one, even a blank frame: from then on the journal knows that
 /// the frame will not be truncated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct ApplyResult {
     /// The index of the frame.
     pub index: LogIndex,
     /// The frame's context.
@@ -27,7 +27,7 @@ pub struct Verdict {
     pub recorded: Timestamp,
 }
 
-impl Verdict {
+impl ApplyResult {
     /// Returns the positions of its stored events.
     #[must_use]
     pub fn positions(&self) -> Range<Position> {
