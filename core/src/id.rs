@@ -103,18 +103,18 @@ impl FeatureLevel {
     /// From this level on handlers can emit events and be webhooks, contexts can be created, and letters can be
     /// edited.
     pub const PROCESSING: Self = Self(4);
-    /// From this level on processors have versions and can be edited, programs can connect to handle events, and
+    /// From this level on processors have versions and can be edited, workers can connect to handle events, and
     /// clusters can be restored.
     pub const VERSIONS: Self = Self(5);
     /// From this level on a processor gets the events that any program of its nodes handles, and promotions of versions
     /// care for events that were set aside meanwhile.
     pub const PROGRAMS: Self = Self(7);
     /// From this level on nodes announce whether they run handler programs and send webhooks, letters can be selected
-    /// by the time and the type of their failure, a member whose directory was emptied is replaced, and programs that
-    /// connect have components and run hooks of replays.
+    /// by the time and the type of their failure, a member whose directory was emptied is replaced, and
+    /// workers have components and run hooks of replays.
     pub const ABILITIES: Self = Self(8);
     /// From this level on a sequence that is set aside can have any number of events, nodes announce how many segments
-    /// they take, and functions of programs that connect can name sequences.
+    /// they take, and functions of workers can name sequences.
     pub const BOUNDS: Self = Self(9);
     /// From this level on commands and webhooks can handle several events of a segment at the same time.
     pub const CONCURRENCY: Self = Self(10);

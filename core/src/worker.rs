@@ -333,7 +333,7 @@ impl<T: EventNames + Clone> Worker<T> {
             if (is_set_aside || stalled.is_some_and(|stalled| position >= stalled.position)) && !works.is_empty() {
                 break;
             }
-            // A segment can have waited for a program that names sequences, and then with an event of any sequence.
+            // A segment can have waited for a worker that names sequences, and then with an event of any sequence.
             if !is_set_aside && self.resumes_stall(now, position) {
                 return self.begin(now, effects);
             }

@@ -1493,13 +1493,13 @@ class ProcessorDefinition(TypedDict):
     on_error: NotRequired[Literal["set-aside"] | Literal["stop"] | Literal["skip"] | None]
     #: Whether it replaces the present version once it has caught up.
     promote: NotRequired[bool]
-    #: Whether programs that connect to the nodes handle its events.
+    #: Whether workers handle its events.
     remote: NotRequired[bool]
     #: The retry policy for failed events.
     retry: NotRequired[ProcessorDefinitionRetry | None]
     #: The number of segments.
     segments: NotRequired[int | None]
-    #: The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`, `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the programs that connect.
+    #: The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`, `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the workers.
     sequencing: NotRequired[str | list[str] | None]
     #: The first event to handle.
     start: NotRequired[Literal["beginning"] | Literal["head"] | ProcessorDefinitionStartPosition | ProcessorDefinitionStartTime | None]
@@ -1991,7 +1991,7 @@ class WantedBy(TypedDict):
 
 
 class Worker(TypedDict):
-    """A program that handles the events of a remote processor, once for each node that it is connected to."""
+    """A worker that handles the events of a remote processor, once for each node that it is connected to."""
 
     #: Whether every call fails in it, so that it gets events only if there is no other worker.
     ejected: NotRequired[bool]

@@ -256,12 +256,12 @@ class Client(Reader[Reading]):
         With `aggregate`, the handler is a process manager: it gets a `Process`, a delivery with the durable `state` of
         its sequence. It is not called in a replay, and excludes `batch` and `database`.
 
-        The program is connected to all servers, and handles up to `credits` events of each at a time, `concurrency` of
+        The worker is connected to all servers, and handles up to `credits` events of each at a time, `concurrency` of
         them of one segment. Each call has a thread, and each call of an `async` function also has an event loop. The
-        status lists the program as `worker`: by default EVENER_WORKER, else HOST:PID.
+        status shows it under the name `worker`: by default EVENER_WORKER, else HOST:PID.
 
         After a reset, `before_replay` runs before any event is handled, and `after_replay` when the replay has ended.
-        Each runs at least once, in one of the connected programs, and is retried if it raises an exception.
+        Each runs at least once, in one of the connected workers, and is retried if it raises an exception.
 
         `wrap` gets the argument of each call of a handler, and returns a context manager that surrounds the call inside
         its transaction. It sees the handler's exception, and cannot suppress it.

@@ -1579,13 +1579,13 @@ export interface ProcessorCreateOptions {
   /** Whether it replaces the present version once it has caught up. */
   promote?: boolean;
   reason?: string | null;
-  /** Whether programs that connect to the nodes handle its events. */
+  /** Whether workers handle its events. */
   remote?: boolean;
   /** The retry policy for failed events. */
   retry?: RetryPolicy | null;
   /** The number of segments. */
   segments?: number | null;
-  /** The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`, `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the programs that connect. */
+  /** The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`, `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the workers. */
   sequencing?: string | Array<string> | null;
   /** The first event to handle. */
   start?: "beginning" | "head" | StartPosition | StartTime | null;
@@ -1625,13 +1625,13 @@ export interface ProcessorDefinition {
   on_error?: "set-aside" | "stop" | "skip" | null;
   /** Whether it replaces the present version once it has caught up. */
   promote?: boolean;
-  /** Whether programs that connect to the nodes handle its events. */
+  /** Whether workers handle its events. */
   remote?: boolean;
   /** The retry policy for failed events. */
   retry?: ProcessorDefinitionRetry | null;
   /** The number of segments. */
   segments?: number | null;
-  /** The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`, `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the programs that connect. */
+  /** The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`, `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the workers. */
   sequencing?: string | Array<string> | null;
   /** The first event to handle. */
   start?: "beginning" | "head" | ProcessorDefinitionStartPosition | ProcessorDefinitionStartTime | null;
@@ -2510,7 +2510,7 @@ export interface WhyOptions {
   timeout?: number;
 }
 
-/** A program that handles the events of a remote processor, once for each node that it is connected to. */
+/** A worker that handles the events of a remote processor, once for each node that it is connected to. */
 export interface Worker {
   /** Whether every call fails in it, so that it gets events only if there is no other worker. */
   ejected?: boolean;

@@ -206,7 +206,7 @@ export class Client {
 
   /**
    * Handles the events of a processor, which it creates if it is missing, until the signal is aborted, Ctrl-C or SIGTERM.
-   * The program is connected to all servers.
+   * The worker is connected to all servers.
    */
   async work<Data = any, Db extends Database = any>(
     processor: string,

@@ -1,4 +1,4 @@
-/** Declaring and creating the processor that a program works for. */
+/** Declaring and creating the processor of a worker. */
 
 import { Admin, type ProcessorCreateOptions } from "./api.js";
 import { namedTypes } from "./criteria.js";
@@ -19,7 +19,7 @@ export const ON_ACCEPTED = Symbol("on accepted");
 export class Creation {
   /** The name of the declared version. */
   readonly offered: string;
-  /** The stored types that the program handles, or none if it takes all. */
+  /** The stored types that the worker handles, or none if it takes all. */
   readonly types: string[];
   /** What offers declare, until one is accepted: a later one must not undo the change of an operator. */
   declaration?: string;

@@ -41,7 +41,7 @@ export interface Reset {
   context?: any;
 }
 
-/** A hook of a replay. It runs at least once, in one of the connected programs, and is retried after any error. */
+/** A hook of a replay. It runs at least once, in one of the connected workers, and is retried after any error. */
 export type Hook = (reset: Reset) => void | Promise<void>;
 
 /** What every handler receives beside its events. Only `component` is enumerable, so that a delivery can be cloned. */
@@ -88,7 +88,7 @@ export type Wrapper<Stored = StoredEvent, Db = Untyped> = (
 
 /** The options of `work` whose types depend on neither the events nor the database. */
 export interface WorkOptions {
-  /** What the program declares of the processor, and how it is created if it is missing; false: it must exist. */
+  /** What the worker declares of the processor, and how it is created if it is missing; false: it must exist. */
   create?: ProcessorCreateOptions | boolean;
   /** How many events or batches of each server are handled at a time: by default 16. With fewer, none is sent ahead. */
   credits?: number;

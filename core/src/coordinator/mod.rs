@@ -139,7 +139,7 @@ pub enum Input<T> {
         /// The events that match the criteria.
         works: Vec<Work<T>>,
     },
-    /// The answer to [`Effect::Read`] if no program that is connected to this node can name the sequences of the
+    /// The answer to [`Effect::Read`] if no worker that is connected to this node can name the sequences of the
     /// events, so that it is not known which segments hold them.
     Unnamed {
         /// The first of these events.

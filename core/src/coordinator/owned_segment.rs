@@ -226,7 +226,7 @@ impl OwnedSegment {
         if self.phase == Phase::Owned && segment_view.motion != Motion::Stay {
             self.begin_leaving(now, effects);
         }
-        // The log ends a back-off early when the first program connects.
+        // The log ends a back-off early when the first worker connects.
         if now < self.inherited_due && segment_view.stalled.is_some_and(|(.., wait)| wait.is_zero()) {
             self.replace_worker(now, effects);
         }

@@ -57,7 +57,7 @@ enum Disturbance {
     Throttle(Option<u32>),
     /// The handlers of a node hang, or continue.
     ToggleHang(u64),
-    /// For a while, no program is connected to a node that can name the sequences of events.
+    /// For a while, no worker is connected to a node that can name the sequences of events.
     LoseNames(u64),
     TakeStep(usize),
 }

@@ -74,7 +74,7 @@ pub enum Handler {
     Exec(String),
     /// By requests to this URL.
     Webhook(String),
-    /// By programs that connect to the nodes.
+    /// By workers, which connect to the nodes.
     Remote,
     /// By requests to this URL, each with up to this many events.
     WebhookBatch(String, u32),
@@ -135,10 +135,9 @@ impl fmt::Display for InvalidDefinition {
                  has the plain name",
             ),
             Self::Components(error) => error.fmt(f),
-            Self::Function => f.write_str(
-                "only a program that connects to the nodes can have a function that names sequences, not a command or \
-                 a webhook",
-            ),
+            Self::Function => {
+                f.write_str("only a worker can have a function that names sequences, not a command or a webhook")
+            }
             Self::Batch(events) => {
                 write!(f, "a request to a webhook must have 1 to {WEBHOOK_BATCH_MAX} events, not {events}")
             }

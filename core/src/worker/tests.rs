@@ -543,7 +543,7 @@ fn events_that_were_handled_beside_one_that_failed_are_done() {
 }
 
 #[test]
-fn events_that_a_program_left_wait_behind_the_one_of_their_sequence_that_failed() {
+fn events_that_a_worker_left_wait_behind_the_one_of_their_sequence_that_failed() {
     let mut worker = worker(OnError::SetAside);
     worker.step(T0, Input::Feed((0..5).map(|at| work(at, ["a", "a", "b", "a", "c"][at as usize])).collect()));
     let left = || fault().map(|fault| Fault { kind: FaultKind::Left, ..fault });

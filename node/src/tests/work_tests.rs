@@ -1,4 +1,4 @@
-//! Handlers in a program that is not a node, connected to one over a wire that can be cut.
+//! Handlers in a worker, which is connected to a node over a wire that can be cut.
 
 mod batch_tests;
 
@@ -28,7 +28,7 @@ use evener_server::internal::runners::remote::CONNECT_WAIT;
 use super::{Node, sequence};
 use crate::{
     HasPool, ResetAt, ResetRequest,
-    client::program::{Work, handle_events},
+    client::worker::{Work, handle_events},
     error::ApiError,
     prelude::*,
     settings::Settings,
@@ -37,7 +37,7 @@ use crate::{
 /// How often a test looks again for what it waits for.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Less than what a program gets with an event, and more than with anything else.
+/// Less than what a worker gets with an event, and more than with anything else.
 const EVENT_BYTES: usize = 100;
 
 /// What happens to the bytes of a connection.
@@ -46,12 +46,12 @@ enum Wire {
     Open,
     /// The node gets nothing more, and still sends.
     Held,
-    /// The node has lost the program, and the program does not notice.
+    /// The node has lost the worker, and the worker does not notice.
     Severed,
     Closed,
 }
 
-/// A node with a port, and one connection of a program after the other to it.
+/// A node with a port, and one connection of a worker after the other to it.
 struct Served {
     node: Node,
     folder: TempDir,
@@ -62,7 +62,7 @@ struct Proxy {
     url: String,
     /// The state of each connection.
     wires: Arc<Mutex<Vec<watch::Sender<Wire>>>>,
-    /// The number of bytes that programs got.
+    /// The number of bytes that workers got.
     passed: Arc<AtomicUsize>,
 }
 
@@ -91,11 +91,11 @@ impl Served {
         let (wires, passed) = (proxy.wires.clone(), proxy.passed.clone());
         let to = self.node.url().unwrap().trim_start_matches("http://").to_owned();
         tokio::spawn(async move {
-            while let Ok((program, _)) = listener.accept().await {
+            while let Ok((worker, _)) = listener.accept().await {
                 let (wire, state) = watch::channel(Wire::Open);
                 wires.lock().push(wire);
                 let Ok(node) = TcpStream::connect(&to).await else { return };
-                tokio::spawn(carry(program, node, state, passed.clone()));
+                tokio::spawn(carry(worker, node, state, passed.clone()));
             }
         });
         proxy
@@ -105,7 +105,7 @@ impl Served {
         self.node.append("a", accounts.map(|account| Credited { account })).await.unwrap();
     }
 
-    /// Waits until a program has created the processor.
+    /// Waits until a worker has created the processor.
     async fn created(&self, processor: &str) {
         while self.node.processor(processor).status().await.is_err() {
             sleep(PAUSE).await;
@@ -124,12 +124,12 @@ impl Served {
     }
 }
 
-async fn carry(program: TcpStream, node: TcpStream, mut state: watch::Receiver<Wire>, passed: Arc<AtomicUsize>) {
-    let ((mut from_program, mut to_program), (mut from_node, mut to_node)) = (program.into_split(), node.into_split());
+async fn carry(worker: TcpStream, node: TcpStream, mut state: watch::Receiver<Wire>, passed: Arc<AtomicUsize>) {
+    let ((mut from_worker, mut to_worker), (mut from_node, mut to_node)) = (worker.into_split(), node.into_split());
     let mut is_open = state.clone();
     let answers = async move {
         let mut bytes = [0; 4096];
-        while let Ok(count @ 1..) = from_program.read(&mut bytes).await {
+        while let Ok(count @ 1..) = from_worker.read(&mut bytes).await {
             let is_open = is_open.wait_for(|wire| *wire == Wire::Open).await.is_ok();
             if !is_open || to_node.write_all(&bytes[..count]).await.is_err() {
                 return;
@@ -139,7 +139,7 @@ async fn carry(program: TcpStream, node: TcpStream, mut state: watch::Receiver<W
     let tasks = async {
         let mut bytes = [0; 4096];
         while let Ok(count @ 1..) = from_node.read(&mut bytes).await {
-            if to_program.write_all(&bytes[..count]).await.is_err() {
+            if to_worker.write_all(&bytes[..count]).await.is_err() {
                 return;
             }
             passed.fetch_add(count, SeqCst);
@@ -181,7 +181,7 @@ struct Credited {
     account: u64,
 }
 
-/// The state of a program.
+/// The state of a worker.
 #[derive(Clone)]
 struct App {
     pool: SqlitePool,
@@ -243,7 +243,7 @@ async fn p5_an_event_whose_answer_is_lost_after_the_commit_is_not_handled_again(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p5_a_program_that_was_cut_off_commits_nothing_once_another_one_handles_its_event() {
+async fn p5_a_worker_that_was_cut_off_commits_nothing_once_another_one_handles_its_event() {
     let served = Served::start().await;
     let (pool, narrow) = (served.database(3).await, served.database(1).await);
     let (first, second) = (served.proxy().await, served.proxy().await);
@@ -252,7 +252,7 @@ async fn p5_a_program_that_was_cut_off_commits_nothing_once_another_one_handles_
     served.created("accounts").await;
     served.append(0..1).await;
     served.settled("accounts").await;
-    // The next transaction of this program cannot begin until the connection is returned.
+    // The next transaction of this worker cannot begin until the connection is returned.
     let (connection, passed) = (narrow.acquire().await.unwrap(), first.passed.load(SeqCst));
     served.append(1..2).await;
     while first.passed.load(SeqCst) < passed + EVENT_BYTES {
@@ -275,7 +275,7 @@ async fn p5_a_program_that_was_cut_off_commits_nothing_once_another_one_handles_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_that_is_lost_in_a_transaction_is_not_reported_as_a_failure_of_its_database() {
+async fn a_worker_that_is_lost_in_a_transaction_is_not_reported_as_a_failure_of_its_database() {
     let served = Served::start().await;
     let (pool, narrow) = (served.database(3).await, served.database(1).await);
     let (first, second) = (served.proxy().await, served.proxy().await);
@@ -311,7 +311,7 @@ async fn a_program_that_is_lost_in_a_transaction_is_not_reported_as_a_failure_of
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_hooks_of_a_replay_run_in_a_program_with_its_context() {
+async fn the_hooks_of_a_replay_run_in_a_worker_with_its_context() {
     type Seen = Arc<Mutex<Vec<String>>>;
     #[derive(Clone)]
     struct Log(SqlitePool, Seen);
@@ -348,9 +348,9 @@ async fn the_hooks_of_a_replay_run_in_a_program_with_its_context() {
     working.await.unwrap().unwrap();
     let accounts = served.node.processor("accounts");
     let reset = ResetRequest { context: Some("why".into()), ..ResetRequest::to(ResetAt::Beginning) };
-    // Only a connected program tells the node of its hook.
+    // Only a connected worker tells the node of its hook.
     accounts.reset_with(reset, crate::ResetOptions::default().tables_cleared()).await.unwrap();
-    // The node has stopped waiting for a program. The hook runs when one connects.
+    // The node has stopped waiting for a worker. The hook runs when one connects.
     sleep(CONNECT_WAIT + Duration::from_secs(1)).await;
     let (working, stop) = work();
     while accounts.status().await.unwrap().replay.is_none_or(|replay| replay.phase != "ended") {
@@ -364,7 +364,7 @@ async fn the_hooks_of_a_replay_run_in_a_program_with_its_context() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_components_of_a_program_handle_each_event_and_one_without_replays_resumes_with_the_first_new_one() {
+async fn the_components_of_a_worker_handle_each_event_and_one_without_replays_resumes_with_the_first_new_one() {
     type Seen = Arc<Mutex<Vec<(&'static str, u64)>>>;
     async fn mail(event: Credited, State(seen): State<Seen>) {
         seen.lock().push(("mail", event.account));
@@ -402,7 +402,7 @@ async fn the_components_of_a_program_handle_each_event_and_one_without_replays_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_handles_several_events_of_a_segment_at_the_same_time_in_order_within_each_sequence() {
+async fn a_worker_handles_several_events_of_a_segment_at_the_same_time_in_order_within_each_sequence() {
     /// The calls that are running, the most there were at a time, and the accounts whose events ended.
     type Seen = Arc<Mutex<(usize, usize, Vec<u64>)>>;
     async fn credit(event: Credited, Position(at): Position, State(seen): State<Seen>) {
@@ -439,7 +439,7 @@ async fn a_program_handles_several_events_of_a_segment_at_the_same_time_in_order
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p5_events_behind_one_that_fails_wait_for_it_in_a_program_that_gets_many_at_once() {
+async fn p5_events_behind_one_that_fails_wait_for_it_in_a_worker_that_gets_many_at_once() {
     /// The positions of the events that were handled.
     type Seen = Arc<Mutex<Vec<u64>>>;
     async fn credit(
@@ -504,7 +504,7 @@ async fn p5_events_wait_for_one_whose_emitted_events_the_node_refuses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_function_of_programs_names_sequences_and_events_wait_while_none_is_connected() {
+async fn a_function_of_workers_names_sequences_and_events_wait_while_none_is_connected() {
     /// Whether the event of account 1 can be handled, and the accounts whose events were.
     type Seen = Arc<(AtomicBool, Mutex<Vec<u64>>)>;
     async fn credit(event: Credited, State(seen): State<Seen>) -> Result {
@@ -531,17 +531,17 @@ async fn a_function_of_programs_names_sequences_and_events_wait_while_none_is_co
     stop.cancel();
     working.await.unwrap().unwrap();
 
-    // A program of an earlier version offers no functions.
+    // A worker of an earlier version offers no functions.
     let (url, (request, runner)) = (served.node.url().unwrap().to_owned(), processor().into_parts().unwrap());
     let (functions, batches) = Default::default();
-    let identity = crate::client::program::Identity::new(&request, None, None).into();
+    let identity = crate::client::worker::Identity::new(&request, None, None).into();
     let earlier = Work { processor: "accounts".into(), runner, functions, batches, emits: false, identity };
     let client = crate::client::Client::connect(&url).unwrap();
     let earlier = tokio::spawn(async move { handle_events(&client, &url, earlier, CancellationToken::new()).await });
     served.append(6..8).await;
     let waits = async || {
         let segments = served.node.processor("accounts").status().await.unwrap().segments;
-        let why = "no program that has the function parity for accounts is connected to node";
+        let why = "no worker that has the function parity for accounts is connected to node";
         segments.iter().all(|segment| segment.reason.as_ref().is_some_and(|reason| reason.contains(why)))
     };
     while !waits().await {
@@ -562,7 +562,7 @@ async fn a_function_of_programs_names_sequences_and_events_wait_while_none_is_co
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_applies_its_failure_policy_to_an_existing_processor() {
+async fn a_worker_applies_its_failure_policy_to_an_existing_processor() {
     async fn fail(_: Credited, State(calls): State<Arc<AtomicUsize>>) -> Result {
         calls.fetch_add(1, SeqCst);
         Err(Error::retry("planned"))

@@ -678,7 +678,7 @@ class Events:
 
 
 class ProcessingStub:
-    """The handling of events by programs in any language.
+    """The handling of events by workers in any language.
     """
 
     def __init__(self, channel):
@@ -700,16 +700,16 @@ class ProcessingStub:
 
 
 class ProcessingServicer:
-    """The handling of events by programs in any language.
+    """The handling of events by workers in any language.
     """
 
     def Work(self, request_iterator, context):
-        """Handles events of a processor that was created with `--remote`. The program offers itself in its first message. The
-        node sends it events of the segments that it owns, in order within each segment, and the program answers each with
-        a verdict. Unless the program offers more, the node waits for each answer before it sends the next event of the
-        segment. A program may connect to any node: the segments follow the programs.
+        """Handles events of a processor that was created with `--remote`. The worker offers itself in its first message. The
+        node sends it events of the segments that it owns, in order within each segment, and the worker answers each with
+        a verdict. Unless the worker offers more, the node waits for each answer before it sends the next event of the
+        segment. A worker may connect to any node: the segments follow the workers.
 
-        To end, the program sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
+        To end, the worker sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
         unanswered events have failed and are retried, since one of them may be the cause.
         docs/reference/worker-protocol.md has all rules.
         """
@@ -747,7 +747,7 @@ def add_ProcessingServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Processing:
-    """The handling of events by programs in any language.
+    """The handling of events by workers in any language.
     """
 
     @staticmethod

@@ -1,4 +1,4 @@
-"""What a program declares of its processor: the nodes check it, and a missing processor is created from it."""
+"""What a worker declares of its processor: the nodes check it, and a missing processor is created from it."""
 
 import inspect
 import logging
@@ -35,7 +35,7 @@ class Declaration:
         self._options = _merged({key: value for key, value in options.items() if value is not None}, implied)
         self._fields = {key: value for key, value in self._options.items() if key not in REQUEST_OPTIONS}
         self._encoded = to_json(self._fields) if self._fields else ""
-        #: The stored types that the program handles or has chosen to ignore; none if it takes all.
+        #: The stored types that the worker handles or has chosen to ignore; none if it takes all.
         self.types = _known_types(self._options, implied.get("types", []))
         #: The name in the offer.
         self.name = _versioned(name, self._options.get("version"))

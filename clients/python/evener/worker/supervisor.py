@@ -31,7 +31,7 @@ log = logging.getLogger("evener")
 
 #: How long a worker stops in silence, in seconds.
 STOP_LOG_AFTER = 5.0
-#: A program with fewer `credits` than this default wants few unanswered events, and gets no rows.
+#: A worker with fewer `credits` than this default wants few unanswered events, and gets no rows.
 CREDITS_FOR_ROWS_MIN = 16
 
 

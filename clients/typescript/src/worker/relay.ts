@@ -1,6 +1,6 @@
 /**
  * Calls of `Work` through a thread, which keeps them alive while a handler blocks the event loop. The thread answers
- * heartbeats only while a task is within its deadline, so a node still notices a program that is stuck or frozen.
+ * heartbeats only while a task is within its deadline, so a node still notices a worker that is stuck or frozen.
  */
 
 import { MessageChannel, Worker } from "node:worker_threads";

@@ -31,7 +31,7 @@ export async function work(
   const program = new Program(handlers, options, codec);
   const worker = wellFormed(options.worker || process.env.EVENER_WORKER || `${hostname()}:${process.pid}`);
   const identity = { processor: creation.offered, types: creation.types, worker, instance: randomInt(1, 2 ** 32) };
-  // A program that lowers `credits` may block the event loop, and events that wait in the worker would be late.
+  // A worker that lowers `credits` may block the event loop, and events that wait in it would be late.
   const takesRows = concurrency === 1 && credits >= CREDITS && !program.abilities.checkpoint && !program.hasBatches;
   const limits = { credits, concurrency, rowCredits: takesRows ? ROW_CREDITS : undefined };
   const offer = { ...identity, ...program.abilities, ...limits, heartbeats: true, cancels: true };

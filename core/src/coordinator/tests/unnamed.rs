@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{id::FeatureLevel, limits::Limits, processor::OnError};
 
-/// Returns whether the cluster can have a processor whose sequences only connected programs can name. No other
+/// Returns whether the cluster can have a processor whose sequences only connected workers can name. No other
 /// processor gets events without names, and an edit cannot change who names them.
 pub(super) fn can_lack_names(cluster: &TestCluster) -> bool {
     cluster.state.level >= FeatureLevel::BOUNDS

@@ -100,12 +100,12 @@ fn p6_an_abandoned_event_for_which_there_is_no_room_stalls_its_segment() {
 
 #[test]
 fn a_handler_that_cannot_be_called_leaves_the_cause_of_the_last_attempt() {
-    for (level, cause) in [(FeatureLevel::DEADLINES, "attempt 1 failed"), (FeatureLevel::SAFEGUARDS, "no program")] {
+    for (level, cause) in [(FeatureLevel::DEADLINES, "attempt 1 failed"), (FeatureLevel::SAFEGUARDS, "no worker")] {
         let mut log = set_up(OnError::Stop, 1);
         log.state.sessions.retain(|node, _| *node == NodeId(1));
         log.state.level = level;
         let ((segment, epoch), position) = (place(&log, "s0"), Position(0));
-        let absent = Failure { cause: "no program".into(), ..failure(1, false) };
+        let absent = Failure { cause: "no worker".into(), ..failure(1, false) };
         let stall = |failure, unable| LetterMove::Stall { segment, epoch, position, failure, unable };
         let (lease, sequence) = (SequenceLease::Claim(segment, epoch), key("s0"));
         let tried = LetterMove::Tried { lease, sequence, position, revision: 0, failure: absent.clone(), unable: true };

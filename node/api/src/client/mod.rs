@@ -14,8 +14,8 @@ mod connection;
 mod liveness;
 mod not_evener;
 mod pool;
-pub mod program;
 mod servers;
+pub mod worker;
 
 mod calls;
 mod handshake;

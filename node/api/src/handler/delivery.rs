@@ -240,7 +240,7 @@ pub trait Runner: Send + Sync + 'static {
         None
     }
 
-    /// Asks for the names of the sequences of events, if only a program elsewhere has the function of this name. The
+    /// Asks for the names of the sequences of events, if only a worker has the function of this name. The
     /// error says why it cannot be asked now. `None` if [`sequence`](Self::sequence) returns the names.
     fn ask_sequences(&self, _function: &str, _events: &[Arc<LogEvent>]) -> Option<SequenceNames> {
         None
@@ -289,12 +289,12 @@ pub trait Runner: Send + Sync + 'static {
         None
     }
 
-    /// Returns the tables of checkpoints as each program has them, beginning with the program of a segment.
+    /// Returns the tables of checkpoints as each worker has them, beginning with the worker of a segment.
     fn tables(&self, _segment: SegmentId) -> Vec<Arc<dyn Tables>> {
         self.store().map(|store| store as Arc<dyn Tables>).into_iter().collect()
     }
 
-    /// Returns these tables after a short wait for a program; an error if it is not known now whether there are any.
+    /// Returns these tables after a short wait for a worker; an error if it is not known now whether there are any.
     fn present_tables(&self) -> BoxFuture<'static, Result<Option<Arc<dyn Tables>>>> {
         Box::pin(std::future::ready(Ok(self.tables(SegmentId(0)).pop())))
     }

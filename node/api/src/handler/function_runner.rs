@@ -376,7 +376,7 @@ impl Runner for FunctionRunner {
         };
         let progress = deliveries.first().map(|first| first.checkpoint.clone()).unwrap_or_default();
         deliveries.retain(|delivery| !(*no_replay && delivery.replaying));
-        // A node expects a connected program to commit the progress that it was given, even without a call.
+        // A node expects a worker to commit the progress that it was given, even without a call.
         if deliveries.is_empty() && !progress.is_given() {
             return Box::pin(std::future::ready(Verdict::Handled));
         }

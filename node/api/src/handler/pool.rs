@@ -24,7 +24,7 @@ use super::{
 };
 use crate::process::threads::Threads;
 
-/// Maximum number of unanswered events of one program.
+/// Maximum number of unanswered events of one worker.
 pub const CREDITS_MAX: u32 = 1_024;
 
 /// How long a node that stops waits for segments to be closed. A handler program is killed sooner.

@@ -215,7 +215,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         Ran::until(handled, None)
     }
 
-    /// Returns whether a run without batches goes on. A program that takes batches may have connected since it began.
+    /// Returns whether a run without batches goes on. A worker that takes batches may have connected since it began.
     fn continues(&self, elapsed: Duration) -> bool {
         elapsed <= RUN_MAX && self.runner.batch_events_max() <= 1
     }
@@ -307,7 +307,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
     }
 
     /// Passes events to the handler in rows, which are longer the faster it is. If one fails, those after it in its row
-    /// are of other sequences, or the program leaves them.
+    /// are of other sequences, or the worker leaves them.
     async fn handle_rows(
         &self,
         timer: &HandlerTimer,

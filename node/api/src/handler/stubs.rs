@@ -84,7 +84,7 @@ fn may_quote_erased(verdict: &Verdict, delivered: &[Arc<LogEvent>]) -> bool {
         && delivered.iter().any(|event| !event.is_erased() && event.stub().is_some())
 }
 
-/// Returns whether an event was erased while its delivery waited for a program.
+/// Returns whether an event was erased while its delivery waited for a worker.
 pub fn is_outdated(delivery: &Delivery) -> bool {
     !delivery.stored.is_erased() && delivery.stored.stub().is_some()
 }

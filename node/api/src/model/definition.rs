@@ -64,7 +64,7 @@ pub struct Fields {
     /// is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
-    /// Whether programs that connect to the nodes handle its events.
+    /// Whether workers handle its events.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub remote: bool,
     /// Whether it gets the stubs of erased events, instead of passing over them.
@@ -87,8 +87,7 @@ pub struct Fields {
     #[schemars(with = "super::schema::Criteria")]
     pub criteria: Criteria,
     /// The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`,
-    /// `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the programs
-    /// that connect.
+    /// `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the workers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sequencing: Option<Words>,
     /// The sequencing policy of each component, by its name. Only functions of a program can have components.
@@ -145,7 +144,7 @@ impl Fields {
             (Some(command), None, false) if !command.trim().is_empty() => exec_handler(command)?,
             (None, None, false) | (Some(_), None, false) => {
                 let message = "a processor needs `exec`, `webhook` or `remote`: the command or the URL that handles \
-                               its events, or programs that connect";
+                               its events, or workers";
                 return Err(wrong(message).hint(
                     "give `\"exec\":\"CMD\"`, `\"webhook\":\"URL\"` or `\"remote\":true`, or --exec 'CMD', --webhook \
                      URL or --remote on the command line; processors in Rust are created by their own program",
@@ -210,7 +209,7 @@ pub fn differences(before: &Definition, after: &Definition) -> Vec<String> {
     differs.map(describe).collect()
 }
 
-/// The fields that a connected program reads from a definition in an answer. Unlike [`Fields`], which parses requests,
+/// The fields that a connected worker reads from a definition in an answer. Unlike [`Fields`], which parses requests,
 /// it ignores the fields that a newer server adds.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -236,9 +235,9 @@ impl From<ReportedCriterion> for Criterion {
     }
 }
 
-/// Returns why a connected program with the definition `own` cannot handle the events of an existing processor, whose
+/// Returns why a connected worker with the definition `own` cannot handle the events of an existing processor, whose
 /// definition is in JSON; `None` if it can.
-pub fn differs_for_programs(known: &serde_json::Value, own: &Definition) -> Option<&'static str> {
+pub fn differs_for_workers(known: &serde_json::Value, own: &Definition) -> Option<&'static str> {
     let ReportedFields { item, criteria, sequencing, components } = ReportedFields::deserialize(known).ok()?;
     let policies = |words| serde_json::to_string(&words).expect("words are plain values");
     let wanted = Fields::from(own);
@@ -247,9 +246,9 @@ pub fn differs_for_programs(known: &serde_json::Value, own: &Definition) -> Opti
     let item = Criterion::from(item);
     let gets = if item.is_any() { criteria } else { Criteria(vec![item]) };
     match () {
-        () if gets.joined(&own.criteria) != gets => Some("does not get all events that this program handles"),
+        () if gets.joined(&own.criteria) != gets => Some("does not get all events that this worker handles"),
         () if own.criteria.joined(&gets) != own.criteria => {
-            Some("gets events that this program has no handler for: `.on_any(…)` takes all")
+            Some("gets events that this worker has no handler for: `.on_any(…)` takes all")
         }
         () if !is_same => Some("has a different sequencing policy, or different components"),
         () => None,

@@ -82,7 +82,7 @@ fn sequenced_by(word: &str) -> Result<SequencedBy, ApiError> {
         _ => Err(wrong(format!(
             "`sequencing` is '{word}': it must be key, stream, tag:NAME, extension:NAME, payload:POINTER (a JSON \
              pointer such as /customer/id) or several of these, or key-else-stream, whole, none or function:NAME (a \
-             function of a program that connects) alone"
+             function of a worker) alone"
         ))),
     }
 }

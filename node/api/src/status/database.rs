@@ -43,7 +43,7 @@ pub struct Checked {
     pub requests: u64,
     /// The least time that recent checks took.
     pub cost: Duration,
-    /// Its result; `None` if no program with a database was at hand.
+    /// Its result; `None` if no worker with a database was at hand.
     pub found: Option<Found>,
 }
 

@@ -12,26 +12,26 @@ use tokio_util::sync::CancellationToken;
 use super::{Node, stop_signal};
 use crate::{
     api::{self, Change, What, ask},
-    client::program::{Identity, Work, batches, handle_events},
+    client::worker::{Identity, Work, batches, handle_events},
     codes,
     error::ApiError,
     handler::{self, Processor, Ready},
-    model::{definition::differs_for_programs, sequencing::functions},
+    model::{definition::differs_for_workers, sequencing::functions},
 };
 
 /// The wait between attempts to reach the first node.
 const SERVER_WAIT: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Handles the events of a processor in this program, which is a client of the cluster and not one of its nodes:
-    /// the same code as in a node, with the same guarantees. Returns on Ctrl-C or SIGTERM, once running handlers have
-    /// ended. These signals then no longer end the process, so a program that does anything beside this, such as
-    /// serving requests, calls [`work_with_shutdown`](Self::work_with_shutdown).
+    /// Handles the events of a processor in this program as a worker, which is a client of the cluster and not one of
+    /// its nodes: the same code as in a node, with the same guarantees. Returns on Ctrl-C or SIGTERM, once running
+    /// handlers have ended. These signals then no longer end the process, so a program that does anything beside this,
+    /// such as serving requests, calls [`work_with_shutdown`](Self::work_with_shutdown).
     ///
     /// The processor is created if it does not exist. If no node can be reached, this waits for one. One address is
-    /// enough, such as a load balancer's: the segments move to the nodes that have programs, and each connection gets
-    /// an equal share. If a program disconnects, its unanswered events count as failed, and so does an event whose
-    /// [deadline](Processor::deadline) passes. The status calls the program `HOST:PID`, or what `EVENER_WORKER` says.
+    /// enough, such as a load balancer's: the segments move to the nodes that have workers, and each connection gets
+    /// an equal share. If a worker disconnects, its unanswered events count as failed, and so does an event whose
+    /// [deadline](Processor::deadline) passes. The status calls the worker `HOST:PID`, or what `EVENER_WORKER` says.
     ///
     /// If its token comes from a file and is revoked or expires, it waits for a new token in that file.
     ///
@@ -40,10 +40,10 @@ impl Node {
     ///
     /// What handlers write through a `Checkpoint` takes effect exactly once here, too: even if the program is killed
     /// after it has committed and before a node learns of it, or is cut off and commits later. A replay hook runs in
-    /// one of the programs.
+    /// one of the workers.
     ///
     /// If the processor has a function that names sequences ([`Processor::sequence_by`]), each node sends all events of
-    /// the processor to a program, to ask for their names, and handles nothing while none is connected.
+    /// the processor to a worker, to ask for their names, and handles nothing while none is connected.
     ///
     /// ```no_run
     /// use evener::prelude::*;
@@ -121,7 +121,7 @@ impl Node {
         let work = Work { processor: name.as_str().into(), runner, functions, batches, emits, identity };
         let Some(known) = stop.run_until_cancelled(self.known_processor(&name)).await else { return Ok(()) };
         let known = known?;
-        // The cluster refuses programs for other processors.
+        // The cluster refuses workers for other processors.
         if let Some(known) = known.as_ref().filter(|known| known.definition["remote"] == true) {
             check_compatible(known, &request.definition)?;
         }
@@ -136,7 +136,7 @@ impl Node {
             }
             request.definition.handler = Handler::Remote;
             match self.get(Change { deadline, emit_to, ..Change::new(What::Create(Box::new(request))) }).await {
-                // Another program has created it meanwhile.
+                // Another worker has created it meanwhile.
                 Err(error) if error.is(&codes::EXISTS) => {}
                 Err(error) => return Err(error),
                 Ok(_) => tracing::info!(processor = name, "created the processor"),
@@ -171,9 +171,9 @@ impl Node {
     }
 }
 
-/// Checks that a program with the definition `own` can handle the events of an existing processor.
+/// Checks that a worker with the definition `own` can handle the events of an existing processor.
 fn check_compatible(known: &api::Processor, own: &Definition) -> Result<(), ApiError> {
-    let Some(differs) = differs_for_programs(&known.definition, own) else { return Ok(()) };
+    let Some(differs) = differs_for_workers(&known.definition, own) else { return Ok(()) };
     let hint = "change the handlers, or the processor with `evener processor edit`; or give the processor of this \
                 program another version";
     Err(ApiError::new(&codes::EXISTS, format!("processor {} {differs}", own.name)).hint(hint))

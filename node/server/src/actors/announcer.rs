@@ -15,7 +15,7 @@ use evener_core::{
 use tokio::time::sleep;
 
 use super::NodeServices;
-use crate::runners::remote::{Placement, RemotePrograms};
+use crate::runners::remote::{Placement, RemoteWorkers};
 
 /// The wait before an announcement, in which a worker that knows several nodes connects to all of them.
 const SETTLE_WAIT: Duration = Duration::from_millis(50);
@@ -25,7 +25,7 @@ const SETTLE_WAIT: Duration = Duration::from_millis(50);
 type KnownQuotas = BTreeMap<ProcessorId, (Layout, Quotas)>;
 
 /// Keeps the log in step with the connected workers, until the node stops.
-pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms, embedded: BTreeMap<String, bool>) {
+pub(super) async fn run(services: Arc<NodeServices>, remote: RemoteWorkers, embedded: BTreeMap<String, bool>) {
     let (mut changes, mut session, mut connections) = (services.changes(), services.session(), remote.changes());
     let mut known = KnownQuotas::new();
     let mut pending = || {
@@ -58,7 +58,7 @@ pub(super) async fn run(services: Arc<NodeServices>, remote: RemotePrograms, emb
 /// `embedded` says of each embedded processor whether it has a process manager.
 fn manager_news(
     state: &State,
-    remote: &RemotePrograms,
+    remote: &RemoteWorkers,
     embedded: &BTreeMap<String, bool>,
 ) -> impl Iterator<Item = Command> {
     let has_manager = |Processor { definition, .. }: &Processor| match definition.handler {
@@ -74,7 +74,7 @@ fn reconcile(
     state: &State,
     me: NodeId,
     session: Option<SessionId>,
-    remote: &RemotePrograms,
+    remote: &RemoteWorkers,
     known: &mut KnownQuotas,
 ) -> Vec<Command> {
     let Some(live) = state.sessions.get(&me).filter(|live| Some(live.session) == session) else { return Vec::new() };

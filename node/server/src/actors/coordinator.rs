@@ -483,7 +483,7 @@ impl State {
                 let result = services.handlers.end_phase(runner.clone(), phase, reset).await;
                 let available = runner.available().filter(|_| result.is_err() && !runner.is_reachable());
                 let Some(mut available) = available else { break result.map_err(|error| error.to_string()) };
-                // No program is connected to this node. One may be to the next.
+                // No worker is connected to this node. One may be to the next.
                 if timeout(hook_wait(replay_age(&services, processor)), &mut available).await.is_err() {
                     pass_on_hook(&services, processor, session, &hook).await;
                     available.await;

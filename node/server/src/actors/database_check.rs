@@ -29,8 +29,8 @@ use crate::handler::Runner;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for a check, and how far it doubles. A frozen worker must not keep the others from being asked.
 const CHECK_WAIT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(64));
-/// The most programs that one check asks. They should all have the same database.
-const PROGRAMS_ASKED_MAX: usize = 2;
+/// The most workers that one check asks. They should all have the same database.
+const WORKERS_ASKED_MAX: usize = 2;
 /// The least time after a check that has failed.
 const FAILED_REST: Duration = Duration::from_millis(100);
 /// The number of checks of which the fastest counts as their cost.
@@ -116,7 +116,7 @@ impl Checks {
                 false
             });
             let mut tables = self.runner.tables(suspect.unwrap_or_else(|| self.segment_in_turn(turn)));
-            tables.truncate(PROGRAMS_ASKED_MAX);
+            tables.truncate(WORKERS_ASKED_MAX);
             if !tables.is_empty() {
                 let begun = Instant::now();
                 let result = timeout(wait, self.inspection.run(&tables)).await;

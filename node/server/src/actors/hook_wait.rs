@@ -1,4 +1,4 @@
-//! The wait of a replay's hook for a program, and its move to another node.
+//! The wait of a replay's hook for a worker, and its move to another node.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use evener_core::{
 
 use super::NodeServices;
 
-/// The longest time that a hook waits for a program on one node.
+/// The longest time that a hook waits for a worker on one node.
 const HOOK_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Returns how long a replay has waited for its hook.
@@ -23,13 +23,13 @@ pub(super) fn replay_age(services: &NodeServices, processor: ProcessorId) -> Dur
     services.look(|state, _| replay(state)).map_or(Duration::ZERO, |started| services.wall().since(started))
 }
 
-/// Returns how long a hook waits for a program on one node, if the replay is as old as `age`. To pass the hook on adds
-/// to the log, so it becomes rarer the longer no program is connected to any node.
+/// Returns how long a hook waits for a worker on one node, if the replay is as old as `age`. To pass the hook on adds
+/// to the log, so it becomes rarer the longer no worker is connected to any node.
 pub(super) fn hook_wait(age: Duration) -> Duration {
     (age / 2).min(HOOK_WAIT_MAX)
 }
 
-/// Hands the segment whose owner runs a hook to the next node: no program that has the hook is connected to this one.
+/// Hands the segment whose owner runs a hook to the next node: no worker that has the hook is connected to this one.
 pub(super) async fn pass_on_hook(services: &NodeServices, processor: ProcessorId, session: SessionId, hook: &Hook) {
     let node = services.me();
     let to = services.look(|state, _| {
@@ -39,7 +39,7 @@ pub(super) async fn pass_on_hook(services: &NodeServices, processor: ProcessorId
     if to.is_some() {
         let (segment, epoch, next, letters) = (hook.segment, hook.epoch, Position(0), Vec::new());
         let hand_over = HandOver { node, session, processor, segment, epoch, next, to, letters };
-        // If this is refused, the hook waits for a program here.
+        // If this is refused, the hook waits for a worker here.
         let _ = services.propose(Command::HandOver(hand_over)).await;
     }
 }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hook_without_a_program_is_passed_on_ever_more_rarely() {
+    fn a_hook_without_a_worker_is_passed_on_ever_more_rarely() {
         let (mut age, mut times) = (Duration::ZERO, 0);
         while age < Duration::from_secs(86_400) {
             age += crate::runners::remote::CONNECT_WAIT + hook_wait(age);

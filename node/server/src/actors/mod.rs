@@ -61,7 +61,7 @@ pub(crate) use emitter::{cause_id, identify as identify_emitted, shown_id};
 use runners::Runners;
 pub use services::NodeServices;
 
-use crate::{handler::Runner, runners::remote::RemotePrograms};
+use crate::{handler::Runner, runners::remote::RemoteWorkers};
 
 /// How long progress is collected before it is sent.
 pub const TICK: Duration = Duration::from_millis(10);
@@ -80,8 +80,8 @@ pub struct Settings {
     pub programs: crate::runners::exec::Settings,
     /// The settings of webhooks.
     pub webhooks: Arc<crate::runners::webhook::Settings>,
-    /// The programs that are connected to this node.
-    pub remote: RemotePrograms,
+    /// The workers that are connected to this node.
+    pub remote: RemoteWorkers,
 }
 
 /// The running actors of one node.

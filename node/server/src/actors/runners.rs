@@ -1,4 +1,4 @@
-//! The runners of processors: functions of this program, programs that it starts or that connect, or webhooks.
+//! The runners of processors: functions of this program, programs that it starts, workers, or webhooks.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -60,7 +60,7 @@ struct Node {
     actors: Actors,
     clock: Arc<FaultyClock>,
     runner: Arc<FaultyRunner>,
-    remote: RemotePrograms,
+    remote: RemoteWorkers,
 }
 
 impl Node {

@@ -15,7 +15,7 @@ use super::{bridge_reports::Bridges, last_backup::LastBackup, stall_timer::Stall
 use crate::{
     api::{ActivitySample, NodeStorage, Sample},
     metrics::activity::Counts,
-    runners::remote::RemotePrograms,
+    runners::remote::RemoteWorkers,
     settings::{OperatingSettings, SecuritySettings, Settings, values},
 };
 
@@ -34,7 +34,7 @@ pub(crate) struct Monitor {
     pub(super) is_real: bool,
     pub(super) data: String,
     pub(super) values: BTreeMap<String, String>,
-    pub(super) remote: RemotePrograms,
+    pub(super) remote: RemoteWorkers,
     pub(super) handlers: HandlerWatch,
     pub(super) last_backup: LastBackup,
     /// What tells this node from a copy of its disk: `EVENER_SITE`.
@@ -60,7 +60,7 @@ impl Monitor {
     pub(crate) fn new(
         groups: (&Settings, &SecuritySettings, &OperatingSettings),
         is_real: bool,
-        remote: RemotePrograms,
+        remote: RemoteWorkers,
     ) -> Self {
         let (Settings { data, .. }, _, settings) = groups;
         let last_backup = if is_real { LastBackup::read(data) } else { LastBackup::default() };

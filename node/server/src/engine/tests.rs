@@ -130,7 +130,7 @@ async fn a_new_processor_needs_a_valid_name_and_a_command_that_can_run() {
     refused(r#"{"name":"p@0","exec":"true"}"#, "versions are numbered from 1").await;
     refused(r#"{"name":"","exec":"true"}"#, "is empty").await;
     refused(r#"{"name":"p","exec":"echo \u0000"}"#, "a NUL character").await;
-    let why = "only a program that connects to the nodes can have a function";
+    let why = "only a worker can have a function";
     refused(r#"{"name":"p","exec":"true","sequencing":"function:order"}"#, why).await;
     assert!(engine.cluster().state().processors.is_empty());
     // A definition that older rules allowed remains valid.
@@ -143,7 +143,7 @@ async fn a_new_processor_needs_a_valid_name_and_a_command_that_can_run() {
 }
 
 #[tokio::test]
-async fn a_command_cannot_replace_programs_whose_function_names_sequences() {
+async fn a_command_cannot_replace_workers_whose_function_names_sequences() {
     let engine = alone().await;
     change(&engine, create(r#"{"name":"p","remote":true,"sequencing":"function:order"}"#)).await.unwrap();
     let edit = DefinitionEdit { handler: Some(Handler::Exec("true".into())), ..DefinitionEdit::default() };

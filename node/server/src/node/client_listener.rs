@@ -14,7 +14,7 @@ use crate::{
     error::ApiError,
     metrics::Metrics,
     process::{health::Health, open_files::connections_max, threads::Threads},
-    runners::remote::RemotePrograms,
+    runners::remote::RemoteWorkers,
     server::{
         self, Gate, Hosts, Http2, Tls,
         protocol::{self, Protocol},
@@ -50,7 +50,7 @@ impl ClientListener {
         cell: EngineCell,
         health: Health,
         metrics: Metrics,
-        remote: RemotePrograms,
+        remote: RemoteWorkers,
         tls: Option<Arc<rustls::ServerConfig>>,
     ) -> Result<Self, ApiError> {
         let runtime = threads.handle();

@@ -18,7 +18,7 @@ use crate::{
     codes,
     error::ApiError,
     process::threads::Threads,
-    runners::{exec, remote::RemotePrograms, webhook},
+    runners::{exec, remote::RemoteWorkers, webhook},
     settings::{OperatingSettings, Settings},
 };
 
@@ -148,8 +148,8 @@ fn created(data: &Path) -> Option<std::time::Duration> {
     created.duration_since(std::time::UNIX_EPOCH).ok().filter(|time| !time.is_zero())
 }
 
-/// Returns the actors' configuration for these settings and connected programs.
-pub(super) fn actors(settings: &Settings, remote: RemotePrograms) -> actors::Settings {
+/// Returns the actors' configuration for these settings and connected workers.
+pub(super) fn actors(settings: &Settings, remote: RemoteWorkers) -> actors::Settings {
     let programs =
         exec::Settings { allowed: settings.allow_exec, answer_wait: settings.answer_wait, ..exec::Settings::default() };
     let bounds = Bounds { hand_over_wait: settings.hand_over_wait, ..Bounds::default() };
@@ -233,7 +233,7 @@ mod tests {
     fn the_actors_are_configured_by_the_settings() {
         let (hand_over_wait, answer_wait) = (Duration::from_millis(7), Duration::from_millis(9));
         let settings = Settings { hand_over_wait, answer_wait, ..Settings::default() };
-        let set = actors(&settings, RemotePrograms::default());
+        let set = actors(&settings, RemoteWorkers::default());
         assert_eq!((set.bounds.hand_over_wait, set.programs.answer_wait), (hand_over_wait, answer_wait));
     }
 }

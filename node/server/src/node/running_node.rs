@@ -27,7 +27,7 @@ use crate::{
     model::start::CreateRequest,
     object_storage::Bucket,
     process::{open_files, thread_progress::ThreadProgress, threads::Threads},
-    runners::remote::RemotePrograms,
+    runners::remote::RemoteWorkers,
     security::{Duties, Setup},
     settings::{OperatingSettings, SecuritySettings, Settings, Size, Value},
     status::StatusBoard,
@@ -90,7 +90,7 @@ async fn assemble(
     let (threads, handlers) = threads(Layout::of(&settings, &operating), owns_threads)
         .map_err(|error| ApiError::new(&codes::START, format!("failed to start the node's threads: {error}")))?;
     let [cluster_threads, node_threads, request_threads] = &threads;
-    let (cell, metrics, remote) = (EngineCell::default(), Metrics::default(), RemotePrograms::default());
+    let (cell, metrics, remote) = (EngineCell::default(), Metrics::default(), RemoteWorkers::default());
     let progress = owns_threads.then(|| ThreadProgress::of(node_threads));
     let setup = Setup::of(&settings, &security).filter(|_| owns_threads);
     let listener = match &progress {

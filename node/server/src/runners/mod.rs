@@ -1,4 +1,4 @@
-//! Handlers outside this process: programs, webhooks, and clients that connect.
+//! Handlers outside this process: handler programs, webhooks and workers.
 
 pub(crate) mod exec;
 pub mod remote;

@@ -1,14 +1,14 @@
-//! Handlers in programs that connect to this node, in any language: over the `Work` stream of gRPC. A program offers
+//! Handlers in workers, which connect to this node, in any language, over the `Work` stream of gRPC. A worker offers
 //! itself for a processor, gets events of the segments that this node owns, and answers each with a verdict.
 //!
-//! A program has at most as many unanswered events as its credits, and one of each segment unless it offers to handle
+//! A worker has at most as many unanswered events as its credits, and one of each segment unless it offers to handle
 //! several at the same time, or to keep them in order. If it is disconnected, its unanswered events have failed, since
 //! one of them may be the cause, which [`evener_core::blame`] finds; and so has an event whose deadline passes. Its
 //! handler may still run in both cases, so the attempt is abandoned, and the next one has a higher epoch. Segments go
-//! to the nodes that have programs: see `placement`.
+//! to the nodes that have workers: see `placement`.
 //!
-//! A program may write the progress to its own database, in the transactions of its handlers. Then this node decides
-//! what is written, as for its own handlers, and the program only does it: see `checkpoint`.
+//! A worker may write the progress to its own database, in the transactions of its handlers. Then this node decides
+//! what is written, as for its own handlers, and the worker only does it: see `checkpoint`.
 
 mod aftermath;
 mod answers;
@@ -18,8 +18,8 @@ mod hook;
 mod names;
 mod placement;
 mod places;
-mod program;
 mod task;
+mod worker;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -41,38 +41,38 @@ use tokio::{
 use self::{
     answers::Late,
     placement::Pool,
-    program::{Program, Waiting},
     task::{Needed, NeededTypes},
+    worker::{RemoteWorker, Waiting},
 };
 pub(crate) use self::{
     placement::Placement,
     places::Ejected,
-    program::Connection,
     task::{Abilities, CheckpointTables, Reply, Task, worker_name},
+    worker::Connection,
 };
 use crate::{
     event::LogEvent,
     handler::{Delivery, Reset, Result as Handled, Row, Runner, SequenceNames, Verdict},
 };
 
-/// The permits for the events of a segment. An event takes an equal part of them: all, if its program handles one at a
-/// time. So programs that differ in that number can replace each other.
+/// The permits for the events of a segment. An event takes an equal part of them: all, if its worker handles one at a
+/// time. So workers that differ in that number can replace each other.
 const SEGMENT_PERMITS: u32 = CONCURRENCY_MAX;
-/// Programs of one processor that may be connected to one node.
-pub(crate) const PROGRAMS_MAX: usize = 256;
-/// How long a segment waits for a program to connect, such as one that restarts, before it moves.
+/// Workers of one processor that may be connected to one node.
+pub(crate) const WORKERS_MAX: usize = 256;
+/// How long a segment waits for a worker to connect, such as one that restarts, before it moves.
 pub const CONNECT_WAIT: Duration = Duration::from_secs(5);
 
-/// The programs that are connected to this node. Clones share them.
+/// The workers that are connected to this node. Clones share them.
 #[derive(Clone, Default)]
-pub struct RemotePrograms {
+pub struct RemoteWorkers {
     pools: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
     changes: watch::Sender<()>,
 }
 
-impl fmt::Debug for RemotePrograms {
+impl fmt::Debug for RemoteWorkers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RemotePrograms").finish_non_exhaustive()
+        f.debug_struct("RemoteWorkers").finish_non_exhaustive()
     }
 }
 
@@ -85,7 +85,7 @@ struct Guard {
     _others: Vec<SequenceGuard>,
 }
 
-/// Why a program has not answered.
+/// Why a worker has not answered.
 enum NoAnswer {
     /// None could be asked.
     Unable(String),
@@ -104,13 +104,13 @@ impl NoAnswer {
     }
 }
 
-impl RemotePrograms {
+impl RemoteWorkers {
     fn pool(&self, processor: &str) -> Arc<Pool> {
         let new = || Arc::new(Pool::new(processor, self.changes.clone()));
         self.pools.lock().entry(processor.to_owned()).or_insert_with(new).clone()
     }
 
-    /// Connects a program for this processor; none if too many are connected.
+    /// Connects a worker for this processor; none if too many are connected.
     pub(crate) fn connect(&self, processor: &str, credits: u32, abilities: Abilities) -> Option<Connection> {
         self.pool(processor).add(credits.clamp(1, CREDITS_MAX), abilities)
     }
@@ -128,7 +128,7 @@ impl RemotePrograms {
     }
 }
 
-/// Handles events in connected programs. Clones share it.
+/// Handles events in connected workers. Clones share it.
 #[derive(Clone)]
 pub(crate) struct RemoteRunner {
     remote: Arc<Remote>,
@@ -146,21 +146,21 @@ struct Remote {
 
 impl Remote {
     async fn run(&self, delivery: Delivery, component: Arc<str>) -> Verdict {
-        let program = match self.taker(Needed::OfSegment(delivery.segment), &[], Some(&delivery.timing)).await {
-            Ok(program) => program,
+        let worker = match self.taker(Needed::OfSegment(delivery.segment), &[], Some(&delivery.timing)).await {
+            Ok(worker) => worker,
             Err(no_answer) => return verdict(Err(no_answer)),
         };
         if let Err(no_handler) = self.check_handled(delivery.stored.kind()) {
             return verdict(Err(no_handler));
         }
-        if program.abilities.checkpoint {
-            let guard = self.guards(&[&delivery], &program).await.pop().flatten();
+        if worker.abilities.checkpoint {
+            let guard = self.guards(&[&delivery], &worker).await.pop().flatten();
             return self.run_with_checkpoint(vec![delivery], component, guard).await;
         }
         verdict(self.ask(Task::Handle(delivery, component, None, 0), None).await)
     }
 
-    /// Gives a program events of one segment, and returns its verdicts on the first ones.
+    /// Gives a worker events of one segment, and returns its verdicts on the first ones.
     async fn run_row(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Row {
         let (timing, segment) = (deliveries[0].timing.clone(), deliveries[0].segment);
         let handle = |delivery| Task::Handle(delivery, component.clone(), None, 0);
@@ -177,7 +177,7 @@ impl Remote {
         self.pool.aftermath.count(segment, &verdicts);
         if verdicts.len() < given {
             let no_answer = abandon(&waiting, Some(&timing));
-            // The answers to earlier events may be lost with a program, so only the first can be what ended it.
+            // The answers to earlier events may be lost with a worker, so only the first can be what ended it.
             if verdicts.is_empty() || !matches!(no_answer, NoAnswer::Lost(_)) {
                 verdicts.push(verdict(Err(no_answer)));
             }
@@ -185,12 +185,12 @@ impl Remote {
         Row { verdicts, took }
     }
 
-    /// Waits until this program can take these events of a segment, beside those that are unanswered.
-    async fn guards(&self, deliveries: &[&Delivery], program: &Program) -> Vec<Option<Guard>> {
+    /// Waits until this worker can take these events of a segment, beside those that are unanswered.
+    async fn guards(&self, deliveries: &[&Delivery], worker: &RemoteWorker) -> Vec<Option<Guard>> {
         let Some(first) = deliveries.first().filter(|delivery| !delivery.is_set_aside) else {
             return deliveries.iter().map(|_| None).collect();
         };
-        let each = program.permits();
+        let each = worker.permits();
         let mut permits =
             self.pool.permits_of(first.segment).acquire_many_owned(each * deliveries.len() as u32).await.ok();
         let (mut sequences, mut guards) = (BTreeMap::new(), Vec::with_capacity(deliveries.len()));
@@ -208,7 +208,7 @@ impl Remote {
         guards
     }
 
-    /// Gives a program a task, and waits for the answer.
+    /// Gives a worker a task, and waits for the answer.
     async fn ask(&self, task: Task, guard: Option<Guard>) -> Result<Reply, NoAnswer> {
         let timing = task.delivery().map(|delivery| delivery.timing.clone());
         self.ask_for(timing.as_ref(), task, guard).await
@@ -222,23 +222,23 @@ impl Remote {
         waiting.answers.take().pop().flatten().ok_or_else(|| abandon(&waiting, of_handler))
     }
 
-    /// Waits until a program can take these tasks, and notes it as the place of their attempt.
+    /// Waits until a worker can take these tasks, and notes it as the place of their attempt.
     async fn taker(
         &self,
         needed: Needed<'_>,
         tasks: &[Task],
         timing: Option<&Timing>,
-    ) -> Result<Arc<Program>, NoAnswer> {
+    ) -> Result<Arc<RemoteWorker>, NoAnswer> {
         let needed = match (needed, timing.map(Timing::avoided)) {
             (Needed::OfSegment(segment), Some(avoided)) => Needed::OtherThan(segment, avoided),
             _ => needed,
         };
-        let program = self.connected(needed, tasks).await;
-        timing.into_iter().for_each(|timing| timing.set_place(program.as_ref().ok().map(|it| it.place)));
-        program
+        let worker = self.connected(needed, tasks).await;
+        timing.into_iter().for_each(|timing| timing.set_place(worker.as_ref().ok().map(|it| it.place)));
+        worker
     }
 
-    /// Gives a program tasks: one, or a row of events, of which it may take only the first ones. Waits for the guards
+    /// Gives a worker tasks: one, or a row of events, of which it may take only the first ones. Waits for the guards
     /// of events that have none yet.
     async fn give(
         &self,
@@ -257,50 +257,50 @@ impl Remote {
             if let [Task::Handle(only, ..)] = &tasks[..] {
                 self.check_handled(only.stored.kind())?;
             }
-            let program = self.taker(tasks[0].needed(), &tasks, timing).await?;
-            program.abilities.check(&tasks[0]).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
+            let worker = self.taker(tasks[0].needed(), &tasks, timing).await?;
+            worker.abilities.check(&tasks[0]).map_err(|cause| NoAnswer::Unable(cause.to_owned()))?;
             let mut credits = None;
             if tasks[0].delivery().is_some() {
-                // Another program may take fewer than the one that was connected before.
+                // Another worker may take fewer than the one that was connected before.
                 let is_suspect = tasks[0].waiting_segment().is_some_and(|it| self.pool.aftermath.has_suspects(it));
-                tasks.truncate(if is_suspect && program.answers_ahead() { 1 } else { program.takes(&tasks) });
-                let permits = program.permits() as usize;
+                tasks.truncate(if is_suspect && worker.answers_ahead() { 1 } else { worker.takes(&tasks) });
+                let permits = worker.permits() as usize;
                 let is_enough =
                     |guard: &Option<Guard>| guard.as_ref().is_some_and(|guard| guard.permits.num_permits() >= permits);
                 if guards.len() != tasks.len() || !guards.iter().all(is_enough) {
                     guards.clear();
                     let deliveries: Vec<_> = tasks.iter().filter_map(Task::delivery).collect();
-                    guards = self.guards(&deliveries, &program).await;
+                    guards = self.guards(&deliveries, &worker).await;
                 }
-                credits = self.credits(&program, tasks.len() as u32).await?;
+                credits = self.credits(&worker, tasks.len() as u32).await?;
                 // The guards may have been those of a task at which it is stuck now.
-                if credits.is_none() || program.is_stuck_at(&tasks) {
+                if credits.is_none() || worker.is_stuck_at(&tasks) {
                     continue;
                 }
             }
             if tasks.iter().filter_map(Task::delivery).any(evener_api::internal::stubs::is_outdated) {
                 return Err(NoAnswer::Unable("an event was erased while it waited for a worker".into()));
             }
-            match program.give(tasks, credits, std::mem::take(&mut guards), allowed) {
+            match worker.give(tasks, credits, std::mem::take(&mut guards), allowed) {
                 Ok(waiting) => return Ok(waiting),
                 Err(unused) => (tasks, guards) = unused,
             }
         }
     }
 
-    /// Waits until a program can take so many more events. Returns `None` if it gets no events any more.
-    async fn credits(&self, program: &Arc<Program>, count: u32) -> Result<Option<OwnedSemaphorePermit>, NoAnswer> {
-        let (mut credits, mut programs) =
-            (pin!(program.credits.clone().acquire_many_owned(count)), self.pool.programs.subscribe());
+    /// Waits until a worker can take so many more events. Returns `None` if it gets no events any more.
+    async fn credits(&self, worker: &Arc<RemoteWorker>, count: u32) -> Result<Option<OwnedSemaphorePermit>, NoAnswer> {
+        let (mut credits, mut workers) =
+            (pin!(worker.credits.clone().acquire_many_owned(count)), self.pool.workers.subscribe());
         loop {
             tokio::select! {
                 biased;
-                _ = programs.wait_for(|all| !all.iter().any(|it| Arc::ptr_eq(it, program))) => return Ok(None),
+                _ = workers.wait_for(|all| !all.iter().any(|it| Arc::ptr_eq(it, worker))) => return Ok(None),
                 credits = &mut credits => return Ok(credits.ok()),
                 () = sleep(self.answer_wait) => {}
             }
-            if program.status() != WorkerStatus::Responsive {
-                return Err(self.lacks(&format!("only a hung worker, {},", program.name)));
+            if worker.status() != WorkerStatus::Responsive {
+                return Err(self.lacks(&format!("only a hung worker, {},", worker.name)));
             }
         }
     }
@@ -310,27 +310,27 @@ impl Remote {
     }
 }
 
-/// Notes that a program has left a task unanswered, whose handler may still run, and returns why.
+/// Notes that a worker has left a task unanswered, whose handler may still run, and returns why.
 fn abandon(waiting: &Waiting, timing: Option<&Timing>) -> NoAnswer {
     if let Some(timing) = timing {
-        // Another event of the run may have gone to another program since, or found none.
-        timing.set_place(Some(waiting.program.place));
+        // Another event of the run may have gone to another worker since, or found none.
+        timing.set_place(Some(waiting.worker.place));
         timing.abandon();
     }
-    let worker = format!("worker {}", waiting.program.name);
+    let label = format!("worker {}", waiting.worker.name);
     match waiting.answers.late() {
-        Some(Late { after, is_attempt: true }) if waiting.program.abilities.hides_failures => NoAnswer::Late(format!(
-            "{worker} did not acknowledge the event within {after:?}; its log shows whether the handler fails or \
+        Some(Late { after, is_attempt: true }) if waiting.worker.abilities.hides_failures => NoAnswer::Late(format!(
+            "{label} did not acknowledge the event within {after:?}; its log shows whether the handler fails or \
              is slow"
         )),
-        Some(Late { after, is_attempt: true }) => NoAnswer::Late(missed(&worker, after)),
-        Some(_) => NoAnswer::Unable(format!("{worker} is hung, and no other one answers")),
+        Some(Late { after, is_attempt: true }) => NoAnswer::Late(missed(&label, after)),
+        Some(_) => NoAnswer::Unable(format!("{label} is hung, and no other one answers")),
         None => {
             if let Some(timing) = timing {
                 timing.lose();
-                timing.set_takes_rows(waiting.program.answers_ahead());
+                timing.set_takes_rows(waiting.worker.answers_ahead());
             }
-            NoAnswer::Lost(format!("the program was disconnected before it answered ({worker})"))
+            NoAnswer::Lost(format!("the worker was disconnected before it answered ({label})"))
         }
     }
 }
@@ -341,7 +341,7 @@ fn verdict(answer: Result<Reply, NoAnswer>) -> Verdict {
         Ok(Reply::Verdict(verdict)) => verdict,
         Ok(Reply::CommitBound) => Verdict::Handled,
         Ok(Reply::Conflict(cause)) => Verdict::retry(cause),
-        Ok(_) => Verdict::retry("the program gave no verdict on the event"),
+        Ok(_) => Verdict::retry("the worker gave no verdict on the event"),
         Err(NoAnswer::NoHandler(cause)) => Verdict::NoHandler { cause },
         Err(NoAnswer::Unable(cause)) => Verdict::unable(cause),
         Err(NoAnswer::Lost(cause) | NoAnswer::Late(cause)) => Verdict::retry(cause),
@@ -354,15 +354,15 @@ impl Runner for RemoteRunner {
         Box::pin(async move { remote.before_move(remote.run(delivery, component).await) })
     }
 
-    /// While programs that differ in this number replace each other, the lowest counts.
+    /// While workers that differ in this number replace each other, the lowest counts.
     fn concurrency(&self) -> usize {
-        let programs = self.remote.pool.programs.borrow();
-        programs.iter().map(|program| program.concurrency()).min().unwrap_or(1) as usize
+        let workers = self.remote.pool.workers.borrow();
+        workers.iter().map(|worker| worker.concurrency()).min().unwrap_or(1) as usize
     }
 
     fn batch_events_max(&self) -> usize {
-        let programs = self.remote.pool.programs.borrow();
-        programs.iter().map(|program| program.abilities.batch_events_max(&self.component)).min().unwrap_or(1)
+        let workers = self.remote.pool.workers.borrow();
+        workers.iter().map(|worker| worker.abilities.batch_events_max(&self.component)).min().unwrap_or(1)
     }
 
     fn run_batch(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
@@ -371,29 +371,29 @@ impl Runner for RemoteRunner {
     }
 
     fn row_max(&self) -> usize {
-        let programs = self.remote.pool.programs.borrow();
-        programs.iter().map(|program| program.row_max()).min().unwrap_or(1) as usize
+        let workers = self.remote.pool.workers.borrow();
+        workers.iter().map(|worker| worker.row_max()).min().unwrap_or(1) as usize
     }
 
-    /// The program that a run waits for may have a process manager.
+    /// The worker that a run waits for may have a process manager.
     fn has_own_streams(&self) -> bool {
         self.has_manager() != Some(false)
     }
 
     fn has_manager(&self) -> Option<bool> {
-        self.remote.pool.programs.borrow().iter().map(|it| it.abilities.has_own_streams(&self.component)).max()
+        self.remote.pool.workers.borrow().iter().map(|it| it.abilities.has_own_streams(&self.component)).max()
     }
 
     fn shares_transactions(&self) -> bool {
-        self.remote.pool.programs.borrow().iter().map(|it| it.abilities.shares(&self.component)).min() == Some(true)
+        self.remote.pool.workers.borrow().iter().map(|it| it.abilities.shares(&self.component)).min() == Some(true)
     }
 
     fn row_fails_whole(&self) -> bool {
-        self.remote.pool.programs.borrow().iter().map(|it| it.abilities.hides_failures).min() == Some(true)
+        self.remote.pool.workers.borrow().iter().map(|it| it.abilities.hides_failures).min() == Some(true)
     }
 
     fn row_repeats(&self) -> bool {
-        self.remote.pool.programs.borrow().iter().all(|program| program.abilities.checks_after)
+        self.remote.pool.workers.borrow().iter().all(|worker| worker.abilities.checks_after)
     }
 
     fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
@@ -401,7 +401,7 @@ impl Runner for RemoteRunner {
         Box::pin(async move { remote.run_row(deliveries, component).await })
     }
 
-    /// Connected programs have the components with which their processor was created.
+    /// Connected workers have the components with which their processor was created.
     fn component(&self, name: &str) -> Option<Arc<dyn Runner>> {
         Some(Arc::new(Self { component: name.into(), ..self.clone() }))
     }
@@ -417,7 +417,7 @@ impl Runner for RemoteRunner {
         Box::pin(async move { remote.run_hook(phase, reset).await })
     }
 
-    /// An event that only some programs handle is delivered alone.
+    /// An event that only some workers handle is delivered alone.
     fn knows(&self, event: &LogEvent) -> bool {
         self.remote.pool.usable().iter().all(|it| it.abilities.takes(event.kind(), &*self.remote.needed))
     }
@@ -431,10 +431,10 @@ impl Runner for RemoteRunner {
     }
 
     fn is_reachable(&self) -> bool {
-        !self.remote.pool.programs.borrow().is_empty()
+        !self.remote.pool.workers.borrow().is_empty()
     }
 
-    /// Waits until another program is connected, or a hung one answers.
+    /// Waits until another worker is connected, or a hung one answers.
     fn available(&self) -> Option<BoxFuture<'static, ()>> {
         let mut available = self.remote.pool.available.subscribe();
         Some(Box::pin(async move {
@@ -446,7 +446,7 @@ impl Runner for RemoteRunner {
 
     fn close(&self, segment: SegmentId) -> BoxFuture<'static, ()> {
         let mut segments = self.remote.pool.segments.lock();
-        // One that is held belongs to an event that a program still handles.
+        // One that is held belongs to an event that a worker still handles.
         if segments.get(&segment).is_some_and(|lock| Arc::strong_count(lock) == 1) {
             segments.remove(&segment);
         }

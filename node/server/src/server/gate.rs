@@ -19,7 +19,7 @@ use super::{body::Budget, connections::RequestOrigin, hosts::Hosts};
 pub(super) use crate::engine::AppendOptions;
 use crate::{
     api::SecretText, codes, engine::EngineCell, error::ApiError, metrics::Metrics, process::health::Health,
-    runners::remote::RemotePrograms, settings::SecuritySettings,
+    runners::remote::RemoteWorkers, settings::SecuritySettings,
 };
 pub(super) use caller::Caller;
 use caller::Identity;
@@ -30,7 +30,7 @@ pub(crate) struct Gate {
     /// The engine, or what a test puts in its place.
     service: Arc<dyn Service>,
     cell: EngineCell,
-    remote: RemotePrograms,
+    remote: RemoteWorkers,
     health: Health,
     /// Checks tokens; `None` if the node is not secure.
     guard: Option<Arc<Guard>>,
@@ -47,7 +47,7 @@ impl Gate {
     /// Returns a gate that admits everyone.
     pub(crate) fn open(
         cell: EngineCell,
-        remote: RemotePrograms,
+        remote: RemoteWorkers,
         metrics: Metrics,
         health: Health,
         hosts: Hosts,

@@ -24,7 +24,7 @@ use crate::{
     engine::{Engine, EngineCell},
     metrics::Metrics,
     process::health::{Check, Health},
-    runners::remote::RemotePrograms,
+    runners::remote::RemoteWorkers,
 };
 use serving::{gate, serve_router};
 pub(super) use serving::{router, serve_engine, serve_small, serve_with_remote};

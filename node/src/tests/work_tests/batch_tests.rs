@@ -1,4 +1,4 @@
-//! Handlers of batches in a program that is not a node.
+//! Handlers of batches in a worker.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn storing() -> Processor<App> {
     Processor::new("accounts").on_batch(store).segments(1)
 }
 
-/// Waits until a program has handled a first event, so that the node knows that it takes batches.
+/// Waits until a worker has handled a first event, so that the node knows that it takes batches.
 async fn connected(served: &Served) {
     served.created("accounts").await;
     served.append(0..1).await;

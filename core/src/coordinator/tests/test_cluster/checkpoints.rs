@@ -199,7 +199,7 @@ impl TestCluster {
         let unresolved = [(event.hash, event.position)];
         let unresolved = if event.is_letter { &[][..] } else { &unresolved };
         if event.position.0.is_multiple_of(LATE_COMMITS) && attempt == 1 {
-            // The handler's program was cut off, and commits later, if at all.
+            // The handler's worker was cut off, and commits later, if at all.
             let (checkpoint_then, processor) = (checkpoint.clone(), self.processor().clone());
             database.delayed.push(Transaction { checkpoint: checkpoint_then, processor, event });
             checkpoint.forget(unresolved);

@@ -24,7 +24,7 @@ impl TestCluster {
             && let Some(Work { position, .. }) = works.first()
         {
             *left -= 1;
-            let (position, cause) = (*position, "no program is connected".into());
+            let (position, cause) = (*position, "no worker is connected".into());
             return self.node(id).mail.push_back(Input::Unnamed { position, cause });
         }
         let works = works.into_iter().filter(|work| segments.find(work.hash).is_some()).collect();

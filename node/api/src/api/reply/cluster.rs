@@ -61,7 +61,7 @@ pub struct Cluster {
     pub site: Option<String>,
 }
 
-/// A program that handles the events of a remote processor, once for each node that it is connected to.
+/// A worker that handles the events of a remote processor, once for each node that it is connected to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Worker {
     /// The processor.

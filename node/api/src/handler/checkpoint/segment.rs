@@ -50,7 +50,7 @@ pub struct SegmentCheckpoint {
     state: ProcessorState,
     known: Mutex<Known>,
     database: Arc<SharedDatabase>,
-    /// What a program that is not a node writes in the transaction. The node that owns the segment does all else.
+    /// What a worker writes in the transaction. The node that owns the segment does all else.
     given: Option<Given>,
 }
 
@@ -112,18 +112,18 @@ impl SegmentCheckpoint {
         Self { database, ..self }
     }
 
-    /// Makes the checkpoint of a program that is not a node, which writes this with the event or the hook.
+    /// Makes the checkpoint of a worker, which writes this with the event or the hook.
     pub(crate) fn given(processor: Arc<str>, save: Save) -> Self {
         let given = Given { save, is_unknown: AtomicBool::new(false) };
         Self { processor, given: Some(given), ..Self::default() }
     }
 
-    /// Returns whether it is one of a program that is not a node.
+    /// Returns whether it is one of a worker.
     pub(crate) const fn is_given(&self) -> bool {
         self.given.is_some()
     }
 
-    /// Returns whether a program that is not a node does not know if its transaction was committed.
+    /// Returns whether a worker does not know if its transaction was committed.
     pub(crate) fn is_unknown(&self) -> bool {
         self.given.as_ref().is_some_and(|given| given.is_unknown.load(Relaxed))
     }
@@ -275,7 +275,7 @@ impl SegmentCheckpoint {
         Ok(found.into_inner())
     }
 
-    /// Prepares a replay for a program without a hook: only the progress in its database moves back.
+    /// Prepares a replay for a worker without a hook: only the progress in its database moves back.
     pub async fn rewind(&self, store: &dyn Tables, from: Position) -> Result {
         let failed = |cause: Cause| Error::retry(self.unusable(&*cause));
         self.claim(store, Purpose::Reset).await.map_err(failed)?;
@@ -507,7 +507,7 @@ impl SegmentCheckpoint {
 }
 
 impl Given {
-    /// Returns the verdict of a program that is not a node.
+    /// Returns the verdict of a worker.
     fn verdict(&self, result: Result<(), Failure>) -> Verdict {
         match result {
             Ok(()) => Verdict::Handled,

@@ -98,7 +98,7 @@ async fn a_batch_is_halved_only_if_one_of_its_events_may_be_at_fault() {
 #[tokio::test(start_paused = true)]
 async fn p6_halving_continues_after_a_batch_has_ended_its_program() {
     let (sizes, length) = (Arc::default(), Arc::default());
-    let ends = |size| if size == 8 { Verdict::retry("lost") } else { Verdict::unable("no program") };
+    let ends = |size| if size == 8 { Verdict::retry("lost") } else { Verdict::unable("no worker") };
     run_after(Arc::clone(&length), Arc::new(Receiver(ends, Arc::clone(&sizes))), 8).await;
     for _ in 0..2 {
         run_after(Arc::clone(&length), Arc::new(Receiver(|_| Verdict::Handled, Arc::clone(&sizes))), 8).await;

@@ -1,4 +1,4 @@
-//! The tables of checkpoints in messages: a node applies their rules, and the program that handles the events has the
+//! The tables of checkpoints in messages: a node applies their rules, and the worker that handles the events has the
 //! database.
 
 use evener_core::{
@@ -56,7 +56,7 @@ impl From<&Save> for CheckpointSave {
     }
 }
 
-/// Returns what a program writes in a transaction.
+/// Returns what a worker writes in a transaction.
 pub(crate) fn save(save: &CheckpointSave) -> Result<Save, ApiError> {
     let part = |part: &CheckpointPart| {
         let change = part.from.zip(part.to);
@@ -85,7 +85,7 @@ pub fn rows(rows: &[CheckpointRow]) -> Result<Vec<Row>, ApiError> {
     rows.iter().map(row).collect()
 }
 
-/// Returns the message that asks a program to claim a segment.
+/// Returns the message that asks a worker to claim a segment.
 pub fn claim(number: u64, segment: Segment, changes: Option<(Changes, u64)>) -> ClaimCheckpoint {
     let changes = changes.map(|(changes, digest)| CheckpointChanges {
         digest,
@@ -110,7 +110,7 @@ fn changes(changes: &CheckpointChanges) -> Result<Changes, ApiError> {
     })
 }
 
-/// Reads or changes the tables in the program's database, and returns the parts of the answer.
+/// Reads or changes the tables in the worker's database, and returns the parts of the answer.
 pub(crate) async fn answer(
     store: Option<&dyn Store>,
     processor: &str,
@@ -119,7 +119,7 @@ pub(crate) async fn answer(
     let number = asked.number;
     let tables = match store {
         Some(store) => claimed(store, processor, asked).await,
-        None => Err("the handlers of this program take no `Checkpoint`".to_owned()),
+        None => Err("the handlers of this worker take no `Checkpoint`".to_owned()),
     };
     let mut tables = match tables {
         Ok(tables) => tables,

@@ -99,7 +99,7 @@ fn criteria(items: Vec<evener::Criterion>) -> Criteria {
     Criteria(items.into_iter().map(|item| Criterion { types: item.types, tags: item.tags }).collect())
 }
 
-/// Returns an event that a program emits. It needs no id and no source.
+/// Returns an event that a worker emits. It needs no id and no source.
 pub fn emitted(event: evener::Event) -> Result<Event, cloudevent::Error> {
     let source = Some(&event.source).filter(|source| !source.is_empty()).cloned();
     let source = given("source", source)?.unwrap_or_default();

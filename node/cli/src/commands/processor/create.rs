@@ -102,9 +102,9 @@ pub(in crate::commands) struct Create {
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     #[arg(conflicts_with_all = ["remote", "webhook_batch"])]
     concurrency: Option<u32>,
-    /// Handle the events in programs that connect to the nodes with the gRPC method `Work`
+    /// Handle the events in workers, which connect to the nodes with the gRPC method `Work`
     ///
-    /// A program may connect to any node: the segments follow the programs. The client packages in
+    /// A worker may connect to any node: the segments follow the workers. The client packages in
     /// `clients` do this, and node/proto/evener/v1/evener.proto describes the method.
     #[arg(long)]
     remote: bool,

@@ -1,7 +1,7 @@
-//! The events that may have been in the rows of a lost program.
+//! The events that may have been in the rows of a lost worker.
 //!
-//! A program's answers are lost with it, so any event of a row may have ended it. Each segment therefore gives its
-//! next events one at a time: if one of them ends a program again, that event is known. So does a segment that may come
+//! A worker's answers are lost with it, so any event of a row may have ended it. Each segment therefore gives its
+//! next events one at a time: if one of them ends a worker again, that event is known. So does a segment that may come
 //! from another node, because this node does not know what was lost there.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use evener_core::id::SegmentId;
 use parking_lot::Mutex;
 
-use super::program::ROW_MAX;
+use super::worker::ROW_MAX;
 use crate::handler::Verdict;
 
 /// See the [module](self).
@@ -25,7 +25,7 @@ struct Counts {
 }
 
 impl Aftermath {
-    /// Records that a program was lost.
+    /// Records that a worker was lost.
     pub(super) fn begin(&self) {
         *self.0.lock() = Counts { left: BTreeMap::new(), default: ROW_MAX as usize };
     }

@@ -1,4 +1,4 @@
-//! The answers of a program to tasks that it was given together, and the deadline of the next one.
+//! The answers of a worker to tasks that it was given together, and the deadline of the next one.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,9 +37,9 @@ struct State {
 /// A missed deadline.
 #[derive(Clone, Copy)]
 pub(super) struct Late {
-    /// The time that the program had.
+    /// The time that the worker had.
     pub after: Duration,
-    /// Whether the event may be at fault. It is not if the program was hung before it got the event.
+    /// Whether the event may be at fault. It is not if the worker was hung before it got the event.
     pub is_attempt: bool,
 }
 
@@ -76,7 +76,7 @@ impl Answers {
         self.state.lock().late
     }
 
-    /// Returns how long the program took for the tasks that it did one after the other. The times between its answers
+    /// Returns how long the worker took for the tasks that it did one after the other. The times between its answers
     /// tell that. One answer alone tells it only if the task took much longer than its way.
     pub(super) fn took(&self) -> Duration {
         let State { given, first, answered, replies, .. } = &*self.state.lock();

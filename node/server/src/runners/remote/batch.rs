@@ -1,4 +1,4 @@
-//! Batches for connected programs. A batch is one task with one answer, so the node halves a batch that fails and
+//! Batches for connected workers. A batch is one task with one answer, so the node halves a batch that fails and
 //! records its progress exactly as it does for its own handlers.
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -7,7 +7,7 @@ use super::{Guard, Needed, NoAnswer, Remote, SEGMENT_PERMITS, Task, verdict};
 use crate::handler::{Delivery, Verdict};
 
 impl Remote {
-    /// Gives a program consecutive events of a segment, and returns its verdict on all of them.
+    /// Gives a worker consecutive events of a segment, and returns its verdict on all of them.
     pub(super) async fn run_batch(&self, mut deliveries: Vec<Delivery>, component: Arc<str>) -> Verdict {
         if deliveries.len() == 1 {
             return self.run(deliveries.swap_remove(0), component).await;
@@ -21,9 +21,9 @@ impl Remote {
     }
 
     async fn ask_batch(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Result<Verdict, NoAnswer> {
-        let program = self.taker(Needed::OfSegment(deliveries[0].segment), &[], Some(&deliveries[0].timing)).await?;
+        let worker = self.taker(Needed::OfSegment(deliveries[0].segment), &[], Some(&deliveries[0].timing)).await?;
         let guard = Some(self.batch_guard(&deliveries).await);
-        if program.abilities.checkpoint {
+        if worker.abilities.checkpoint {
             return Ok(self.run_with_checkpoint(deliveries, component, guard).await);
         }
         Ok(verdict(self.ask(Task::handle(deliveries, component, None), guard).await))

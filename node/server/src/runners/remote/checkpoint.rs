@@ -1,8 +1,8 @@
-//! Events that take effect in the database of a connected program exactly once. The node that owns the segment applies
-//! the rules of [`evener_core::checkpoint`], as it does for its own handlers. The program reads and changes the tables
+//! Events that take effect in the database of a connected worker exactly once. The node that owns the segment applies
+//! the rules of [`evener_core::checkpoint`], as it does for its own handlers. The worker reads and changes the tables
 //! for it, and stores the progress that the node sends with each event.
 //!
-//! If the program is lost before it answers, the outcome of its transaction is unknown. The next program to connect is
+//! If the worker is lost before it answers, the outcome of its transaction is unknown. The next worker to connect is
 //! asked for the tables; these say whether the event was handled, and a transaction that is still open cannot be
 //! committed any more.
 
@@ -16,7 +16,7 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::{Guard, Needed, NoAnswer, Program, Remote, Reply, Task};
+use super::{Guard, Needed, NoAnswer, Remote, RemoteWorker, Reply, Task};
 use crate::handler::{Delivery, Error, Verdict};
 
 /// How often a claim is tried while others change the tables.
@@ -32,14 +32,14 @@ impl Remote {
         let (checkpoint, tables) = (deliveries[0].checkpoint.clone(), OfAttempt(self, deliveries[0].timing.clone()));
         let transact = |deliveries: Vec<Delivery>, save: Save| -> BoxFuture<'_, Result<(), Failure>> {
             let task = Task::handle(deliveries, component, Some(save));
-            // If this is cancelled, the program may still commit.
+            // If this is cancelled, the worker may still commit.
             checkpoint.commits();
             Box::pin(async { self.transact(task, guard).await.map(|it| checkpoint.set_commit_bound(it)) })
         };
         checkpoint.handle_by(&tables, deliveries, transact).await
     }
 
-    /// Gives a program a task with a transaction. Returns whether its commit has taken longer than its handler.
+    /// Gives a worker a task with a transaction. Returns whether its commit has taken longer than its handler.
     pub(super) async fn transact(&self, task: Task, guard: Option<Guard>) -> Result<bool, Failure> {
         match self.ask(task, guard).await {
             Ok(Reply::CommitBound) => Ok(true),
@@ -47,30 +47,30 @@ impl Remote {
             Ok(Reply::Verdict(verdict)) => failure_of(verdict).map_or(Ok(false), Err),
             Ok(Reply::Unknown(cause)) => Err(Failure::Unknown(cause.into())),
             Err(NoAnswer::Lost(cause)) => Err(Failure::Unknown(cause.into())),
-            Ok(_) => Err(Failure::Unknown("the program gave no verdict".into())),
+            Ok(_) => Err(Failure::Unknown("the worker gave no verdict".into())),
             Err(NoAnswer::Late(cause)) => Err(Failure::Late(cause.into())),
-            // A hung program may have the task, so the tables are read again.
+            // A hung worker may have the task, so the tables are read again.
             Err(NoAnswer::Unable(cause) | NoAnswer::NoHandler(cause)) => Err(Failure::Fenced(cause.into())),
         }
     }
 
-    /// Returns the tables of each program for a check: first of the one that has a segment, and then of the newest.
+    /// Returns the tables of each worker for a check: first of the one that has a segment, and then of the newest.
     pub(super) fn tables(&self, segment: SegmentId) -> Vec<Arc<dyn Tables>> {
         let (own, mut all) = (self.pool.find(Needed::OfSegment(segment), &[], &*self.needed), self.pool.usable());
-        all.retain(|program| program.abilities.checkpoint);
-        all.sort_by_key(|program| own.as_ref().is_some_and(|own| Arc::ptr_eq(own, program)));
-        all.into_iter().rev().map(|program| Arc::new(OfProgram(program)) as Arc<dyn Tables>).collect()
+        all.retain(|worker| worker.abilities.checkpoint);
+        all.sort_by_key(|worker| own.as_ref().is_some_and(|own| Arc::ptr_eq(own, worker)));
+        all.into_iter().rev().map(|worker| Arc::new(WorkerTables(worker)) as Arc<dyn Tables>).collect()
     }
 
-    /// Waits briefly until any program is connected, and returns its tables if it has a database.
+    /// Waits briefly until any worker is connected, and returns its tables if it has a database.
     pub(super) async fn present_tables(self: Arc<Self>) -> Result<Option<Arc<dyn Tables>>, Error> {
-        let program = self.connected(Needed::WithHooks(Segment::ROOT.name()), &[]).await;
-        let program = program.map_err(|no_answer| Error::retry(no_answer.into_cause()))?;
-        Ok(program.abilities.checkpoint.then_some(self as Arc<dyn Tables>))
+        let worker = self.connected(Needed::WithHooks(Segment::ROOT.name()), &[]).await;
+        let worker = worker.map_err(|no_answer| Error::retry(no_answer.into_cause()))?;
+        Ok(worker.abilities.checkpoint.then_some(self as Arc<dyn Tables>))
     }
 }
 
-/// Applies a rule to the tables of the program that answers.
+/// Applies a rule to the tables of the worker that answers.
 async fn claim<F: Future<Output = Result<Reply, NoAnswer>>>(
     ask: impl Fn(Task) -> F,
     segment: Segment,
@@ -83,7 +83,7 @@ async fn claim<F: Future<Output = Result<Reply, NoAnswer>>>(
             Ok(Reply::Changed) => return Ok(()),
             Ok(Reply::Unusable(cause)) => return Err(cause.into()),
             Err(no_answer) => return Err(no_answer.into_cause().into()),
-            Ok(_) => return Err("the program sent no tables".into()),
+            Ok(_) => return Err("the worker sent no tables".into()),
         };
         let wanted = rule(&tables.rows, &tables.records)?;
         if wanted == Changes::default() {
@@ -94,10 +94,10 @@ async fn claim<F: Future<Output = Result<Reply, NoAnswer>>>(
     Err("other claims keep changing the tables of checkpoints".into())
 }
 
-/// The tables of one program. It has no deadline for them, because a long handler may keep it from answering.
-struct OfProgram(Arc<Program>);
+/// The tables of one worker. It has no deadline for them, because a long handler may keep it from answering.
+struct WorkerTables(Arc<RemoteWorker>);
 
-impl Tables for OfProgram {
+impl Tables for WorkerTables {
     fn claim<'a>(&'a self, _: &'a str, segment: Segment, rule: ClaimRule<'a>) -> BoxFuture<'a, Result<(), Cause>> {
         let ask = move |task| async move {
             let gone = || NoAnswer::Lost(format!("worker {} was disconnected", self.0.name));
@@ -109,7 +109,7 @@ impl Tables for OfProgram {
     }
 }
 
-/// The tables of the program that gets the events of an attempt.
+/// The tables of the worker that gets the events of an attempt.
 struct OfAttempt<'r>(&'r Remote, Timing);
 
 impl Tables for OfAttempt<'_> {
@@ -131,7 +131,7 @@ fn failure_of(verdict: Verdict) -> Option<Failure> {
         Verdict::Unable { cause, after: Some(after) } => Error::unavailable(after, cause),
         Verdict::Unable { cause, after: None } => return Some(Failure::Fenced(cause.into())),
         Verdict::Emitted { .. } => {
-            Error::set_aside("a program that writes to a database by a checkpoint cannot emit events")
+            Error::set_aside("a worker that writes to a database by a checkpoint cannot emit events")
         }
         Verdict::Retry { cause, after: Some(after) } => Error::after(after, cause),
         Verdict::Retry { cause, after: None } | Verdict::NoHandler { cause } | Verdict::Left { cause } => {

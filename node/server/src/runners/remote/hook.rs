@@ -1,4 +1,4 @@
-//! The hooks of a replay in connected programs.
+//! The hooks of a replay in connected workers.
 
 use evener_api::internal::{Failure, SequenceGuard};
 use evener_core::{checkpoint::Save, replay::ReplayPhase};
@@ -8,16 +8,16 @@ use super::{Guard, Needed, Remote, Task};
 use crate::handler::{Error, Reset, Result as Handled};
 
 impl Remote {
-    /// Runs a hook in a program that has hooks, unless none is connected that has.
+    /// Runs a hook in a worker that has hooks, unless none is connected that has.
     pub(super) async fn run_hook(&self, phase: ReplayPhase, reset: Reset) -> Handled {
         let hook = reset.hook(phase);
-        let program = self.connected(Needed::WithHooks(hook.segment), &[]).await;
-        let program = program.map_err(|no_answer| Error::retry(no_answer.into_cause()))?;
-        let moves_rows = program.abilities.checkpoint && phase == ReplayPhase::Preparing;
-        if !program.abilities.hooks && moves_rows && self.pool.has_hooks() {
+        let worker = self.connected(Needed::WithHooks(hook.segment), &[]).await;
+        let worker = worker.map_err(|no_answer| Error::retry(no_answer.into_cause()))?;
+        let moves_rows = worker.abilities.checkpoint && phase == ReplayPhase::Preparing;
+        if !worker.abilities.hooks && moves_rows && self.pool.has_hooks() {
             return Err(Error::retry("the worker that has the hook is hung"));
         }
-        if !program.abilities.hooks {
+        if !worker.abilities.hooks {
             return if moves_rows { reset.checkpoint().rewind(self, hook.from).await } else { Ok(()) };
         }
         // One whose node has lost the segment meanwhile may still run.

@@ -1,4 +1,4 @@
-//! Which program gets a segment. A node announces the programs that it can use, the balancer gives it segments for
+//! Which worker gets a segment. A node announces the workers that it can use, the balancer gives it segments for
 //! them, and the node deals those out by their [quotas](evener_core::balance::Layout::quotas).
 //!
 //! A node also announces its [hung](evener_core::responsiveness) workers, so that no other node has to wait for them.
@@ -23,12 +23,12 @@ use tokio::{
 };
 
 use super::{
-    Abilities, CONNECT_WAIT, Connection, Needed, NeededTypes, NoAnswer, PROGRAMS_MAX, Program, Remote, RemotePrograms,
-    SEGMENT_PERMITS, Task, aftermath::Aftermath, places::Ejected,
+    Abilities, CONNECT_WAIT, Connection, Needed, NeededTypes, NoAnswer, Remote, RemoteWorker, RemoteWorkers,
+    SEGMENT_PERMITS, Task, WORKERS_MAX, aftermath::Aftermath, places::Ejected,
 };
 use crate::{api::Worker, handler::Verdict};
 
-/// The back-off of a segment that is about to move to a node with a program.
+/// The back-off of a segment that is about to move to a node with a worker.
 const MOVE_WAIT: Duration = Duration::from_millis(100);
 
 /// What the log says about a processor on this node.
@@ -40,7 +40,7 @@ pub(crate) struct Placement {
     pub quotas: Option<Quotas>,
     /// Whether the cluster has other members.
     pub has_peers: bool,
-    /// Whether other nodes have programs and take these segments.
+    /// Whether other nodes have workers and take these segments.
     pub is_served_elsewhere: bool,
     /// Whether another node has a responsive worker.
     pub is_responsive_elsewhere: bool,
@@ -48,16 +48,16 @@ pub(crate) struct Placement {
     pub hung_elsewhere: BTreeSet<u32>,
 }
 
-/// The programs of one processor.
+/// The workers of one processor.
 pub(super) struct Pool {
     processor: String,
-    /// All programs in the order in which they connected, each with the status that it had at the last update.
-    pub connected: Mutex<Vec<(Arc<Program>, WorkerStatus)>>,
+    /// All workers in the order in which they connected, each with the status that it had at the last update.
+    pub connected: Mutex<Vec<(Arc<RemoteWorker>, WorkerStatus)>>,
     /// Those at which every call fails.
     pub ejected: Mutex<Ejected>,
     /// Those that get tasks.
-    pub programs: watch::Sender<Vec<Arc<Program>>>,
-    /// Signalled when a task that no program could take may find one.
+    pub workers: watch::Sender<Vec<Arc<RemoteWorker>>>,
+    /// Signalled when a task that no worker could take may find one.
     pub available: watch::Sender<()>,
     /// Signalled at each update.
     pub dealt: watch::Sender<()>,
@@ -71,22 +71,22 @@ pub(super) struct Pool {
     pub hook: Arc<Semaphore>,
     pub aftermath: Aftermath,
     placement: Mutex<Placement>,
-    /// The program of each segment that this node owns, if it has any that get tasks.
-    holders: Mutex<BTreeMap<SegmentId, Arc<Program>>>,
+    /// The worker of each segment that this node owns, if it has any that get tasks.
+    holders: Mutex<BTreeMap<SegmentId, Arc<RemoteWorker>>>,
 }
 
-impl RemotePrograms {
+impl RemoteWorkers {
     /// Returns whether a connected worker of a processor has a process manager; `None` if none is connected.
     pub(crate) fn has_manager(&self, processor: &str) -> Option<bool> {
-        self.pool(processor).programs.borrow().iter().map(|program| program.abilities.own_streams).max()
+        self.pool(processor).workers.borrow().iter().map(|worker| worker.abilities.own_streams).max()
     }
 
-    /// Watches programs connect, disconnect, hang and recover.
+    /// Watches workers connect, disconnect, hang and recover.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// Takes the placement of a processor, and returns what to announce of its programs.
+    /// Takes the placement of a processor, and returns what to announce of its workers.
     pub(crate) fn place(&self, processor: &str, placement: Placement) -> Announcement {
         let pool = self.pool(processor);
         let is_new = {
@@ -101,7 +101,7 @@ impl RemotePrograms {
             pool.update();
         }
         let connected = pool.connected.lock();
-        let workers = u16::try_from(pool.programs.borrow().len()).expect("there are at most PROGRAMS_MAX");
+        let workers = u16::try_from(pool.workers.borrow().len()).expect("there are at most WORKERS_MAX");
         let ejected = pool.ejected.lock();
         let has_responsive =
             connected.iter().any(|it| it.1 == WorkerStatus::Responsive && !ejected.contains(it.0.place));
@@ -123,7 +123,7 @@ impl RemotePrograms {
         shares
     }
 
-    /// Takes the segments from the programs of processors that no longer exist.
+    /// Takes the segments from the workers of processors that no longer exist.
     pub(crate) fn clear_deleted(&self, exists: impl Fn(&str) -> bool) {
         for pool in self.pools.lock().values() {
             if !pool.placement.lock().owned.is_empty() && !exists(&pool.processor) {
@@ -133,39 +133,39 @@ impl RemotePrograms {
         }
     }
 
-    /// Returns the name of the program that has each segment of a processor.
+    /// Returns the name of the worker that has each segment of a processor.
     pub(crate) fn holders(&self, processor: &str) -> BTreeMap<SegmentId, String> {
         let Some(pool) = self.pools.lock().get(processor).cloned() else { return BTreeMap::new() };
-        pool.holders.lock().iter().map(|(segment, program)| (*segment, program.name.clone())).collect()
+        pool.holders.lock().iter().map(|(segment, worker)| (*segment, worker.name.clone())).collect()
     }
 
-    /// Returns whether all programs of a processor that have a database have a hook before a replay; `None` if none has
+    /// Returns whether all workers of a processor that have a database have a hook before a replay; `None` if none has
     /// a database.
     pub(crate) fn clears_tables(&self, processor: &str) -> Option<bool> {
         let pool = self.pools.lock().get(processor).cloned()?;
         let connected = pool.connected.lock();
-        let abilities = connected.iter().map(|(program, _)| &program.abilities);
+        let abilities = connected.iter().map(|(worker, _)| &worker.abilities);
         abilities.filter(|it| it.checkpoint).map(|it| it.before_replay).min()
     }
 
-    /// Lists the programs of this node.
+    /// Lists the workers of this node.
     pub(crate) fn list(&self, node: &str) -> Vec<Worker> {
         let mut workers = Vec::new();
         for (processor, pool) in &*self.pools.lock() {
-            workers.extend(pool.connected.lock().iter().map(|(program, status)| Worker {
+            workers.extend(pool.connected.lock().iter().map(|(worker, status)| Worker {
                 processor: processor.clone(),
-                name: program.name.clone(),
-                instance: program.abilities.instance,
+                name: worker.name.clone(),
+                instance: worker.abilities.instance,
                 node: node.into(),
-                segments: pool.count_of(program),
+                segments: pool.count_of(worker),
                 hung: *status != WorkerStatus::Responsive,
-                ejected: pool.ejected.lock().places.contains(&program.place),
+                ejected: pool.ejected.lock().places.contains(&worker.place),
             }));
         }
         workers
     }
 
-    /// Connects a program that passes each event to `handle`, until this future is dropped.
+    /// Connects a worker that passes each event to `handle`, until this future is dropped.
     #[cfg(feature = "testing")]
     pub async fn work(&self, processor: &str, mut handle: impl FnMut(&crate::handler::Delivery)) {
         let at_once = |delivery| {
@@ -198,14 +198,14 @@ impl RemotePrograms {
 
 impl Pool {
     pub(super) fn new(processor: &str, changes: watch::Sender<()>) -> Self {
-        let (connected, ejected, programs, available, dealt, segments, sequences, placement, holders) =
+        let (connected, ejected, workers, available, dealt, segments, sequences, placement, holders) =
             Default::default();
         let (processor, hook) = (processor.to_owned(), Arc::new(Semaphore::new(1)));
         Self {
             processor,
             connected,
             ejected,
-            programs,
+            workers,
             available,
             dealt,
             changes,
@@ -223,44 +223,46 @@ impl Pool {
         self.segments.lock().entry(segment).or_insert_with(all).clone()
     }
 
-    /// Connects a program; none if too many are connected.
+    /// Connects a worker; none if too many are connected.
     pub(super) fn add(self: &Arc<Self>, credits: u32, abilities: Abilities) -> Option<Connection> {
         let mut connected = self.connected.lock();
-        if connected.len() >= PROGRAMS_MAX {
+        if connected.len() >= WORKERS_MAX {
             return None;
         }
-        // Programs without names are numbered for each address, so that one of them has the same name on every node.
+        // Workers without names are numbered for each address, so that one of them has the same name on every node.
         let address = abilities.address.map(|address| address.to_string()).unwrap_or_default();
         let mut numbered = (1..).map(|number| format!("{address}#{number}"));
         let name = Some(abilities.name.clone()).filter(|name| !name.is_empty());
         let name = name.or_else(|| numbered.find(|name| connected.iter().all(|(it, _)| it.name != *name)))?;
-        let (connection, program) = Connection::open(self.clone(), name, credits, abilities);
-        connected.push((program, WorkerStatus::Responsive));
+        let (connection, worker) = Connection::open(self.clone(), name, credits, abilities);
+        connected.push((worker, WorkerStatus::Responsive));
         drop(connected);
         self.update();
         Some(connection)
     }
 
-    pub(super) fn remove(&self, program: &Arc<Program>) {
-        self.connected.lock().retain(|(known, _)| !Arc::ptr_eq(known, program));
+    pub(super) fn remove(&self, worker: &Arc<RemoteWorker>) {
+        self.connected.lock().retain(|(known, _)| !Arc::ptr_eq(known, worker));
         self.update();
     }
 
-    /// Decides again which programs get tasks.
+    /// Decides again which workers get tasks.
     pub(super) fn update(&self) {
         let (placement, mut connected) = (self.placement.lock(), self.connected.lock());
-        for (program, known) in &mut *connected {
-            let instance = program.abilities.instance;
-            let status = match program.status() {
+        for (worker, known) in &mut *connected {
+            let instance = worker.abilities.instance;
+            let status = match worker.status() {
                 WorkerStatus::Responsive if instance != 0 && placement.hung_elsewhere.contains(&instance) => {
                     WorkerStatus::Hung
                 }
                 status => status,
             };
-            let (processor, worker) = (&self.processor, &program.name);
+            let (processor, name) = (&self.processor, &worker.name);
             match (std::mem::replace(known, status) == WorkerStatus::Responsive, status == WorkerStatus::Responsive) {
-                (true, false) => tracing::warn!(processor, worker, "a worker does not answer in time; using others"),
-                (false, true) => tracing::info!(processor, worker, "a worker gets events again"),
+                (true, false) => {
+                    tracing::warn!(processor, worker = name, "a worker does not answer in time; using others")
+                }
+                (false, true) => tracing::info!(processor, worker = name, "a worker gets events again"),
                 _ => {}
             }
         }
@@ -272,15 +274,15 @@ impl Pool {
         }
         self.deal(&placement, &usable);
         let count = usable.len();
-        if self.programs.send_replace(usable).len() < count {
+        if self.workers.send_replace(usable).len() < count {
             self.available.send_replace(());
         }
         self.dealt.send_replace(());
         self.changes.send_replace(());
     }
 
-    /// Deals the segments of this node out to the programs that get tasks.
-    fn deal(&self, placement: &Placement, usable: &[Arc<Program>]) {
+    /// Deals the segments of this node out to the workers that get tasks.
+    fn deal(&self, placement: &Placement, usable: &[Arc<RemoteWorker>]) {
         let mut holders = self.holders.lock();
         let turns = match &placement.quotas {
             Some(quotas) => {
@@ -292,34 +294,35 @@ impl Pool {
         *holders = placement.owned.iter().zip(turns).map(|(segment, turn)| (*segment, usable[turn].clone())).collect();
     }
 
-    /// Returns the segments that are dealt to a program.
-    pub(super) fn segments_of(&self, program: &Arc<Program>) -> Vec<SegmentId> {
-        self.holders.lock().iter().filter(|(_, it)| Arc::ptr_eq(it, program)).map(|(segment, _)| *segment).collect()
+    /// Returns the segments that are dealt to a worker.
+    pub(super) fn segments_of(&self, worker: &Arc<RemoteWorker>) -> Vec<SegmentId> {
+        self.holders.lock().iter().filter(|(_, it)| Arc::ptr_eq(it, worker)).map(|(segment, _)| *segment).collect()
     }
 
-    fn count_of(&self, program: &Arc<Program>) -> u64 {
-        self.holders.lock().values().filter(|it| Arc::ptr_eq(it, program)).count() as u64
+    fn count_of(&self, worker: &Arc<RemoteWorker>) -> u64 {
+        self.holders.lock().values().filter(|it| Arc::ptr_eq(it, worker)).count() as u64
     }
 
-    /// Returns the program that is needed, unless it is stuck at one of these tasks. A segment keeps its program while
-    /// the processor keeps its programs and this node its segments.
-    pub(super) fn find(&self, needed: Needed<'_>, tasks: &[Task], types: &NeededTypes) -> Option<Arc<Program>> {
-        let programs = self.usable();
+    /// Returns the worker that is needed, unless it is stuck at one of these tasks. A segment keeps its worker while
+    /// the processor keeps its workers and this node its segments.
+    pub(super) fn find(&self, needed: Needed<'_>, tasks: &[Task], types: &NeededTypes) -> Option<Arc<RemoteWorker>> {
+        let workers = self.usable();
         let turn = match needed {
             Needed::OfSegment(segment) | Needed::OtherThan(segment, _) | Needed::WithHooks(segment) => {
-                self.holders.lock().get(&segment).and_then(|it| turn_of(&programs, it)).unwrap_or(segment.0 as usize)
+                self.holders.lock().get(&segment).and_then(|it| turn_of(&workers, it)).unwrap_or(segment.0 as usize)
             }
             Needed::WithFunction(..) => 0,
         };
-        let takes = |it: &&Arc<Program>| tasks.iter().flat_map(Task::types).all(|kind| it.abilities.takes(kind, types));
-        let (before, from) = programs.split_at(turn % programs.len().max(1));
+        let takes =
+            |it: &&Arc<RemoteWorker>| tasks.iter().flat_map(Task::types).all(|kind| it.abilities.takes(kind, types));
+        let (before, from) = workers.split_at(turn % workers.len().max(1));
         let mut in_turn = from.iter().chain(before).filter(takes);
         let found = match needed {
             Needed::OfSegment(_) => in_turn.find(|it| !it.is_stuck_at(tasks)),
             Needed::OtherThan(_, avoided) => in_turn
                 .filter(|it| !it.is_stuck_at(tasks))
                 .min_by_key(|it| avoided.iter().rposition(|id| *id == it.place)),
-            Needed::WithHooks(_) => programs.iter().find(|it| it.abilities.hooks).or_else(|| in_turn.next()),
+            Needed::WithHooks(_) => workers.iter().find(|it| it.abilities.hooks).or_else(|| in_turn.next()),
             Needed::WithFunction(component, function) => {
                 in_turn.find(|it| it.abilities.functions.get(component).is_some_and(|known| known == function))
             }
@@ -327,54 +330,54 @@ impl Pool {
         found.cloned()
     }
 
-    /// Returns a copy of the programs that get tasks. The announcer updates them under the lock of the state, so they
+    /// Returns a copy of the workers that get tasks. The announcer updates them under the lock of the state, so they
     /// must not be borrowed while [`NeededTypes`] is asked.
-    pub(super) fn usable(&self) -> Vec<Arc<Program>> {
-        self.programs.borrow().clone()
+    pub(super) fn usable(&self) -> Vec<Arc<RemoteWorker>> {
+        self.workers.borrow().clone()
     }
 
-    /// Returns whether any program has hooks, even if it is hung.
+    /// Returns whether any worker has hooks, even if it is hung.
     pub(super) fn has_hooks(&self) -> bool {
-        self.connected.lock().iter().any(|(program, _)| program.abilities.hooks)
+        self.connected.lock().iter().any(|(worker, _)| worker.abilities.hooks)
     }
 
     fn is_served_elsewhere(&self) -> bool {
         let is_served = self.placement.lock().is_served_elsewhere;
-        is_served && self.programs.borrow().is_empty()
+        is_served && self.workers.borrow().is_empty()
     }
 }
 
-fn turn_of(programs: &[Arc<Program>], program: &Arc<Program>) -> Option<usize> {
-    programs.iter().position(|it| Arc::ptr_eq(it, program))
+fn turn_of(workers: &[Arc<RemoteWorker>], worker: &Arc<RemoteWorker>) -> Option<usize> {
+    workers.iter().position(|it| Arc::ptr_eq(it, worker))
 }
 
-/// Returns the quota of each program. The connections of one worker divide its quota, and workers without an instance
+/// Returns the quota of each worker. The connections of one worker divide its quota, and workers without an instance
 /// number take theirs in order. A worker has none until it is announced.
-fn quotas_of(programs: &[Arc<Program>], quotas: &Quotas) -> Vec<u64> {
-    let quota = |(turn, program): (usize, &Arc<Program>)| {
-        let instance = program.abilities.instance;
-        let count = |among: &[Arc<Program>]| among.iter().filter(|it| it.abilities.instance == instance).count();
-        let (nth, connections) = (count(&programs[..turn]), count(programs) as u64);
+fn quotas_of(workers: &[Arc<RemoteWorker>], quotas: &Quotas) -> Vec<u64> {
+    let quota = |(turn, worker): (usize, &Arc<RemoteWorker>)| {
+        let instance = worker.abilities.instance;
+        let count = |among: &[Arc<RemoteWorker>]| among.iter().filter(|it| it.abilities.instance == instance).count();
+        let (nth, connections) = (count(&workers[..turn]), count(workers) as u64);
         let mut own = quotas.iter().filter(|(known, _)| *known == instance).map(|(_, quota)| *quota);
         match instance {
             0 => own.nth(nth),
             _ => own.next().map(|quota| quota.saturating_sub(nth as u64).div_ceil(connections)),
         }
     };
-    programs.iter().enumerate().map(quota).map(Option::unwrap_or_default).collect()
+    workers.iter().enumerate().map(quota).map(Option::unwrap_or_default).collect()
 }
 
 impl Remote {
-    /// Waits until a program can take these tasks, unless the segments are moving to other nodes.
-    pub(super) async fn connected(&self, needed: Needed<'_>, tasks: &[Task]) -> Result<Arc<Program>, NoAnswer> {
-        if let Some(program) = self.pool.find(needed, tasks, &*self.needed) {
-            return Ok(program);
+    /// Waits until a worker can take these tasks, unless the segments are moving to other nodes.
+    pub(super) async fn connected(&self, needed: Needed<'_>, tasks: &[Task]) -> Result<Arc<RemoteWorker>, NoAnswer> {
+        if let Some(worker) = self.pool.find(needed, tasks, &*self.needed) {
+            return Ok(worker);
         }
-        let mut programs = self.pool.programs.subscribe();
+        let mut workers = self.pool.workers.subscribe();
         let waits = || self.pool.find(needed, tasks, &*self.needed).is_none() && !self.pool.is_served_elsewhere();
         tokio::select! {
             biased;
-            () = async { while waits() && programs.changed().await.is_ok() {} } => {}
+            () = async { while waits() && workers.changed().await.is_ok() {} } => {}
             () = sleep(CONNECT_WAIT) => {}
         }
         self.pool.find(needed, tasks, &*self.needed).ok_or_else(|| {
@@ -386,17 +389,17 @@ impl Remote {
             match (needed, hung) {
                 (_, Some(hung)) => self.lacks(&format!("only a hung worker, {},", hung.name)),
                 (Needed::WithFunction(_, function), _) => {
-                    self.lacks(&format!("no program that has the function {function}"))
+                    self.lacks(&format!("no worker that has the function {function}"))
                 }
-                _ => self.lacks("no program"),
+                _ => self.lacks("no worker"),
             }
         })
     }
 
-    /// Checks that one of the programs takes a type, if any are connected.
+    /// Checks that one of the workers takes a type, if any are connected.
     pub(super) fn check_handled(&self, kind: &str) -> Result<(), NoAnswer> {
-        let programs = self.pool.usable();
-        if programs.is_empty() || programs.iter().any(|program| program.abilities.takes(kind, &*self.needed)) {
+        let workers = self.pool.usable();
+        if workers.is_empty() || workers.iter().any(|worker| worker.abilities.takes(kind, &*self.needed)) {
             return Ok(());
         }
         let (node, processor) = (&self.node, &self.processor);
@@ -406,7 +409,7 @@ impl Remote {
         )))
     }
 
-    /// Shortens the back-off of a segment that lacks a program only on this node.
+    /// Shortens the back-off of a segment that lacks a worker only on this node.
     pub(super) fn before_move(&self, verdict: Verdict) -> Verdict {
         match verdict {
             Verdict::Unable { cause, after: None } if self.pool.is_served_elsewhere() => {

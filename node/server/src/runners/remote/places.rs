@@ -7,7 +7,7 @@ use std::{
 
 use evener_core::{blame::PlaceId, evidence::Workers};
 
-use super::RemotePrograms;
+use super::RemoteWorkers;
 
 /// Returns the place of a worker that connects. One without an instance number is a new place each time.
 pub(super) fn of_instance(instance: u32) -> PlaceId {
@@ -29,7 +29,7 @@ impl Ejected {
     }
 }
 
-impl RemotePrograms {
+impl RemoteWorkers {
     /// Returns the workers of a processor that are connected, and their names.
     pub(crate) fn places(&self, processor: &str) -> (Workers, BTreeMap<PlaceId, String>) {
         let Some(pool) = self.pools.lock().get(processor).cloned() else { return Default::default() };

@@ -1,4 +1,4 @@
-//! What a node asks of a connected program, and the answers.
+//! What a node asks of a connected worker, and the answers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,14 +16,14 @@ use crate::{
     handler::{BATCH_EVENTS_MAX, Delivery, Verdict},
 };
 
-/// Maximum number of rows that a node keeps of the incomplete answers of one program: four times the events that may be
+/// Maximum number of rows that a node keeps of the incomplete answers of one worker: four times the events that may be
 /// set aside of a processor by default.
 pub(super) const TABLE_ROWS_MAX: usize = 4 << 20;
 
 /// The bytes of a worker's name that are kept.
 const NAME_BYTES_MAX: u32 = 128;
 
-/// Returns the name that the status shows for a program.
+/// Returns the name that the status shows for a worker.
 pub(crate) fn worker_name(given: &str) -> String {
     evener_core::letter::truncate(&given.replace(char::is_control, " "), NAME_BYTES_MAX)
 }
@@ -31,7 +31,7 @@ pub(crate) fn worker_name(given: &str) -> String {
 /// Tells who has named a type, as the log says now.
 pub(crate) type NeededTypes = dyn Fn(&str) -> Option<NamedBy> + Send + Sync;
 
-/// What a program does beside handling events.
+/// What a worker does beside handling events.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Abilities {
     /// It writes the progress to a database of its own.
@@ -80,42 +80,42 @@ impl Abilities {
             || needed(kind).is_none_or(|by| by.allows(self.takes_other_types))
     }
 
-    /// Returns how many events a component of the program handles together.
+    /// Returns how many events a component of the worker handles together.
     pub(super) fn batch_events_max(&self, component: &str) -> usize {
         self.batches.get(component).map_or(1, |events| (*events as usize).clamp(1, BATCH_EVENTS_MAX))
     }
 
-    /// Returns whether a component of the program takes events that share a transaction.
+    /// Returns whether a component of the worker takes events that share a transaction.
     pub(super) fn shares(&self, component: &str) -> bool {
         self.shares_transactions && !self.batches.contains_key(component)
     }
 
-    /// Returns whether a component of the program may have a process manager.
+    /// Returns whether a component of the worker may have a process manager.
     pub(super) fn has_own_streams(&self, component: &str) -> bool {
         self.own_streams && !self.batches.contains_key(component)
     }
 
-    /// Checks that the program can do a task, which may have been made for one that was connected before.
+    /// Checks that the worker can do a task, which may have been made for one that was connected before.
     pub(super) fn check(&self, task: &Task) -> Result<(), &'static str> {
         match task {
             _ if task.checkpoint().is_some_and(|needed| needed != self.checkpoint) => {
-                Err("connected programs differ in whether their handlers take a `Checkpoint`")
+                Err("connected workers differ in whether their handlers take a `Checkpoint`")
             }
             Task::Handle(delivery, component, ..)
                 if self.has_own_streams(component) && delivery.emitted.own_stream.is_none() =>
             {
-                Err("connected programs differ in whether they have a process manager")
+                Err("connected workers differ in whether they have a process manager")
             }
             Task::Batch { component, .. } if self.shares(component) => Ok(()),
             Task::Batch { following, component, .. } if following.len() >= self.batch_events_max(component) => {
-                Err("connected programs differ in the size of their batches")
+                Err("connected workers differ in the size of their batches")
             }
             _ => Ok(()),
         }
     }
 }
 
-/// The program that a task needs.
+/// The worker that a task needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Needed<'t> {
     /// The one for this segment.
@@ -128,7 +128,7 @@ pub(super) enum Needed<'t> {
     WithFunction(&'t str, &'t str),
 }
 
-/// A task of a program. If it has a [`Save`], the program writes that in the transaction of its functions.
+/// A task of a worker. If it has a [`Save`], the worker writes that in the transaction of its functions.
 #[derive(Clone, Debug)]
 pub(crate) enum Task {
     /// Handle an event in the component of this name, if the processor has components. The number is that of the event
@@ -154,7 +154,7 @@ pub(crate) enum Task {
     },
 }
 
-/// A program's answer.
+/// A worker's answer.
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
     /// The verdict on an event or a hook.
@@ -198,14 +198,14 @@ impl Task {
         Self::Batch { first, following, component, save }
     }
 
-    /// Returns which program can do it.
+    /// Returns which worker can do it.
     pub(super) fn needed(&self) -> Needed<'_> {
         match self {
             Self::Handle(delivery, ..) | Self::Batch { first: delivery, .. } => Needed::OfSegment(delivery.segment),
             Self::Hook(hook, _) => Needed::WithHooks(hook.segment),
             Self::Claim(segment, _) => Needed::OfSegment(segment.name()),
             Self::Name { component, function, .. } => Needed::WithFunction(component, function),
-            Self::Cancel(_) => unreachable!("it goes to the program that has its task"),
+            Self::Cancel(_) => unreachable!("it goes to the worker that has its task"),
         }
     }
 
@@ -233,7 +233,7 @@ impl Task {
         if let Self::Handle(delivery, ..) | Self::Batch { first: delivery, .. } = self { Some(delivery) } else { None }
     }
 
-    /// Returns whether it is for programs with a database of their own; `None` if for all.
+    /// Returns whether it is for workers with a database of their own; `None` if for all.
     const fn checkpoint(&self) -> Option<bool> {
         match self {
             Self::Handle(_, _, save, _) | Self::Batch { save, .. } => Some(save.is_some()),

@@ -1,4 +1,4 @@
-//! Tests of programs that are connected, as the stream uses them.
+//! Tests of connected workers, as the stream uses them.
 
 use evener_api::internal::{SequenceLocks, sample::delivery};
 use evener_core::id::Position;
@@ -15,22 +15,22 @@ mod quotas;
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
 
 struct Node {
-    programs: RemotePrograms,
+    workers: RemoteWorkers,
     runner: RemoteRunner,
     locks: SequenceLocks,
 }
 
 impl Node {
     fn new() -> Self {
-        let programs = RemotePrograms::default();
+        let workers = RemoteWorkers::default();
         Self {
-            runner: programs.runner(
+            runner: workers.runner(
                 "p",
                 "n1",
                 ANSWER_WAIT,
                 Box::new(|_| Some(evener_core::declaration::NamedBy::Processor)),
             ),
-            programs,
+            workers,
             locks: SequenceLocks::default(),
         }
     }
@@ -39,9 +39,9 @@ impl Node {
         self.connect_for(credits, 0)
     }
 
-    /// Connects a program that handles this many events of a segment at the same time.
+    /// Connects a worker that handles this many events of a segment at the same time.
     fn connect_for(&self, credits: u32, concurrency: u32) -> Connection {
-        self.programs.connect("p", credits, Abilities { concurrency, ..Abilities::default() }).expect("there is room")
+        self.workers.connect("p", credits, Abilities { concurrency, ..Abilities::default() }).expect("there is room")
     }
 
     /// Handles an event. Each position of a segment stands for a sequence.
@@ -56,7 +56,7 @@ impl Node {
 }
 
 impl Connection {
-    /// Returns the next event for the program, with its number.
+    /// Returns the next event for the worker, with its number.
     async fn event(&mut self) -> (u64, Delivery) {
         match self.next().await.unwrap() {
             (number, Task::Handle(delivery, _, None, _)) => (number, delivery),
@@ -70,7 +70,7 @@ impl Connection {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_program_that_connects_makes_the_processor_available() {
+async fn each_worker_that_connects_makes_the_processor_available() {
     let node = Node::new();
     let available = tokio::spawn(node.runner.available().unwrap());
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -86,36 +86,36 @@ async fn each_program_that_connects_makes_the_processor_available() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connected_program_gives_the_verdict() {
+async fn a_connected_worker_gives_the_verdict() {
     let node = Node::new();
     let early = node.handle(delivery(1, 7));
-    let mut program = node.connect(10);
-    let (number, got) = program.event().await;
+    let mut worker = node.connect(10);
+    let (number, got) = worker.event().await;
     assert_eq!((got.segment, got.stored.position), (SegmentId(1), Position(7)));
-    assert!(program.handled(number) && !program.handled(number));
+    assert!(worker.handled(number) && !worker.handled(number));
     assert_eq!(early.await.unwrap(), Verdict::Handled);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_segment_waits_a_moment_for_a_program_and_then_moves() {
+async fn a_segment_waits_a_moment_for_a_worker_and_then_moves() {
     let node = Node::new();
     let begun = Instant::now();
-    let Verdict::Unable { cause, .. } = node.handle(delivery(1, 7)).await.unwrap() else { panic!("it has no program") };
-    assert!(cause.contains("no program for p is connected to node n1"), "{cause}");
+    let Verdict::Unable { cause, .. } = node.handle(delivery(1, 7)).await.unwrap() else { panic!("it has no worker") };
+    assert!(cause.contains("no worker for p is connected to node n1"), "{cause}");
     assert_eq!(begun.elapsed(), CONNECT_WAIT);
 }
 
 #[tokio::test(start_paused = true)]
-async fn p10_a_program_has_no_more_unanswered_events_than_credits() {
+async fn p10_a_worker_has_no_more_unanswered_events_than_credits() {
     let node = Node::new();
-    let mut program = node.connect(2);
+    let mut worker = node.connect(2);
     let handled: Vec<_> = (0..5).map(|segment| node.handle(delivery(segment, 7))).collect();
-    let first = program.event().await.0;
-    program.event().await;
-    assert!(timeout(ANSWER_WAIT / 2, program.next()).await.is_err(), "it has two already");
-    program.handled(first);
-    program.event().await;
-    drop(program);
+    let first = worker.event().await.0;
+    worker.event().await;
+    assert!(timeout(ANSWER_WAIT / 2, worker.next()).await.is_err(), "it has two already");
+    worker.handled(first);
+    worker.event().await;
+    drop(worker);
     let verdicts = futures::future::join_all(handled).await;
     let count =
         |wanted: fn(&Verdict) -> bool| verdicts.iter().filter(|verdict| wanted(verdict.as_ref().unwrap())).count();
@@ -125,23 +125,23 @@ async fn p10_a_program_has_no_more_unanswered_events_than_credits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_segment_gets_no_event_while_a_program_handles_one_of_it() {
+async fn a_segment_gets_no_event_while_a_worker_handles_one_of_it() {
     let node = Node::new();
-    let mut program = node.connect(10);
+    let mut worker = node.connect(10);
     let cancelled = node.handle(delivery(1, 7));
-    let (number, _) = program.event().await;
+    let (number, _) = worker.event().await;
     cancelled.abort();
     let next = node.handle(delivery(1, 8));
-    assert!(timeout(ANSWER_WAIT / 2, program.next()).await.is_err(), "the cancelled event is still handled");
-    assert!(program.handled(number));
-    let (number, got) = program.event().await;
+    assert!(timeout(ANSWER_WAIT / 2, worker.next()).await.is_err(), "the cancelled event is still handled");
+    assert!(worker.handled(number));
+    let (number, got) = worker.event().await;
     assert_eq!(got.stored.position, Position(8));
-    program.handled(number);
+    worker.handled(number);
     assert_eq!(next.await.unwrap(), Verdict::Handled);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_program_gets_as_many_events_of_a_segment_as_it_offers_to_handle_and_one_of_each_sequence() {
+async fn a_worker_gets_as_many_events_of_a_segment_as_it_offers_to_handle_and_one_of_each_sequence() {
     let node = Node::new();
     let mut first = node.connect_for(10, 2);
     assert_eq!(node.runner.concurrency(), 2);
@@ -176,7 +176,7 @@ async fn a_program_gets_as_many_events_of_a_segment_as_it_offers_to_handle_and_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_program_that_stops_answers_what_it_has_and_others_take_the_rest() {
+async fn a_worker_that_stops_answers_what_it_has_and_others_take_the_rest() {
     let node = Node::new();
     let (mut first, mut second) = (node.connect(1), node.connect(1));
     let handled = [node.handle(delivery(0, 7)), node.handle(delivery(2, 7))];
@@ -191,10 +191,10 @@ async fn a_program_that_stops_answers_what_it_has_and_others_take_the_rest() {
 }
 
 #[tokio::test]
-async fn the_rows_that_a_program_sends_are_limited() {
-    let programs = RemotePrograms::default();
-    let mut connection = programs.connect("p", 1, Abilities { checkpoint: true, ..Abilities::default() }).unwrap();
-    let remote = programs
+async fn the_rows_that_a_worker_sends_are_limited() {
+    let workers = RemoteWorkers::default();
+    let mut connection = workers.connect("p", 1, Abilities { checkpoint: true, ..Abilities::default() }).unwrap();
+    let remote = workers
         .runner("p", "n1", Duration::from_secs(60), Box::new(|_| Some(evener_core::declaration::NamedBy::Processor)))
         .remote;
     let segment = evener_core::segment::Segment { id: 0, mask: 0 };
@@ -210,7 +210,7 @@ async fn the_rows_that_a_program_sends_are_limited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_program_that_keeps_events_in_order_gets_them_in_rows() {
+async fn a_worker_that_keeps_events_in_order_gets_them_in_rows() {
     let (node, locks) = (Node::new(), SequenceLocks::default());
     let row = async || {
         let mut row = Vec::new();
@@ -223,34 +223,34 @@ async fn a_program_that_keeps_events_in_order_gets_them_in_rows() {
         let runner = node.runner.clone();
         tokio::spawn(async move { runner.run_row(row).await.verdicts })
     };
-    let connect = || node.programs.connect("p", 10, Abilities { in_order: true, ..Abilities::default() }).unwrap();
-    let mut program = connect();
+    let connect = || node.workers.connect("p", 10, Abilities { in_order: true, ..Abilities::default() }).unwrap();
+    let mut worker = connect();
     assert_eq!((node.runner.row_max(), node.runner.concurrency()), (10, 1), "no more than its credits");
     let handling = handle(row().await);
-    let numbers = [program.event().await.0, program.event().await.0, program.event().await.0];
-    program.handled(numbers[0]);
-    drop(program);
+    let numbers = [worker.event().await.0, worker.event().await.0, worker.event().await.0];
+    worker.handled(numbers[0]);
+    drop(worker);
     assert_eq!(handling.await.unwrap(), [Verdict::Handled], "the others are handled again");
 
-    let mut program = connect();
+    let mut worker = connect();
     let handling = handle(row().await);
-    program.event().await;
-    drop(program);
+    worker.event().await;
+    drop(worker);
     let verdicts = handling.await.unwrap();
     assert!(matches!(&verdicts[..], [Verdict::Retry { .. }]), "{verdicts:?}");
 
-    let _programs = [connect(), node.connect(10)];
+    let _workers = [connect(), node.connect(10)];
     assert_eq!(node.runner.row_max(), 1, "one does not keep them in order");
 }
 
 #[tokio::test(start_paused = true)]
-async fn p6_a_lost_event_keeps_its_place_if_another_one_of_its_run_finds_no_program() {
+async fn p6_a_lost_event_keeps_its_place_if_another_one_of_its_run_finds_no_worker() {
     let (node, timing) = (Node::new(), Timing::new(None));
     let handle = |position| node.handle(Delivery { timing: timing.clone(), ..delivery(1, position) });
-    let mut program = node.connect_for(1, 2);
+    let mut worker = node.connect_for(1, 2);
     let handling = [handle(1), handle(2)];
-    program.event().await;
-    drop(program);
+    worker.event().await;
+    drop(worker);
     let verdicts = futures::future::try_join_all(handling).await.unwrap();
     assert!(matches!(&verdicts[..], [Verdict::Retry { .. }, Verdict::Unable { .. }]), "{verdicts:?}");
     let mut call = evener_core::blame::Attempted::default();
@@ -261,8 +261,8 @@ async fn p6_a_lost_event_keeps_its_place_if_another_one_of_its_run_finds_no_prog
 #[tokio::test(start_paused = true)]
 async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a_time() {
     let (node, locks) = (Node::new(), SequenceLocks::default());
-    let connect = || node.programs.connect("p", 100, Abilities { in_order: true, ..Abilities::default() }).unwrap();
-    let row_length = async |program: &mut Connection, segment, verdict: Verdict| {
+    let connect = || node.workers.connect("p", 100, Abilities { in_order: true, ..Abilities::default() }).unwrap();
+    let row_length = async |worker: &mut Connection, segment, verdict: Verdict| {
         let mut row = Vec::new();
         for sequence in 1..=3 {
             row.push(Delivery { guard: locks.lock(0, sequence).await, ..delivery(segment, sequence) });
@@ -271,37 +271,37 @@ async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a
         loop {
             tokio::select! {
                 row = &mut handling => return row.unwrap().verdicts.len(),
-                (number, _) = program.event() => program.answer(number, Reply::Verdict(verdict.clone())),
+                (number, _) = worker.event() => worker.answer(number, Reply::Verdict(verdict.clone())),
             };
         }
     };
-    let (mut program, stopped) = (connect(), connect());
+    let (mut worker, stopped) = (connect(), connect());
     stopped.stop();
     drop(stopped);
-    assert_eq!(row_length(&mut program, 1, Verdict::Handled).await, 3);
+    assert_eq!(row_length(&mut worker, 1, Verdict::Handled).await, 3);
     for (has_peers, owned, length) in [(false, &[1][..], 3), (true, &[1], 3), (true, &[1, 2], 1)] {
         let owned = Vec::from_iter(owned.iter().copied().map(SegmentId));
         let last = owned[owned.len() - 1].0;
-        node.programs.place("p", Placement { owned, has_peers, ..Placement::default() });
-        assert_eq!(row_length(&mut program, last, Verdict::Handled).await, length, "only one from another node");
+        node.workers.place("p", Placement { owned, has_peers, ..Placement::default() });
+        assert_eq!(row_length(&mut worker, last, Verdict::Handled).await, length, "only one from another node");
     }
 
     // It may have had events on another node.
     drop(connect());
-    assert_eq!(row_length(&mut program, 1, Verdict::unable("not now")).await, 1);
-    for _ in 0..program::ROW_MAX {
-        assert_eq!(row_length(&mut program, 1, Verdict::Handled).await, 1);
+    assert_eq!(row_length(&mut worker, 1, Verdict::unable("not now")).await, 1);
+    for _ in 0..worker::ROW_MAX {
+        assert_eq!(row_length(&mut worker, 1, Verdict::Handled).await, 1);
     }
-    assert_eq!(row_length(&mut program, 1, Verdict::Handled).await, 3);
-    assert_eq!(row_length(&mut program, 2, Verdict::Handled).await, 1);
+    assert_eq!(row_length(&mut worker, 1, Verdict::Handled).await, 3);
+    assert_eq!(row_length(&mut worker, 2, Verdict::Handled).await, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_row_repeats_sequences_if_the_program_leaves_events_that_follow_a_failed_one() {
+async fn a_row_repeats_sequences_if_the_worker_leaves_events_that_follow_a_failed_one() {
     let (node, locks) = (Node::new(), SequenceLocks::default());
     let connect = |checks_after| {
         let abilities = Abilities { in_order: true, checks_after, ..Abilities::default() };
-        node.programs.connect("p", 100, abilities).unwrap()
+        node.workers.connect("p", 100, abilities).unwrap()
     };
     let guards = [locks.lock(0, 1).await, locks.lock(0, 2).await];
     let row = || (0..5).map(|nth| Delivery { guard: guards[nth % 2].clone(), ..delivery(1, nth as u64) }).collect();
@@ -309,21 +309,21 @@ async fn a_row_repeats_sequences_if_the_program_leaves_events_that_follow_a_fail
         let (runner, row) = (node.runner.clone(), row());
         tokio::spawn(async move { runner.run_row(row).await.verdicts })
     };
-    let mut program = connect(true);
+    let mut worker = connect(true);
     assert!(node.runner.row_repeats());
     let handling = handle();
     let mut given = Vec::new();
     for _ in 0..5 {
-        let (number, Task::Handle(.., after)) = program.next().await.unwrap() else { panic!("it is an event") };
+        let (number, Task::Handle(.., after)) = worker.next().await.unwrap() else { panic!("it is an event") };
         given.push((number, after));
     }
     let first = given[0].0;
     assert_eq!(given, [(first, 0), (first + 1, 0), (first + 2, first), (first + 3, first + 1), (first + 4, first + 2)]);
-    given.iter().for_each(|(number, _)| assert!(program.handled(*number)));
+    given.iter().for_each(|(number, _)| assert!(worker.handled(*number)));
     assert_eq!(handling.await.unwrap(), vec![Verdict::Handled; 5]);
 
-    program.stop();
-    drop(program);
+    worker.stop();
+    drop(worker);
     let mut earlier = connect(false);
     assert!(!node.runner.row_repeats());
     let handling = handle();

@@ -33,7 +33,7 @@ use crate::{
     error::ApiError,
     metrics::Metrics,
     process::health::Check,
-    runners::remote::{Abilities, Connection, PROGRAMS_MAX},
+    runners::remote::{Abilities, Connection, WORKERS_MAX},
     server::body::{Budget, StreamKind},
     wire,
 };
@@ -126,8 +126,8 @@ impl Caller {
         work_for(self.tenant(), done).await.map_err(|error| engine.api_error(error))
     }
 
-    /// Returns the processor that a program offers itself for, with the name that it was created with. A plain name
-    /// is that of version 1 here, whichever version is in place: a program has the handlers of one version.
+    /// Returns the processor that a worker offers itself for, with the name that it was created with. A plain name
+    /// is that of version 1 here, whichever version is in place: a worker has the handlers of one version.
     pub(crate) async fn offered(&self, processor: &str) -> Answer<(String, Box<Processor>)> {
         self.permit(Role::Process, |rights| rights.processor(&[Role::Process], processor)).await?;
         let found = self.confirmed(|| ask::Processor(processor.to_owned()).send(self.node())).await?;
@@ -141,7 +141,7 @@ impl Caller {
             })?,
         };
         if found.definition["remote"] != true {
-            let message = format!("the events of processor {processor} are not handled by programs that connect");
+            let message = format!("the events of processor {processor} are not handled by workers");
             return Err(ApiError::new(&codes::INVALID_CHANGE, message)
                 .hint("create one with `evener processor create NAME --remote`"));
         }
@@ -154,7 +154,7 @@ impl Caller {
     }
 
     /// Finds a processor. A node that is behind does not know the latest ones. It can tell once a leader has confirmed
-    /// its state, and until then the program tries again.
+    /// its state, and until then the worker tries again.
     async fn confirmed<F: Future<Output = Answer<Box<Processor>>>>(&self, find: impl Fn() -> F) -> F::Output {
         match find().await {
             Err(error) if error.is(&codes::UNKNOWN_PROCESSOR) => {
@@ -165,12 +165,12 @@ impl Caller {
         }
     }
 
-    /// Connects a program to a processor that it has [offered](Self::offered) itself for.
+    /// Connects a worker to a processor that it has [offered](Self::offered) itself for.
     pub(crate) fn work(&self, processor: &str, credits: u32, abilities: Abilities) -> Answer<Connection> {
         self.may_work(processor)?;
         let abilities = Abilities { address: self.0.address, ..abilities };
         self.0.gate.remote.connect(processor, credits, abilities).ok_or_else(|| {
-            let message = format!("{PROGRAMS_MAX} programs of processor {processor} are already connected");
+            let message = format!("{WORKERS_MAX} workers of processor {processor} are already connected");
             ApiError::new(&codes::OVERLOADED, message).retry_after(Duration::from_secs(1))
         })
     }

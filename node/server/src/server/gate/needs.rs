@@ -88,7 +88,7 @@ impl Rights<'_> {
             AnyRequest::SaveSnapshot(save) => {
                 [role, Role::Read].into_iter().try_for_each(|role| self.need(&[role], Scope::Context(save.0.context)))
             }
-            // Readers wait for a processor to catch up, and its programs compare their definitions with it.
+            // Readers wait for a processor to catch up, and its workers compare their definitions with it.
             AnyRequest::Processor(ask::Processor(name)) => self.processor(&[role, Role::Read, Role::Process], name),
             AnyRequest::DeadLetters(ask::DeadLetters(name, _)) | AnyRequest::Busiest(ask::Busiest(name)) => {
                 self.processor(&[role], name)
@@ -136,7 +136,7 @@ impl Rights<'_> {
         Ok(())
     }
 
-    /// Checks that a program may emit events. Those of a merged context go to `default`, unless it names another.
+    /// Checks that a worker may emit events. Those of a merged context go to `default`, unless it names another.
     pub(super) fn emit(&self, processor: &str) -> Result<(), ApiError> {
         self.need(&[Role::Process], Scope::Processor(processor))?;
         self.state.defined(processor).into_iter().try_for_each(|it| match self.state.emit_targets.get(&it.id) {

@@ -1,5 +1,5 @@
-//! Attaches the state of a process manager to its deliveries, so that a program need not read it. It is read as the
-//! program would read it, with its token's rights and rate.
+//! Attaches the state of a process manager to its deliveries, so that a worker need not read it. It is read as the
+//! worker would read it, with its token's rights and rate.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,13 +23,13 @@ const WAITING_MAX: usize = 64;
 /// The longest time by which a read delays the messages behind it.
 const READ_WAIT: Duration = Duration::from_millis(500);
 
-/// The messages for one program, in order.
+/// The messages for one worker, in order.
 pub(super) struct OwnStates {
     caller: Caller,
     /// The name of the snapshot of each component that wants states.
     snapshots: BTreeMap<String, String>,
     waiting: FuturesOrdered<BoxFuture<'static, (Option<LogIndex>, WorkResponse)>>,
-    /// The latest round of erasures that the program knows of.
+    /// The latest round of erasures that the worker knows of.
     round: Option<LogIndex>,
     erased: BoxFuture<'static, ()>,
 }
@@ -96,7 +96,7 @@ impl OwnStates {
     }
 }
 
-/// Returns a whole state. After a failure the program reads for itself, and gets the error.
+/// Returns a whole state. After a failure the worker reads for itself, and gets the error.
 async fn read(caller: &Caller, request: ReadRequest) -> Option<ReadResponse> {
     caller.charge(1).ok()?;
     let page = timeout(READ_WAIT, read_pages::first(caller, request)).await.ok()?.ok()?;

@@ -354,7 +354,7 @@ async fn the_health_service_says_whether_the_node_is_ready() {
 }
 
 #[tokio::test]
-async fn a_program_that_works_gets_events_and_gives_verdicts() {
+async fn a_worker_gets_events_and_gives_verdicts() {
     let small = Arc::new(Small::default());
     let (url, remote) = serve_with_remote(small).await;
     let mut client = ProcessingClient::new(channel(&url));
@@ -403,7 +403,7 @@ async fn a_program_that_works_gets_events_and_gives_verdicts() {
 }
 
 #[tokio::test]
-async fn only_a_program_that_asks_for_heartbeats_gets_them() {
+async fn only_a_worker_that_asks_for_heartbeats_gets_them() {
     let (url, _) = serve_with_remote(Arc::new(Small::default())).await;
     let work = async |heartbeats| {
         let offer = evener::Offer { processor: "remote".into(), credits: 1, heartbeats, ..evener::Offer::default() };
@@ -421,7 +421,7 @@ async fn only_a_program_that_asks_for_heartbeats_gets_them() {
 }
 
 #[tokio::test]
-async fn a_program_that_breaks_the_contract_gets_the_reason() {
+async fn a_worker_that_breaks_the_contract_gets_the_reason() {
     let (url, _) = serve_with_remote(Arc::new(Small::default())).await;
     let check = async |requests: &[Asked], code: &str, part: &str| {
         let requests = requests.iter().cloned().map(|request| evener::WorkRequest { request: Some(request) });

@@ -1,4 +1,4 @@
-//! The service `evener.v1.Processing`: programs that handle the events of processors.
+//! The service `evener.v1.Processing`: workers that handle the events of processors.
 
 use std::time::Duration;
 
@@ -32,9 +32,9 @@ use crate::{
 
 /// The interval between heartbeats, which are empty messages. Pings end at a proxy, which cuts a silent stream.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// The heartbeats that a program may leave unanswered: for as long as it may leave pings unanswered.
+/// The heartbeats that a worker may leave unanswered: for as long as it may leave pings unanswered.
 const UNANSWERED_HEARTBEATS_MAX: u32 = 8;
-/// The unanswered heartbeats from which on a program gets no events.
+/// The unanswered heartbeats from which on a worker gets no events.
 const SILENT_HEARTBEATS: u32 = 2;
 
 /// The service.
@@ -117,7 +117,7 @@ impl Processing for Service {
     }
 }
 
-/// Connects a program to the processor that it offers itself for. Returns its exact name, and notes for the program.
+/// Connects a worker to the processor that it offers itself for. Returns its exact name, and notes for the worker.
 async fn connect(
     caller: &Caller,
     first: Option<work_request::Request>,
@@ -162,7 +162,7 @@ async fn connect(
     Ok((processor, notes, connection))
 }
 
-/// A program at work.
+/// A connected worker.
 struct Working {
     caller: Caller,
     processor: String,
@@ -172,18 +172,18 @@ struct Working {
     own_states: OwnStates,
     requests: Streaming<WorkRequest>,
     received: Received,
-    /// Whether the program has asked for heartbeats. One that has not may take every message for a delivery.
+    /// Whether the worker has asked for heartbeats. One that has not may take every message for a delivery.
     has_heartbeats: bool,
     heartbeats: Interval,
-    /// The heartbeats since the program's last answer to one; `None` if it has answered none.
+    /// The heartbeats since the worker's last answer to one; `None` if it has answered none.
     unanswered_heartbeats: Option<u32>,
-    /// Whether the program wants no more events.
+    /// Whether the worker wants no more events.
     is_stopping: bool,
     _permit: PoolPermit,
 }
 
 impl Working {
-    /// Takes the program's verdicts until there is a message for it. Returns none if the program has ended.
+    /// Takes the worker's verdicts until there is a message for it. Returns none if the worker has ended.
     async fn next(&mut self) -> Result<Option<WorkResponse>, Status> {
         loop {
             tokio::select! {
@@ -210,12 +210,12 @@ impl Working {
         }
     }
 
-    /// Returns the next heartbeat, unless the program has stopped answering them.
+    /// Returns the next heartbeat, unless the worker has stopped answering them.
     fn heartbeat(&mut self) -> Result<WorkResponse, Status> {
         self.connection.set_silent(self.unanswered_heartbeats >= Some(SILENT_HEARTBEATS));
         self.unanswered_heartbeats = self.unanswered_heartbeats.map(|count| count + 1);
         if self.unanswered_heartbeats > Some(UNANSWERED_HEARTBEATS_MAX) {
-            return Err(Status::unavailable("the program has stopped answering heartbeats"));
+            return Err(Status::unavailable("the worker has stopped answering heartbeats"));
         }
         Ok(WorkResponse::default())
     }
@@ -255,7 +255,7 @@ impl Working {
                 return Ok(());
             }
             Some(work_request::Request::Offer(_)) => {
-                let message = "after its offer a program sends answers, and `stop` at the end";
+                let message = "after its offer a worker sends answers, and `stop` at the end";
                 return Err(ApiError::new(&codes::BAD_BODY, message));
             }
         };
@@ -279,7 +279,7 @@ fn reply(answer: evener::Answer) -> Result<remote::Reply, ApiError> {
     }
 }
 
-/// Returns what a program has emitted. If that is invalid, the event has failed, not the program.
+/// Returns what a worker has emitted. If that is invalid, the event has failed, not the worker.
 fn output(answer: evener::Answer) -> remote::Reply {
     let invalid = |error: Error| format!("an emitted event is invalid: {error}");
     let events = answer.emit.into_iter().map(emitted).collect::<Result<_, _>>().map_err(invalid);
@@ -389,7 +389,7 @@ fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Deli
     }
 }
 
-/// Returns a program's answer to a claim, or a part of it.
+/// Returns a worker's answer to a claim, or a part of it.
 fn claim_reply(tables: &CheckpointTables) -> Result<Reply, ApiError> {
     Ok(match tables {
         CheckpointTables { error, .. } if !error.is_empty() => Reply::Unusable(error.clone()),

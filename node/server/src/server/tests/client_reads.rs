@@ -111,7 +111,7 @@ async fn a_tail_continues_after_the_last_event_id() {
 #[tokio::test]
 async fn a_node_that_stops_ends_its_streams_of_appends_without_an_unknown_outcome() {
     let small = Arc::new(Small::default());
-    let gate = gate(small.clone(), RemotePrograms::default());
+    let gate = gate(small.clone(), RemoteWorkers::default());
     let (stop, url) = (gate.stop.clone(), serve_router(crate::server::router(gate)).await);
     let client = Client::connect(&url).unwrap().with_retry_time(Duration::ZERO);
     client.append(&request(0..1)).await.unwrap();
@@ -141,7 +141,7 @@ impl Service for Newer {
 async fn no_reader_continues_after_a_page_that_it_cannot_decode() {
     let small = Small::default();
     small.append(&request(0..5).events).unwrap();
-    let gate = gate(Arc::new(Newer(small)), RemotePrograms::default());
+    let gate = gate(Arc::new(Newer(small)), RemoteWorkers::default());
     let url = serve_router(crate::server::router(gate)).await;
     let (node, mut lines) = (Node::connect(&url).unwrap(), Client::connect(&url).unwrap().read(Read::default()));
     let (mut reading, mut tail) = (node.read(Criteria::ANY), node.tail(Position(0)));

@@ -18,9 +18,9 @@ pub(crate) async fn serve_engine<S: Service + 'static>(service: impl FnOnce(Engi
     .await
 }
 
-/// Serves `small` with programs that handle events.
-pub(crate) async fn serve_with_remote(small: Arc<dyn Service>) -> (String, RemotePrograms) {
-    let remote = RemotePrograms::default();
+/// Serves `small` with workers.
+pub(crate) async fn serve_with_remote(small: Arc<dyn Service>) -> (String, RemoteWorkers) {
+    let remote = RemoteWorkers::default();
     (serve_router(crate::server::router(gate(small, remote.clone()))).await, remote)
 }
 
@@ -41,10 +41,10 @@ pub(super) async fn serve_router(router: Router) -> String {
 
 /// All routes over `small`.
 pub(crate) fn router(small: Arc<dyn Service>) -> Router {
-    crate::server::router(gate(small, RemotePrograms::default()))
+    crate::server::router(gate(small, RemoteWorkers::default()))
 }
 
-pub(super) fn gate(service: Arc<dyn Service>, remote: RemotePrograms) -> Gate {
+pub(super) fn gate(service: Arc<dyn Service>, remote: RemoteWorkers) -> Gate {
     let trouble = Some("no leader".to_owned());
     let health: Health = Arc::new(move || {
         let storage = Check { name: "storage", vital: true, trouble: None, note: None };

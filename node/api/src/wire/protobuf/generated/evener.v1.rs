@@ -798,18 +798,18 @@ pub struct Extend {
     #[prost(uint32, tag = "2")]
     pub deadline_ms: u32,
 }
-/// The node no longer waits for a delivery or a hook, and ignores its verdict. The program should end the handler. It
+/// The node no longer waits for a delivery or a hook, and ignores its verdict. The worker should end the handler. It
 /// must still answer, and only when the handler has ended.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Cancel {
     /// The number of the delivery, or of the hook. It may have been answered meanwhile.
     #[prost(uint64, tag = "1")]
     pub delivery: u64,
-    /// Why, for the program's log.
+    /// Why, for the worker's log.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
 }
-/// The program wants no more events.
+/// The worker wants no more events.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Stop {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -820,39 +820,39 @@ pub struct Offer {
     /// The maximum number of unanswered events; the node allows at most 1,024.
     #[prost(uint32, tag = "2")]
     pub credits: u32,
-    /// The program writes the progress of each event to its own database, in the transaction of its handlers: events have
+    /// The worker writes the progress of each event to its own database, in the transaction of its handlers: events have
     /// a `save`.
     #[prost(bool, tag = "3")]
     pub checkpoint: bool,
-    /// The program runs the hooks of replays: `Hook`.
+    /// The worker runs the hooks of replays: `Hook`.
     #[prost(bool, tag = "4")]
     pub hooks: bool,
     /// The most unanswered events of one segment; one if it is 0. One sequence never has more than one, and neither has a
     /// segment if the offer is for `checkpoint` or if failures stop the segment.
     #[prost(uint32, tag = "5")]
     pub concurrency: u32,
-    /// The functions with which the program names sequences: the name of the function of each component, or of the whole
+    /// The functions with which the worker names sequences: the name of the function of each component, or of the whole
     /// processor for the component "". The processor must have the sequencing policy `function:NAME`.
     #[prost(btree_map = "string, string", tag = "6")]
     pub functions: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The program keeps the events of each segment in the order in which it gets them, and handles one after the other. So
+    /// The worker keeps the events of each segment in the order in which it gets them, and handles one after the other. So
     /// it can be given the next ones early: up to 64 of different sequences.
     #[prost(bool, tag = "7")]
     pub in_order: bool,
-    /// With `in_order`: the program checks `after` in each delivery. Then those 64 events can be of the same sequence.
+    /// With `in_order`: the worker checks `after` in each delivery. Then those 64 events can be of the same sequence.
     #[prost(bool, tag = "8")]
     pub checks_after: bool,
-    /// The most events that the program handles together, all or none: for each component that takes batches, or for the
+    /// The most events that the worker handles together, all or none: for each component that takes batches, or for the
     /// component "". The node allows at most 256. See `following` in `Delivery`.
     #[prost(btree_map = "string, uint32", tag = "9")]
     pub batches: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         u32,
     >,
-    /// The node sends a `WorkResponse` without any field every 5 s, so that a proxy keeps the stream open. The program
+    /// The node sends a `WorkResponse` without any field every 5 s, so that a proxy keeps the stream open. The worker
     /// answers each with an empty `WorkRequest`.
     #[prost(bool, tag = "10")]
     pub heartbeats: bool,
@@ -863,37 +863,37 @@ pub struct Offer {
     /// the worker misses a deadline on one node, the others know it by this number.
     #[prost(fixed32, tag = "12")]
     pub instance: u32,
-    /// The program takes `Cancel`. While a cancelled handler runs, it may get other sequences of the same segment.
+    /// The worker takes `Cancel`. While a cancelled handler runs, it may get other sequences of the same segment.
     #[prost(bool, tag = "13")]
     pub cancels: bool,
-    /// What the program expects of the processor, as a JSON object with fields of `POST /processors`. The node applies
+    /// What the worker expects of the processor, as a JSON object with fields of `POST /processors`. The node applies
     /// `retry`, `on_error` and `deadline`. Any other difference refuses the offer, or is in the `notes` of `Accepted`. Send
-    /// it only until an offer was accepted, so that a program that connects again does not undo a later change.
+    /// it only until an offer was accepted, so that a worker that connects again does not undo a later change.
     #[prost(string, tag = "14")]
     pub declaration: ::prost::alloc::string::String,
-    /// The program has a process manager, so its deliveries need an `own_stream`.
+    /// The worker has a process manager, so its deliveries need an `own_stream`.
     #[prost(bool, tag = "15")]
     pub own_streams: bool,
-    /// The stored types that the program handles or has chosen to ignore; empty if it takes every type. Send them in every
-    /// offer. An event of another type that the processor selects goes to another program, or waits.
+    /// The stored types that the worker handles or has chosen to ignore; empty if it takes every type. Send them in every
+    /// offer. An event of another type that the processor selects goes to another worker, or waits.
     #[prost(string, repeated, tag = "16")]
     pub types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The program reads only the part of an `own_stream` from `own_from` to `own_to`. Required with `own_streams`.
+    /// The worker reads only the part of an `own_stream` from `own_from` to `own_to`. Required with `own_streams`.
     #[prost(bool, tag = "17")]
     pub own_ranges: bool,
-    /// With `checkpoint`: deliveries may have `following` events even without `batches`. The program then calls its handler
+    /// With `checkpoint`: deliveries may have `following` events even without `batches`. The worker then calls its handler
     /// for each, in one transaction. If that fails, the node sends those events again one at a time.
     #[prost(bool, tag = "18")]
     pub shares_transactions: bool,
     /// The handler takes events of any type, although it declares `types`. It also gets the other types that the processor
-    /// selects, unless another program has declared them.
+    /// selects, unless another worker has declared them.
     #[prost(bool, tag = "19")]
     pub takes_other_types: bool,
     /// Nodes ignore it: process managers always get their own records, unless the processor selects only other types.
     #[prost(bool, tag = "20")]
     pub own_records: bool,
     /// With `own_streams`: the components, or "", whose deliveries are to have an `own_state`, each with the name of the
-    /// snapshot that its process manager reads, or "". The program takes `DropStates`.
+    /// snapshot that its process manager reads, or "". The worker takes `DropStates`.
     #[prost(btree_map = "string, string", tag = "21")]
     pub own_states: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -903,7 +903,7 @@ pub struct Offer {
     /// sequence, not its segment.
     #[prost(uint32, tag = "22")]
     pub row_credits: u32,
-    /// With `checkpoint` and `hooks`: the program clears nothing before a replay. A reset then needs `tables_cleared`, as
+    /// With `checkpoint` and `hooks`: the worker clears nothing before a replay. A reset then needs `tables_cleared`, as
     /// it does without `hooks`.
     #[prost(bool, tag = "23")]
     pub lacks_before_replay: bool,
@@ -932,7 +932,7 @@ pub struct Answer {
     /// lock timeout. The node repeats it in smaller batches, without using an attempt.
     #[prost(bool, tag = "7")]
     pub conflict: bool,
-    /// With `VERDICT_HANDLED`: storing the `save` and committing took longer than the handler, and the program has neither
+    /// With `VERDICT_HANDLED`: storing the `save` and committing took longer than the handler, and the worker has neither
     /// asked for shared transactions nor ruled them out. `evener why` suggests them if such a processor lags.
     #[prost(bool, tag = "8")]
     pub commit_bound: bool,
@@ -1037,7 +1037,7 @@ pub mod work_response {
         DropStates(super::DropStates),
     }
 }
-/// Events were erased. The program must not use the `own_state` of an earlier delivery whose handler has not begun.
+/// Events were erased. The worker must not use the `own_state` of an earlier delivery whose handler has not begun.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DropStates {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1056,7 +1056,7 @@ pub struct Accepted {
     /// The name under which the processor's rows are stored in the tables of checkpoints: `NAME` or `NAME@VERSION`.
     #[prost(string, tag = "5")]
     pub processor: ::prost::alloc::string::String,
-    /// What the program should log as warnings: what its declaration has changed, and how the processor differs from it.
+    /// What the worker should log as warnings: what its declaration has changed, and how the processor differs from it.
     #[prost(string, repeated, tag = "6")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The node takes `timers` in answers.
@@ -1136,7 +1136,7 @@ pub struct Delivery {
     #[prost(uint64, optional, tag = "21")]
     pub own_to: ::core::option::Option<u64>,
     /// The whole answer to a read of that range, with the snapshot of the offer's `own_states`. It is absent if the state is
-    /// long or cannot be read at once: then the program reads it.
+    /// long or cannot be read at once: then the worker reads it.
     #[prost(message, optional, tag = "22")]
     pub own_state: ::core::option::Option<ReadResponse>,
 }
@@ -1168,7 +1168,7 @@ pub struct Hook {
     #[prost(message, optional, tag = "9")]
     pub save: ::core::option::Option<CheckpointSave>,
 }
-/// Asks for the names of the sequences of events. An event must always have the same one, whichever program is asked.
+/// Asks for the names of the sequences of events. An event must always have the same one, whichever worker is asked.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NameSequences {
     /// To be named in the answer.
@@ -1193,7 +1193,7 @@ pub struct SequenceNames {
     #[prost(string, tag = "3")]
     pub error: ::prost::alloc::string::String,
 }
-/// The progress of a part of a processor's events in the program's database: a row of `evener_checkpoints`.
+/// The progress of a part of a processor's events in the worker's database: a row of `evener_checkpoints`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckpointRow {
     #[prost(uint32, tag = "1")]
@@ -2605,7 +2605,7 @@ pub mod processing_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The handling of events by programs in any language.
+    /// The handling of events by workers in any language.
     #[derive(Debug, Clone)]
     pub struct ProcessingClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2675,12 +2675,12 @@ pub mod processing_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Handles events of a processor that was created with `--remote`. The program offers itself in its first message. The
-        /// node sends it events of the segments that it owns, in order within each segment, and the program answers each with
-        /// a verdict. Unless the program offers more, the node waits for each answer before it sends the next event of the
-        /// segment. A program may connect to any node: the segments follow the programs.
+        /// Handles events of a processor that was created with `--remote`. The worker offers itself in its first message. The
+        /// node sends it events of the segments that it owns, in order within each segment, and the worker answers each with
+        /// a verdict. Unless the worker offers more, the node waits for each answer before it sends the next event of the
+        /// segment. A worker may connect to any node: the segments follow the workers.
         ///
-        /// To end, the program sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
+        /// To end, the worker sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
         /// unanswered events have failed and are retried, since one of them may be the cause.
         /// docs/reference/worker-protocol.md has all rules.
         pub async fn work(
@@ -2754,12 +2754,12 @@ pub mod processing_server {
             >
             + std::marker::Send
             + 'static;
-        /// Handles events of a processor that was created with `--remote`. The program offers itself in its first message. The
-        /// node sends it events of the segments that it owns, in order within each segment, and the program answers each with
-        /// a verdict. Unless the program offers more, the node waits for each answer before it sends the next event of the
-        /// segment. A program may connect to any node: the segments follow the programs.
+        /// Handles events of a processor that was created with `--remote`. The worker offers itself in its first message. The
+        /// node sends it events of the segments that it owns, in order within each segment, and the worker answers each with
+        /// a verdict. Unless the worker offers more, the node waits for each answer before it sends the next event of the
+        /// segment. A worker may connect to any node: the segments follow the workers.
         ///
-        /// To end, the program sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
+        /// To end, the worker sends `Stop` and answers what it has: then the node ends the call. If the connection breaks,
         /// unanswered events have failed and are retried, since one of them may be the cause.
         /// docs/reference/worker-protocol.md has all rules.
         async fn work(
@@ -2776,7 +2776,7 @@ pub mod processing_server {
             tonic::Status,
         >;
     }
-    /// The handling of events by programs in any language.
+    /// The handling of events by workers in any language.
     #[derive(Debug)]
     pub struct ProcessingServer<T> {
         inner: Arc<T>,

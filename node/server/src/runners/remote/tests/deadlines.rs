@@ -1,4 +1,4 @@
-//! Programs that miss deadlines.
+//! Workers that miss deadlines.
 
 use tokio::time::sleep;
 
@@ -9,7 +9,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 impl Node {
     fn connect_named(&self, instance: u32) -> Connection {
         let abilities = Abilities { cancels: true, name: format!("w{instance}"), instance, ..Abilities::default() };
-        self.programs.connect("p", 10, abilities).unwrap()
+        self.workers.connect("p", 10, abilities).unwrap()
     }
 
     fn handle_timed(&self, delivery: Delivery) -> (JoinHandle<Verdict>, Timing) {
@@ -18,7 +18,7 @@ impl Node {
     }
 
     fn announced(&self, placement: Placement) -> (u16, u16, Vec<u32>) {
-        let announced = self.programs.place("p", placement);
+        let announced = self.workers.place("p", placement);
         (announced.workers, announced.stand_ins, announced.overdue)
     }
 }
@@ -37,34 +37,34 @@ impl Connection {
 #[tokio::test(start_paused = true)]
 async fn p5_an_attempt_is_cancelled_and_abandoned_at_its_deadline_unless_that_is_extended() {
     let (node, begun) = (Node::new(), Instant::now());
-    let mut program = node.connect_named(1);
+    let mut worker = node.connect_named(1);
     let (verdict, timing) = node.handle_timed(delivery(0, 7));
-    let (number, got) = program.event().await;
+    let (number, got) = worker.event().await;
     assert_eq!(got.timing.allowed, Some(DEADLINE));
-    program.extend(number, DEADLINE * 3);
-    program.extend(number, DEADLINE / 2);
-    assert_eq!((program.cancelled().await, begun.elapsed()), (number, DEADLINE * 3));
+    worker.extend(number, DEADLINE * 3);
+    worker.extend(number, DEADLINE / 2);
+    assert_eq!((worker.cancelled().await, begun.elapsed()), (number, DEADLINE * 3));
     assert_eq!(verdict.await.unwrap(), Verdict::retry(missed("worker w1", DEADLINE * 3)));
-    assert!(timing.is_abandoned() && !program.is_idle());
-    assert!(program.handled(number) && program.is_idle(), "a late answer does not end the call");
+    assert!(timing.is_abandoned() && !worker.is_idle());
+    assert!(worker.handled(number) && worker.is_idle(), "a late answer does not end the call");
 }
 
 #[tokio::test(start_paused = true)]
 async fn p5_an_attempt_is_abandoned_with_its_connection_and_cancelled_with_its_claim() {
     let node = Node::new();
-    let mut program = node.connect_named(1);
+    let mut worker = node.connect_named(1);
     let (moved, _) = node.handle_timed(delivery(0, 7));
-    let (number, _) = program.event().await;
+    let (number, _) = worker.event().await;
     moved.abort();
-    assert_eq!(program.cancelled().await, number);
+    assert_eq!(worker.cancelled().await, number);
     let (lost, timing) = node.handle_timed(delivery(1, 7));
-    program.event().await;
-    drop(program);
+    worker.event().await;
+    drop(worker);
     assert!(matches!(lost.await.unwrap(), Verdict::Retry { .. }) && timing.is_abandoned());
 }
 
 #[tokio::test(start_paused = true)]
-async fn p6_a_hung_program_gets_nothing_until_it_answers() {
+async fn p6_a_hung_worker_gets_nothing_until_it_answers() {
     let node = Node::new();
     let (mut hung, mut healthy) = (node.connect_named(1), node.connect_named(2));
     let (missed, _) = node.handle_timed(delivery(0, 7));
@@ -86,7 +86,7 @@ async fn p6_a_hung_program_gets_nothing_until_it_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn p6_a_program_that_answers_only_cancellations_rests() {
+async fn p6_a_worker_that_answers_only_cancellations_rests() {
     let node = Node::new();
     let (mut hung, _healthy) = (node.connect_named(1), node.connect_named(2));
     let _missed = node.handle_timed(delivery(0, 7));
@@ -99,7 +99,7 @@ async fn p6_a_program_that_answers_only_cancellations_rests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn p6_the_only_program_gets_other_sequences_and_uses_no_attempts_if_all_hang() {
+async fn p6_the_only_worker_gets_other_sequences_and_uses_no_attempts_if_all_hang() {
     let node = Node::new();
     let mut only = node.connect_named(1);
     let (missed, _) = node.handle_timed(delivery(0, 7));
@@ -116,28 +116,28 @@ async fn p6_the_only_program_gets_other_sequences_and_uses_no_attempts_if_all_ha
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_program_that_is_hung_on_another_node_or_silent_is_not_used() {
+async fn a_worker_that_is_hung_on_another_node_or_silent_is_not_used() {
     let node = Node::new();
-    let program = node.connect_named(1);
+    let worker = node.connect_named(1);
     let hung = |is_responsive_elsewhere| Placement {
         is_responsive_elsewhere,
         hung_elsewhere: [1].into(),
         ..Placement::default()
     };
     assert_eq!([node.announced(hung(true)), node.announced(hung(false))], [(0, 0, vec![]), (1, 1, vec![])]);
-    program.set_silent(true);
+    worker.set_silent(true);
     assert_eq!(node.announced(Placement::default()), (0, 0, vec![]));
-    program.set_silent(false);
+    worker.set_silent(false);
     assert_eq!(node.announced(Placement::default()), (1, 0, vec![]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn programs_without_names_are_numbered_for_each_address() {
+async fn workers_without_names_are_numbered_for_each_address() {
     let node = Node::new();
     let from = |host: u8| Abilities { address: Some([10, 0, 0, host].into()), ..Abilities::default() };
-    let [first, _second, _third] = [1, 1, 2].map(|host| node.programs.connect("p", 1, from(host)));
+    let [first, _second, _third] = [1, 1, 2].map(|host| node.workers.connect("p", 1, from(host)));
     drop(first);
-    let _again = node.programs.connect("p", 1, from(1));
-    let names: Vec<_> = node.programs.list("n1").into_iter().map(|worker| worker.name).collect();
+    let _again = node.workers.connect("p", 1, from(1));
+    let names: Vec<_> = node.workers.list("n1").into_iter().map(|worker| worker.name).collect();
     assert_eq!(names, ["10.0.0.1#2", "10.0.0.2#1", "10.0.0.1#1"]);
 }

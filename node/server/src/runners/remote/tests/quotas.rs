@@ -4,13 +4,13 @@ use evener_core::id::SegmentId;
 
 use super::*;
 
-fn connect(programs: &RemotePrograms, instance: u32) -> Connection {
-    programs.connect("p", 1, Abilities { instance, ..Abilities::default() }).unwrap()
+fn connect(remote: &RemoteWorkers, instance: u32) -> Connection {
+    remote.connect("p", 1, Abilities { instance, ..Abilities::default() }).unwrap()
 }
 
-fn place(programs: &RemotePrograms, segments: u32, quotas: Option<&[(u32, u64)]>) {
+fn place(remote: &RemoteWorkers, segments: u32, quotas: Option<&[(u32, u64)]>) {
     let (owned, quotas) = ((0..segments).map(SegmentId).collect(), quotas.map(Vec::from));
-    programs.place("p", Placement { owned, quotas, ..Placement::default() });
+    remote.place("p", Placement { owned, quotas, ..Placement::default() });
 }
 
 fn segments(connection: &Connection) -> Vec<u32> {
@@ -19,30 +19,30 @@ fn segments(connection: &Connection) -> Vec<u32> {
 
 #[tokio::test]
 async fn without_quotas_segments_are_dealt_in_turn() {
-    let programs = RemotePrograms::default();
-    let workers = [7, 8].map(|instance| connect(&programs, instance));
-    place(&programs, 5, None);
+    let remote = RemoteWorkers::default();
+    let workers = [7, 8].map(|instance| connect(&remote, instance));
+    place(&remote, 5, None);
     assert_eq!(workers.each_ref().map(segments), [vec![0, 2, 4], vec![1, 3]]);
 }
 
 #[tokio::test]
 async fn a_worker_is_announced_once_and_its_connections_divide_its_quota() {
-    let programs = RemotePrograms::default();
-    let workers = [7, 0, 7, 0].map(|instance| connect(&programs, instance));
+    let remote = RemoteWorkers::default();
+    let workers = [7, 0, 7, 0].map(|instance| connect(&remote, instance));
     let quotas = [(0, 1), (0, 4), (7, 5)];
-    place(&programs, 10, Some(&quotas));
+    place(&remote, 10, Some(&quotas));
     assert_eq!(workers.each_ref().map(|worker| segments(worker).len()), [3, 1, 2, 4]);
-    assert_eq!(programs.shares("p"), quotas);
+    assert_eq!(remote.shares("p"), quotas);
 }
 
 #[tokio::test]
 async fn only_the_segments_of_a_worker_that_comes_or_goes_change_their_worker() {
-    let programs = RemotePrograms::default();
-    let [first, second] = [7, 8].map(|instance| connect(&programs, instance));
-    place(&programs, 6, Some(&[(7, 3), (8, 3)]));
-    let third = connect(&programs, 9);
+    let remote = RemoteWorkers::default();
+    let [first, second] = [7, 8].map(|instance| connect(&remote, instance));
+    place(&remote, 6, Some(&[(7, 3), (8, 3)]));
+    let third = connect(&remote, 9);
     assert_eq!([&first, &second, &third].map(segments), [vec![0, 2, 4], vec![1, 3, 5], vec![]]);
-    place(&programs, 6, Some(&[(7, 2), (8, 2), (9, 2)]));
+    place(&remote, 6, Some(&[(7, 2), (8, 2), (9, 2)]));
     assert_eq!([&first, &second, &third].map(segments), [[0, 2], [1, 3], [4, 5]]);
     drop(first);
     assert_eq!([&second, &third].map(segments), [[0, 1, 3], [2, 4, 5]]);

@@ -1,4 +1,4 @@
-//! One connected program: the tasks that it has not answered, their deadlines, and its connection.
+//! One connected worker: the tasks that it has not answered, their deadlines, and its connection.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -29,11 +29,11 @@ use super::{
 };
 use crate::handler::Verdict;
 
-/// Maximum number of unanswered events of a segment if its program handles one after the other.
+/// Maximum number of unanswered events of a segment if its worker handles one after the other.
 pub(super) const ROW_MAX: u32 = 64;
 
-/// A connected program.
-pub(super) struct Program {
+/// A connected worker.
+pub(super) struct RemoteWorker {
     /// What the status calls it.
     pub name: String,
     pub place: PlaceId,
@@ -95,21 +95,21 @@ struct Debt {
 /// The wait for the answers to tasks. Dropping it cancels those that are unanswered.
 pub(super) struct Waiting {
     pub answers: Arc<Answers>,
-    pub program: Arc<Program>,
+    pub worker: Arc<RemoteWorker>,
     numbers: Range<u64>,
 }
 
-/// The connection of a program, until it is dropped: its events, and its verdicts.
+/// The connection of a worker, until it is dropped: its events, and its verdicts.
 pub(crate) struct Connection {
     pool: Arc<Pool>,
-    program: Arc<Program>,
+    worker: Arc<RemoteWorker>,
     tasks: mpsc::UnboundedReceiver<Numbered>,
     /// Those of `tasks` that come next.
     next: Numbered,
     _deadlines: AbortOnDropHandle<()>,
 }
 
-impl Program {
+impl RemoteWorker {
     /// Returns how many events of a segment it handles at the same time. A `Checkpoint` records them in order.
     pub(super) fn concurrency(&self) -> u32 {
         if self.abilities.checkpoint { 1 } else { self.abilities.concurrency.clamp(1, SEGMENT_PERMITS) }
@@ -154,7 +154,7 @@ impl Program {
 
     /// Returns whether a handler that has missed its deadline keeps it from handling these events.
     pub(super) fn is_stuck_at(&self, tasks: &[Task]) -> bool {
-        // Only a program that expects it runs an event beside a cancelled one of its segment.
+        // Only a worker that expects it runs an event beside a cancelled one of its segment.
         let takes_segment = self.abilities.cancels && (!self.abilities.in_order || self.abilities.passes_cancelled);
         let blocks = |debt: &Debt, task: &Task| {
             (!takes_segment && debt.segment.is_some() && debt.segment == task.waiting_segment())
@@ -163,7 +163,7 @@ impl Program {
         self.ledger.lock().overdue.values().any(|(debt, _)| tasks.iter().any(|task| blocks(debt, task)))
     }
 
-    /// Gives the program tasks, and so much time for each. If it has stopped meanwhile, they are returned.
+    /// Gives the worker tasks, and so much time for each. If it has stopped meanwhile, they are returned.
     pub(super) fn give(
         self: Arc<Self>,
         tasks: Vec<Task>,
@@ -194,7 +194,7 @@ impl Program {
         // Its receiver is closed only once it is stopped.
         let _ = self.tasks.send(numbered);
         drop(ledger);
-        Ok(Waiting { answers, program: self, numbers })
+        Ok(Waiting { answers, worker: self, numbers })
     }
 
     fn now(&self) -> Moment {
@@ -215,7 +215,7 @@ impl Program {
     }
 
     /// Abandons the tasks whose deadline has passed, until the connection ends. Its stream cannot do that: it is not
-    /// polled while a frozen program reads nothing.
+    /// polled while a frozen worker reads nothing.
     async fn watch_deadlines(self: Arc<Self>, pool: Arc<Pool>) {
         loop {
             let Some(time) = self.ledger.lock().wakes_at else {
@@ -227,7 +227,7 @@ impl Program {
                 () = self.earlier_deadline.notified() => {}
                 () = sleep_until(time) => {
                     let missed = self.take_missed();
-                    // Before the waiting deliveries continue, so that none of them chooses this program.
+                    // Before the waiting deliveries continue, so that none of them chooses this worker.
                     pool.update();
                     drop(missed);
                 }
@@ -268,17 +268,22 @@ fn link(row: &mut Numbered) {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        for (number, task) in self.program.ledger.lock().unanswered.range_mut(self.numbers.clone()) {
-            self.program.cancel(*number, task, "its segment has a new epoch, or its node is stopping");
+        for (number, task) in self.worker.ledger.lock().unanswered.range_mut(self.numbers.clone()) {
+            self.worker.cancel(*number, task, "its segment has a new epoch, or its node is stopping");
         }
     }
 }
 
 impl Connection {
-    /// Returns the connection of a program that has just joined this pool.
-    pub(super) fn open(pool: Arc<Pool>, name: String, credits_max: u32, abilities: Abilities) -> (Self, Arc<Program>) {
+    /// Returns the connection of a worker that has just joined this pool.
+    pub(super) fn open(
+        pool: Arc<Pool>,
+        name: String,
+        credits_max: u32,
+        abilities: Abilities,
+    ) -> (Self, Arc<RemoteWorker>) {
         let (sender, tasks) = mpsc::unbounded_channel();
-        let program = Arc::new(Program {
+        let worker = Arc::new(RemoteWorker {
             name,
             place: super::places::of_instance(abilities.instance),
             abilities,
@@ -289,11 +294,11 @@ impl Connection {
             ledger: Mutex::default(),
             earlier_deadline: Notify::new(),
         });
-        let _deadlines = AbortOnDropHandle::new(tokio::spawn(program.clone().watch_deadlines(pool.clone())));
-        (Self { pool, program: program.clone(), tasks, next: Numbered::new(), _deadlines }, program)
+        let _deadlines = AbortOnDropHandle::new(tokio::spawn(worker.clone().watch_deadlines(pool.clone())));
+        (Self { pool, worker: worker.clone(), tasks, next: Numbered::new(), _deadlines }, worker)
     }
 
-    /// Returns the next task for the program, with its number.
+    /// Returns the next task for the worker, with its number.
     pub(crate) async fn next(&mut self) -> Option<(u64, Task)> {
         if self.next.is_empty() {
             self.next = self.tasks.recv().await?;
@@ -301,9 +306,9 @@ impl Connection {
         self.next.pop_front()
     }
 
-    /// Returns the segments whose events the program gets.
+    /// Returns the segments whose events the worker gets.
     pub(crate) fn segments(&self) -> Vec<SegmentId> {
-        self.pool.segments_of(&self.program)
+        self.pool.segments_of(&self.worker)
     }
 
     /// Watches for possible changes of [`segments`](Self::segments).
@@ -313,19 +318,19 @@ impl Connection {
 
     /// Returns the maximum number of unanswered events.
     pub(crate) fn credits(&self) -> u32 {
-        self.program.credits_max
+        self.worker.credits_max
     }
 
-    /// Returns what the program does beside handling events.
+    /// Returns what the worker does beside handling events.
     pub(crate) fn abilities(&self) -> &Abilities {
-        &self.program.abilities
+        &self.worker.abilities
     }
 
     /// Passes the answer to the task of this number on, unless it is overdue. Returns whether the task was unanswered.
     pub(crate) fn answer(&self, number: u64, reply: Reply) -> bool {
-        let (program, now) = (&*self.program, self.program.now());
+        let (worker, now) = (&*self.worker, self.worker.now());
         let is_success = matches!(reply, Reply::Verdict(Verdict::Handled) | Reply::CommitBound | Reply::Emitted(_));
-        let mut ledger = program.ledger.lock();
+        let mut ledger = worker.ledger.lock();
         let before = ledger.responsiveness.status(now);
         let (next, is_late) = if let Some(task) = ledger.unanswered.remove(&number) {
             // A worker whose handlers hang still answers the checks of its database.
@@ -339,11 +344,11 @@ impl Connection {
             (task.slot.answer(reply), false)
         } else if let Some((debt, allowed)) = ledger.overdue.remove(&number) {
             ledger.responsiveness.answered_late(now, debt.given, allowed, is_success);
-            (program.rest_end(&ledger), true)
+            (worker.rest_end(&ledger), true)
         } else {
             return false;
         };
-        program.wake_by(&mut ledger, next);
+        worker.wake_by(&mut ledger, next);
         let has_changed = is_late || ledger.responsiveness.status(now) != before;
         drop(ledger);
         if has_changed {
@@ -355,7 +360,7 @@ impl Connection {
 
     /// Keeps a part of the answer to the task of this number. Returns whether the task is unanswered.
     pub(crate) fn add_part(&self, number: u64, part: CheckpointTables) -> bool {
-        let Ledger { unanswered, overdue, .. } = &mut *self.program.ledger.lock();
+        let Ledger { unanswered, overdue, .. } = &mut *self.worker.ledger.lock();
         let kept: usize = unanswered.values().map(|unanswered| unanswered.tables.len()).sum();
         let is_too_long = kept + part.len() > TABLE_ROWS_MAX;
         let part = if is_too_long { CheckpointTables { is_too_long, ..CheckpointTables::default() } } else { part };
@@ -364,47 +369,47 @@ impl Connection {
 
     /// Moves the deadline of a task to this time from now, unless it was cancelled.
     pub(crate) fn extend(&self, number: u64, time: Duration) {
-        if let Some(task) = self.program.ledger.lock().unanswered.get(&number).filter(|task| !task.is_cancelled) {
+        if let Some(task) = self.worker.ledger.lock().unanswered.get(&number).filter(|task| !task.is_cancelled) {
             task.slot.extend(Instant::now() + time.min(*DEADLINES.end()));
         }
     }
 
-    /// Records whether the program leaves heartbeats unanswered. It gets nothing meanwhile.
+    /// Records whether the worker leaves heartbeats unanswered. It gets nothing meanwhile.
     pub(crate) fn set_silent(&self, is_silent: bool) {
-        if std::mem::replace(&mut self.program.ledger.lock().is_silent, is_silent) != is_silent {
+        if std::mem::replace(&mut self.worker.ledger.lock().is_silent, is_silent) != is_silent {
             self.pool.update();
         }
     }
 
-    /// Gives the program no more events.
+    /// Gives the worker no more events.
     pub(crate) fn stop(&self) {
-        self.pool.remove(&self.program);
-        self.program.ledger.lock().is_stopped = true;
-        // Waiting deliveries use another program.
-        self.program.credits.close();
+        self.pool.remove(&self.worker);
+        self.worker.ledger.lock().is_stopped = true;
+        // Waiting deliveries use another worker.
+        self.worker.credits.close();
     }
 
-    /// Returns whether the program has answered all its events.
+    /// Returns whether the worker has answered all its events.
     pub(crate) fn is_idle(&self) -> bool {
-        let ledger = self.program.ledger.lock();
+        let ledger = self.worker.ledger.lock();
         ledger.unanswered.is_empty() && ledger.overdue.is_empty()
     }
 
     #[cfg(test)]
     pub(super) fn rows_kept(&self, number: u64) -> usize {
-        self.program.ledger.lock().unanswered[&number].tables.len()
+        self.worker.ledger.lock().unanswered[&number].tables.len()
     }
 }
 
 impl Drop for Connection {
     /// Its unanswered events have failed.
     fn drop(&mut self) {
-        let has_stopped = self.program.ledger.lock().is_stopped;
-        if self.program.answers_ahead() && !(has_stopped && self.is_idle()) {
+        let has_stopped = self.worker.ledger.lock().is_stopped;
+        if self.worker.answers_ahead() && !(has_stopped && self.is_idle()) {
             self.pool.aftermath.begin();
         }
         self.stop();
         self.tasks.close();
-        self.program.ledger.lock().unanswered.clear();
+        self.worker.ledger.lock().unanswered.clear();
     }
 }

@@ -1,4 +1,4 @@
-//! A program that handles the events of a processor without being a member of the cluster: the client of the gRPC
+//! A worker, which handles the events of a processor without being a member of the cluster: the client of the gRPC
 //! call `Work`.
 
 mod attempts;
@@ -61,7 +61,7 @@ use crate::{
     },
 };
 
-/// The first and the longest delay before a program connects again. Behind a load balancer, another node answers at
+/// The first and the longest delay before a worker connects again. Behind a load balancer, another node answers at
 /// once.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ const PING_EVERY: Duration = Duration::from_secs(10);
 /// How long a node may be silent. It sends a heartbeat every five seconds, which passes a proxy, unlike a ping.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// A processor whose events a program handles.
+/// A processor whose events a worker handles.
 #[derive(Clone)]
 pub struct Work {
     pub processor: Arc<str>,
@@ -97,7 +97,7 @@ impl Work {
             concurrency: u32::try_from(self.runner.concurrency()).unwrap_or(u32::MAX),
             functions: self.functions.clone(),
             in_order: self.runner.concurrency() == 1,
-            // The node may refuse what a handler emits: the program does not know then that the event has failed.
+            // The node may refuse what a handler emits: the worker does not know then that the event has failed.
             checks_after: !self.emits,
             batches: self.batches.clone(),
             heartbeats: true,
@@ -133,7 +133,7 @@ pub fn batches(runner: &dyn Runner, sequencing: &Sequencing) -> BTreeMap<String,
 /// waits for another one: the caller has checked that it was valid.
 ///
 /// # Errors
-/// If the server refuses the program permanently.
+/// If the server refuses the worker permanently.
 pub async fn handle_events(client: &Client, server: &str, work: Work, stop: CancellationToken) -> Result<(), ApiError> {
     let origin: Uri = server.parse().map_err(|error| ApiError::new(&codes::USAGE, format!("{server}: {error}")))?;
     let (transport, handlers) = (&client.transport, Handlers::current());
@@ -141,7 +141,7 @@ pub async fn handle_events(client: &Client, server: &str, work: Work, stop: Canc
     let (mut known, mut delay) = (None, RECONNECT_DELAY / 2);
     while !stop.is_cancelled() {
         let (begun, access) = (Instant::now(), transport.access.current());
-        let mut program = Program {
+        let mut worker = Worker {
             client: processing_client(&access, origin.clone()),
             metadata: metadata(&access, server),
             transport: transport.clone(),
@@ -151,7 +151,7 @@ pub async fn handle_events(client: &Client, server: &str, work: Work, stop: Canc
             handlers: handlers.clone(),
             no_progress: Arc::default(),
         };
-        if let Err(status) = program.serve().await {
+        if let Err(status) = worker.serve().await {
             let error = error_of(&status);
             let needs_token = has_token_file && error.as_ref().is_some_and(|error| error.is(&codes::UNAUTHORIZED));
             if let Some(refused) = error.as_ref().filter(|error| !error.may_repeat() && !needs_token) {
@@ -200,7 +200,7 @@ fn log_failure(processor: &str, server: &str, why: &str, needs_token: bool) {
     } else if tracing::dispatcher::has_been_set() {
         tracing::warn!(processor, server, why, "the token is refused; waiting for a new token in its file");
     } else {
-        // Otherwise a program without a log would wait in silence.
+        // Otherwise a worker without a log would wait in silence.
         eprintln!("{processor} is refused by {server}, and waits for a new token in its token file: {why}");
     }
 }
@@ -218,7 +218,7 @@ fn silent(_: Elapsed) -> Status {
 }
 
 #[derive(Clone)]
-struct Program {
+struct Worker {
     client: ProcessingClient<legacy::Client<Connector, Body>>,
     metadata: MetadataMap,
     transport: Arc<Transport>,
@@ -231,7 +231,7 @@ struct Program {
     no_progress: Arc<SegmentCheckpoint>,
 }
 
-impl Program {
+impl Worker {
     /// Handles events over one connection, until the node ends it.
     async fn serve(&mut self) -> Result<(), Status> {
         // One place for each answer, the offer and the stop.
@@ -274,8 +274,8 @@ impl Program {
                 Some(Some(Response::Delivery(delivery))) if in_order && !delivery.set_aside => {
                     let segment = segments.entry(delivery.segment).or_insert_with(|| {
                         let (segment, mut waiting) = unbounded_channel();
-                        let (program, mut requests) = (self.clone(), requests.clone());
-                        let (processor, id) = (program.work.processor.clone(), SegmentId(delivery.segment));
+                        let (worker, mut requests) = (self.clone(), requests.clone());
+                        let (processor, id) = (worker.work.processor.clone(), SegmentId(delivery.segment));
                         let handling = self.handlers.spawn(processor, id, |timer| async move {
                             let mut unhandled = Unhandled::default();
                             while let Some((delivery, attempt)) = waiting.recv().await {
@@ -283,7 +283,7 @@ impl Program {
                                 let run = |runner, batch| async move { timer.handle_batch(&runner, batch).await };
                                 let answer = match unhandled.leaves(&delivery) {
                                     Some(answer) => answer,
-                                    None => program.handle(delivery, attempt, run).await,
+                                    None => worker.handle(delivery, attempt, run).await,
                                 };
                                 unhandled.learn(&answer);
                                 let _ = requests.send(request(Request::Answer(answer))).await;
@@ -368,9 +368,9 @@ impl Program {
                 Ok((Some(batch), progress)) => {
                     (attempt.run(batch, (&locks, &sequences), allowed, |batch| run(runner, batch)).await, progress)
                 }
-                // The processor was changed for a later program since this one has started.
+                // The processor was changed for a later version of the worker since this one has started.
                 Ok((None, progress)) => {
-                    let cause = "the program that is connected has no handler for this event".to_owned();
+                    let cause = "the connected worker has no handler for this event".to_owned();
                     (Verdict::Unable { cause, after: Some(RECONNECT_DELAY_MAX) }, progress)
                 }
                 // The others are handled on.
@@ -496,7 +496,7 @@ impl Unhandled {
 fn names(runner: &dyn Runner, asked: NameSequences) -> SequenceNames {
     let name = |event| Ok(sequence_of(runner, &stored(event)?.into()));
     let named: Result<_, ApiError> = asked.events.into_iter().map(name).collect();
-    // An event that this program cannot read may have a name in another one, and then belongs to that sequence.
+    // An event that this worker cannot read may have a name in another one, and then belongs to that sequence.
     let (names, error) = named.map_or_else(|error| (Vec::new(), error.to_string()), |names| (names, String::new()));
     SequenceNames { number: asked.number, names, error }
 }

@@ -1,4 +1,4 @@
-//! A Rust program that handles events without being a node of the cluster.
+//! A worker in Rust, which handles events without being a node of the cluster.
 
 use std::{
     collections::BTreeMap,
@@ -47,7 +47,7 @@ async fn invoices(node: &Node) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p5_a_program_outside_the_cluster_handles_every_event_in_order_while_nodes_are_killed() {
+async fn p5_a_worker_outside_the_cluster_handles_every_event_in_order_while_nodes_are_killed() {
     check(|processor| processor).await;
 }
 
@@ -56,24 +56,24 @@ async fn p5_so_does_one_that_names_the_sequences_and_handles_several_events_of_a
     check(|processor| processor.sequence_by("customer", |event| event.key().map(str::to_owned)).concurrency(4)).await;
 }
 
-/// Checks a program whose processor is changed in this way.
+/// Checks a worker whose processor is changed in this way.
 async fn check(changed: fn(Processor<Seen>) -> Processor<Seen>) {
     let mut cluster = TestCluster::three_nodes(EVENER, &["--webhook-hosts", "*"]).await;
     let node = Node::connect(&cluster.all_urls()).unwrap();
     let seen = Seen::default();
-    let program = |seen: &Seen| {
+    let worker = |seen: &Seen| {
         let processor = changed(Processor::new("bill").on(bill).segments(8)).with_state(seen.clone());
         let node = node.clone();
         tokio::spawn(async move { node.work(processor).await })
     };
-    let programs = [program(&seen), program(&seen)];
+    let workers = [worker(&seen), worker(&seen)];
     place(&node, 0..5).await.unwrap();
     while invoices(&node).await < 5 * KEYS as usize {
         pause().await;
     }
     cluster.kill("n2").await;
     place(&node, 5..10).await.unwrap();
-    programs[0].abort();
+    workers[0].abort();
     cluster.start("n2").await;
     place(&node, 10..15).await.unwrap();
     while invoices(&node).await < 15 * KEYS as usize {
@@ -93,8 +93,8 @@ async fn check(changed: fn(Processor<Seen>) -> Processor<Seen>) {
         assert_eq!(first_times, (0..15).collect::<Vec<_>>(), "customer {customer}: {handled:?}");
     }
 
-    // Another processor that runs in nodes is not taken over by programs.
+    // Another processor that runs in nodes is not taken over by workers.
     cluster.run_ok(&["processor", "create", "mail", "--webhook", "http://127.0.0.1:1/"]).await;
     let error = node.work(Processor::new("mail").on(bill).with_state(seen)).await.unwrap_err().to_string();
-    assert!(error.contains("not handled by programs that connect"), "{error}");
+    assert!(error.contains("not handled by workers"), "{error}");
 }

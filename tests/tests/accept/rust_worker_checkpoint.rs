@@ -1,4 +1,4 @@
-//! A program that is not a node and writes to its own database: each event takes effect there exactly once.
+//! A worker that writes to its own database: each event takes effect there exactly once.
 
 use std::{
     sync::{
@@ -29,7 +29,7 @@ struct Credited {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p5_each_event_takes_effect_once_although_programs_and_nodes_are_killed() {
+async fn p5_each_event_takes_effect_once_although_workers_and_nodes_are_killed() {
     async fn credit(_: Credited, Position(at): Position, mut database: Checkpoint<Sqlite>) -> Result {
         let insert = sqlx::query("INSERT INTO entries VALUES ($1)").bind(at.cast_signed());
         insert.execute(&mut *database).await?;
@@ -50,19 +50,19 @@ async fn p5_each_event_takes_effect_once_although_programs_and_nodes_are_killed(
     let pool = SqlitePool::connect(&url).await.unwrap();
     sqlx::raw_sql("PRAGMA journal_mode = WAL; CREATE TABLE entries (position BIGINT)").execute(&pool).await.unwrap();
     let node = Node::connect(&cluster.all_urls()).unwrap();
-    let program = || {
+    let worker = || {
         let processor = Processor::new("accounts").on(credit).segments(8).with_state(pool.clone());
         let node = node.clone();
         tokio::spawn(async move { node.work(processor).await })
     };
-    let mut programs = vec![program(), program()];
+    let mut workers = vec![worker(), worker()];
     for round in 0..6 {
         for _ in 0..10 {
             node.append("a", (0..KEYS).map(|account| Credited { account })).await.unwrap();
         }
         reach(&pool, (200 * round + 50) as usize).await;
-        programs.remove(0).abort();
-        programs.push(program());
+        workers.remove(0).abort();
+        workers.push(worker());
         if round == 2 {
             cluster.kill("n2").await;
         }
@@ -91,7 +91,7 @@ impl HasPool<Pg> for App {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn p5_a_program_commits_nothing_for_a_node_that_has_lost_the_segment() {
+async fn p5_a_worker_commits_nothing_for_a_node_that_has_lost_the_segment() {
     async fn credit(event: Credited, mut database: Checkpoint<Pg>, State(app): State<App>) -> Result {
         let insert = sqlx::query("INSERT INTO entries VALUES ($1)").bind(event.account.cast_signed());
         insert.execute(&mut *database).await?;
@@ -121,7 +121,7 @@ async fn p5_a_program_commits_nothing_for_a_node_that_has_lost_the_segment() {
         tokio::spawn(async move { node.work(processor).await })
     });
     node.append("a", [Credited { account: 0 }]).await.unwrap();
-    // The program creates the processor.
+    // The worker creates the processor.
     while entries().await.is_empty() {
         pause().await;
     }
