@@ -109,7 +109,7 @@ pub struct Hung {
     pub is_overdue: bool,
 }
 
-/// What the log knows about the failures of a processor, apart from letters and stalls.
+/// What the log knows about the failures of a processor, apart from dead letters and stalls.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Troubles {
     /// The conclusions of the active nodes that have any.

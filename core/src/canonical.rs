@@ -18,9 +18,9 @@ use uuid::Uuid;
 use crate::{
     append::{Appended, Expected, Refusal},
     command::{Outcome, Stale},
+    dead_letter::SequenceKey,
     hash::Hasher,
     id::{ComponentId, ContextId, NodeId, Position, ProcessorId, SegmentId},
-    letter::SequenceKey,
     limits::{EventPart, InvalidLimits, LimitExceeded, Measured},
     reason::{Existing, Invalid, LimitReached, NotFound, RefusalReason},
     subject::Subject,
@@ -198,7 +198,7 @@ impl Canonical for NotFound {
             Self::Segment { processor, segment } => variant!(out, 4, processor, segment),
             Self::Sequence { processor, component, sequence } => variant!(out, 5, processor, component, sequence),
             Self::Member(node) => variant!(out, 6, node),
-            Self::Letter { processor, sequence, position } => variant!(out, 7, processor, sequence, position),
+            Self::DeadLetter { processor, sequence, position } => variant!(out, 7, processor, sequence, position),
         }
     }
 }
@@ -266,7 +266,7 @@ impl Canonical for Invalid {
             Self::ContextInUse { name, processor } => variant!(out, 23, name, processor),
             Self::OfProgram(processor) => variant!(out, 24, processor),
             Self::NothingToPromote(processor) => variant!(out, 25, processor),
-            Self::LettersLeft { processor, letters } => variant!(out, 26, processor, letters),
+            Self::DeadLettersLeft { processor, dead_letters } => variant!(out, 26, processor, dead_letters),
             Self::HasVersions(processor) => variant!(out, 27, processor),
             Self::VersionContext(processor) => variant!(out, 28, processor),
             Self::Scale { min, wanted, max } => variant!(out, 29, min, wanted, max),

@@ -22,11 +22,11 @@
 //! event may be cut off from the node that owns the segment. Before anything else is handled under the same epoch, the
 //! event is passed over, unless the database has its effects: `next` is no longer what that transaction expects.
 //!
-//! **Letters that are not [listed](crate::letter::Unlisted)** may lack a record although `next` has passed them. They
-//! get one once they are listed: nothing handles them before. A replay does handle them, and if it is cancelled before
-//! the log learns of that, they are set aside again. So a replay writes a record for each of them that it handles.
-//! A version that is promoted while it is behind also inherits letters, which its earlier claims do not know. If some
-//! of them are not listed, it cannot cancel its replay.
+//! **Dead letters that are not [listed](crate::dead_letter::Unlisted)** may lack a record although `next` has passed
+//! them. They get one once they are listed: nothing handles them before. A replay does handle them, and if it is
+//! cancelled before the log learns of that, they are set aside again. So a replay writes a record for each of them that
+//! it handles. A version that is promoted while it is behind also inherits dead letters, which its earlier claims do
+//! not know. If some of them are not listed, it cannot cancel its replay.
 //!
 //! **Other logs.** The database may outlive the log. After a [restore](Restored) from a backup, it can have the
 //! effects of events that the log no longer has, and other events get their positions. A new cluster has none of the
@@ -63,9 +63,9 @@ pub use self::{
 };
 pub use crate::command::{Receipts, Repair};
 use crate::{
-    command::LetterMove,
+    command::DeadLetterMove,
+    dead_letter::SetAside,
     id::{ClusterId, Epoch, Position},
-    letter::SetAside,
     processor::Processor,
     replay::Committed,
     segment::Segment,
@@ -222,19 +222,19 @@ impl Checkpoint {
         self.passed_over.len() > 2 * self.passed_over_before + PASSED_OVER_MANY
     }
 
-    /// Forgets what the database said: the outcome of the transaction with these events is unknown. Letters are not
-    /// among them: their records alone let only one transaction handle each.
+    /// Forgets what the database said: the outcome of the transaction with these events is unknown. Dead letters are
+    /// not among them: their records alone let only one transaction handle each.
     pub fn forget(&mut self, unresolved: &[(u64, Position)]) {
         self.rows.clear();
         self.unresolved = unresolved.to_vec();
     }
 
-    /// Learns what a worker reports to the log. Events that become letters, or are skipped, are passed over.
+    /// Learns what a worker reports to the log. Events that become dead letters, or are skipped, are passed over.
     pub fn report(&mut self, report: &Report) {
-        for letter in &report.letters {
-            if let LetterMove::SetAside { sequence, position, .. }
-            | LetterMove::Queue { sequence, position, .. }
-            | LetterMove::Skipped { sequence, position, .. } = letter
+        for dead_letter in &report.dead_letters {
+            if let DeadLetterMove::SetAside { sequence, position, .. }
+            | DeadLetterMove::Queue { sequence, position, .. }
+            | DeadLetterMove::Skipped { sequence, position, .. } = dead_letter
             {
                 self.passed_over.insert(*position, sequence.hash());
             }
@@ -242,8 +242,8 @@ impl Checkpoint {
     }
 
     /// Forgets events that were passed over and that the token has passed as well: if they still matter, the log has
-    /// letters of them, which the next claim finds. May be called only while it is not [claimed](Self::is_claimed). A
-    /// processor without a database never is.
+    /// dead letters of them, which the next claim finds. May be called only while it is not
+    /// [claimed](Self::is_claimed). A processor without a database never is.
     pub fn forget_passed(&mut self, processor: &Processor) {
         self.passed_over.retain(|position, hash| !is_passed(processor, *hash, *position));
         self.passed_over_before = self.passed_over.len();
@@ -283,7 +283,7 @@ impl Checkpoint {
         self.skipped = log.expected.map(|it| it.skipped_ahead(processor, self.segment)).unwrap_or_default();
         self.records = records.iter().map(|record| (record.position, record.handled)).collect();
         self.once_unlisted = once_unlisted(processor, self.segment);
-        let has_letter = letter_finder(processor, self.segment);
+        let has_dead_letter = dead_letter_finder(processor, self.segment);
         // While it is of this epoch, a transaction that handles its event may still be committed.
         let is_fenced = |record: &Record| {
             let mut of = rows.iter().filter(|row| row.part.holds(u64::from(record.hash)));
@@ -294,7 +294,10 @@ impl Checkpoint {
         let lost: BTreeSet<_> =
             retried.map(|it| Record { position: it.position, hash: it.hash, handled: false }).collect();
         let is_settled = |record: &Record| {
-            is_fenced(record) && self.is_settled(processor, record) && !has_letter(record) && !lost.contains(record)
+            is_fenced(record)
+                && self.is_settled(processor, record)
+                && !has_dead_letter(record)
+                && !lost.contains(record)
         };
         let (mut settled, kept): (Vec<Record>, Vec<Record>) = records.into_iter().partition(is_settled);
         for record in settled.iter().filter(|record| record.handled) {
@@ -309,13 +312,13 @@ impl Checkpoint {
             let hash = sequence.hash();
             // There may be very many; those before `next` have a record.
             let next = self.row_of(hash).map_or(Position(0), |row| row.next);
-            let letters = set_aside.letters.iter_from(next);
-            self.passed_over.extend(letters.map(|letter| (letter.position, hash)));
+            let dead_letters = set_aside.dead_letters.iter_from(next);
+            self.passed_over.extend(dead_letters.map(|dead_letter| (dead_letter.position, hash)));
             // Unless they were not listed when `next` passed them.
-            let found = set_aside.letters.found().filter(|letter| letter.position < next);
-            let unrecorded = found.filter(|letter| !self.records.contains_key(&letter.position));
-            passed_over.extend(unrecorded.map(|letter| Record {
-                position: letter.position,
+            let found = set_aside.dead_letters.found().filter(|dead_letter| dead_letter.position < next);
+            let unrecorded = found.filter(|dead_letter| !self.records.contains_key(&dead_letter.position));
+            passed_over.extend(unrecorded.map(|dead_letter| Record {
+                position: dead_letter.position,
                 hash: hash as u32,
                 handled: false,
             }));
@@ -394,7 +397,7 @@ impl Checkpoint {
         Ok(Changes { removed, inserted, settled, passed_over: Vec::new() })
     }
 
-    /// Returns what a transaction must write to record that it handles these events, which are not letters.
+    /// Returns what a transaction must write to record that it handles these events, which are not dead letters.
     #[must_use]
     pub fn save(&self, events: &[(u64, Position)]) -> Save {
         let (mut parts, mut records) = (BTreeMap::new(), Vec::new());
@@ -421,9 +424,9 @@ impl Checkpoint {
         Save { cluster: self.cluster, epoch: self.epoch, parts: parts.collect(), records, replayed_from: None }
     }
 
-    /// Returns what a transaction must write to record that it handles a letter.
+    /// Returns what a transaction must write to record that it handles a dead letter.
     #[must_use]
-    pub fn save_letter(&self, hash: u64, position: Position) -> Save {
+    pub fn save_dead_letter(&self, hash: u64, position: Position) -> Save {
         let parts = self.row_of(hash).map(|row| (row.part, None)).into_iter().collect();
         let records = Vec::from([Record { position, hash: hash as u32, handled: true }]);
         Save { cluster: self.cluster, epoch: self.epoch, parts, records, replayed_from: None }
@@ -445,7 +448,7 @@ impl Checkpoint {
                 row.next = next.to;
             }
         }
-        // A letter may be tried again if the log did not learn that it is done.
+        // A dead letter may be tried again if the log did not learn that it is done.
         self.records.extend(save.records.iter().filter(|record| record.handled).map(|record| (record.position, true)));
         self.forget_recorded();
     }
@@ -465,8 +468,8 @@ impl Checkpoint {
         self.rows.iter().find(|row| row.part.holds(hash))
     }
 
-    /// Returns whether the log has passed the event of a record. Unless it has a letter of it, the record is no longer
-    /// needed. Another node may know less of the log, but what it knows of an event that the token has passed is
+    /// Returns whether the log has passed the event of a record. Unless it has a dead letter of it, the record is no
+    /// longer needed. Another node may know less of the log, but what it knows of an event that the token has passed is
     /// complete.
     fn is_settled(&self, processor: &Processor, record: &Record) -> bool {
         let (hash, position) = (u64::from(record.hash), record.position);
@@ -474,30 +477,31 @@ impl Checkpoint {
     }
 }
 
-/// Returns a function that tells whether the event of a record in a segment may be a letter.
-fn letter_finder(processor: &Processor, segment: Segment) -> impl Fn(&Record) -> bool {
+/// Returns a function that tells whether the event of a record in a segment may be a dead letter.
+fn dead_letter_finder(processor: &Processor, segment: Segment) -> impl Fn(&Record) -> bool {
     let mut set_aside: BTreeMap<u32, Vec<&SetAside>> = BTreeMap::new();
-    for (sequence, letters) in processor.set_aside_in(segment) {
-        set_aside.entry(sequence.hash() as u32).or_default().push(letters);
+    for (sequence, dead_letters) in processor.set_aside_in(segment) {
+        set_aside.entry(sequence.hash() as u32).or_default().push(dead_letters);
     }
-    move |record| set_aside.get(&record.hash).into_iter().flatten().any(|it| it.letters.may_have(record.position))
+    move |record| set_aside.get(&record.hash).into_iter().flatten().any(|it| it.dead_letters.may_have(record.position))
 }
 
-/// Returns the parts of the log with letters of a segment that are or were not listed, by the hash of their sequence.
+/// Returns the parts of the log with dead letters of a segment that are or were not listed, by the hash of their
+/// sequence.
 fn once_unlisted(processor: &Processor, segment: Segment) -> BTreeMap<u64, Vec<RangeInclusive<Position>>> {
     let dropped = processor.replay.iter().flat_map(|replay| &replay.dropped);
     // A handler of a replay may claim the segment after the replay was cancelled.
-    let set_aside = processor.set_aside.iter().map(|(sequence, set_aside)| (sequence, &set_aside.letters));
+    let set_aside = processor.set_aside.iter().map(|(sequence, set_aside)| (sequence, &set_aside.dead_letters));
     let mut parts: BTreeMap<u64, Vec<_>> = BTreeMap::new();
-    for (sequence, letters) in dropped.chain(set_aside) {
-        for part in letters.once_unlisted().filter(|_| segment.holds(sequence.hash())) {
+    for (sequence, dead_letters) in dropped.chain(set_aside) {
+        for part in dead_letters.once_unlisted().filter(|_| segment.holds(sequence.hash())) {
             parts.entry(sequence.hash()).or_default().push(part);
         }
     }
     parts
 }
 
-/// Returns whether the token has passed an event, so that it is not delivered again unless it has a letter.
+/// Returns whether the token has passed an event, so that it is not delivered again unless it has a dead letter.
 fn is_passed(processor: &Processor, hash: u64, position: Position) -> bool {
     processor.segment_of(hash).is_some_and(|(_, record)| !record.token.wants(hash, position))
 }
@@ -558,13 +562,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn p5_a_letter_that_was_saved_is_handled_also_if_it_is_tried_again() {
+    fn p5_a_dead_letter_that_was_saved_is_handled_also_if_it_is_tried_again() {
         let (cluster, epoch) = (ClusterId(Uuid::nil()), Epoch(1));
         let mut checkpoint = Checkpoint::new(Segment::ROOT, epoch);
         checkpoint.rows.push(Row { part: Segment::ROOT, epoch, next: Position(5), cluster });
         checkpoint.records.insert(Position(3), false);
         assert!(!checkpoint.has_handled(0, Position(3)));
-        let save = checkpoint.save_letter(0, Position(3));
+        let save = checkpoint.save_dead_letter(0, Position(3));
         checkpoint.saved(&save);
         assert!(checkpoint.has_handled(0, Position(3)));
     }

@@ -9,13 +9,13 @@ use crate::{
     access::AccessChange,
     append::{Append, Appended, Refusal},
     criteria::Criteria,
+    dead_letter::{Failure, SequenceKey},
     erasure::StorageChange,
     event::Event,
     id::{
         ClusterId, ContextId, Epoch, FeatureLevel, Generation, Incarnation, LogIndex, NodeId, Position, ProcessorId,
         SegmentId, SessionId, Term,
     },
-    letter::{Failure, SequenceKey},
     limits::{LimitExceeded, Limits, Measured},
     replay::{HookDone, Surveyed},
     time::Timestamp,
@@ -30,11 +30,11 @@ mod size;
 mod workers;
 
 pub use crate::reason::RefusalReason;
-pub use change::{Change, LetterChange, Operate, Selection};
+pub use change::{Change, DeadLetterChange, Operate, Selection};
 pub use databases::{Receipts, Repair};
 pub use emission::{Emission, Emit, Handled, Output};
 pub use preview::{Mark, Preview};
-pub use size::{LETTER_BYTES_MAX, PROGRESS_HEAD_BYTES, TOKEN_BYTES_MAX, commands_of};
+pub use size::{DEAD_LETTER_BYTES_MAX, PROGRESS_HEAD_BYTES, TOKEN_BYTES_MAX, commands_of};
 pub use workers::{Announcement, DEADLINES, DEFAULT_DEADLINE, WorkerChange};
 
 /// One entry of the Raft log: the commands that were waiting when it was made. Each succeeds or fails on its own. Its
@@ -208,9 +208,9 @@ pub struct Progress {
     pub scanned: Option<Position>,
     /// Tokens that differ from `scanned`. A segment named with its present token does not move.
     pub tokens: Vec<TokenMove>,
-    /// Failed events and their outcomes, in order. Processed before the tokens: a refused letter holds back the token
-    /// of its segment.
-    pub letters: Vec<LetterMove>,
+    /// Failed events and their outcomes, in order. Processed before the tokens: a refused dead letter holds back the
+    /// token of its segment.
+    pub dead_letters: Vec<DeadLetterMove>,
 }
 
 /// A new token of one segment.
@@ -259,7 +259,7 @@ impl SequenceLease {
 
 /// The outcome of one event that failed, or that is queued behind a failed one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LetterMove {
+pub enum DeadLetterMove {
     /// The event failed: its sequence is set aside with it.
     SetAside {
         /// The segment whose owner handled it.
@@ -299,9 +299,9 @@ pub enum LetterMove {
         /// The event.
         position: Position,
     },
-    /// The first letter was handled, or its handler returned *skip*.
+    /// The first dead letter was handled, or its handler returned *skip*.
     Done {
-        /// The lease on the letter's sequence.
+        /// The lease on the dead letter's sequence.
         lease: SequenceLease,
         /// Its sequence.
         sequence: SequenceKey,
@@ -310,9 +310,9 @@ pub enum LetterMove {
         /// Whether it was skipped instead of handled.
         skipped: bool,
     },
-    /// The first letter failed again, as builds before `Tried` reported it.
+    /// The first dead letter failed again, as builds before `Tried` reported it.
     Failed {
-        /// The lease on the letter's sequence.
+        /// The lease on the dead letter's sequence.
         lease: SequenceLease,
         /// Its sequence.
         sequence: SequenceKey,
@@ -345,16 +345,16 @@ pub enum LetterMove {
         /// The event.
         position: Position,
     },
-    /// A node returns a loan: none of its handlers has the letter any more, so that nothing needs to be fenced.
+    /// A node returns a loan: none of its handlers has the dead letter any more, so that nothing needs to be fenced.
     Return {
         /// The loan.
         lease: SequenceLease,
         /// Its sequence.
         sequence: SequenceKey,
     },
-    /// The first letter was tried, and was not handled.
+    /// The first dead letter was tried, and was not handled.
     Tried {
-        /// The lease on the letter's sequence.
+        /// The lease on the dead letter's sequence.
         lease: SequenceLease,
         /// Its sequence.
         sequence: SequenceKey,
@@ -368,7 +368,7 @@ pub enum LetterMove {
         /// Whether the handler could not be called on this node. Such a try does not count as an attempt.
         unable: bool,
     },
-    /// The first letter of a sequence was not listed, and the log was read for it.
+    /// The first dead letter of a sequence was not listed, and the log was read for it.
     List {
         /// The lease on the sequence.
         lease: SequenceLease,
@@ -427,8 +427,8 @@ pub struct HandOver {
     pub next: Position,
     /// The next owner; `None` if the claim is only released.
     pub to: Option<NodeId>,
-    /// Letters that were not sent yet; processed first.
-    pub letters: Vec<LetterMove>,
+    /// Dead letters that were not sent yet; processed first.
+    pub dead_letters: Vec<DeadLetterMove>,
 }
 
 /// The outcome of a command.

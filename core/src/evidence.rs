@@ -35,8 +35,8 @@ use self::{
 };
 use crate::{
     blame::{ANNOUNCED_MAX, Attempted, FAILURES_MIN, PlaceId, Refusal, Sign, Trouble},
+    dead_letter::SequenceKey,
     id::{Generation, NodeId, Position, ProcessorId},
-    letter::SequenceKey,
     state::{Routed, State},
     time::Moment,
 };
@@ -79,8 +79,8 @@ pub struct Failed {
     pub position: Position,
     /// The attempt, from 1.
     pub attempt: u32,
-    /// Whether it is a letter, so that its segment does not wait for it.
-    pub is_letter: bool,
+    /// Whether it is a dead letter, so that its segment does not wait for it.
+    pub is_dead_letter: bool,
     /// Whether it is lent to this node with attempts left, so that only its owner knows what it has failed among.
     pub is_borrowed: bool,
 }
@@ -245,7 +245,7 @@ impl Evidence {
             // An endpoint that is down gets few requests. Now and then a segment tries its next event, in case only the
             // previous ones are bad.
             let (probed, wait) = *place.probe.get_or_insert((now, PROBE_WAIT_STEP));
-            if failed.is_letter || now < probed.after(wait) {
+            if failed.is_dead_letter || now < probed.after(wait) {
                 return RetryDecision::Wait;
             }
             place.probe = Some((now, PROBE_WAIT_MAX.min(wait + PROBE_WAIT_STEP)));

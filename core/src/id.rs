@@ -100,7 +100,7 @@ impl FeatureLevel {
     pub const SOURCE_IDS: Self = Self(2);
     /// From this level on processors can be reset, and their segments split, merged and moved.
     pub const RESET: Self = Self(3);
-    /// From this level on handlers can emit events and be webhooks, contexts can be created, and letters can be
+    /// From this level on handlers can emit events and be webhooks, contexts can be created, and dead letters can be
     /// edited.
     pub const PROCESSING: Self = Self(4);
     /// From this level on processors have versions and can be edited, workers can connect to handle events, and
@@ -109,8 +109,8 @@ impl FeatureLevel {
     /// From this level on a processor gets the events that any program of its nodes handles, and promotions of versions
     /// care for events that were set aside meanwhile.
     pub const PROGRAMS: Self = Self(7);
-    /// From this level on nodes announce whether they run handler programs and send webhooks, letters can be selected
-    /// by the time and the type of their failure, a member whose directory was emptied is replaced, and
+    /// From this level on nodes announce whether they run handler programs and send webhooks, dead letters can be
+    /// selected by the time and the type of their failure, a member whose directory was emptied is replaced, and
     /// workers have components and run hooks of replays.
     pub const ABILITIES: Self = Self(8);
     /// From this level on a sequence that is set aside can have any number of events, nodes announce how many segments
@@ -118,9 +118,9 @@ impl FeatureLevel {
     pub const BOUNDS: Self = Self(9);
     /// From this level on commands and webhooks can handle several events of a segment at the same time.
     pub const CONCURRENCY: Self = Self(10);
-    /// From this level on more than 65,536 sequences can be set aside, and a letter that is queued behind others does
-    /// not count as a change of its processor. A promotion also takes account of letters that a reset has dropped
-    /// or that are not listed, and accepting tokens beyond the head always counts as a change.
+    /// From this level on more than 65,536 sequences can be set aside, and a dead letter that is queued behind others
+    /// does not count as a change of its processor. A promotion also takes account of dead letters that a reset has
+    /// dropped or that are not listed, and accepting tokens beyond the head always counts as a change.
     pub const MANY_SEQUENCES: Self = Self(11);
     /// From this level on an append is checked again if one of its ids was stored since its check, so that events are
     /// applied without a digest of their content.

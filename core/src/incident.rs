@@ -5,8 +5,8 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    dead_letter::SequenceKey,
     id::{LogIndex, Position, ProcessorId},
-    letter::SequenceKey,
     time::Timestamp,
 };
 

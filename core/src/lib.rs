@@ -4,9 +4,9 @@
 //! outside is an argument, and whatever it requests is its result.
 //!
 //! Read in this order: the terms ([`id`], [`time`], [`event`]), the log ([`criteria`], [`append`], [`tail`]), the
-//! segments ([`segment`], [`hash`], [`token`], [`claim`]), failures ([`backoff`], [`letter`], [`blame`]), the nodes
-//! ([`member`], [`session`], [`balance`]), the replicated [`state`] and the [`command`]s that change it, and finally
-//! the [`checkpoint`] in a user's database.
+//! segments ([`segment`], [`hash`], [`token`], [`claim`]), failures ([`backoff`], [`dead_letter`], [`blame`]), the
+//! nodes ([`member`], [`session`], [`balance`]), the replicated [`state`] and the [`command`]s that change it, and
+//! finally the [`checkpoint`] in a user's database.
 #![no_std]
 extern crate alloc;
 #[cfg(any(test, feature = "testing"))]
@@ -48,8 +48,8 @@ pub mod tracking;
 pub mod claim;
 
 pub mod backoff;
+pub mod dead_letter;
 pub mod incident;
-pub mod letter;
 
 pub mod balance;
 pub mod blame;

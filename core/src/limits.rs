@@ -117,7 +117,7 @@ limits! {
     17 ExecBytes exec_bytes_max = 16_384 in 64..=65_536;
     /// Sequences set aside per processor; beyond this, its segments stall (the exception in P6).
     18 Sequences sequences_max = 1_024 in 1..=131_072;
-    /// Letters listed per sequence. For further letters, only their place in the log is kept.
+    /// Dead letters listed per sequence. For further dead letters, only their place in the log is kept.
     19 Letters letters_max = 1_048_576 if not stored 1_024 in 1..=16_777_216;
     /// Bytes kept of a failure's cause.
     20 CauseBytes cause_bytes_max = 1_024 in 64..=65_536;
@@ -141,7 +141,7 @@ limits! {
     29 Contexts contexts_max = 64 in 2..=1_024;
     /// Sources whose positions are recorded with appends, per context.
     30 TrackedSources tracked_sources_max = 1_024 in 1..=65_536;
-    /// Letters listed per processor. Each takes about four bytes in memory and in every state image.
+    /// Dead letters listed per processor. Each takes about four bytes in memory and in every state image.
     31 AllLetters all_letters_max = 1_048_576 if not stored 4_294_967_295 in 1..=4_294_967_295;
 }
 
@@ -344,7 +344,7 @@ pub enum Measured {
     Principal,
     /// Bytes of the context of a reset.
     ResetContext,
-    /// Bytes of the edited payload of a letter.
+    /// Bytes of the edited payload of a dead letter.
     EditedPayload,
     /// Bytes of all edited payloads of a processor.
     EditedPayloads,

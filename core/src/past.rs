@@ -18,8 +18,8 @@ pub const DELETED_PROCESSORS_MAX: usize = 1_024;
 /// The latest edits and promotions, and the latest contexts, that are remembered for a name: `former_criteria_max`.
 pub const FORMER_CRITERIA_MAX: usize = 16;
 
-/// The sequences whose first letters are remembered one by one: `former_letters_max`.
-pub const FORMER_LETTERS_MAX: usize = 1_024;
+/// The sequences whose first dead letters are remembered one by one: `former_letters_max`.
+pub const FORMER_DEAD_LETTERS_MAX: usize = 1_024;
 
 /// See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub struct Past {
     /// How far they had come by the entry of the last reset or deletion.
     pub passed: Option<(Reached, LogIndex)>,
     /// The events that were set aside then.
-    pub letters: FirstLetters,
+    pub dead_letters: FirstDeadLetters,
     /// The position before which a version has got events only as replays, if its skips no longer show that.
     pub replayed_until: BTreeMap<ProcessorId, Position>,
     /// The criteria that an edit or a promotion has ended, the oldest first.
@@ -61,26 +61,26 @@ pub struct Former {
     /// The position from which each part has got them as new.
     pub new_from: Positions,
     /// The events that were set aside when another version replaced this one.
-    pub letters: FirstLetters,
+    pub dead_letters: FirstDeadLetters,
 }
 
 /// The first event that each sequence has set aside. The position of [`Segment::ROOT`] applies to all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FirstLetters(pub BTreeMap<Segment, Position>);
+pub struct FirstDeadLetters(pub BTreeMap<Segment, Position>);
 
-impl FirstLetters {
-    /// Keeps the earliest letters, each with the hash of its sequence. The next one stands for the rest.
-    pub fn new(letters: impl Iterator<Item = (Position, u64)>) -> Self {
-        let (mut sorted, mut all) = (Vec::from_iter(letters), BTreeMap::new());
+impl FirstDeadLetters {
+    /// Keeps the earliest dead letters, each with the hash of its sequence. The next one stands for the rest.
+    pub fn new(dead_letters: impl Iterator<Item = (Position, u64)>) -> Self {
+        let (mut sorted, mut all) = (Vec::from_iter(dead_letters), BTreeMap::new());
         sorted.sort_unstable();
-        for (nth, (position, hash)) in sorted.into_iter().take(FORMER_LETTERS_MAX + 1).enumerate() {
-            all.entry(if nth < FORMER_LETTERS_MAX { Segment::of_hash(hash) } else { Segment::ROOT })
+        for (nth, (position, hash)) in sorted.into_iter().take(FORMER_DEAD_LETTERS_MAX + 1).enumerate() {
+            all.entry(if nth < FORMER_DEAD_LETTERS_MAX { Segment::of_hash(hash) } else { Segment::ROOT })
                 .or_insert(position);
         }
         Self(all)
     }
 
-    /// Returns whether a part of one sequence, or [`Segment::ROOT`], may have had a letter up to this position.
+    /// Returns whether a part of one sequence, or [`Segment::ROOT`], may have had a dead letter up to this position.
     #[must_use]
     pub fn hold(&self, part: Segment, position: Position) -> bool {
         match part {
@@ -119,14 +119,15 @@ impl Former {
         if fingerprint == self.until.fingerprint {
             return self.clone();
         }
-        let letters = FirstLetters(self.letters.0.values().min().map(|at| (Segment::ROOT, *at)).into_iter().collect());
-        Self { until: self.until.under(fingerprint), new_from: highest(&self.new_from), letters, ..self.clone() }
+        let dead_letters =
+            FirstDeadLetters(self.dead_letters.0.values().min().map(|at| (Segment::ROOT, *at)).into_iter().collect());
+        Self { until: self.until.under(fingerprint), new_from: highest(&self.new_from), dead_letters, ..self.clone() }
     }
 
     /// Returns the positions at which it has the events of all sequences.
     #[must_use]
     pub fn common(&self) -> core::ops::Range<Position> {
-        let end = self.until.next.0.values().chain(self.letters.0.values()).min();
+        let end = self.until.next.0.values().chain(self.dead_letters.0.values()).min();
         self.new_from.overlapping(Segment::ROOT).unwrap_or_default()..end.copied().unwrap_or_default()
     }
 
@@ -134,7 +135,7 @@ impl Former {
     #[must_use]
     pub fn contains(&self, hash: u64, position: Position, event: &Event) -> bool {
         (self.new_from.of(hash)..self.until.next.of(hash)).contains(&position)
-            && !self.letters.hold(Segment::of_hash(hash), position)
+            && !self.dead_letters.hold(Segment::of_hash(hash), position)
             && self.criteria.matches_event(event)
     }
 }
@@ -175,9 +176,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn p10_letters_beyond_the_limit_count_for_all_sequences() {
-        let letters = FirstLetters::new((0..2_000).map(|nth| (Position(nth), nth)));
-        let holds = |hash, position| letters.hold(Segment::of_hash(hash), Position(position));
+    fn p10_dead_letters_beyond_the_limit_count_for_all_sequences() {
+        let dead_letters = FirstDeadLetters::new((0..2_000).map(|nth| (Position(nth), nth)));
+        let holds = |hash, position| dead_letters.hold(Segment::of_hash(hash), Position(position));
         assert_eq!([holds(7, 7), holds(8, 7), holds(5_000, 1_023), holds(5_000, 1_024)], [true, false, false, true]);
     }
 
@@ -194,8 +195,8 @@ mod tests {
         let (mut past, processor) = (Past::default(), ProcessorId(1));
         for nth in 0..=FORMER_CRITERIA_MAX as u64 {
             let criteria = if nth < 9 { Criteria::types(["a"]) } else { Criteria::types(["a", "b"]) };
-            let (until, new_from, letters) = Default::default();
-            past.add(Former { processor, criteria, from: Position(nth), until, new_from, letters });
+            let (until, new_from, dead_letters) = Default::default();
+            past.add(Former { processor, criteria, from: Position(nth), until, new_from, dead_letters });
         }
         let first = |kind: &str| {
             let event = Event { kind: kind.into(), ..Event::default() };

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     claim::Claim,
+    dead_letter::{Failure, Loan, SequenceKey, SetAside},
     id::{Epoch, Generation, LogIndex, Position, ProcessorId, SegmentId},
-    letter::{Failure, Loan, SequenceKey, SetAside},
     limits::Limits,
     replay::Replay,
     scale::Scale,
@@ -63,10 +63,11 @@ pub struct Processor {
     pub segments: BTreeMap<SegmentId, SegmentRecord>,
     /// Its sequences set aside.
     pub set_aside: SharedMap<SequenceKey, SetAside>,
-    /// Loans of sequences whose letters an operator has removed. Later events wait until the borrower returns the loan.
+    /// Loans of sequences whose dead letters an operator has removed. Later events wait until the borrower returns the
+    /// loan.
     pub recalled: BTreeMap<SequenceKey, Loan>,
-    /// Letters in all sequences together.
-    pub letters: u64,
+    /// Dead letters in all sequences together.
+    pub dead_letters: u64,
     /// Those of them that are not listed.
     pub unlisted: u64,
     /// Events that a handler, `on_error: skip` or an operator skipped, in total.
@@ -144,9 +145,9 @@ impl LimitUsage {
 }
 
 impl Processor {
-    /// Returns a copy without the sequences set aside, which may hold many letters.
+    /// Returns a copy without the sequences set aside, which may hold many dead letters.
     #[must_use]
-    pub fn without_letters(&self) -> Self {
+    pub fn without_dead_letters(&self) -> Self {
         Self {
             id: self.id,
             definition: self.definition.clone(),
@@ -165,7 +166,7 @@ impl Processor {
             segments: self.segments.clone(),
             set_aside: SharedMap::new(),
             recalled: BTreeMap::new(),
-            letters: self.letters,
+            dead_letters: self.dead_letters,
             unlisted: self.unlisted,
             skipped: self.skipped,
         }
@@ -217,7 +218,7 @@ impl Processor {
     /// Returns the sequences that wait for an operator.
     #[must_use]
     pub fn dead(&self) -> usize {
-        let dead = crate::letter::WaitsFor::Operator;
+        let dead = crate::dead_letter::WaitsFor::Operator;
         self.set_aside.values().filter(|set_aside| set_aside.waits_for == dead).count()
     }
 

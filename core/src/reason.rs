@@ -64,7 +64,7 @@ pub enum NotFound {
     /// A member.
     Member(NodeId),
     /// An event that waits in a sequence set aside.
-    Letter {
+    DeadLetter {
         /// The processor's name.
         processor: String,
         /// The sequence's name.
@@ -123,7 +123,7 @@ pub struct LimitReached {
     pub limit: LimitName,
     /// Its value.
     pub max: u32,
-    /// The sequence that has so many letters, if the limit is one of a sequence.
+    /// The sequence that has so many dead letters, if the limit is one of a sequence.
     pub sequence: Option<String>,
 }
 
@@ -254,11 +254,11 @@ pub enum Invalid {
     /// The latest version of the processor of this name is in place.
     NothingToPromote(String),
     /// The version in place has set events aside, which the version to promote does not take over.
-    LettersLeft {
+    DeadLettersLeft {
         /// The processor's name.
         processor: String,
         /// The number of these events.
-        letters: u64,
+        dead_letters: u64,
     },
     /// A version of the processor of this name must have the same context as the others.
     VersionContext(String),

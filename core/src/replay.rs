@@ -23,8 +23,8 @@ use alloc::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    dead_letter::{DeadLetterQueue, SequenceKey},
     id::{Epoch, Generation, NodeId, Position, ProcessorId, SessionId},
-    letter::{Letters, SequenceKey},
     segment::Segment,
     time::Timestamp,
 };
@@ -117,10 +117,10 @@ pub struct Replay {
     pub until: Position,
     /// What is being done.
     pub phase: ReplayPhase,
-    /// Letters that the reset dropped, because their events are handled again. If an operator ends the replay before
-    /// that, they are set aside again: their events were never handled.
-    pub dropped: BTreeMap<SequenceKey, Letters>,
-    /// Events that are replays whatever the tokens and letters say.
+    /// Dead letters that the reset dropped, because their events are handled again. If an operator ends the replay
+    /// before that, they are set aside again: their events were never handled.
+    pub dropped: BTreeMap<SequenceKey, DeadLetterQueue>,
+    /// Events that are replays whatever the tokens and dead letters say.
     pub committed: Committed,
     /// Whether its events are delivered as new. It is cleared once all of them are passed.
     pub as_new: bool,
@@ -157,11 +157,11 @@ pub struct HookDone {
 }
 
 impl Replay {
-    /// Returns whether the event was never handled, because it was set aside until the reset dropped its letter.
+    /// Returns whether the event was never handled, because it was set aside until the reset dropped its dead letter.
     /// Handling it now is no replay, although its segment had passed it.
     #[must_use]
     pub fn is_unhandled(&self, sequence: &SequenceKey, position: Position) -> bool {
-        self.dropped.get(sequence).is_some_and(|letters| letters.is_unhandled(position))
+        self.dropped.get(sequence).is_some_and(|dead_letters| dead_letters.is_unhandled(position))
     }
 
     /// Returns whether a hook has to be run.

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 pub use self::component::Component;
 use crate::{
+    dead_letter::truncate,
     event::{DataKind, Event, EventContent},
     hash::Hasher,
     json_pointer,
-    letter::truncate,
 };
 
 /// Bytes of a value of the payload that name a sequence. Events whose values differ only after them form one sequence.

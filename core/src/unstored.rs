@@ -1,7 +1,7 @@
 //! The rule by which a process manager reads its own writes: an event waits until the log has what was emitted for the
 //! previous one of its sequence.
 //!
-//! Letters need no such wait. One is tried only when the log has it, which is after the earlier emissions of its
+//! Dead letters need no such wait. One is tried only when the log has it, which is after the earlier emissions of its
 //! segment, and its sequence continues only when the log has its result.
 
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Versions of a processor. Each is a processor of its own, with its own progress and letters, and is named
+//! Versions of a processor. Each is a processor of its own, with its own progress and dead letters, and is named
 //! `NAME@VERSION`; version 1 has the plain name. Promotion decides which of them `NAME` means:
 //!
 //! ```text
@@ -36,7 +36,7 @@ pub enum Role {
     Leaving,
     /// It was never promoted: it follows the present version.
     Next,
-    /// It was replaced. It has no owners, and keeps its progress and its letters.
+    /// It was replaced. It has no owners, and keeps its progress and its dead letters.
     Previous,
 }
 
@@ -82,7 +82,7 @@ pub enum AddedPhase {
     /// Nothing.
     #[default]
     Unhandled,
-    /// They are delivered as new once the version is in place, and has neither replays nor letters.
+    /// They are delivered as new once the version is in place, and has neither replays nor dead letters.
     Wanted,
     /// The replay of this generation delivers them, and no other event before these positions.
     Delivered(Generation, Positions),

@@ -1,8 +1,8 @@
 //! A worker: handles the events of one segment, in order within each sequence.
 //!
 //! It is fed with events of its segment, calls the handler with a batch of them, and reports the results: events are
-//! handled, or become letters in the log. A sequence whose event failed is *set aside* from that moment on: its later
-//! events become letters too, while other sequences continue. Letters are retried when they are due.
+//! handled, or become dead letters in the log. A sequence whose event failed is *set aside* from that moment on: its
+//! later events become dead letters too, while other sequences continue. Dead letters are retried when they are due.
 //!
 //! A segment worker learns from [`Input::SetAside`] the state of the log: which of its sequences are set aside, as of
 //! which of its own reports. A sequence that it reported itself stays set aside until a later input says that it is
@@ -31,20 +31,20 @@ pub use self::{
     flood::{FLOOD_REST, FLOOD_SEQUENCES_MIN, FLOOD_WINDOW},
     message::{
         Effect, Emitted, EmittedFor, EventNames, FLOODED, Fault, FaultKind, Input, Report, Settings, Stalled, Status,
-        TRY_LETTERS_MAX, Work,
+        TRY_DEAD_LETTERS_MAX, Work,
     },
     sequences::{SetAsideSequence, SetAsideSequences},
 };
 use crate::{
-    command::LetterMove,
+    command::DeadLetterMove,
+    dead_letter::{Found, SequenceKey},
     id::{ComponentId, Epoch, Position, SegmentId},
-    letter::{Found, SequenceKey},
     processor::OnError,
     sequence::Sequencing,
     time::Moment,
 };
 
-/// The number of letters that one segment worker tries at once.
+/// The number of dead letters that one segment worker tries at once.
 pub const TRIES_MAX: usize = 16;
 
 /// How many events a run may have if the handler is slow: enough to fill a batch, or for those at the same time.
@@ -63,7 +63,7 @@ enum Phase<T> {
     Flooded(Moment, String),
 }
 
-/// A try of a letter.
+/// A try of a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Try {
     /// The handler has it.
@@ -101,7 +101,7 @@ pub struct Worker<T> {
     /// repeat what was handled meanwhile.
     unprocessed_stall: Option<u64>,
     /// A stall that would move the claim at once, and so is reported only when no handler runs.
-    held_stall: Option<LetterMove>,
+    held_stall: Option<DeadLetterMove>,
     /// Whether an attempt under its claim was abandoned.
     is_abandoned: bool,
     /// The number of attempts in a row at the stalled event for which the handler could not be called.
@@ -119,7 +119,7 @@ pub struct Worker<T> {
     reports: u64,
     // The next report.
     done: usize,
-    letters: Vec<LetterMove>,
+    dead_letters: Vec<DeadLetterMove>,
     emitted: Vec<Emitted>,
 }
 
@@ -165,7 +165,7 @@ impl<T: EventNames + Clone> Worker<T> {
             draining: Draining::No,
             reports: 0,
             done: 0,
-            letters: Vec::new(),
+            dead_letters: Vec::new(),
             emitted: Vec::new(),
         }
     }
@@ -203,7 +203,7 @@ impl<T: EventNames + Clone> Worker<T> {
                     Input::Tried { sequence, .. } => self.tries.get(sequence).and_then(Try::claim),
                     _ => self.settings.claim,
                 };
-                self.letters.extend(claim.map(|(segment, epoch)| LetterMove::Renew { segment, epoch }));
+                self.dead_letters.extend(claim.map(|(segment, epoch)| DeadLetterMove::Renew { segment, epoch }));
                 self.is_abandoned |= self.settings.claim.is_some();
                 self.take(now, *result, effects);
                 if matches!(self.phase, Phase::Running(..)) {
@@ -273,7 +273,8 @@ impl<T: EventNames + Clone> Worker<T> {
     }
 
     fn is_set_aside(&self, sequence: &SequenceKey) -> bool {
-        // If its letters were dropped during a try, later events become letters, which wait until that try ends.
+        // If its dead letters were dropped during a try, later events become dead letters, which wait until that try
+        // ends.
         self.set_aside.contains(sequence)
             || self.unprocessed.contains_key(sequence)
             || self.tries.get(sequence).is_some_and(Try::runs)
@@ -285,13 +286,13 @@ impl<T: EventNames + Clone> Worker<T> {
         Some((works, *attempt + self.unable_stalls))
     }
 
-    /// Returns the attempt at the first letter of a sequence that is being tried.
+    /// Returns the attempt at the first dead letter of a sequence that is being tried.
     pub(crate) fn trying(&self, sequence: &SequenceKey) -> Option<u32> {
         let Some(Try::Running(first)) = self.tries.get(sequence) else { return None };
         Some(first.attempts + 1)
     }
 
-    /// Returns whether a letter at this attempt is lent to the segment worker with attempts left.
+    /// Returns whether a dead letter at this attempt is lent to the segment worker with attempts left.
     pub(crate) fn borrows(&self, attempt: u32) -> bool {
         self.settings.claim.is_none() && attempt <= self.settings.backoff.attempts
     }
@@ -328,8 +329,8 @@ impl<T: EventNames + Clone> Worker<T> {
             let is_unusual = self.unusual.contains(&work.hash) || self.set_aside.contains_hash(work.hash);
             let sequence = is_unusual.then(|| self.sequence_of(work));
             let is_set_aside = sequence.as_ref().is_some_and(|sequence| self.is_set_aside(sequence));
-            // Letters are reported in order with the handled events, and a stalled event is tried alone: a batch ends
-            // there.
+            // Dead letters are reported in order with the handled events, and a stalled event is tried alone: a batch
+            // ends there.
             if (is_set_aside || stalled.is_some_and(|stalled| position >= stalled.position)) && !works.is_empty() {
                 break;
             }
@@ -393,7 +394,11 @@ impl<T: EventNames + Clone> Worker<T> {
         if handled > 0 || fault.as_ref().is_none_or(|fault| !fault.kind.is_unable()) {
             self.unable_stalls = 0;
         }
-        self.emitted.extend(emitted.into_iter().map(|(position, output)| Emitted { position, letter: None, output }));
+        self.emitted.extend(emitted.into_iter().map(|(position, output)| Emitted {
+            position,
+            dead_letter: None,
+            output,
+        }));
         // Events that a run does not get to are put back into the queue, which costs time.
         if fault.is_none() {
             let handled = if handled < works.len() { handled } else { self.run_events_max };
@@ -407,7 +412,7 @@ impl<T: EventNames + Clone> Worker<T> {
             && was_stalled
             && let (Some(position), Some((segment, epoch))) = (first, self.settings.claim)
         {
-            self.letters.push(LetterMove::Resume { segment, epoch, position });
+            self.dead_letters.push(DeadLetterMove::Resume { segment, epoch, position });
         }
         let mut rest = works.by_ref().skip(handled).peekable();
         if let Some(fault) = fault
@@ -430,7 +435,7 @@ impl<T: EventNames + Clone> Worker<T> {
                 }
             }
             if !is_done {
-                self.emitted.retain(|emitted| emitted.letter.is_some() || emitted.position < last);
+                self.emitted.retain(|emitted| emitted.dead_letter.is_some() || emitted.position < last);
             }
         }
         let rest: Vec<_> = rest.collect();
@@ -439,7 +444,7 @@ impl<T: EventNames + Clone> Worker<T> {
         }
     }
 
-    /// Tries the letters that are due.
+    /// Tries the dead letters that are due.
     fn begin_tries(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
         let may_move = self.held_stall.is_some() || self.unprocessed_stall.is_some();
         if self.draining != Draining::No || self.paused || may_move {
@@ -453,7 +458,7 @@ impl<T: EventNames + Clone> Worker<T> {
             }
             if waits.is_recalled {
                 self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
-                self.letters.push(LetterMove::Return { lease, sequence: sequence.clone() });
+                self.dead_letters.push(DeadLetterMove::Return { lease, sequence: sequence.clone() });
                 continue;
             }
             if running >= TRIES_MAX {
@@ -477,39 +482,39 @@ impl<T: EventNames + Clone> Worker<T> {
         if fault.is_none() || !handled.is_empty() {
             self.flood.recovered(sequence.hash());
         }
-        let done = |position, skipped| LetterMove::Done { lease, sequence: sequence.clone(), position, skipped };
-        self.letters.extend(handled.iter().map(|position| done(*position, false)));
+        let done = |position, skipped| DeadLetterMove::Done { lease, sequence: sequence.clone(), position, skipped };
+        self.dead_letters.extend(handled.iter().map(|position| done(*position, false)));
         let (position, untried) = (*last, SetAsideSequence::untried(*last));
         let waits = if handled.is_empty() { first } else { SetAsideSequence { revision: first.revision, ..untried } };
         if let Some((_, output)) = emitted.pop() {
-            return self.emitted.push(Emitted { position, letter: Some((lease, sequence.clone())), output });
+            return self.emitted.push(Emitted { position, dead_letter: Some((lease, sequence.clone())), output });
         }
         let skipped = fault.as_ref().is_some_and(|fault| fault.kind == FaultKind::Skip);
-        self.letters.push(match fault.filter(|_| !skipped) {
+        self.dead_letters.push(match fault.filter(|_| !skipped) {
             None => done(position, skipped),
             Some(fault) => {
                 let unable = fault.kind.is_unable();
                 let failure = if unable { self.unable(&waits, fault) } else { self.failure(waits.attempts + 1, fault) };
                 let (sequence, revision) = (sequence.clone(), waits.revision);
-                LetterMove::Tried { lease, sequence, position, revision, failure, unable }
+                DeadLetterMove::Tried { lease, sequence, position, revision, failure, unable }
             }
         });
     }
 
-    /// Takes the letters of a sequence that were found in the log.
+    /// Takes the dead letters of a sequence that were found in the log.
     fn listed(&mut self, sequence: SequenceKey, to: Position, found: Found) {
         let Some(Try::Running(SetAsideSequence { position: from, lease: Some(lease), .. })) = self.tries.get(&sequence)
         else {
             return;
         };
-        let (from, lease, found) = (*from, *lease, found.letters);
+        let (from, lease, found) = (*from, *lease, found.dead_letters);
         if to <= from {
             // It could not be read, and is read again.
             self.tries.remove(&sequence);
             return;
         }
         self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
-        self.letters.push(LetterMove::List { lease, sequence, from, to, found });
+        self.dead_letters.push(DeadLetterMove::List { lease, sequence, from, to, found });
     }
 
     /// Ends the handling of events.
@@ -530,7 +535,7 @@ impl<T: EventNames + Clone> Worker<T> {
             return None;
         }
         let drained = !self.runs() && self.draining == Draining::Asked;
-        if self.done == 0 && self.letters.is_empty() && self.emitted.is_empty() && !drained {
+        if self.done == 0 && self.dead_letters.is_empty() && self.emitted.is_empty() && !drained {
             return None;
         }
         if drained {
@@ -538,6 +543,12 @@ impl<T: EventNames + Clone> Worker<T> {
         }
         self.reports += 1;
         let (number, done) = (self.reports, take(&mut self.done));
-        Some(Report { number, done, letters: take(&mut self.letters), emitted: take(&mut self.emitted), drained })
+        Some(Report {
+            number,
+            done,
+            dead_letters: take(&mut self.dead_letters),
+            emitted: take(&mut self.emitted),
+            drained,
+        })
     }
 }

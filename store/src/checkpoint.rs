@@ -28,12 +28,13 @@ pub const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 /// The version of the file and of the image in it. It is raised whenever the layout of the replicated state changes. A
 /// checkpoint of another version is not converted: the log is replayed instead, so that every node computes the same
 /// state from the same entries, whatever build wrote the checkpoint. In version 1, reasons in the state were texts;
-/// version 2 had no replays, version 3 no splits and merges, version 4 no letters of a replay, version 5 no edited
-/// letters and no contexts beside the fixed ones, version 6 no edited processors, no versions of them and no recorded
-/// positions of sources, version 7 no restores, version 8 no limited rates, version 9 no numbers of segments between
-/// which processors are scaled, version 11 had the type of each letter as a text, version 13 listed all letters, in
-/// version 14 commands and webhooks handled one event of a segment at a time, in version 15 the latest events
-/// always had digests, version 16 had no pending resets, version 17 no access tokens, and version 18 no erasures.
+/// version 2 had no replays, version 3 no splits and merges, version 4 no dead letters of a replay, version 5 no edited
+/// dead letters and no contexts beside the fixed ones, version 6 no edited processors, no versions of them and no
+/// recorded positions of sources, version 7 no restores, version 8 no limited rates, version 9 no numbers of segments
+/// between which processors are scaled, version 11 had the type of each dead letter as a text, version 13 listed all
+/// dead letters, in version 14 commands and webhooks handled one event of a segment at a time, in version 15 the latest
+/// events always had digests, version 16 had no pending resets, version 17 no access tokens, and version 18 no
+/// erasures.
 pub const VERSION: u16 = 26;
 
 /// The older versions that are converted, because replaying their log may mean downloading the whole archive.

@@ -136,28 +136,28 @@ impl Eraser {
         Ok(erases)
     }
 
-    fn erases_letter(&mut self, processor: ProcessorId, position: Position) -> io::Result<bool> {
+    fn erases_dead_letter(&mut self, processor: ProcessorId, position: Position) -> io::Result<bool> {
         self.copies.contexts.get(&processor).copied().map_or(Ok(true), |context| self.erases(context, position))
     }
 
-    /// Returns whether the cause or the edited payload of a letter in an entry is blanked.
+    /// Returns whether the cause or the edited payload of a dead letter in an entry is blanked.
     fn erases_quote(&mut self, entry: LogIndex, processor: ProcessorId, position: Position) -> io::Result<bool> {
-        if entry <= self.copies.as_of && self.erases_letter(processor, position)? {
+        if entry <= self.copies.as_of && self.erases_dead_letter(processor, position)? {
             return Ok(true);
         }
         self.leave_quote(entry, processor, position).map(|()| false)
     }
 
-    /// Notes that an entry keeps its quote of a letter.
+    /// Notes that an entry keeps its quote of a dead letter.
     fn leave_quote(&mut self, entry: LogIndex, processor: ProcessorId, position: Position) -> io::Result<()> {
-        let quoted = self.entry_of_letter(processor, position)?;
+        let quoted = self.entry_of_dead_letter(processor, position)?;
         quoted.into_iter().for_each(|quoted| self.left.quotes.add(quoted, quoted));
         // If the event cannot be read now, the next round decides.
-        self.left.is_due |= entry > self.copies.as_of && self.erases_letter(processor, position).unwrap_or(true);
+        self.left.is_due |= entry > self.copies.as_of && self.erases_dead_letter(processor, position).unwrap_or(true);
         Ok(())
     }
 
-    fn entry_of_letter(&self, processor: ProcessorId, position: Position) -> io::Result<Option<LogIndex>> {
+    fn entry_of_dead_letter(&self, processor: ProcessorId, position: Position) -> io::Result<Option<LogIndex>> {
         let Some(context) = self.copies.contexts.get(&processor) else { return Ok(None) };
         Ok(self.reader.index.location(*context, position)?.map(|event| event.index))
     }
@@ -219,9 +219,9 @@ impl Blanking for InEntry<'_> {
     fn edit(&mut self, data: &[u8]) -> io::Result<bool> {
         let (eraser, index) = (&mut *self.eraser, self.apply_result.index);
         let mut is_erased = index <= eraser.copies.as_of;
-        let letters: Vec<_> = eraser.copies.edited(index, data).collect();
-        eraser.left.is_due |= letters.is_empty() && !is_erased;
-        for (processor, position) in letters {
+        let dead_letters: Vec<_> = eraser.copies.edited(index, data).collect();
+        eraser.left.is_due |= dead_letters.is_empty() && !is_erased;
+        for (processor, position) in dead_letters {
             is_erased &= eraser.erases_quote(index, processor, position)?;
         }
         eraser.has_erased |= is_erased;

@@ -223,7 +223,7 @@ async fn p1_a_rolling_upgrade_with_kills_loses_no_acknowledged_event() {
     let is_settled = |processor: &evener::engine::Processor| {
         processor.set_aside.letters == 0 && balanced_over(processor, &cluster.running())
     };
-    cluster.wait_for("counts", "balanced and free of letters", is_settled).await;
+    cluster.wait_for("counts", "balanced and free of dead letters", is_settled).await;
     check_handled(&records, &acknowledged);
     cluster.run_ok(&["cluster", "verify"]).await;
     println!("{} events were acknowledged, stored once and handled", acknowledged.len());

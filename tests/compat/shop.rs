@@ -56,7 +56,7 @@ async fn send_receipt(event: Credited, emit: Emit) -> Result {
     emit.append("receipts", [Receipt { cents: event.cents }])
 }
 
-/// Returns a processor that does not retry by itself, so that its letters stay as they are.
+/// Returns a processor that does not retry by itself, so that its dead letters stay as they are.
 fn processor<S: Clone + Send + Sync + 'static>(name: &str) -> Processor<S> {
     Processor::new(name).segments(2).retry(1.secs(), 1.secs(), 1)
 }
@@ -131,8 +131,8 @@ async fn run_store(url: &str) -> Result {
     let events = node.read(Criteria::ANY).await?.events;
     let events = events.iter().map(|event| serde_json::from_str(&cloudevent::stored_to_json(event)));
     let events = events.collect::<Result<Vec<Value>, _>>()?;
-    let (letters, tracked) = (ledger.dead_letters().await?, node.tracked("scanner").await?);
-    println!("{}", json!({"events": events, "letters": letters, "tracked": tracked}));
+    let (dead_letters, tracked) = (ledger.dead_letters().await?, node.tracked("scanner").await?);
+    println!("{}", json!({"events": events, "letters": dead_letters, "tracked": tracked}));
     receipts.stop().await;
     ledger.stop().await;
     Ok(())

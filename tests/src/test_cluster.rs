@@ -425,8 +425,8 @@ impl TestCluster {
     /// Returns the events that a processor has set aside.
     pub async fn dead_letters(&self, name: &str) -> Vec<DeadLetter> {
         match self.client().get(ask::DeadLetters(name.into(), None)).await {
-            Ok(letters) => letters,
-            Err(error) => panic!("failed to get the letters of {name}: {error:?}"),
+            Ok(dead_letters) => dead_letters,
+            Err(error) => panic!("failed to get the dead letters of {name}: {error:?}"),
         }
     }
 

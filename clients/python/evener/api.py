@@ -1649,9 +1649,9 @@ class RetryPolicy(TypedDict):
 class Room(TypedDict):
     """How much of a processor's limits on set-aside events is used."""
 
-    #: Letters of all sequences, of which up to `all_letters_max` are listed.
+    #: Dead letters of all sequences, of which up to `all_letters_max` are listed.
     all_letters: NotRequired[Used]
-    #: Letters in the longest sequence. Up to `letters_max` are listed per sequence.
+    #: Dead letters in the longest sequence. Up to `letters_max` are listed per sequence.
     letters: Used
     #: Set-aside sequences, limited by `sequences_max`. At the limit, all segments stall if another sequence fails.
     sequences: Used
@@ -1776,7 +1776,7 @@ class SetAside(TypedDict):
 
     #: Sequences that wait for an operator.
     dead: int
-    #: Letters of all these sequences.
+    #: Dead letters of all these sequences.
     letters: int
     #: Sequences.
     sequences: int

@@ -1965,9 +1965,9 @@ export interface RetryPolicy {
 
 /** How much of a processor's limits on set-aside events is used. */
 export interface Room {
-  /** Letters of all sequences, of which up to `all_letters_max` are listed. */
+  /** Dead letters of all sequences, of which up to `all_letters_max` are listed. */
   all_letters?: Used;
-  /** Letters in the longest sequence. Up to `letters_max` are listed per sequence. */
+  /** Dead letters in the longest sequence. Up to `letters_max` are listed per sequence. */
   letters: Used;
   /** Set-aside sequences, limited by `sequences_max`. At the limit, all segments stall if another sequence fails. */
   sequences: Used;
@@ -2085,7 +2085,7 @@ export interface SegmentsWanted {
 export interface SetAside {
   /** Sequences that wait for an operator. */
   dead: number;
-  /** Letters of all these sequences. */
+  /** Dead letters of all these sequences. */
   letters: number;
   /** Sequences. */
   sequences: number;

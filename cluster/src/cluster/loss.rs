@@ -117,14 +117,14 @@ impl Cluster {
             return Ok(());
         }
         let (index, copied) = (self.applied_state.index.clone(), self.state().events_with_copies());
-        let letters = blocking::run(move || {
+        let dead_letters = blocking::run(move || {
             let lost = |(context, at)| {
                 Ok(index.location(context, at)?.filter(|it| entries.contains(&it.index)).map(|_| (context, at)))
             };
             copied.into_iter().map(lost).filter_map(Result::transpose).collect::<io::Result<Vec<_>>>()
         });
-        for letters in letters.await?.chunks(ITEMS_MAX) {
-            self.change_storage(StorageChange::Forget(letters.to_vec())).await.map_err(io::Error::other)?;
+        for dead_letters in dead_letters.await?.chunks(ITEMS_MAX) {
+            self.change_storage(StorageChange::Forget(dead_letters.to_vec())).await.map_err(io::Error::other)?;
         }
         let record =
             ChunkRecord { round, hash, has_blanks: true, has_copies: false, quotes: None, object: Some(uploaded) };

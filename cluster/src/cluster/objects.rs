@@ -22,7 +22,7 @@ const DOWNLOAD_BYTES: u64 = 8 << 20;
 /// How long a small request may take before the bucket counts as unreachable.
 pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
-/// The objects, keys or letters in one command.
+/// The objects, keys or dead letters in one command.
 pub(crate) const ITEMS_MAX: usize = 8_192;
 
 /// The objects in the bucket, compared with the log.

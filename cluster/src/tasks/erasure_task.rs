@@ -150,15 +150,16 @@ async fn survey(node: &Cluster, through: LogIndex) -> io::Result<Option<Preparat
         Ok((survey, only))
     });
     let (survey, only) = survey.await?;
-    // Letters first: a new key takes effect at once, and a sweep may then blank the causes of what it selects.
-    let letters = survey.letters.chunks(ITEMS_MAX).map(|letters| StorageChange::Forget(letters.to_vec()));
+    // Dead letters first: a new key takes effect at once, and a sweep may then blank the causes of what it selects.
+    let dead_letters =
+        survey.dead_letters.chunks(ITEMS_MAX).map(|dead_letters| StorageChange::Forget(dead_letters.to_vec()));
     let keys = survey.keys.chunks(ITEMS_MAX).map(|keys| StorageChange::EraseCopies(keys.to_vec(), as_of.next()));
     let chunks = survey.chunks.into_iter().collect();
     let begin = match only {
         Some(erasures) => StorageChange::Loss(LossChange::BeginRound { previous, erasures, as_of, chunks }),
         None => StorageChange::BeginRound { previous, through, as_of, chunks },
     };
-    Ok(Some(Preparation { changes: letters.chain(keys).chain([begin]).collect(), ends: survey.ends }))
+    Ok(Some(Preparation { changes: dead_letters.chain(keys).chain([begin]).collect(), ends: survey.ends }))
 }
 
 fn managers(node: &Cluster) -> Managers {

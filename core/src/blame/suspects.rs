@@ -34,8 +34,9 @@ const DECIDING_FROM: usize = 2;
 const QUIET_TIMES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(20)];
 /// The most calls that are noted on one node, and remembered for one processor.
 pub const NOTES_MAX: usize = 4_096;
-/// How long the tries of letters are noted after a session has ended. Their positions do not tell when they were due.
-const LETTERS_WATCH: Duration = Duration::from_secs(60);
+/// How long the tries of dead letters are noted after a session has ended. Their positions do not tell when they were
+/// due.
+const DEAD_LETTERS_WATCH: Duration = Duration::from_secs(60);
 /// The wait after a repeated crash, in which the nodes that have restarted report their notes.
 const REPORT_WAIT: Duration = Duration::from_secs(1);
 
@@ -56,9 +57,10 @@ impl Call {
     }
 
     /// Returns whether one of its events may still have to be handled.
-    fn is_open(&self, processor: &Processor, letters: &[(Position, u64)]) -> bool {
+    fn is_open(&self, processor: &Processor, dead_letters: &[(Position, u64)]) -> bool {
         let is_unread = processor.token_items().any(|it| it.part.overlaps(self.part) && it.next <= self.last);
-        is_unread || letters.iter().take_while(|(first, _)| *first <= self.last).any(|(_, hash)| self.part.holds(*hash))
+        is_unread
+            || dead_letters.iter().take_while(|(first, _)| *first <= self.last).any(|(_, hash)| self.part.holds(*hash))
     }
 }
 
@@ -127,7 +129,7 @@ pub struct Suspects {
 
 impl Suspects {
     /// Returns how many of these events, each given as the hash of its sequence and its position, go to the handler
-    /// together, and how. `tried_at` is the log's time if they are letters.
+    /// together, and how. `tried_at` is the log's time if they are dead letters.
     #[must_use]
     pub fn precaution(
         &self,
@@ -143,7 +145,7 @@ impl Suspects {
             return (1, precaution);
         }
         let is_watched = |watch: Watch| match tried_at {
-            Some(now) => now.since(watch.recorded) < LETTERS_WATCH,
+            Some(now) => now.since(watch.recorded) < DEAD_LETTERS_WATCH,
             None => first < watch.until,
         };
         let count = match self.calls().any(|call| call.last > first) {
@@ -173,11 +175,11 @@ impl Suspects {
     pub fn refused(&self, processor: &Processor) -> BTreeMap<Position, usize> {
         let deciding = self.crashed.iter().filter(|(_, decides)| *decides && self.generation == processor.generation);
         let refused = |(call, _): &(Call, bool)| {
-            let is_letter = || processor.set_aside_in(call.part).any(|(_, it)| it.first().position == call.first);
+            let is_dead_letter = || processor.set_aside_in(call.part).any(|(_, it)| it.first().position == call.first);
             let (_, record) = processor.segment_of(call.part.id.into())?;
             let is_stall = record.stalled.as_ref().is_some_and(|stall| stall.position == call.first);
             let Precaution::Refused(crashes) = self.of_event(call.part.id.into(), call.first)? else { return None };
-            (is_stall || is_letter()).then_some((call.first, crashes))
+            (is_stall || is_dead_letter()).then_some((call.first, crashes))
         };
         deciding.filter_map(refused).collect()
     }
@@ -215,7 +217,8 @@ impl Suspects {
         self.prune(processor);
         let lost = || processor.segments.values().filter(|record| record.claim.owner == Some(node));
         let is_open = |watch: &Watch| !self.crashed.is_empty() || lost().any(|record| record.token.low() < watch.until);
-        let is_repeated = self.watch.is_some_and(|watch| now.since(watch.recorded) < LETTERS_WATCH && is_open(&watch));
+        let is_repeated =
+            self.watch.is_some_and(|watch| now.since(watch.recorded) < DEAD_LETTERS_WATCH && is_open(&watch));
         self.watch = Some(Watch { until: head, index, recorded: now, is_repeated });
     }
 
@@ -262,10 +265,10 @@ impl Suspects {
         if self.calls().next().is_none() {
             return;
         }
-        let mut letters: Vec<_> =
+        let mut dead_letters: Vec<_> =
             processor.set_aside.iter().map(|(key, it)| (it.first().position, key.hash())).collect();
-        letters.sort_unstable();
-        self.crashed.retain(|(call, _)| call.is_open(processor, &letters));
-        self.skipped.retain(|call| call.is_open(processor, &letters));
+        dead_letters.sort_unstable();
+        self.crashed.retain(|(call, _)| call.is_open(processor, &dead_letters));
+        self.skipped.retain(|call| call.is_open(processor, &dead_letters));
     }
 }

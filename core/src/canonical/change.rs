@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use super::{Canonical, list, number};
 use crate::{
     backoff::Backoff,
-    command::{Change, LetterChange, Selection},
+    command::{Change, DeadLetterChange, Selection},
+    dead_letter::{DeadLetterEdit, Payload},
     event::DataKind,
-    letter::{LetterEdit, Payload},
     limits::Limits,
     processor::{Definition, DefinitionEdit, Handler, Kept, OnError, Start},
     replay::ResetTo,
@@ -26,7 +26,7 @@ impl Canonical for Change {
             Self::Release(name, segment) => variant!(out, 4, name, segment),
             Self::Claim(name, segment, node) => variant!(out, 5, name, segment, node),
             Self::Unpin(name, segment) => variant!(out, 6, name, segment),
-            Self::Letters(name, selection, change) => variant!(out, 7, name, selection, change),
+            Self::DeadLetters(name, selection, change) => variant!(out, 7, name, selection, change),
             Self::SetLimits(limits) => variant!(out, 8, limits),
             Self::Expect(peer) => variant!(out, 9, peer),
             Self::Leave(node) => variant!(out, 10, node),
@@ -36,7 +36,7 @@ impl Canonical for Change {
             Self::Split(name, segment) => variant!(out, 14, name, segment),
             Self::Merge(name, segment) => variant!(out, 15, name, segment),
             Self::Move(name, segment, node) => variant!(out, 16, name, segment, node),
-            Self::EditLetter(name, edit) => variant!(out, 17, name, edit),
+            Self::EditDeadLetter(name, edit) => variant!(out, 17, name, edit),
             Self::CreateContext(name) => variant!(out, 18, name),
             Self::DeleteContext(name) => variant!(out, 19, name),
             Self::Edit(name, edit) => variant!(out, 20, name, edit),
@@ -57,7 +57,7 @@ impl Canonical for Change {
     }
 }
 
-impl Canonical for LetterEdit {
+impl Canonical for DeadLetterEdit {
     fn write(&self, out: &mut Vec<u8>) {
         let Self { sequence, position, payload } = self;
         variant!(out, 1, sequence, position, payload);
@@ -101,7 +101,7 @@ impl Canonical for Selection {
     }
 }
 
-impl Canonical for LetterChange {
+impl Canonical for DeadLetterChange {
     fn write(&self, out: &mut Vec<u8>) {
         let change = match self {
             Self::Retry => 1,

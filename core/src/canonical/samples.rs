@@ -7,11 +7,11 @@ use super::*;
 use crate::{
     access::AccessRefusal,
     backoff::Backoff,
-    command::{Change, LetterChange, Selection},
+    command::{Change, DeadLetterChange, Selection},
     criteria::{Criteria, Criterion},
+    dead_letter::{DeadLetterEdit, Payload},
     event::DataKind,
     id::{ClusterId, Revision, SegmentId, SessionId, Term},
-    letter::{LetterEdit, Payload},
     limits::{LimitName, Limits},
     processor::{Definition, DefinitionEdit, Handler, OnError, Start},
     replay::ResetTo,
@@ -99,7 +99,7 @@ fn not_found() -> Vec<NotFound> {
         NotFound::Segment { processor: processor.clone(), segment: SegmentId(1) },
         NotFound::Sequence { processor, component: ComponentId(1), sequence: "s".into() },
         NotFound::Member(NodeId(1)),
-        NotFound::Letter { processor: "p".into(), sequence: "s".into(), position: Position(2) },
+        NotFound::DeadLetter { processor: "p".into(), sequence: "s".into(), position: Position(2) },
     ]
 }
 
@@ -156,7 +156,7 @@ fn invalid() -> Vec<Invalid> {
         Invalid::ContextInUse { name: "c".into(), processor: "p".into() },
         Invalid::OfProgram("p".into()),
         Invalid::NothingToPromote("p".into()),
-        Invalid::LettersLeft { processor: "p".into(), letters: 1 },
+        Invalid::DeadLettersLeft { processor: "p".into(), dead_letters: 1 },
         Invalid::HasVersions("p".into()),
         Invalid::VersionContext("p".into()),
         Invalid::Scale { min: 0, wanted: 1, max: 2 },
@@ -236,7 +236,7 @@ pub fn changes() -> Vec<Change> {
         |handler, start, sequencing, on_error| Change::Create(defined(handler, start, sequencing, on_error).into());
     let edit = |position, payload| {
         let sequence = SequenceKey { component: ComponentId(1), name: "s".into() };
-        Change::EditLetter(p(), LetterEdit { sequence, position, payload })
+        Change::EditDeadLetter(p(), DeadLetterEdit { sequence, position, payload })
     };
     let by = vec![
         SequencedBy::Key,
@@ -272,12 +272,12 @@ pub fn changes() -> Vec<Change> {
         Change::Release(p(), SegmentId(1)),
         Change::Claim(p(), SegmentId(1), NodeId(2)),
         Change::Unpin(p(), SegmentId(1)),
-        Change::Letters(p(), sequence, LetterChange::Retry),
-        Change::Letters(p(), Selection::All, LetterChange::Skip),
-        Change::Letters(p(), Selection::All, LetterChange::Drop),
-        Change::Letters(p(), Selection::Caused("full".into()), LetterChange::Retry),
-        Change::Letters(p(), Selection::FailedBefore(Timestamp(7)), LetterChange::Drop),
-        Change::Letters(p(), Selection::OfType("t".into()), LetterChange::Drop),
+        Change::DeadLetters(p(), sequence, DeadLetterChange::Retry),
+        Change::DeadLetters(p(), Selection::All, DeadLetterChange::Skip),
+        Change::DeadLetters(p(), Selection::All, DeadLetterChange::Drop),
+        Change::DeadLetters(p(), Selection::Caused("full".into()), DeadLetterChange::Retry),
+        Change::DeadLetters(p(), Selection::FailedBefore(Timestamp(7)), DeadLetterChange::Drop),
+        Change::DeadLetters(p(), Selection::OfType("t".into()), DeadLetterChange::Drop),
         Change::SetLimits(Limits::IF_NOT_STORED),
         Change::Expect("a".into()),
         Change::Leave(NodeId(1)),

@@ -91,9 +91,9 @@ pub fn compare(
     let is_unknown = may_be_retried
         || repair.rows.0.iter().any(|(part, next)| expected.known_from.overlapping(*part) > Some(*next))
         || lost.iter().any(|retried| tables.has_passed_without_record(retried))
-        || tables.hides_letters(processor, &repair);
+        || tables.hides_dead_letters(processor, &repair);
     let overtaken = lost.iter().find(|retried| tables.may_have_overtaken(retried)).map(|retried| retried.position);
-    let overtaken = overtaken.or_else(|| repair.early_letter(processor, expected, records));
+    let overtaken = overtaken.or_else(|| repair.early_dead_letter(processor, expected, records));
     let doubt = reset.or(is_unknown.then_some(Doubt::Skips)).or(overtaken.map(Doubt::Order));
     Ok(Some(Shortfall { repair, doubt, skipped }))
 }
@@ -138,13 +138,13 @@ impl Tables {
         })
     }
 
-    /// Returns whether an event seems handled only because its letter was not listed when `next` passed it.
+    /// Returns whether an event seems handled only because its dead letter was not listed when `next` passed it.
     fn has_passed_without_record(&self, &Retried { position, hash, .. }: &Retried) -> bool {
         !self.records.contains_key(&(hash, position)) && self.row_of(hash).is_some_and(|row| position < row.next)
     }
 
-    /// Returns whether the repair would drop letters that seem handled for the same reason.
-    fn hides_letters(&self, processor: &Processor, repair: &Repair) -> bool {
+    /// Returns whether the repair would drop dead letters that seem handled for the same reason.
+    fn hides_dead_letters(&self, processor: &Processor, repair: &Repair) -> bool {
         once_unlisted(processor, Segment::ROOT).into_iter().any(|(hash, parts)| {
             let range = repair.tokens.covering(Segment::of_hash(hash)).zip(self.row_of(hash));
             range
@@ -204,26 +204,26 @@ impl Repair {
         processor.token_items().filter_map(|item| Some((item.part, first_missing(item.part)?))).collect()
     }
 
-    /// Returns a letter that may have been handled since the database lost earlier events of its sequence.
-    fn early_letter(&self, processor: &Processor, expected: &Expected, records: &[Record]) -> Option<Position> {
+    /// Returns a dead letter that may have been handled since the database lost earlier events of its sequence.
+    fn early_dead_letter(&self, processor: &Processor, expected: &Expected, records: &[Record]) -> Option<Position> {
         let known: BTreeMap<_, _> =
             expected.retried.iter().rev().map(|it| ((it.position, it.hash), it.after)).collect();
-        let has_letter = super::letter_finder(processor, Segment::ROOT);
+        let has_dead_letter = super::dead_letter_finder(processor, Segment::ROOT);
         let is_early = |record: &&Record| {
             let next = self.rows.covering(Segment::of_hash(record.hash.into())).filter(|next| *next < record.position);
             let after = known.get(&(record.position, record.hash));
-            next.is_some_and(|next| after.map_or_else(|| has_letter(record), |after| next < *after))
+            next.is_some_and(|next| after.map_or_else(|| has_dead_letter(record), |after| next < *after))
         };
         records.iter().filter(|record| record.handled).find(is_early).map(|record| record.position)
     }
 
     /// Returns the records of the events that are neither handled nor set aside, and that the database has not lost.
     fn skipped(&self, processor: &Processor, records: &[Record]) -> Vec<Record> {
-        let has_letter = super::letter_finder(processor, Segment::ROOT);
+        let has_dead_letter = super::dead_letter_finder(processor, Segment::ROOT);
         let is_skipped = |record: &&Record| {
             !record.handled
                 && !self.retried.contains(&(record.position, record.hash))
-                && !has_letter(record)
+                && !has_dead_letter(record)
                 && is_passed(processor, record.hash.into(), record.position)
         };
         records.iter().filter(is_skipped).copied().collect()

@@ -134,13 +134,14 @@ impl Expected {
             if self.rows.overlapping(part).is_none() {
                 self.known_from.raise(part, next);
                 self.replays.raise(part, item.replay_until);
-                let until = first_letter(processor, part, next).map_or(item.next, |letter| letter.min(item.next));
+                let until = first_dead_letter(processor, part, next)
+                    .map_or(item.next, |dead_letter| dead_letter.min(item.next));
                 self.skip(Span { from: next, until, part });
             }
         }
     }
 
-    /// Records that events are skipped. None of them may be a letter any more.
+    /// Records that events are skipped. None of them may be a dead letter any more.
     pub fn skip(&mut self, span: Span) {
         self.skipped.extend((span.from < span.until).then_some(span));
         if self.skipped.len() > SKIPPED_MAX
@@ -159,7 +160,7 @@ impl Expected {
 
     /// Returns the skipped events of a segment that may be delivered again.
     pub(super) fn skipped_ahead(&self, processor: &Processor, segment: Segment) -> Committed {
-        let low = processor.low().into_iter().chain(first_letter(processor, segment, Position(0))).min();
+        let low = processor.low().into_iter().chain(first_dead_letter(processor, segment, Position(0))).min();
         let ahead = self.skipped.iter().filter(|span| span.part.overlaps(segment) && Some(span.until) > low);
         Committed(ahead.copied().collect())
     }
@@ -205,7 +206,7 @@ impl Expected {
         for item in before.token_items() {
             let (part, from, until) = (item.part, item.next, tokens.of(item.part.id.into()));
             // A replay that is cancelled skips only some of its events, and sets the others aside again.
-            if from < until && first_letter(after, part, from).is_some() {
+            if from < until && first_dead_letter(after, part, from).is_some() {
                 self.known_from.raise(part, until);
             } else {
                 self.skip(Span { from, until, part });
@@ -222,8 +223,8 @@ impl Expected {
     }
 }
 
-/// Returns the first position from this one on at which a part may have a letter.
-fn first_letter(processor: &Processor, part: Segment, from: Position) -> Option<Position> {
-    let later = processor.set_aside_in(part).filter(|(_, set_aside)| set_aside.letters.last() >= Some(from));
+/// Returns the first position from this one on at which a part may have a dead letter.
+fn first_dead_letter(processor: &Processor, part: Segment, from: Position) -> Option<Position> {
+    let later = processor.set_aside_in(part).filter(|(_, set_aside)| set_aside.dead_letters.last() >= Some(from));
     later.map(|(_, set_aside)| set_aside.first().position.max(from)).min()
 }

@@ -27,14 +27,17 @@ pub fn survey(processor: &Processor, rows: &[Row], records: &[Record]) -> Commit
         }
     }
     for (sequence, set_aside) in &processor.set_aside {
-        let (hash, letters) = (sequence.hash(), &set_aside.letters);
+        let (hash, dead_letters) = (sequence.hash(), &set_aside.dead_letters);
         let next = rows.iter().find(|row| row.part.holds(hash)).map_or(Position(0), |row| row.next);
-        // Letters that were not listed may lack a record although `next` has passed them.
-        let is_passed = |position| position < next && !letters.once_unlisted().any(|part| part.contains(&position));
+        // Dead letters that were not listed may lack a record although `next` has passed them.
+        let is_passed =
+            |position| position < next && !dead_letters.once_unlisted().any(|part| part.contains(&position));
         let is_handled = |at: &Position| records.get(&(*at, hash as u32)).copied().unwrap_or_else(|| is_passed(*at));
-        let new = letters.iter().filter(|letter| !letter.replaying).map(|letter| letter.position);
-        let unlisted = letters.once_unlisted().flat_map(|part| records.range((*part.start(), 0)..=(*part.end(), !0)));
-        let unlisted = unlisted.map(|((position, _), _)| *position).filter(|at| letters.is_unlisted(*at));
+        let new =
+            dead_letters.iter().filter(|dead_letter| !dead_letter.replaying).map(|dead_letter| dead_letter.position);
+        let unlisted =
+            dead_letters.once_unlisted().flat_map(|part| records.range((*part.start(), 0)..=(*part.end(), !0)));
+        let unlisted = unlisted.map(|((position, _), _)| *position).filter(|at| dead_letters.is_unlisted(*at));
         let part = Segment::of_hash(hash);
         spans.extend(new.chain(unlisted).filter(is_handled).map(|from| Span { from, until: from.next(), part }));
     }

@@ -7,8 +7,8 @@ use uuid::Uuid;
 
 use crate::{
     criteria::Criteria,
+    dead_letter::{DeadLetterEdit, SequenceKey, SetAside},
     id::{ComponentId, NodeId, Position, SegmentId, Term},
-    letter::{LetterEdit, SequenceKey, SetAside},
     limits::{LimitExceeded, Limits, Measured},
     principal::Principal,
     processor::{Definition, DefinitionEdit, Kept},
@@ -36,7 +36,7 @@ pub struct Operate {
 pub enum Change {
     /// A processor is created. An equal one that exists already is no error.
     Create(Box<Definition>),
-    /// A processor is deleted, with its progress and letters.
+    /// A processor is deleted, with its progress and dead letters.
     Delete(String),
     /// A processor is paused or resumed.
     Pause(String, bool),
@@ -46,8 +46,8 @@ pub enum Change {
     Claim(String, SegmentId, NodeId),
     /// A segment is no longer pinned to a node.
     Unpin(String, SegmentId),
-    /// Sequences that are set aside are retried now, skip one letter, or are dropped.
-    Letters(String, Selection, LetterChange),
+    /// Sequences that are set aside are retried now, skip one dead letter, or are dropped.
+    DeadLetters(String, Selection, DeadLetterChange),
     /// Limits are changed.
     SetLimits(Limits),
     /// A node with this peer address is expected to join.
@@ -67,8 +67,8 @@ pub enum Change {
     Merge(String, Option<SegmentId>),
     /// A segment moves to this node, and is pinned to it.
     Move(String, SegmentId, NodeId),
-    /// The payload of a letter is edited.
-    EditLetter(String, LetterEdit),
+    /// The payload of a dead letter is edited.
+    EditDeadLetter(String, DeadLetterEdit),
     /// A context of this name is created.
     CreateContext(String),
     /// The context of this name, which has no events, is deleted.
@@ -133,7 +133,7 @@ impl Selection {
             Self::Sequence(component, name) => [ComponentId(0), key.component].contains(component) && key.name == *name,
             Self::All => true,
             Self::Caused(text) => set_aside.cause.contains(text.as_str()),
-            // The first letter of a sequence may be one that was not tried yet.
+            // The first dead letter of a sequence may be one that was not tried yet.
             Self::FailedBefore(time) => set_aside.first().attempts > 0 && set_aside.recorded < *time,
             Self::OfType(kind) => set_aside.first().attempts > 0 && *set_aside.first().kind == **kind,
         }
@@ -142,11 +142,11 @@ impl Selection {
 
 /// A change of the selected sequences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LetterChange {
+pub enum DeadLetterChange {
     /// They are tried now, and attempts are counted from 1 again.
     Retry,
-    /// The first letter is skipped; the next one is tried now.
+    /// The first dead letter is skipped; the next one is tried now.
     Skip,
-    /// All letters are dropped.
+    /// All dead letters are dropped.
     Drop,
 }

@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use super::SequenceLease;
 use crate::{
     append::Append,
+    dead_letter::SequenceKey,
     event::Event,
     id::{Epoch, NodeId, Position, ProcessorId, SegmentId, SessionId},
-    letter::SequenceKey,
     timer::TimerChange,
 };
 
@@ -74,9 +74,9 @@ pub enum Handled {
         /// The new token: all events before it are done.
         next: Position,
     },
-    /// The first letter of a sequence that is set aside: it is removed.
-    Letter {
-        /// The lease on the letter's sequence.
+    /// The first dead letter of a sequence that is set aside: it is removed.
+    DeadLetter {
+        /// The lease on the dead letter's sequence.
         lease: SequenceLease,
         /// The sequence.
         sequence: SequenceKey,
@@ -121,7 +121,7 @@ impl Handled {
     /// Returns the position of the event.
     #[must_use]
     pub const fn position(&self) -> Position {
-        let (Self::InOrder { position, .. } | Self::Letter { position, .. }) = self;
+        let (Self::InOrder { position, .. } | Self::DeadLetter { position, .. }) = self;
         *position
     }
 
@@ -129,10 +129,10 @@ impl Handled {
     #[must_use]
     pub const fn segment(&self) -> Option<SegmentId> {
         match self {
-            Self::InOrder { segment, .. } | Self::Letter { lease: SequenceLease::Claim(segment, _), .. } => {
+            Self::InOrder { segment, .. } | Self::DeadLetter { lease: SequenceLease::Claim(segment, _), .. } => {
                 Some(*segment)
             }
-            Self::Letter { .. } => None,
+            Self::DeadLetter { .. } => None,
         }
     }
 
@@ -140,7 +140,7 @@ impl Handled {
     fn bytes_with(&self, events: &[Event]) -> usize {
         let sequence = match self {
             Self::InOrder { .. } => 0,
-            Self::Letter { sequence, .. } => sequence.name.len(),
+            Self::DeadLetter { sequence, .. } => sequence.name.len(),
         };
         let lengths = |event: &Event| LENGTH_BYTES_MAX * (event.tags.len() + 2 * event.extensions.len());
         let bytes = |event: &Event| EVENT_HEAD_BYTES + event.size() + lengths(event);

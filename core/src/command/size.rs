@@ -4,20 +4,20 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{LetterMove, Progress};
-use crate::letter::{LISTED_BYTES_MAX, letter_bytes};
+use super::{DeadLetterMove, Progress};
+use crate::dead_letter::{LISTED_BYTES_MAX, dead_letter_bytes};
 
-/// Bytes of a letter's numbers, tags and lengths.
-const LETTER_HEAD_BYTES: usize = 128;
+/// Bytes of a dead letter's numbers, tags and lengths.
+const DEAD_LETTER_HEAD_BYTES: usize = 128;
 /// Bytes of a token that moves.
 pub const TOKEN_BYTES_MAX: usize = 32;
-/// Bytes of a progress without its tokens and letters.
+/// Bytes of a progress without its tokens and dead letters.
 pub const PROGRESS_HEAD_BYTES: usize = 64;
-/// Bytes of one letter: a cause, the name of a sequence and the letters that are listed together have 65,536 bytes at
-/// most, a type has 4,096, whatever the limits are set to.
-pub const LETTER_BYTES_MAX: usize = LETTER_HEAD_BYTES + 65_536 + LISTED_BYTES_MAX + 4_096;
+/// Bytes of one dead letter: a cause, the name of a sequence and the dead letters that are listed together have 65,536
+/// bytes at most, a type has 4,096, whatever the limits are set to.
+pub const DEAD_LETTER_BYTES_MAX: usize = DEAD_LETTER_HEAD_BYTES + 65_536 + LISTED_BYTES_MAX + 4_096;
 
-impl LetterMove {
+impl DeadLetterMove {
     /// Returns its maximum size in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -29,14 +29,14 @@ impl LetterMove {
             }
             Self::Stall { failure, .. } => failure.cause.len(),
             Self::List { sequence, found, .. } => {
-                sequence.name.len() + found.iter().map(|(_, kind)| letter_bytes(kind)).sum::<usize>()
+                sequence.name.len() + found.iter().map(|(_, kind)| dead_letter_bytes(kind)).sum::<usize>()
             }
             Self::Skipped { sequence, .. } | Self::Done { sequence, .. } | Self::Return { sequence, .. } => {
                 sequence.name.len()
             }
             Self::Resume { .. } | Self::Renew { .. } => 0,
         };
-        LETTER_HEAD_BYTES + texts
+        DEAD_LETTER_HEAD_BYTES + texts
     }
 }
 
@@ -44,8 +44,8 @@ impl Progress {
     /// Returns its maximum size in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let letters: usize = self.letters.iter().map(LetterMove::bytes).sum();
-        PROGRESS_HEAD_BYTES + self.tokens.len() * TOKEN_BYTES_MAX + letters
+        let dead_letters: usize = self.dead_letters.iter().map(DeadLetterMove::bytes).sum();
+        PROGRESS_HEAD_BYTES + self.tokens.len() * TOKEN_BYTES_MAX + dead_letters
     }
 }
 

@@ -1,7 +1,7 @@
 //! The part of an outbox for events that handlers emitted.
 //!
 //! Each event with emitted events is a command of its own, which also moves the token past it. Its order relative to
-//! the progress of the same moment is not fixed, so a segment sends either letters that hold its token or emitted
+//! the progress of the same moment is not fixed, so a segment sends either dead letters that hold its token or emitted
 //! events, whichever come first in the log, and the others later.
 
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
@@ -9,9 +9,9 @@ use core::mem;
 
 use super::Room;
 use crate::{
-    command::{Emission, Handled, LetterMove},
+    command::{DeadLetterMove, Emission, Handled},
+    dead_letter::SequenceKey,
     id::{Epoch, Position, SegmentId},
-    letter::SequenceKey,
     worker::Emitted,
 };
 
@@ -24,8 +24,8 @@ pub(super) struct Emissions(Option<Box<Queues>>);
 struct Queues {
     /// Those for events of the segment.
     in_order: VecDeque<Emitted>,
-    /// Those for letters. They move no token, and depend only on the earlier letters of their sequence.
-    for_letters: VecDeque<Emitted>,
+    /// Those for dead letters. They move no token, and depend only on the earlier dead letters of their sequence.
+    for_dead_letters: VecDeque<Emitted>,
     in_flight: Vec<Emitted>,
 }
 
@@ -47,40 +47,42 @@ impl Emissions {
     /// Returns the position of the first event whose emitted events the log may not have.
     pub(super) fn first(&self) -> Option<Position> {
         let queues = self.0.as_ref()?;
-        let sent = queues.in_flight.iter().filter(|emitted| emitted.letter.is_none());
+        let sent = queues.in_flight.iter().filter(|emitted| emitted.dead_letter.is_none());
         sent.chain(&queues.in_order).map(|emitted| emitted.position).min()
     }
 
     /// Returns whether none waits.
     pub(super) fn is_empty(&self) -> bool {
-        self.0.as_ref().is_none_or(|queues| queues.in_order.is_empty() && queues.for_letters.is_empty())
+        self.0.as_ref().is_none_or(|queues| queues.in_order.is_empty() && queues.for_dead_letters.is_empty())
     }
 
-    /// Returns whether none for a letter waits.
-    pub(super) fn has_none_for_letters(&self) -> bool {
-        self.0.as_ref().is_none_or(|queues| queues.for_letters.is_empty())
+    /// Returns whether none for a dead letter waits.
+    pub(super) fn has_none_for_dead_letters(&self) -> bool {
+        self.0.as_ref().is_none_or(|queues| queues.for_dead_letters.is_empty())
     }
 
-    /// Sends emitted events for letters, as far as there is room. `letters` are sent together with them or later: those
-    /// with the results of earlier letters of the sequence are processed first.
-    pub(super) fn send_for_letters<'l>(
+    /// Sends emitted events for dead letters, as far as there is room. `dead_letters` are sent together with them or
+    /// later: those with the results of earlier dead letters of the sequence are processed first.
+    pub(super) fn send_for_dead_letters<'l>(
         &mut self,
-        letters: impl Iterator<Item = &'l LetterMove> + Clone,
+        dead_letters: impl Iterator<Item = &'l DeadLetterMove> + Clone,
         room: &mut Room,
         emissions: &mut Vec<Emission>,
     ) {
         let Some(queues) = &mut self.0 else { return };
-        let is_first = |sequence: &SequenceKey| !letters.clone().any(|letter| letter.is_done_in(sequence));
-        while let Some(Emitted { position, letter: Some((lease, sequence)), output }) = queues.for_letters.front()
+        let is_first =
+            |sequence: &SequenceKey| !dead_letters.clone().any(|dead_letter| dead_letter.is_done_in(sequence));
+        while let Some(Emitted { position, dead_letter: Some((lease, sequence)), output }) =
+            queues.for_dead_letters.front()
             && room.is_left()
             && is_first(sequence)
         {
             let (lease, sequence, position) = (*lease, sequence.clone(), *position);
-            let handled = Handled::Letter { lease, sequence, position };
+            let handled = Handled::DeadLetter { lease, sequence, position };
             let emission = Emission { handled, output: output.clone() };
             room.take(emission.bytes());
             emissions.push(emission);
-            queues.in_flight.extend(queues.for_letters.pop_front());
+            queues.in_flight.extend(queues.for_dead_letters.pop_front());
         }
     }
 
@@ -130,6 +132,6 @@ impl Emissions {
 impl Queues {
     /// Returns the queue for these events.
     const fn of(&mut self, emitted: &Emitted) -> &mut VecDeque<Emitted> {
-        if emitted.letter.is_none() { &mut self.in_order } else { &mut self.for_letters }
+        if emitted.dead_letter.is_none() { &mut self.in_order } else { &mut self.for_dead_letters }
     }
 }

@@ -4,8 +4,8 @@ use alloc::vec::Vec;
 
 use super::{Bounds, Coordinator, Effect, ProcessorView, owned_segment::OwnedSegment};
 use crate::{
+    dead_letter::truncate,
     id::Position,
-    letter::truncate,
     segment::{Segment, SegmentSet},
     time::Moment,
     worker::{EventNames, Work},

@@ -1,17 +1,17 @@
-//! Letters lent to this node: sequences of other nodes' segments that failed there are retried here by one segment
+//! Dead letters lent to this node: sequences of other nodes' segments that failed there are retried here by one segment
 //! worker, under the lease that each loan gives.
 
 use alloc::vec::Vec;
 
 use super::{Bounds, Effect, ProcessorView, WorkerId, outbox::Outbox};
 use crate::{
-    command::{LetterMove, SequenceLease},
-    letter::SequenceKey,
+    command::{DeadLetterMove, SequenceLease},
+    dead_letter::SequenceKey,
     time::Moment,
     worker::{Report, SetAsideSequences},
 };
 
-/// The segment worker for letters lent to this node.
+/// The segment worker for dead letters lent to this node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Loans {
     pub worker: Option<WorkerId>,
@@ -96,8 +96,8 @@ impl Loans {
         stops
     }
 
-    /// Stops the segment worker at once: one of its tries hangs, or the processor was reset, so that its letters no
-    /// longer exist and its context is that of an earlier reset.
+    /// Stops the segment worker at once: one of its tries hangs, or the processor was reset, so that its dead letters
+    /// no longer exist and its context is that of an earlier reset.
     pub(super) fn reset<T>(&mut self, effects: &mut Vec<Effect<T>>) {
         effects.extend(self.worker.map(Effect::Stop));
         self.lose_session();
@@ -115,7 +115,7 @@ impl Loans {
         self.restart_at.take_if(|until| *until <= now).is_some()
     }
 
-    /// Returns all loans, once no handler has any of their letters.
+    /// Returns all loans, once no handler has any of their dead letters.
     pub(super) fn return_all<'a, T>(
         &mut self,
         lent: impl Iterator<Item = (SequenceLease, &'a SequenceKey)>,
@@ -130,8 +130,8 @@ impl Loans {
             _ if !self.outbox.is_acknowledged() => {}
             _ => {
                 let back =
-                    |(lease, sequence): (_, &SequenceKey)| LetterMove::Return { lease, sequence: sequence.clone() };
-                self.outbox.add_letters(lent.map(back));
+                    |(lease, sequence): (_, &SequenceKey)| DeadLetterMove::Return { lease, sequence: sequence.clone() };
+                self.outbox.add_dead_letters(lent.map(back));
             }
         }
     }

@@ -49,8 +49,8 @@ use self::{
 use crate::{
     claim::Motion,
     command::{Emission, Progress, RefusalReason, Stale},
+    dead_letter::SequenceKey,
     id::{Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId},
-    letter::SequenceKey,
     segment::SegmentSet,
     time::Moment,
     worker::{EventNames, Report, SetAsideSequence, SetAsideSequences, Settings, Work},
@@ -78,10 +78,10 @@ pub struct Bounds {
     /// The wait before a segment continues after its segment worker failed, or after it reached a limit for the first
     /// time.
     pub restart_delay: Duration,
-    /// Bytes of the letters of one progress: the remainder is sent with the next one. A command has at most 1 MiB.
+    /// Bytes of the dead letters of one progress: the remainder is sent with the next one. A command has at most 1 MiB.
     pub progress_bytes_max: usize,
-    /// Letters of one progress: every node processes each of them.
-    pub progress_letters_max: usize,
+    /// Dead letters of one progress: every node processes each of them.
+    pub progress_dead_letters_max: usize,
     /// Tokens of one progress.
     pub progress_tokens_max: usize,
     /// Bytes of the events that handlers emitted and that are sent at once: as many as the proposer batches into an
@@ -103,7 +103,7 @@ impl Default for Bounds {
             idle_timeout: Duration::from_secs(10),
             restart_delay: Duration::from_secs(2),
             progress_bytes_max: 192 << 10,
-            progress_letters_max: 4_096,
+            progress_dead_letters_max: 4_096,
             progress_tokens_max: 4_096,
             emitted_bytes_max: 512 << 10,
             emissions_max: 4_096,
@@ -114,7 +114,7 @@ impl Default for Bounds {
 /// Identifies a worker: reports of an earlier one of the same segment are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WorkerId {
-    /// Its segment; `None` for the segment worker that tries letters lent to this node.
+    /// Its segment; `None` for the segment worker that tries dead letters lent to this node.
     pub segment: Option<SegmentId>,
     /// The number of the segment worker within its coordinator.
     pub number: u64,
@@ -334,7 +334,7 @@ impl Coordinator {
     /// owner.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let lent = !self.loans.outbox.has_letters();
+        let lent = !self.loans.outbox.has_dead_letters();
         !self.is_in_flight() && self.segments.values().all(|owned| owned.is_settled()) && lent
     }
 
@@ -439,7 +439,8 @@ impl Coordinator {
         self.set_aside = sets.into_iter().map(|(worker, set)| (worker, set.into_iter().collect())).collect();
     }
 
-    /// Informs every segment worker of what is set aside in its segment; starts segment workers that only letters need.
+    /// Informs every segment worker of what is set aside in its segment; starts segment workers that only dead letters
+    /// need.
     fn inform_workers<T>(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
         let Some(view) = &self.view else { return };
         for (id, owned) in &mut self.segments {
@@ -583,7 +584,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns all loans if the node has to, once none of its handlers has any of their letters.
+    /// Returns all loans if the node has to, once none of its handlers has any of their dead letters.
     fn return_loans<T>(&mut self, effects: &mut Vec<Effect<T>>) {
         if self.view.as_ref().is_none_or(|view| !view.returns_loans) {
             return;

@@ -7,9 +7,9 @@ use core::time::Duration;
 
 use crate::{
     claim::Motion,
-    command::{Emission, LetterMove},
+    command::{DeadLetterMove, Emission},
+    dead_letter::{Failure, SequenceKey},
     id::{Epoch, Position, SegmentId},
-    letter::{Failure, SequenceKey},
     reason::LimitReached,
     segment::Segment,
     time::Moment,
@@ -317,7 +317,7 @@ impl OwnedSegment {
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
         let failure = Failure { attempt, cause: cause.into(), wait_ms, random: 0, last: false };
         let (segment, epoch) = (self.segment.name(), self.epoch);
-        self.outbox.add_letters([LetterMove::Stall { segment, epoch, position, failure, unable: true }]);
+        self.outbox.add_dead_letters([DeadLetterMove::Stall { segment, epoch, position, failure, unable: true }]);
     }
 
     /// Returns whether it may be fed.
@@ -352,8 +352,8 @@ impl OwnedSegment {
         // An event that was never handled before the reset is no replay.
         let is_unhandled = || {
             let (component, sequencing) = view.definition.sequencing.component_of(self.segment);
-            let letters = view.dropped.get(&SequenceKey { component, name: work.event.sequence(sequencing) });
-            letters.is_some_and(|letters| letters.is_unhandled(position))
+            let dead_letters = view.dropped.get(&SequenceKey { component, name: work.event.sequence(sequencing) });
+            dead_letters.is_some_and(|dead_letters| dead_letters.is_unhandled(position))
         };
         let is_passed = position < self.handled || self.token.replays(hash, position);
         let replays = || is_passed && (view.dropped.is_empty() || !is_unhandled());
@@ -408,8 +408,8 @@ impl OwnedSegment {
     }
 
     /// Sends what was reported, as far as there is room, and returns the new token.
-    pub(super) fn send(&mut self, now: Moment, room: &mut Room, letters: &mut Vec<LetterMove>) -> Position {
-        self.outbox.send(now, self.done_until(), room, letters)
+    pub(super) fn send(&mut self, now: Moment, room: &mut Room, dead_letters: &mut Vec<DeadLetterMove>) -> Position {
+        self.outbox.send(now, self.done_until(), room, dead_letters)
     }
 
     /// Sends events that its handler emitted, after [`send`](Self::send).
@@ -436,8 +436,8 @@ impl OwnedSegment {
         }
     }
 
-    /// Continues to leave; returns the final token once everything is acknowledged. Refused letters are not waited for:
-    /// the next owner handles their events again.
+    /// Continues to leave; returns the final token once everything is acknowledged. Refused dead letters are not waited
+    /// for: the next owner handles their events again.
     pub(super) fn leave<T>(
         &mut self,
         now: Moment,

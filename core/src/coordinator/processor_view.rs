@@ -7,8 +7,8 @@ use super::{Bounds, Hook};
 use crate::{
     claim::Motion,
     command::SequenceLease,
+    dead_letter::{DeadLetterQueue, Loan, SequenceKey, WaitsFor},
     id::{Epoch, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId},
-    letter::{Letters, Loan, SequenceKey, WaitsFor},
     processor::{Definition, Processor, SegmentRecord},
     replay::{Committed, PendingResets, ReplayPhase},
     segment::Segment,
@@ -38,7 +38,7 @@ pub struct ProcessorView {
     pub draining: bool,
     /// Whether the node has to return its loans, because it is leaving or drained, or a reset is pending.
     pub returns_loans: bool,
-    /// The epoch before which tries of lent letters are cancelled.
+    /// The epoch before which tries of lent dead letters are cancelled.
     pub loans_from: Epoch,
     /// The processor's generation, raised by each reset.
     pub generation: Generation,
@@ -48,8 +48,8 @@ pub struct ProcessorView {
     pub preparing: bool,
     /// The context of the latest reset, as JSON.
     pub replay_context: Option<String>,
-    /// The letters that the reset dropped: the replay handles some of their events for the first time.
-    pub dropped: BTreeMap<SequenceKey, Letters>,
+    /// The dead letters that the reset dropped: the replay handles some of their events for the first time.
+    pub dropped: BTreeMap<SequenceKey, DeadLetterQueue>,
     /// Events that are replays whatever the tokens and `dropped` say.
     pub committed: Committed,
     /// Whether the events of the running replay are delivered as new.
@@ -90,13 +90,13 @@ pub struct SequenceView {
     pub loan_lease: Option<SequenceLease>,
     /// Whether the loan is to be returned instead of tried.
     pub is_recalled: bool,
-    /// The position of its first letter.
+    /// The position of its first dead letter.
     pub position: Position,
-    /// How often the first letter was tried.
+    /// How often the first dead letter was tried.
     pub attempts: u32,
-    /// Whether the first letter is a replay.
+    /// Whether the first dead letter is a replay.
     pub replaying: bool,
-    /// If the first letter is not listed, the position up to which the log has to be read for it.
+    /// If the first dead letter is not listed, the position up to which the log has to be read for it.
     pub unlisted: Option<Position>,
     /// The mask of its segment.
     pub mask: u32,
@@ -153,7 +153,7 @@ impl ProcessorView {
         }
         let set_aside = set_aside_sequences(processor, node, &segments, state.recorded);
         let definition = processor.definition.clone();
-        // Nothing is handled while a replay is prepared, letters included.
+        // Nothing is handled while a replay is prepared, dead letters included.
         let paused = processor.paused || pending.is_some() || processor.is_preparing() || processor.role.is_released();
         let (draining, cause_bytes_max) = (session.draining, state.limits.cause_bytes_max);
         let rate = processor.rate.map(|rate| part_of_rate(rate, processor, node, state.readable_until(processor)));
@@ -263,7 +263,7 @@ fn set_aside_sequences(
             position: first.position,
             attempts: first.attempts,
             replaying: first.replaying || processor.was_committed(hash, first.position),
-            unlisted: set_aside.letters.to_list().map(|part| part.last),
+            unlisted: set_aside.dead_letters.to_list().map(|part| part.last),
             mask: record.segment.mask,
             revision: set_aside.revision,
             wait,

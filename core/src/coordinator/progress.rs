@@ -1,4 +1,4 @@
-//! What a coordinator sends to the log: tokens, letters and emitted events, as far as there is room.
+//! What a coordinator sends to the log: tokens, dead letters and emitted events, as far as there is room.
 
 use alloc::vec::Vec;
 
@@ -21,9 +21,9 @@ impl Coordinator {
         let mut handled = 0;
         let are_routine = self.segments.values().all(|owned| {
             handled += owned.outbox.unacknowledged_events();
-            owned.phase == Phase::Owned && owned.has_room(self.bounds) && !owned.outbox.has_letters()
+            owned.phase == Phase::Owned && owned.has_room(self.bounds) && !owned.outbox.has_dead_letters()
         });
-        let has_more = self.first_unsent.is_some() || self.loans.outbox.has_letters();
+        let has_more = self.first_unsent.is_some() || self.loans.outbox.has_dead_letters();
         is_steady && are_routine && !has_more && handled < ROUTINE_EVENTS_MAX
     }
 
@@ -43,7 +43,7 @@ impl Coordinator {
         if self.is_in_flight() {
             return;
         }
-        let worked = self.loans.outbox.has_letters()
+        let worked = self.loans.outbox.has_dead_letters()
             || self.segments.values().any(|owned| owned.outbox.has_something_to_send(now));
         let behind = self.segments.values().map(|owned| owned.unacknowledged_positions()).max().unwrap_or_default();
         if !worked && behind == 0 {
@@ -72,7 +72,8 @@ impl Coordinator {
         // If all segments might have to be named, only those that moved are, and nothing is said of the others.
         let names_all = self.segments.len() <= self.bounds.progress_tokens_max;
         let scanned = self.segments.values().map(|owned| owned.token()).max().filter(|_| names_all);
-        let mut progress = Progress { processor: self.processor, scanned, tokens: Vec::new(), letters: Vec::new() };
+        let mut progress =
+            Progress { processor: self.processor, scanned, tokens: Vec::new(), dead_letters: Vec::new() };
         let mut emitted = Room::for_emissions(self.bounds);
         let ((mut own, mut lent), first) = (Room::of(self.bounds), self.first_unsent.take().unwrap_or_default());
         let (before, from): (Vec<_>, Vec<_>) = self.segments.iter_mut().partition(|(id, _)| **id < first);
@@ -82,19 +83,19 @@ impl Coordinator {
                 left.get_or_insert(*id);
                 break;
             }
-            let letters = progress.letters.len();
-            let next = owned.send(now, &mut own, &mut progress.letters);
+            let dead_letters = progress.dead_letters.len();
+            let next = owned.send(now, &mut own, &mut progress.dead_letters);
             owned.emit(&mut emitted, emissions);
-            if owned.outbox.has_letters() {
+            if owned.outbox.has_dead_letters() {
                 left.get_or_insert(*id);
             }
-            let moved = next != owned.outbox.acknowledged_position() || progress.letters.len() > letters;
+            let moved = next != owned.outbox.acknowledged_position() || progress.dead_letters.len() > dead_letters;
             if Some(next) != scanned && (names_all || moved) {
                 progress.tokens.push(TokenMove { segment: *id, epoch: owned.epoch, next });
             }
         }
         self.first_unsent = left;
-        self.loans.outbox.send(now, Position(0), &mut lent, &mut progress.letters);
+        self.loans.outbox.send(now, Position(0), &mut lent, &mut progress.dead_letters);
         self.loans.outbox.emit(None, Position(0), &mut emitted, emissions);
         debug_assert!(progress.bytes() <= self.bounds.progress_bytes_max(), "every part is bounded");
         progress

@@ -24,7 +24,7 @@ use proptest::{collection, option, prelude::*};
 
 use self::test_cluster::{BATCH, Faults, NODES, Step, TestCluster};
 use crate::{
-    command::{Change, LetterChange},
+    command::{Change, DeadLetterChange},
     id::{FeatureLevel, NodeId, Position, SegmentId},
     limits::Limits,
     processor::{OnError, SegmentRecord},
@@ -48,7 +48,7 @@ enum Disturbance {
     WorkerDies(u64),
     /// A delayed write of a stopped handler reaches its database.
     DelayedWrite(usize),
-    ChangeLetters(u64, LetterChange),
+    ChangeDeadLetters(u64, DeadLetterChange),
     /// An operator moves the first segment to this node.
     Move(u64),
     Split(usize),
@@ -111,7 +111,7 @@ fn on_error() -> impl Strategy<Value = OnError> {
     prop_oneof![3 => Just(OnError::SetAside), 1 => Just(OnError::Stop), 1 => Just(OnError::Skip)]
 }
 
-/// The usual limits, or few letters that are listed.
+/// The usual limits, or few dead letters that are listed.
 fn limits() -> impl Strategy<Value = Limits> {
     let few = (1_u32..4, 2_u32..9);
     let few = few.prop_map(|(letters_max, all_letters_max)| Limits { letters_max, all_letters_max, ..Limits::DEFAULT });
@@ -150,7 +150,9 @@ fn disturb(cluster: &mut TestCluster, disturbance: Disturbance) {
             cluster.commit_delayed(which);
             cluster.apply_delayed_emit(which);
         }
-        Disturbance::ChangeLetters(sequence, change) => cluster.change_letters(&std::format!("s{sequence}"), change),
+        Disturbance::ChangeDeadLetters(sequence, change) => {
+            cluster.change_dead_letters(&std::format!("s{sequence}"), change)
+        }
         Disturbance::Move(node) => {
             cluster.change(Change::Claim("p".into(), SegmentId(0), NodeId(node)));
             cluster.change(Change::Unpin("p".into(), SegmentId(0)));
@@ -232,7 +234,7 @@ fn assert_skips_are_counted_once(cluster: &TestCluster) {
 
 fn assert_settled(cluster: &TestCluster) {
     let processor = cluster.processor();
-    assert!(processor.set_aside.is_empty() && processor.letters == 0, "{:?}", processor.set_aside);
+    assert!(processor.set_aside.is_empty() && processor.dead_letters == 0, "{:?}", processor.set_aside);
     for (id, record) in &processor.segments {
         assert_eq!(record.token.low(), Position(cluster.log.len() as u64), "segment {id}");
         assert_eq!(record.stalled, None, "segment {id}");
@@ -246,7 +248,7 @@ fn assert_few_handled_again(cluster: &TestCluster) {
         *handled.entry(call.position).or_default() += 1;
     }
     let again: usize = handled.values().map(|times| times - 1).sum();
-    // Per segment a batch, and as many letters as are tried at once (all sequences of the test). The claim is also
+    // Per segment a batch, and as many dead letters as are tried at once (all sequences of the test). The claim is also
     // renewed if an operator takes a sequence from the node to which it is lent; that counts like a kill.
     let allowed =
         (cluster.kills + cluster.operator_changes) * (cluster.processor().segments.len() * BATCH + SEQUENCES as usize);
@@ -292,7 +294,8 @@ fn run_at(
     limits: Limits,
     steps: &[Disturbance],
 ) -> TestCluster {
-    let skips = on_error == OnError::Skip || steps.iter().any(|step| matches!(step, Disturbance::ChangeLetters(..)));
+    let skips =
+        on_error == OnError::Skip || steps.iter().any(|step| matches!(step, Disturbance::ChangeDeadLetters(..)));
     let planned = faults.clone();
     let mut cluster = TestCluster::new(segments, on_error, limits, faults);
     cluster.state.level = level;
@@ -377,7 +380,7 @@ fn p6_a_failing_sequence_delays_itself_only() {
     let handled: BTreeSet<u64> = cluster.calls.iter().filter(|call| call.ok).map(|call| call.position).collect();
     let others: BTreeSet<u64> = (0..30).filter(|position| position % SEQUENCES != 0).collect();
     assert_eq!(handled, others);
-    assert_eq!((cluster.processor().set_aside.len(), cluster.processor().letters), (1, 5));
+    assert_eq!((cluster.processor().set_aside.len(), cluster.processor().dead_letters), (1, 5));
     let low = cluster.processor().low();
     assert_eq!(low, Some(Position(30)), "the tokens advanced");
     let attempts: Vec<u32> = cluster.calls.iter().filter(|call| !call.ok).map(|call| call.attempt).collect();
@@ -401,7 +404,7 @@ fn p6_a_sequence_that_reached_its_limit_is_finished_in_order() {
 }
 
 #[test]
-fn p5_a_sequence_stays_set_aside_if_the_answer_about_its_refused_letters_is_lost() {
+fn p5_a_sequence_stays_set_aside_if_the_answer_about_its_refused_dead_letters_is_lost() {
     let faults = Faults { fail: [(0, u32::MAX), (1, 1)].into(), ..Faults::default() };
     let limits = Limits { sequences_max: 1, ..Limits::DEFAULT };
     let mut cluster = TestCluster::new(3, OnError::SetAside, limits, faults);
@@ -410,7 +413,9 @@ fn p5_a_sequence_stays_set_aside_if_the_answer_about_its_refused_letters_is_lost
     let owner = record.claim.owner.unwrap();
     let has_sent = |cluster: &TestCluster| {
         let sent = cluster.nodes[&owner].progress.as_ref();
-        sent.is_some_and(|(_, progress, _)| progress.letters.iter().any(|letter| letter.holds() == Some(Position(1))))
+        sent.is_some_and(|(_, progress, _)| {
+            progress.dead_letters.iter().any(|dead_letter| dead_letter.holds() == Some(Position(1)))
+        })
     };
     cluster.run_until(has_sent);
     cluster.take(Step::ApplyProgress(owner));

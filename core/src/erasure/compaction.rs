@@ -17,8 +17,8 @@ use core::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    dead_letter::Payload,
     id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
-    letter::Payload,
     time::Timestamp,
 };
 

@@ -53,9 +53,9 @@ pub struct Copies {
     /// The context of each processor that has had a failure, even if it was deleted since. Once the context is
     /// deleted too, all its copies count as erased.
     pub contexts: BTreeMap<ProcessorId, ContextId>,
-    /// The letters whose payloads each entry has edited.
+    /// The dead letters whose payloads each entry has edited.
     pub edits: BTreeMap<LogIndex, Vec<(ProcessorId, Position, u64)>>,
-    /// The texts by which operators have selected causes, each with the positions of the selected letters.
+    /// The texts by which operators have selected causes, each with the positions of the selected dead letters.
     pub searches: BTreeMap<String, BTreeSet<Position>>,
     /// Ids under which different events raced into a log of a level below 12. Applying it compares their content.
     pub contested: BTreeSet<Uuid>,
@@ -78,7 +78,7 @@ impl Copies {
         self.edits.entry(entry).or_default().push((processor, position, xxh64(&blank_edit(data), 0)));
     }
 
-    /// Returns the letters to which an entry has given this payload; none if the edit had no effect.
+    /// Returns the dead letters to which an entry has given this payload; none if the edit had no effect.
     pub fn edited(&self, entry: LogIndex, data: &[u8]) -> impl Iterator<Item = (ProcessorId, Position)> {
         let hash = xxh64(&blank_edit(data), 0);
         let edits = self.edits.get(&entry).into_iter().flatten();
@@ -104,7 +104,7 @@ pub fn failure_criteria() -> Criteria {
     Criteria::types(FAILURE_TYPES)
 }
 
-/// Returns the letter whose cause an event of the context `system` quotes. Its id is `ENTRY/PROCESSOR/POSITION`.
+/// Returns the dead letter whose cause an event of the context `system` quotes. Its id is `ENTRY/PROCESSOR/POSITION`.
 #[must_use]
 pub fn reported_failure(event: &impl EventContent) -> Option<(ProcessorId, Position)> {
     let id = String::from(event.given_id().filter(|_| FAILURE_TYPES.contains(&event.kind()))?);

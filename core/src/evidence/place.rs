@@ -7,8 +7,8 @@ use super::Ejection;
 use crate::{
     backoff::doubled,
     blame::{EXITS_MIN, TRIAL_TIME, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX},
+    dead_letter::WaitsFor,
     id::NodeId,
-    letter::WaitsFor,
     processor::Processor,
     skips::{Passed, SkippedBy},
     state::{DeliveryStatus, Routed, State},

@@ -2,8 +2,8 @@
 
 use super::{Evidence, GONE, LOST_STREAK_TIME, STREAK_MAX, place::Entry};
 use crate::{
+    dead_letter::WaitsFor,
     id::NodeId,
-    letter::WaitsFor,
     processor::Processor,
     state::{Routed, State},
     time::Moment,

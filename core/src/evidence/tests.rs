@@ -31,7 +31,7 @@ impl Calls {
             sequence,
             position: Position(position),
             attempt,
-            is_letter: attempt > 1,
+            is_dead_letter: attempt > 1,
             is_borrowed: self.borrows,
         };
         self.evidence.failed(self.now, call, &failed, false);

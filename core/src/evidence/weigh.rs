@@ -37,7 +37,7 @@ impl Evidence {
                     sequence: worker.sequence_of(work),
                     position: work.position,
                     attempt: if nth == 0 { attempt } else { 1 },
-                    is_letter: false,
+                    is_dead_letter: false,
                     is_borrowed: false,
                 };
                 let results = works.iter().enumerate().skip(*handled).zip(faults);
@@ -48,7 +48,7 @@ impl Evidence {
                 let attempt = if positions.len() == 1 { attempt } else { 1 };
                 let is_borrowed = worker.borrows(attempt);
                 let failed =
-                    Failed { sequence: sequence.clone(), position: *last, attempt, is_letter: true, is_borrowed };
+                    Failed { sequence: sequence.clone(), position: *last, attempt, is_dead_letter: true, is_borrowed };
                 (positions.len() > 1, Vec::from([fault.as_mut().map(|fault| (failed, fault))]))
             }
             _ => return,

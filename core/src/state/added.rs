@@ -85,7 +85,7 @@ impl State {
     pub(super) fn continue_added(&mut self, index: LogIndex) {
         let is_ready = |processor: &&Processor| {
             processor.role == Role::Present
-                && processor.letters == 0
+                && processor.dead_letters == 0
                 && !self.resets.contains_key(&processor.id)
                 && processor.replay.iter().all(|replay| replay.phase == ReplayPhase::Ended)
                 && processor.segments.values().all(|record| record.token.replay_end().is_none())

@@ -4,13 +4,13 @@ use alloc::{collections::BTreeMap, vec::Vec};
 
 use super::State;
 use crate::{
-    command::{Advance, HandOver, LetterMove, Outcome, Progress, RefusalReason, Stale},
+    command::{Advance, DeadLetterMove, HandOver, Outcome, Progress, RefusalReason, Stale},
     id::{LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::Processor,
     reason::NotFound,
 };
 
-/// Positions that tokens may not pass, because a letter there was refused.
+/// Positions that tokens may not pass, because a dead letter there was refused.
 pub(super) type Held = BTreeMap<SegmentId, Position>;
 
 impl State {
@@ -34,7 +34,7 @@ impl State {
             stale.push(Stale { processor: id, segment: None, reason: why });
             return;
         }
-        let held = self.letters(index, node, id, &item.letters, stale);
+        let held = self.dead_letters(index, node, id, &item.dead_letters, stale);
         let head = self.head_of(id);
         let Some(processor) = self.processors.get_mut(&id) else { return };
         // Nothing is handled before the replay is prepared, so a token that moves is not from this reset.
@@ -56,14 +56,14 @@ impl State {
             }
         }
         self.end_passed_stalls(id);
-        item.letters.iter().for_each(|letter| self.pass_on_stalled(index, node, id, letter));
-        item.letters.iter().for_each(|letter| self.renew_abandoned(index, id, letter, &held));
+        item.dead_letters.iter().for_each(|dead_letter| self.pass_on_stalled(index, node, id, dead_letter));
+        item.dead_letters.iter().for_each(|dead_letter| self.renew_abandoned(index, id, dead_letter, &held));
         self.finish_replay(index, id);
     }
 
     /// Hands a claim over to another owner, with its final token, in one entry.
     pub(super) fn hand_over(&mut self, index: LogIndex, hand_over: &HandOver) -> Outcome {
-        let HandOver { node, session, processor: id, segment, epoch, next, to, letters } = hand_over;
+        let HandOver { node, session, processor: id, segment, epoch, next, to, dead_letters } = hand_over;
         let admitted = self.is_active(*node, *session)
             && self
                 .processors
@@ -74,7 +74,7 @@ impl State {
             return Outcome::Refused(RefusalReason::Fenced);
         }
         let mut stale = Vec::new();
-        let held = self.letters(index, *node, *id, letters, &mut stale);
+        let held = self.dead_letters(index, *node, *id, dead_letters, &mut stale);
         let head = self.head_of(*id);
         let may_go_on =
             |processor: &Processor| processor.segments.get(segment).is_some_and(|record| !processor.must_leave(record));
@@ -110,25 +110,25 @@ impl State {
         }
     }
 
-    /// Applies letters in order; returns the positions at which refused ones hold back tokens.
-    fn letters(
+    /// Applies dead letters in order; returns the positions at which refused ones hold back tokens.
+    fn dead_letters(
         &mut self,
         index: LogIndex,
         node: NodeId,
         id: ProcessorId,
-        letters: &[LetterMove],
+        dead_letters: &[DeadLetterMove],
         stale: &mut Vec<Stale>,
     ) -> Held {
         let mut held = Held::new();
-        for letter in letters {
-            let segment = letter.segment();
-            // Once a letter of a segment is refused, later ones of the segment must not overtake it.
+        for dead_letter in dead_letters {
+            let segment = dead_letter.segment();
+            // Once a dead letter of a segment is refused, later ones of the segment must not overtake it.
             let refused = match segment.and_then(|segment| held.get(&segment)) {
                 Some(_) => Err(RefusalReason::Fenced),
-                None => self.letter(index, node, id, letter),
+                None => self.dead_letter(index, node, id, dead_letter),
             };
             let Err(why) = refused else { continue };
-            if let (Some(segment), Some(position)) = (segment, letter.holds()) {
+            if let (Some(segment), Some(position)) = (segment, dead_letter.holds()) {
                 held.entry(segment).or_insert(position);
             }
             stale.push(Stale { processor: id, segment, reason: why });
@@ -147,7 +147,7 @@ impl State {
     }
 }
 
-/// Returns the new token: no further than the head, and not past a letter that was refused.
+/// Returns the new token: no further than the head, and not past a dead letter that was refused.
 fn bounded(next: Position, segment: SegmentId, head: Position, held: &Held) -> Position {
     let next = next.min(head);
     held.get(&segment).map_or(next, |held| next.min(*held))

@@ -71,7 +71,7 @@ impl Change {
         match self {
             Self::Create(definition) => definition.within(limits),
             Self::Expect(peer) => name(limits, peer, Measured::PeerAddress),
-            Self::Letters(processor, selection, _) => {
+            Self::DeadLetters(processor, selection, _) => {
                 name(limits, processor, Measured::ProcessorName)?;
                 match selection {
                     Selection::Sequence(_, text) | Selection::Caused(text) | Selection::OfType(text) => {
@@ -99,7 +99,7 @@ impl Change {
                 let (max, bytes) = (limits.reset_context_bytes_max, context.as_ref().map_or(0, String::len));
                 LimitExceeded::check(LimitName::ResetContextBytes, max, bytes, || Measured::ResetContext)
             }
-            Self::EditLetter(processor, edit) => {
+            Self::EditDeadLetter(processor, edit) => {
                 name(limits, processor, Measured::ProcessorName)?;
                 sequence_name(limits, &edit.sequence.name)?;
                 let (max, bytes) =

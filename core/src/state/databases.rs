@@ -52,7 +52,7 @@ impl State {
     }
 
     /// Moves the tokens back to the events that the database lacks. As in a reset, all claims are renewed, and the
-    /// letters from there on are dropped: their events must follow the missing ones.
+    /// dead letters from there on are dropped: their events must follow the missing ones.
     pub(super) fn repair(&mut self, index: LogIndex, id: ProcessorId, repair: &Repair) -> Outcome {
         let (Some(processor), Some(expected)) = (self.processors.get_mut(&id), self.databases.get_mut(&id)) else {
             return OUTDATED;
@@ -84,14 +84,14 @@ impl State {
         let tokens = processor.positions();
         let mut replay = processor.replay.as_mut().filter(|replay| replay.phase == ReplayPhase::Running);
         processor.set_aside.retain(|sequence, set_aside| {
-            let letters = set_aside.letters.split_off(tokens.of(sequence.hash()));
-            if let Some(replay) = replay.as_mut().filter(|_| !letters.is_empty()) {
-                replay.dropped.entry(sequence.clone()).or_default().merge(&letters);
+            let dead_letters = set_aside.dead_letters.split_off(tokens.of(sequence.hash()));
+            if let Some(replay) = replay.as_mut().filter(|_| !dead_letters.is_empty()) {
+                replay.dropped.entry(sequence.clone()).or_default().merge(&dead_letters);
             }
-            !set_aside.letters.is_empty()
+            !set_aside.dead_letters.is_empty()
         });
         debug_assert!(repair.tokens.0.iter().all(|(part, next)| tokens.overlapping(*part) <= Some(*next)));
-        processor.count_letters();
+        processor.count_dead_letters();
         expected.fence = self.issued.epoch;
         processor.renew_claims(&mut self.issued, index);
         processor.changed = index;

@@ -1,4 +1,4 @@
-//! The one rule for whether a processor has handled an event. It follows from tokens, letters, skips and versions.
+//! The one rule for whether a processor has handled an event. It follows from tokens, dead letters, skips and versions.
 //!
 //! The log cannot know whether a processor's database still has what it has committed, so nodes ask that before they
 //! report an event that is [passed](DeliveryStatus::Passed) as handled.
@@ -7,10 +7,10 @@ use alloc::{format, string::String};
 
 use super::State;
 use crate::{
+    dead_letter::{SequenceKey, SetAside},
     erasure::{compaction::DROPPED_TYPE, loss::LOST_SOURCE},
     event::Event,
     id::{ComponentId, Position},
-    letter::{SequenceKey, SetAside},
     processor::{Processor, SegmentRecord, Stall},
     segment::Segment,
     skips::{Passed, SkippedBy},
@@ -126,16 +126,16 @@ impl State {
     #[must_use]
     pub fn delivery_status<'p>(&self, processor: &'p Processor, event: &'p Routed) -> DeliveryStatus<'p> {
         let (position, part) = (event.position, event.part());
-        let lists = |aside: &SetAside| aside.letters.at(position).is_some();
+        let lists = |aside: &SetAside| aside.dead_letters.at(position).is_some();
         let aside = match &event.sequence {
             Some(key) => processor.set_aside.get(key).map(|aside| (key, aside)),
             None => processor.set_aside.iter().find(|(key, aside)| key.component == event.component && lists(aside)),
         };
-        // A letter outlasts an edit of the criteria.
+        // A dead letter outlasts an edit of the criteria.
         if !event.is_selected && !aside.is_some_and(|(_, aside)| lists(aside)) {
             return DeliveryStatus::NotSelected;
         }
-        let spans = |it: &SetAside| it.first().position <= position && Some(position) <= it.letters.last();
+        let spans = |it: &SetAside| it.first().position <= position && Some(position) <= it.dead_letters.last();
         if let Some((key, aside)) = aside.filter(|(_, aside)| spans(aside)) {
             return DeliveryStatus::SetAside(key, aside);
         }
@@ -143,7 +143,8 @@ impl State {
         let items =
             || event.segments(processor).flat_map(|record| record.token.items()).filter(|it| it.part.overlaps(part));
         let may_be_unlisted = || {
-            event.sequence.is_none() && processor.set_aside.values().any(|it| it.letters.unlisted() > 0 && spans(it))
+            event.sequence.is_none()
+                && processor.set_aside.values().any(|it| it.dead_letters.unlisted() > 0 && spans(it))
         };
         if let Some(stall) = stalls.find(|stall| stall.position == position) {
             DeliveryStatus::Stalled(stall)
@@ -216,7 +217,7 @@ impl DeliveryStatus<'_> {
         let cause = match self {
             Self::NotSelected | Self::Pending | Self::Unknown => return None,
             Self::Replaced => "another version has replaced it",
-            // The letters behind a failure are being handled.
+            // The dead letters behind a failure are being handled.
             Self::SetAside(_, aside) if aside.cause.is_empty() => return None,
             // A handler may have quoted the event.
             Self::Stalled(_) | Self::SetAside(..) if event.is_erased => "it has failed, and it is erased",

@@ -1,13 +1,13 @@
-//! Edits by operators: of the definition of a processor, of the limits, and of the payload of a letter.
+//! Edits by operators: of the definition of a processor, of the limits, and of the payload of a dead letter.
 
 use alloc::sync::Arc;
 
 use super::{State, invalid, not_found, processor_not_found};
 use crate::{
     command::{Change, Outcome, RefusalReason, Selection},
+    dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Payload, SequenceKey},
     erasure::blank_edit,
     id::LogIndex,
-    letter::{Letter, LetterEdit, Letters, Payload, SequenceKey},
     limits::{LimitExceeded, LimitName, Limits, Measured},
     processor::{DefinitionEdit, Handler, Kept, Processor},
     reason::{Invalid, NotFound},
@@ -73,11 +73,11 @@ impl State {
         Outcome::Done
     }
 
-    /// Edits the payload of a letter. If it is the one that fails, it is tried now, with a new count of attempts: a try
-    /// that runs with the previous payload is counted only if it succeeds.
-    pub(super) fn edit_letter(&mut self, index: LogIndex, name: &str, edit: &LetterEdit) -> Outcome {
+    /// Edits the payload of a dead letter. If it is the one that fails, it is tried now, with a new count of attempts:
+    /// a try that runs with the previous payload is counted only if it succeeds.
+    pub(super) fn edit_dead_letter(&mut self, index: LogIndex, name: &str, edit: &DeadLetterEdit) -> Outcome {
         let (now, max) = (self.recorded, self.limits.edited_bytes_max);
-        let LetterEdit { sequence, position, payload } = edit;
+        let DeadLetterEdit { sequence, position, payload } = edit;
         let Some(id) = self.id_of(name) else { return processor_not_found(name) };
         let Some(processor) = self.processors.get_mut(&id) else { return processor_not_found(name) };
         let edited = processor.edited_bytes();
@@ -89,23 +89,27 @@ impl State {
         };
         let position = position.unwrap_or(set_aside.first().position);
         let is_first = set_aside.first().position == position;
-        let Some(letter) = set_aside.letters.at(position) else {
-            if set_aside.letters.is_unlisted(position) {
+        let Some(dead_letter) = set_aside.dead_letters.at(position) else {
+            if set_aside.dead_letters.is_unlisted(position) {
                 let sequence = sequence.name.clone();
                 return invalid(Invalid::NotListed { processor: name.into(), sequence, position });
             }
-            return not_found(NotFound::Letter { processor: name.into(), sequence: sequence.name.clone(), position });
+            return not_found(NotFound::DeadLetter {
+                processor: name.into(),
+                sequence: sequence.name.clone(),
+                position,
+            });
         };
         let blank = |payload: &Payload| (payload.kind, blank_edit(&payload.data));
-        if letter.edited.as_deref().map(blank) == payload.as_ref().map(blank) {
+        if dead_letter.edited.as_deref().map(blank) == payload.as_ref().map(blank) {
             return Outcome::Changed(0);
         }
-        let bytes = edited - letter.edited_bytes() + payload.as_ref().map_or(0, |payload| payload.data.len());
+        let bytes = edited - dead_letter.edited_bytes() + payload.as_ref().map_or(0, |payload| payload.data.len());
         let within = LimitExceeded::check(LimitName::EditedBytes, max, bytes, || Measured::EditedPayloads);
         if let (Err(exceeded), true) = (within, payload.is_some()) {
             return Outcome::Refused(exceeded.into());
         }
-        set_aside.letters.set_edited(position, payload.clone().map(Arc::new));
+        set_aside.dead_letters.set_edited(position, payload.clone().map(Arc::new));
         self.storage.copies.contexts.insert(id, processor.definition.context);
         payload.iter().for_each(|payload| self.storage.copies.add_edit(index, id, position, &payload.data));
         if is_first {
@@ -131,14 +135,19 @@ impl Processor {
         all.next().is_none().then(|| key.clone())
     }
 
-    /// Returns the bytes of all edited payloads, those of letters that a reset dropped included.
+    /// Returns the bytes of all edited payloads, those of dead letters that a reset dropped included.
     fn edited_bytes(&self) -> usize {
         let dropped = self.replay.iter().flat_map(|replay| replay.dropped.values());
-        self.set_aside.values().map(|set_aside| &set_aside.letters).chain(dropped).map(Letters::edited_bytes).sum()
+        self.set_aside
+            .values()
+            .map(|set_aside| &set_aside.dead_letters)
+            .chain(dropped)
+            .map(DeadLetterQueue::edited_bytes)
+            .sum()
     }
 }
 
-impl Letter {
+impl DeadLetter {
     fn edited_bytes(&self) -> usize {
         self.edited.as_ref().map_or(0, |payload| payload.data.len())
     }

@@ -102,7 +102,7 @@ impl State {
                 // If an earlier event is not done yet, the token must not pass it.
                 if token < *after { Err(RefusalReason::Outdated) } else { Ok(token <= *position) }
             }
-            Handled::Letter { lease, sequence, position } => {
+            Handled::DeadLetter { lease, sequence, position } => {
                 let is_active = self.is_active(*node, *session);
                 let processor = self.processors.get_mut(processor).filter(|it| is_active && !it.is_preparing());
                 processor.ok_or(RefusalReason::Fenced)?.may_change(*node, *lease, sequence, *position).map(|_| true)
@@ -122,7 +122,7 @@ impl State {
                     record.stalled.take_if(|stall| stall.position < low && level >= FeatureLevel::BOUNDS);
                 }
             }
-            Handled::Letter { sequence, .. } => {
+            Handled::DeadLetter { sequence, .. } => {
                 processor.pop(sequence, now);
                 processor.changed = index;
             }

@@ -4,8 +4,8 @@ use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::State;
 use crate::{
+    dead_letter::{DeadLetterQueue, SequenceKey, SetAside},
     id::{ContextId, LogIndex, Position},
-    letter::{Letters, SequenceKey, SetAside},
     processor::Processor,
 };
 
@@ -19,10 +19,10 @@ impl State {
             incidents.filter_map(|incident| Some((*contexts.get(&incident.processor)?, incident.position))).collect();
         for processor in self.processors.values() {
             let dropped = processor.replay.iter().flat_map(|replay| replay.dropped.values());
-            let letters = processor.set_aside.values().map(|set_aside| &set_aside.letters).chain(dropped);
+            let dead_letters = processor.set_aside.values().map(|set_aside| &set_aside.dead_letters).chain(dropped);
             let failed = processor.set_aside.values().map(|set_aside| set_aside.first().position);
             let stalled = processor.segments.values().filter_map(|record| Some(record.stalled.as_ref()?.position));
-            let positions = letters.flat_map(Letters::edited).chain(failed).chain(stalled);
+            let positions = dead_letters.flat_map(DeadLetterQueue::edited).chain(failed).chain(stalled);
             events.extend(positions.map(|position| (processor.definition.context, position)));
         }
         events
@@ -39,13 +39,13 @@ impl State {
         for processor in self.processors.values_mut() {
             let context = processor.definition.context;
             let is_erased = |position: &Position| is_erased((context, *position));
-            let forget_edits = |letters: &mut Letters| {
-                let erased: Vec<_> = letters.edited().filter(is_erased).collect();
-                erased.into_iter().for_each(|position| letters.set_edited(position, None));
+            let forget_edits = |dead_letters: &mut DeadLetterQueue| {
+                let erased: Vec<_> = dead_letters.edited().filter(is_erased).collect();
+                erased.into_iter().for_each(|position| dead_letters.set_edited(position, None));
             };
             processor.replay.iter_mut().flat_map(|replay| replay.dropped.values_mut()).for_each(forget_edits);
             for set_aside in processor.set_aside.values_mut() {
-                forget_edits(&mut set_aside.letters);
+                forget_edits(&mut set_aside.dead_letters);
                 if is_erased(&set_aside.first().position) {
                     let SetAside { cause, attempts, .. } = set_aside;
                     (*cause, *attempts) = Default::default();

@@ -4,12 +4,12 @@ use alloc::vec::Vec;
 
 use super::State;
 use crate::{
+    dead_letter::{Loan, SequenceKey, WaitsFor},
     id::{LogIndex, NodeId, ProcessorId, SegmentId},
-    letter::{Loan, SequenceKey, WaitsFor},
 };
 
 impl State {
-    /// Ends a loan whose holder has not reported a result, and may still be handling the letter. The claim of the
+    /// Ends a loan whose holder has not reported a result, and may still be handling the dead letter. The claim of the
     /// segment is renewed, so that a database refuses that holder once another node has written under the new epoch.
     pub(super) fn take_back(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
         let Some(processor) = self.processors.get_mut(&id) else { return };

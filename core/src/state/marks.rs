@@ -4,10 +4,10 @@
 //! | change | spares | is refused if this differs, beside the cluster and the processor |
 //! |---|---|---|
 //! | a reset | with `Head`, later events | other resets, the criteria, the direction, the edits that it forgets |
-//! | skip, drop | later letters | the letters that it discards, and their edits |
+//! | skip, drop | later dead letters | the dead letters that it discards, and their edits |
 //! | retry | sequences that fail at a later event | |
-//! | an edit of a letter | | the letter, and its edit |
-//! | delete | | all letters |
+//! | an edit of a dead letter | | the dead letter, and its edit |
+//! | delete | | all dead letters |
 //! | promote | | the versions |
 //! | leave | | the members, and which of them are up |
 //!
@@ -18,10 +18,10 @@ use alloc::vec::Vec;
 use super::State;
 use crate::{
     canonical::Canonical,
-    command::{Change, LetterChange, Mark, Selection},
+    command::{Change, DeadLetterChange, Mark, Selection},
+    dead_letter::{DeadLetterEdit, DeadLetterQueue, SequenceKey, SetAside},
     hash::xxh64,
     id::Position,
-    letter::{LetterEdit, Letters, SequenceKey, SetAside},
     processor::Processor,
     replay::ResetTo,
     version::split,
@@ -36,11 +36,11 @@ impl State {
     pub fn mark(&self, change: &Change) -> Option<Mark> {
         let until = match change {
             Change::Reset(name, ResetTo::Head, _) => self.head_of(self.id_of(name)?),
-            Change::Letters(_, Selection::Sequence(..), LetterChange::Retry) => UNBOUNDED,
-            Change::Letters(name, selection, change) => {
+            Change::DeadLetters(_, Selection::Sequence(..), DeadLetterChange::Retry) => UNBOUNDED,
+            Change::DeadLetters(name, selection, change) => {
                 let last = |(_, it): (_, &SetAside)| match change {
-                    LetterChange::Drop => it.letters.last(),
-                    LetterChange::Skip | LetterChange::Retry => Some(it.first().position),
+                    DeadLetterChange::Drop => it.dead_letters.last(),
+                    DeadLetterChange::Skip | DeadLetterChange::Retry => Some(it.first().position),
                 };
                 selected(self.processor(name)?, selection).filter_map(last).max().map_or(Position(0), Position::next)
             }
@@ -53,7 +53,7 @@ impl State {
     /// Returns whether a change would now do something else than its dry run has shown.
     pub(super) fn is_outdated(&mut self, change: &Change, mark: Mark) -> bool {
         // The verdict must be the same once the causes are blanked.
-        if let Change::Letters(name, selection @ Selection::Caused(text), _) = change {
+        if let Change::DeadLetters(name, selection @ Selection::Caused(text), _) = change {
             let all = self.processor(name).into_iter().flat_map(|processor| selected(processor, selection));
             let positions: Vec<Position> = all.map(|(_, set_aside)| set_aside.first().position).collect();
             if !positions.is_empty() {
@@ -63,7 +63,7 @@ impl State {
         self.shown(change, mark.until).is_none_or(|(digest, _)| digest != mark.digest)
     }
 
-    /// Returns the digest of what a change affects before `until`, and the number of letters that it discards.
+    /// Returns the digest of what a change affects before `until`, and the number of dead letters that it discards.
     fn shown(&self, change: &Change, until: Position) -> Option<(u64, u64)> {
         let (mut out, mut events) = (Vec::new(), 0);
         self.cluster.0.write(&mut out);
@@ -73,27 +73,29 @@ impl State {
                 let processor = self.after_resets(self.id_of(name)?)?;
                 write_reset(&mut out, &processor, *to);
             }
-            Change::Letters(name, selection, change) => {
+            Change::DeadLetters(name, selection, change) => {
                 let processor = self.processor(name)?;
                 let shown = || selected(processor, selection).filter(|(_, it)| it.first().position < until);
                 let (digest, count) = match change {
-                    LetterChange::Retry => (0, 0),
-                    LetterChange::Skip => sum(shown().map(|(_, it)| of_letters(it, it.first().position.next()))),
-                    LetterChange::Drop => sum(shown().map(|(_, it)| of_letters(it, until))),
+                    DeadLetterChange::Retry => (0, 0),
+                    DeadLetterChange::Skip => {
+                        sum(shown().map(|(_, it)| of_dead_letters(it, it.first().position.next())))
+                    }
+                    DeadLetterChange::Drop => sum(shown().map(|(_, it)| of_dead_letters(it, until))),
                 };
                 events = count;
                 [2, processor.id.0.into(), change.canonical_digest(), digest].iter().for_each(|it| it.write(&mut out));
             }
-            Change::EditLetter(name, LetterEdit { sequence, position, .. }) => {
+            Change::EditDeadLetter(name, DeadLetterEdit { sequence, position, .. }) => {
                 let processor = self.processor(name)?;
                 let set_aside = processor.set_aside.get(&processor.only_set_aside(sequence)?)?;
-                let letter = set_aside.letters.at(position.unwrap_or(set_aside.first().position))?;
-                let edit = letter.edited.map_or(0, |payload| payload.canonical_digest());
-                [3, processor.id.0.into(), letter.position.0, edit].iter().for_each(|it| it.write(&mut out));
+                let dead_letter = set_aside.dead_letters.at(position.unwrap_or(set_aside.first().position))?;
+                let edit = dead_letter.edited.map_or(0, |payload| payload.canonical_digest());
+                [3, processor.id.0.into(), dead_letter.position.0, edit].iter().for_each(|it| it.write(&mut out));
             }
             Change::Delete(name) => {
                 let processor = self.processor(name)?;
-                let (digest, count) = sum(processor.set_aside.values().map(|it| of_letters(it, UNBOUNDED)));
+                let (digest, count) = sum(processor.set_aside.values().map(|it| of_dead_letters(it, UNBOUNDED)));
                 events = count;
                 [4, processor.id.0.into(), digest].iter().for_each(|it| it.write(&mut out));
             }
@@ -123,7 +125,7 @@ fn write_reset(out: &mut Vec<u8>, processor: &Processor, to: ResetTo) {
         ResetTo::Head | ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => UNBOUNDED,
     };
     let goes_back = processor.high() > Some(from);
-    let edits = processor.set_aside.values().map(|it| of_edits(&it.letters, |at| at >= from));
+    let edits = processor.set_aside.values().map(|it| of_edits(&it.dead_letters, |at| at >= from));
     let edits = edits.fold(0, u64::wrapping_add);
     [1, processor.id.0.into(), processor.generation.0, goes_back.into(), edits].iter().for_each(|it| it.write(out));
     to.write(out);
@@ -139,21 +141,21 @@ fn selected<'p>(
     processor.set_aside.iter().filter(move |(key, set_aside)| is_valid && selection.includes(key, set_aside))
 }
 
-/// Returns the digest and the number of a sequence's letters before `until`. The first and the last identify them.
-fn of_letters(set_aside: &SetAside, until: Position) -> (u64, u64) {
-    let mut letters = set_aside.letters.clone();
-    letters.split_off(until);
+/// Returns the digest and the number of a sequence's dead letters before `until`. The first and the last identify them.
+fn of_dead_letters(set_aside: &SetAside, until: Position) -> (u64, u64) {
+    let mut dead_letters = set_aside.dead_letters.clone();
+    dead_letters.split_off(until);
     let mut out = Vec::new();
     set_aside.first().position.write(&mut out);
-    letters.last().write(&mut out);
-    of_edits(&letters, |_| true).write(&mut out);
-    (xxh64(&out, 0), letters.len() as u64)
+    dead_letters.last().write(&mut out);
+    of_edits(&dead_letters, |_| true).write(&mut out);
+    (xxh64(&out, 0), dead_letters.len() as u64)
 }
 
 /// Returns the digest of the edited payloads at the wanted positions; 0 if there are none.
-fn of_edits(letters: &Letters, is_wanted: impl Fn(Position) -> bool) -> u64 {
-    let digest = |at: Position| Some(xxh64(&letters.at(at)?.edited?.canonical_digest().to_le_bytes(), at.0));
-    letters.edited().filter(|at| is_wanted(*at)).filter_map(digest).fold(0, u64::wrapping_add)
+fn of_edits(dead_letters: &DeadLetterQueue, is_wanted: impl Fn(Position) -> bool) -> u64 {
+    let digest = |at: Position| Some(xxh64(&dead_letters.at(at)?.edited?.canonical_digest().to_le_bytes(), at.0));
+    dead_letters.edited().filter(|at| is_wanted(*at)).filter_map(digest).fold(0, u64::wrapping_add)
 }
 
 /// Adds digests and counts up, so that the names and the order of the sequences do not matter.

@@ -131,11 +131,11 @@ impl State {
             Change::Reset(name, to, context) => self.reset(index, name, *to, context.clone(), false, until),
             Change::ResetAsNew(name, to, context) => self.reset(index, name, *to, context.clone(), true, until),
             Change::Unpin(name, segment) => self.unpin(index, name, *segment),
-            Change::Letters(name, selection, change) => match self.id_of(name) {
-                Some(id) => self.change_letters(index, id, selection, *change, until),
+            Change::DeadLetters(name, selection, change) => match self.id_of(name) {
+                Some(id) => self.change_dead_letters(index, id, selection, *change, until),
                 None => processor_not_found(name),
             },
-            Change::EditLetter(name, edit) => self.edit_letter(index, name, edit),
+            Change::EditDeadLetter(name, edit) => self.edit_dead_letter(index, name, edit),
             Change::Edit(name, edit) => self.edit(index, name, edit),
             Change::EditKeeping(name, edit, kept) => self.edit_keeping(index, name, edit, *kept),
             Change::Promote(name, promote) => self.promote(index, name, *promote),
@@ -516,7 +516,7 @@ fn fresh(
         segments: segments.collect(),
         set_aside: SharedMap::new(),
         recalled: BTreeMap::new(),
-        letters: 0,
+        dead_letters: 0,
         unlisted: 0,
         skipped: 0,
     }

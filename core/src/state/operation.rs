@@ -8,9 +8,9 @@ use uuid::Uuid;
 use super::{Goal, State, exists};
 use crate::{
     canonical::Canonical,
-    command::{Change, LetterChange, Outcome, Selection},
+    command::{Change, DeadLetterChange, Outcome, Selection},
+    dead_letter::{DeadLetterEdit, SequenceKey},
     id::{LogIndex, NodeId},
-    letter::{LetterEdit, SequenceKey},
     principal::Principal,
     reason::Existing,
     subject::{ChangeKind, Subject},
@@ -55,9 +55,9 @@ impl Change {
             Self::Release(..) => ChangeKind::Release,
             Self::Claim(..) => ChangeKind::Claim,
             Self::Unpin(..) => ChangeKind::Unpin,
-            Self::Letters(_, _, LetterChange::Retry) => ChangeKind::Retry,
-            Self::Letters(_, _, LetterChange::Skip) => ChangeKind::Skip,
-            Self::Letters(_, _, LetterChange::Drop) => ChangeKind::Drop,
+            Self::DeadLetters(_, _, DeadLetterChange::Retry) => ChangeKind::Retry,
+            Self::DeadLetters(_, _, DeadLetterChange::Skip) => ChangeKind::Skip,
+            Self::DeadLetters(_, _, DeadLetterChange::Drop) => ChangeKind::Drop,
             Self::SetLimits(_) | Self::SetLimit(..) => ChangeKind::SetLimits,
             Self::Expect(_) => ChangeKind::Expect,
             Self::Leave(_) => ChangeKind::Leave,
@@ -67,7 +67,7 @@ impl Change {
             Self::Split(..) => ChangeKind::Split,
             Self::Merge(..) => ChangeKind::Merge,
             Self::Move(..) => ChangeKind::Move,
-            Self::EditLetter(..) | Self::Edit(..) | Self::EditKeeping(..) => ChangeKind::Edit,
+            Self::EditDeadLetter(..) | Self::Edit(..) | Self::EditKeeping(..) => ChangeKind::Edit,
             Self::CreateContext(_) => ChangeKind::CreateContext,
             Self::DeleteContext(_) => ChangeKind::DeleteContext,
             Self::Promote(..) => ChangeKind::Promote,
@@ -107,12 +107,12 @@ impl Change {
             Self::SkipEvent(name, segment, position) => {
                 Subject { segment: Some(*segment), position: Some(*position), ..of(name) }
             }
-            Self::Letters(name, Selection::Sequence(component, sequence), _) => {
+            Self::DeadLetters(name, Selection::Sequence(component, sequence), _) => {
                 let sequence = SequenceKey { component: *component, name: sequence.clone() };
                 Subject { sequence: Some(sequence), ..of(name) }
             }
-            Self::Letters(name, ..) => of(name),
-            Self::EditLetter(name, LetterEdit { sequence, position, .. }) => {
+            Self::DeadLetters(name, ..) => of(name),
+            Self::EditDeadLetter(name, DeadLetterEdit { sequence, position, .. }) => {
                 let set_aside = state.processor(name).and_then(|processor| processor.set_aside.get(sequence));
                 let position = position.or_else(|| set_aside.map(|set_aside| set_aside.first().position));
                 Subject { sequence: Some(sequence.clone()), position, ..of(name) }

@@ -6,7 +6,7 @@ use super::State;
 use crate::{
     criteria::Criteria,
     id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
-    past::{DELETED_PROCESSORS_MAX, FORMER_CRITERIA_MAX, FirstLetters, Former, Past, Reached},
+    past::{DELETED_PROCESSORS_MAX, FORMER_CRITERIA_MAX, FirstDeadLetters, Former, Past, Reached},
     processor::Processor,
     segment::{Positions, Segment},
     version::{AddedPhase, split},
@@ -29,7 +29,7 @@ impl State {
         let Some(processor) = self.processors.get(&id) else { return false };
         let was_set_aside = |past: &Past| {
             let is_same = past.passed.iter().all(|(reached, _)| reached.fingerprint == processor.fingerprint);
-            past.letters.hold(if is_same { Segment::of_hash(hash) } else { Segment::ROOT }, position)
+            past.dead_letters.hold(if is_same { Segment::of_hash(hash) } else { Segment::ROOT }, position)
         };
         self.passed_before(id, Segment::of_hash(hash), position).is_some()
             && !self.past_of(processor).is_some_and(was_set_aside)
@@ -91,7 +91,7 @@ impl State {
             && is_in_place
             && let Some((processor, past)) = self.past_to_change(id)
         {
-            past.letters = processor.first_letters();
+            past.dead_letters = processor.first_dead_letters();
             let mut reached = processor.reached();
             past.passed.iter().for_each(|(earlier, _)| reached.raise(earlier));
             past.passed = Some((reached, index));
@@ -123,23 +123,24 @@ impl State {
             }
         }
         if let Some((_, past)) = self.past_to_change(id) {
-            let (from, letters) = (start.max(selected_from), FirstLetters::default());
-            past.add(Former { processor: id, criteria, from, until, new_from, letters });
+            let (from, dead_letters) = (start.max(selected_from), FirstDeadLetters::default());
+            past.add(Former { processor: id, criteria, from, until, new_from, dead_letters });
         }
     }
 
-    /// Records a version that is being replaced by `next`. Its letters go to that one if it selects them.
+    /// Records a version that is being replaced by `next`. Its dead letters go to that one if it selects them.
     pub(super) fn remember_replaced(&mut self, id: ProcessorId, next: &Processor) {
         let Some(criteria) = self.processors.get(&id).map(|it| it.definition.criteria.clone()) else { return };
-        let takes_letters = next.definition.criteria.joined(&criteria) == next.definition.criteria;
+        let takes_dead_letters = next.definition.criteria.joined(&criteria) == next.definition.criteria;
         self.remember_criteria(id, criteria);
         let Some((processor, past)) = self.past_to_change(id) else { return };
-        let letters = if takes_letters { FirstLetters::default() } else { processor.first_letters() };
+        let dead_letters =
+            if takes_dead_letters { FirstDeadLetters::default() } else { processor.first_dead_letters() };
         for former in &mut past.former {
             if former.processor == id {
-                former.letters = letters.clone();
+                former.dead_letters = dead_letters.clone();
             } else if former.processor == next.id {
-                former.letters = FirstLetters::default();
+                former.dead_letters = FirstDeadLetters::default();
             }
         }
     }
@@ -179,9 +180,12 @@ impl State {
 }
 
 impl Processor {
-    fn first_letters(&self) -> FirstLetters {
-        let (dropped, set_aside) = (self.still_dropped(), self.set_aside.iter().map(|(key, it)| (key, &it.letters)));
-        FirstLetters::new(set_aside.chain(&dropped).filter_map(|(key, it)| Some((it.first()?.position, key.hash()))))
+    fn first_dead_letters(&self) -> FirstDeadLetters {
+        let (dropped, set_aside) =
+            (self.still_dropped(), self.set_aside.iter().map(|(key, it)| (key, &it.dead_letters)));
+        FirstDeadLetters::new(
+            set_aside.chain(&dropped).filter_map(|(key, it)| Some((it.first()?.position, key.hash()))),
+        )
     }
 
     fn reached(&self) -> Reached {

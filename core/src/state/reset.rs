@@ -5,16 +5,16 @@ use alloc::{borrow::Cow, collections::BTreeMap, string::String};
 use super::{Goal, IssuedIds, State, invalid, processor_not_found};
 use crate::{
     command::{Outcome, RefusalReason},
+    dead_letter::{DeadLetterQueue, SequenceKey, SetAside},
     id::{FeatureLevel, LogIndex, Position, ProcessorId},
-    letter::{Letters, SequenceKey, SetAside},
     processor::{Handler, Processor},
     reason::Invalid,
     replay::{Committed, HookDone, Replay, ReplayPhase, Reset, ResetTo, Span},
     time::Timestamp,
 };
 
-/// Letters that a reset dropped.
-type Dropped = BTreeMap<SequenceKey, Letters>;
+/// Dead letters that a reset dropped.
+type Dropped = BTreeMap<SequenceKey, DeadLetterQueue>;
 
 impl State {
     /// Resets a processor, once its running handlers have ended if the level allows that. Returns how many positions
@@ -185,7 +185,7 @@ impl Processor {
         items.any(|item| item.next < span.until && item.part.overlaps(span.part))
     }
 
-    /// Forgets the committed events at the end of a replay. Letters from before its start may still need them.
+    /// Forgets the committed events at the end of a replay. Dead letters from before its start may still need them.
     fn forget_committed(&mut self) {
         let first = self.set_aside.values().map(|set_aside| set_aside.first().position).min();
         if let Some(Replay { committed, from, .. }) = &mut self.replay {
@@ -221,13 +221,13 @@ impl Processor {
             record.stalled = None;
         }
         self.set_aside.retain(|sequence, set_aside| {
-            let letters = set_aside.letters.split_off(next);
-            if !letters.is_empty() {
-                dropped.entry(sequence.clone()).or_default().merge(&letters);
+            let dead_letters = set_aside.dead_letters.split_off(next);
+            if !dead_letters.is_empty() {
+                dropped.entry(sequence.clone()).or_default().merge(&dead_letters);
             }
-            !set_aside.letters.is_empty()
+            !set_aside.dead_letters.is_empty()
         });
-        self.count_letters();
+        self.count_dead_letters();
         moved
     }
 
@@ -243,11 +243,12 @@ impl Processor {
         skipped
     }
 
-    /// Returns whether it catches up after a promotion, not a reset, and has inherited letters that are not listed. Its
-    /// [database](crate::checkpoint) has no records of those that it has handled, so they must not be set aside again.
+    /// Returns whether it catches up after a promotion, not a reset, and has inherited dead letters that are not
+    /// listed. Its [database](crate::checkpoint) has no records of those that it has handled, so they must not be set
+    /// aside again.
     fn inherits_unlisted(&self, dropped: &Dropped) -> bool {
         self.replay.as_ref().is_some_and(|replay| replay.phase == ReplayPhase::Ended)
-            && dropped.values().any(|letters| letters.once_unlisted().next().is_some())
+            && dropped.values().any(|dead_letters| dead_letters.once_unlisted().next().is_some())
     }
 
     /// Moves all tokens to the end of the replay; returns the number of positions skipped, or `None` if none replays.
@@ -259,36 +260,36 @@ impl Processor {
             record.token.end_replay();
             record.stalled = None;
         }
-        self.set_aside.values_mut().for_each(|set_aside| set_aside.letters.close());
+        self.set_aside.values_mut().for_each(|set_aside| set_aside.dead_letters.close());
         Some(skipped)
     }
 
-    /// Returns the letters that a reset dropped and whose events were not passed since.
+    /// Returns the dead letters that a reset dropped and whose events were not passed since.
     pub(super) fn still_dropped(&self) -> Dropped {
         let mut dropped = self.replay.as_ref().map(|replay| replay.dropped.clone()).unwrap_or_default();
-        for (sequence, letters) in &mut dropped {
+        for (sequence, dead_letters) in &mut dropped {
             let hash = sequence.hash();
             let next = self.segment_of(hash).and_then(|(_, record)| record.token.next(hash));
-            *letters = next.map_or_else(Letters::default, |next| letters.split_off(next));
+            *dead_letters = next.map_or_else(DeadLetterQueue::default, |next| dead_letters.split_off(next));
         }
-        dropped.retain(|_, letters| !letters.is_empty());
+        dropped.retain(|_, dead_letters| !dead_letters.is_empty());
         dropped
     }
 
-    /// Sets letters aside again, to be tried at once. They may exceed the limits, which bound what comes later.
+    /// Sets dead letters aside again, to be tried at once. They may exceed the limits, which bound what comes later.
     fn set_aside_again(&mut self, dropped: &Dropped, now: Timestamp) {
-        for (sequence, letters) in dropped {
+        for (sequence, dead_letters) in dropped {
             let set_aside = self.set_aside.get_or_insert_with(sequence, || SetAside::new(now));
-            let mut letters = letters.clone();
-            letters.forget_attempts();
-            let first = set_aside.letters.first().map(|letter| letter.position);
-            set_aside.letters.merge(&letters);
-            if first != set_aside.letters.first().map(|letter| letter.position) {
+            let mut dead_letters = dead_letters.clone();
+            dead_letters.forget_attempts();
+            let first = set_aside.dead_letters.first().map(|dead_letter| dead_letter.position);
+            set_aside.dead_letters.merge(&dead_letters);
+            if first != set_aside.dead_letters.first().map(|dead_letter| dead_letter.position) {
                 set_aside.attempts.clear();
             }
             set_aside.restart_schedule(now);
         }
-        self.count_letters();
+        self.count_dead_letters();
     }
 
     /// Begins the replay that a reset makes necessary, or ends the present one.

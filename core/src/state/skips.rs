@@ -3,8 +3,8 @@
 use super::State;
 use crate::{
     criteria::Criteria,
+    dead_letter::SequenceKey,
     id::{FeatureLevel, Position, ProcessorId},
-    letter::SequenceKey,
     processor::Processor,
     replay::Span,
     segment::Segment,

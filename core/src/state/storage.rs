@@ -258,9 +258,9 @@ impl State {
         };
         self.processors.values().filter(reads).filter_map(|processor| {
             let tokens = processor.segments.values().map(|record| record.token.low());
-            let letters = processor.set_aside.values().map(|set_aside| set_aside.first().position);
+            let dead_letters = processor.set_aside.values().map(|set_aside| set_aside.first().position);
             let reset = self.resets.contains_key(&processor.id).then_some(Position(0));
-            Some((processor, tokens.chain(letters).chain(reset).min()?))
+            Some((processor, tokens.chain(dead_letters).chain(reset).min()?))
         })
     }
 

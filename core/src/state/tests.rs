@@ -7,12 +7,12 @@ mod bounds;
 mod claims;
 mod contexts;
 mod databases;
+mod dead_letters;
 mod drain;
 mod drained_nodes;
 mod edit;
 mod erasure;
 mod full_nodes;
-mod letters;
 mod loans;
 mod marks;
 mod members;
@@ -35,7 +35,9 @@ use uuid::Uuid;
 use super::State;
 use crate::{
     backoff::Backoff,
-    command::{Admit, Begin, Bootstrap, Change, Command, Entry, HandOver, LetterMove, Operate, Outcome, SequenceLease},
+    command::{
+        Admit, Begin, Bootstrap, Change, Command, DeadLetterMove, Entry, HandOver, Operate, Outcome, SequenceLease,
+    },
     criteria::Criteria,
     id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId},
     limits::Limits,
@@ -103,14 +105,23 @@ impl Log {
     fn drain(&mut self) {
         let Processor { id: processor, segments, set_aside, .. } = self.processor().clone();
         for (sequence, loan) in set_aside.iter().filter_map(|(sequence, it)| Some((sequence.clone(), it.loan?))) {
-            let (segment, claim) = letters::place(self, &sequence.name);
+            let (segment, claim) = dead_letters::place(self, &sequence.name);
             let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim };
-            letters::send(self, loan.node.0, vec![LetterMove::Return { lease, sequence }], vec![]);
+            dead_letters::send(self, loan.node.0, vec![DeadLetterMove::Return { lease, sequence }], vec![]);
         }
         for (segment, record) in segments {
-            let (to, epoch, next, letters) = (record.claim.owner, record.claim.epoch, record.token.low(), vec![]);
+            let (to, epoch, next, dead_letters) = (record.claim.owner, record.claim.epoch, record.token.low(), vec![]);
             let Some((node, session)) = to.and_then(|node| Some((node, self.session(node.0)?))) else { continue };
-            self.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters }));
+            self.apply(Command::HandOver(HandOver {
+                node,
+                session,
+                processor,
+                segment,
+                epoch,
+                next,
+                to,
+                dead_letters,
+            }));
         }
     }
 

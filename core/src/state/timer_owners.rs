@@ -38,7 +38,7 @@ impl State {
 
     /// Returns whether a handler would replace the timer of another processor, which has set it since the attempt. The
     /// claim then gets a new epoch, so that its owner discards what it has not stored, and attempts the event again. A
-    /// letter is attempted again anyway.
+    /// dead letter is attempted again anyway.
     pub(super) fn loses_timer_key<E>(&mut self, index: LogIndex, context: ContextId, emit: &Emit<E>) -> bool {
         if !keys_set(emit).any(|key| self.other_timer_owner(emit.processor, context, key).is_some()) {
             return false;

@@ -6,8 +6,8 @@ use core::{ops::Bound, time::Duration};
 use super::{State, invalid, not_found, processor_not_found};
 use crate::{
     command::Outcome,
+    dead_letter::{DeadLetter, DeadLetterQueue, SequenceKey, SetAside, WaitsFor},
     id::{FeatureLevel, LogIndex, Position, ProcessorId},
-    letter::{Letter, Letters, SequenceKey, SetAside, WaitsFor},
     processor::Processor,
     reason::{Invalid, NotFound},
     replay::{Committed, Replay, ReplayPhase},
@@ -99,7 +99,7 @@ impl State {
         let Some(present) = self.in_place(base).and_then(|id| self.processors.get(&id)) else {
             return processor_not_found(base);
         };
-        let (present_id, letters, needed) = (present.id, present.letters, present.low().unwrap_or_default());
+        let (present_id, dead_letters, needed) = (present.id, present.dead_letters, present.low().unwrap_or_default());
         let wanted = match version.map(|version| full_name(base, version)) {
             Some(name) => match self.names.get(&name) {
                 Some(id) => *id,
@@ -115,8 +115,8 @@ impl State {
             pending.leave_letters |= changes;
             return Outcome::Changed(u64::from(changes));
         }
-        if wanted != present_id && letters > 0 && !promote.leave_letters {
-            return invalid(Invalid::LettersLeft { processor: base.into(), letters });
+        if wanted != present_id && dead_letters > 0 && !promote.leave_letters {
+            return invalid(Invalid::DeadLettersLeft { processor: base.into(), dead_letters });
         }
         let cancelled = self.cancel_promotions(index, base);
         if wanted == present_id {
@@ -158,12 +158,14 @@ impl State {
                 self.promotions.remove(&id);
                 continue;
             };
-            let (present, role, letters) = (present.id, present.role, present.letters);
+            let (present, role, dead_letters) = (present.id, present.role, present.dead_letters);
             if role == Role::Present && !self.has_caught_up(id, present) {
                 continue;
             }
             let leaves = self.promotions.get(&id).is_none_or(|promotion| promotion.leave_letters);
-            if (!leaves && (letters > 0 || self.replays_unhandled(present))) || self.regressions(id).next().is_some() {
+            if (!leaves && (dead_letters > 0 || self.replays_unhandled(present)))
+                || self.regressions(id).next().is_some()
+            {
                 if role == Role::Leaving {
                     self.keep_present(index, present);
                 }
@@ -191,21 +193,27 @@ impl State {
         next.and_then(|next| Some((next, self.present_version(next)?))).into_iter().flat_map(move |(next, present)| {
             let all = next.set_aside.iter();
             all.filter(move |(_, aside)| next.role == Role::Next || aside.waits_for == WaitsFor::Operator)
-                .filter(move |(key, aside)| self.may_have_handled(present, next, key, &aside.letters))
+                .filter(move |(key, aside)| self.may_have_handled(present, next, key, &aside.dead_letters))
                 .map(|(_, aside)| aside)
         })
     }
 
-    /// Returns whether the present version may have handled any letter of a sequence of the next one.
-    fn may_have_handled(&self, present: &Processor, next: &Processor, key: &SequenceKey, letters: &Letters) -> bool {
+    /// Returns whether the present version may have handled any dead letter of a sequence of the next one.
+    fn may_have_handled(
+        &self,
+        present: &Processor,
+        next: &Processor,
+        key: &SequenceKey,
+        dead_letters: &DeadLetterQueue,
+    ) -> bool {
         let has_same_sequences = present.fingerprint == next.fingerprint;
         let own = present.set_aside.get(key).filter(|_| has_same_sequences).map(|aside| aside.first().position);
-        if own.is_some_and(|own| letters.first().is_some_and(|first| own <= first.position)) {
+        if own.is_some_and(|own| dead_letters.first().is_some_and(|first| own <= first.position)) {
             return false;
         }
         let part = if has_same_sequences { Segment::of_hash(key.hash()) } else { Segment::ROOT };
         let criteria = &present.definition.criteria;
-        let is_handled = |Letter { position, kind, .. }: Letter| {
+        let is_handled = |DeadLetter { position, kind, .. }: DeadLetter| {
             let is_selected = criteria.is_any() || criteria.0.iter().any(|item| item.matches(&kind, &item.tags));
             let is_skipped = self
                 .skips
@@ -213,11 +221,11 @@ impl State {
                 .is_some_and(|skips| matches!(skips.passed(part, position), Passed::Skipped(_) | Passed::BeforeStart));
             let is_set_aside = || match has_same_sequences {
                 true => own.is_some_and(|own| own <= position),
-                false => present.set_aside.values().any(|aside| aside.letters.at(position).is_some()),
+                false => present.set_aside.values().any(|aside| aside.dead_letters.at(position).is_some()),
             };
             is_selected && !is_skipped && !is_set_aside()
         };
-        letters.unlisted() > 0 || letters.iter().any(is_handled)
+        dead_letters.unlisted() > 0 || dead_letters.iter().any(is_handled)
     }
 
     /// Returns whether the replay of a version has not yet reached events that were set aside before its reset.
@@ -226,7 +234,7 @@ impl State {
         let is_replaying = |replay: &Replay| replay.phase != ReplayPhase::Ended;
         let processor = self.processors.get(&id).filter(|processor| processor.replay.iter().any(is_replaying));
         let dropped = processor.filter(|_| self.level >= FeatureLevel::MANY_SEQUENCES).map(Processor::still_dropped);
-        dropped.unwrap_or_default().into_values().any(|letters| !letters.unhandled().is_empty())
+        dropped.unwrap_or_default().into_values().any(|dead_letters| !dead_letters.unhandled().is_empty())
     }
 
     /// Returns whether a version has passed what the present one had passed a moment ago. One that was in place before
@@ -305,15 +313,18 @@ impl Processor {
         if previous.fingerprint != self.fingerprint {
             return;
         }
-        let mut unhandled = BTreeMap::<SequenceKey, Letters>::new();
+        let mut unhandled = BTreeMap::<SequenceKey, DeadLetterQueue>::new();
         let dropped = if level >= FeatureLevel::MANY_SEQUENCES { previous.still_dropped() } else { BTreeMap::new() };
-        let set_aside = previous.set_aside.iter().map(|(sequence, waits)| (sequence, &waits.letters));
-        for (sequence, letters) in set_aside.chain(&dropped) {
+        let set_aside = previous.set_aside.iter().map(|(sequence, waits)| (sequence, &waits.dead_letters));
+        for (sequence, dead_letters) in set_aside.chain(&dropped) {
             let hash = sequence.hash();
             let Some(next) = self.segment_of(hash).and_then(|(_, record)| record.token.next(hash)) else { continue };
-            let letters = letters.clone().split_off(next).unhandled();
-            if !letters.is_empty() {
-                unhandled.entry(sequence.clone()).and_modify(|known| known.merge(&letters)).or_insert(letters);
+            let dead_letters = dead_letters.clone().split_off(next).unhandled();
+            if !dead_letters.is_empty() {
+                unhandled
+                    .entry(sequence.clone())
+                    .and_modify(|known| known.merge(&dead_letters))
+                    .or_insert(dead_letters);
             }
         }
         if unhandled.is_empty() {
@@ -323,8 +334,8 @@ impl Processor {
         let (phase, dropped, committed) = (ReplayPhase::Ended, BTreeMap::new(), Committed::default());
         let replay = Replay { context: None, started: now, from, until, phase, dropped, committed, as_new: false };
         let replay = self.replay.get_or_insert(replay);
-        for (sequence, letters) in unhandled {
-            replay.dropped.entry(sequence).or_default().merge(&letters);
+        for (sequence, dead_letters) in unhandled {
+            replay.dropped.entry(sequence).or_default().merge(&dead_letters);
         }
     }
 

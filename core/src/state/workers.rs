@@ -6,10 +6,10 @@ use core::time::Duration;
 
 use super::{State, advance::Held, not_found, processor_not_found};
 use crate::{
-    command::{Announcement, LetterMove, Outcome, RefusalReason, WorkerChange},
+    command::{Announcement, DeadLetterMove, Outcome, RefusalReason, WorkerChange},
+    dead_letter::Failure,
     declaration::{Declared, NamedBy, Policy},
     id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
-    letter::Failure,
     processor::{Processor, Stall},
     reason::NotFound,
 };
@@ -139,13 +139,20 @@ impl State {
 
     /// Gives a claim a new epoch after an attempt under it was abandoned, unless it has one already. P5 depends on
     /// this: the next attempt may overlap with the abandoned one, and a database can tell them apart only by epoch.
-    /// This is applied last, because the tokens and letters of the same command depend on the epoch that ends here.
-    pub(super) fn renew_abandoned(&mut self, index: LogIndex, id: ProcessorId, letter: &LetterMove, held: &Held) {
-        let LetterMove::Renew { segment, epoch } = letter else { return };
+    /// This is applied last, because the tokens and dead letters of the same command depend on the epoch that ends
+    /// here.
+    pub(super) fn renew_abandoned(
+        &mut self,
+        index: LogIndex,
+        id: ProcessorId,
+        dead_letter: &DeadLetterMove,
+        held: &Held,
+    ) {
+        let DeadLetterMove::Renew { segment, epoch } = dead_letter else { return };
         let Some(processor) = self.processors.get_mut(&id) else { return };
         if let Some(record) = processor.segments.get_mut(segment).filter(|record| record.claim.epoch == *epoch) {
             record.claim.renew(self.issued.next_epoch(), index);
-            // The owner forgets its refused letter with the epoch, and would try the event again at once.
+            // The owner forgets its refused dead letter with the epoch, and would try the event again at once.
             if let Some(&position) = held.get(segment) {
                 let cause = "its handler did not answer, and no more can be set aside (sequences_max)".into();
                 let failure = Failure { attempt: 0, cause, wait_ms: NO_ROOM_WAIT_MS, random: 0, last: false };

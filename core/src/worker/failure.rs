@@ -1,10 +1,10 @@
-//! What a failure makes of an event: a letter, a skipped event, or a stall of its segment.
+//! What a failure makes of an event: a dead letter, a skipped event, or a stall of its segment.
 
 use super::{EventNames, FLOOD_REST, Fault, FaultKind, Flood, Phase, SetAsideSequence, Work, Worker};
 use crate::{
-    command::LetterMove,
+    command::DeadLetterMove,
+    dead_letter::{Failure, NO_HANDLER_WAIT, truncate},
     id::{Epoch, SegmentId},
-    letter::{Failure, NO_HANDLER_WAIT, truncate},
     processor::OnError,
     time::Moment,
 };
@@ -28,11 +28,11 @@ impl<T: EventNames + Clone> Worker<T> {
         }
         self.done += 1;
         if attempt > 1 {
-            self.letters.push(LetterMove::Resume { segment, epoch, position: work.position });
+            self.dead_letters.push(DeadLetterMove::Resume { segment, epoch, position: work.position });
         }
         if fault.kind == FaultKind::Skip {
             let (position, sequence) = (work.position, self.sequence_of(&work));
-            self.letters.push(LetterMove::Skipped { segment, epoch, sequence, position });
+            self.dead_letters.push(DeadLetterMove::Skipped { segment, epoch, sequence, position });
             return true;
         }
         let cause = fault.cause.clone();
@@ -44,7 +44,7 @@ impl<T: EventNames + Clone> Worker<T> {
             self.unprocessed.insert(sequence.clone(), self.reports + 1);
             self.unusual.insert(work.hash);
         }
-        self.letters.push(LetterMove::SetAside { segment, epoch, sequence, position, kind, failure });
+        self.dead_letters.push(DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure });
         if self.flood.is_one() && self.draining.takes_events() {
             self.flood = Flood::new(now);
             self.phase = Phase::Flooded(now.after(FLOOD_REST), cause);
@@ -69,7 +69,7 @@ impl<T: EventNames + Clone> Worker<T> {
             failure.attempt = 0;
         }
         let (position, until, cause) = (work.position, now.after(failure.wait()), failure.cause.clone());
-        let stall = LetterMove::Stall { segment, epoch, position, failure, unable };
+        let stall = DeadLetterMove::Stall { segment, epoch, position, failure, unable };
         if unable {
             self.held_stall = Some(stall);
         } else {
@@ -80,8 +80,8 @@ impl<T: EventNames + Clone> Worker<T> {
         }
     }
 
-    pub(super) fn report_stall(&mut self, stall: LetterMove) {
-        self.letters.push(stall);
+    pub(super) fn report_stall(&mut self, stall: DeadLetterMove) {
+        self.dead_letters.push(stall);
         self.unprocessed_stall = Some(self.reports + 1);
     }
 
@@ -96,7 +96,7 @@ impl<T: EventNames + Clone> Worker<T> {
         let (position, sequence, kind) = (work.position, self.sequence_of(&work), work.event.kind());
         self.unprocessed.insert(sequence.clone(), self.reports + 1);
         self.unusual.insert(work.hash);
-        self.letters.push(LetterMove::Queue { segment, epoch, sequence, position, kind });
+        self.dead_letters.push(DeadLetterMove::Queue { segment, epoch, sequence, position, kind });
         self.done += 1;
     }
 
@@ -123,8 +123,8 @@ impl<T: EventNames + Clone> Worker<T> {
         }
     }
 
-    /// Returns the failure for a letter whose handler could not be called: its attempts do not change, and the waits
-    /// double.
+    /// Returns the failure for a dead letter whose handler could not be called: its attempts do not change, and the
+    /// waits double.
     pub(super) fn unable(&self, waits: &SetAsideSequence, fault: Fault) -> Failure {
         let wait = fault.after.unwrap_or_else(|| self.settings.backoff.after(waits.wait, fault.random));
         let fault = Fault { after: Some(wait), ..fault };

@@ -7,9 +7,9 @@ use super::sequences::SetAsideSequences;
 use crate::{
     backoff::Backoff,
     command::Output,
-    command::{LetterMove, SequenceLease},
+    command::{DeadLetterMove, SequenceLease},
+    dead_letter::{Found, SequenceKey},
     id::{Epoch, Position, SegmentId},
-    letter::{Found, SequenceKey},
     processor::OnError,
     segment::Segment,
     sequence::Sequencing,
@@ -59,7 +59,7 @@ impl<T: EventNames> EventNames for Arc<T> {
 /// The settings of a new segment worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The claim it works under; `None` if it only tries letters that are lent to its node.
+    /// The claim it works under; `None` if it only tries dead letters that are lent to its node.
     pub claim: Option<(SegmentId, Epoch)>,
     /// The mask of its segment, which handlers receive with the claim.
     pub mask: u32,
@@ -119,8 +119,8 @@ pub enum FaultKind {
     /// The event is skipped.
     Skip,
     /// Nothing: the handler was not called. Whatever `on_error` is, the segment waits with the event until some node
-    /// can call the handler, so that a missing handler makes no letter of a healthy event; and a letter does not come
-    /// closer to its last attempt.
+    /// can call the handler, so that a missing handler makes no dead letter of a healthy event; and a dead letter does
+    /// not come closer to its last attempt.
     Unable,
     /// Like `Unable`, but no other node could do better, so the segment stays.
     Outage,
@@ -129,7 +129,7 @@ pub enum FaultKind {
     /// The event was not handled, because an earlier one of its sequence failed in the same run.
     Left,
     /// Like `Unable`, but a later event of the run is done, so that the segment cannot wait with this one. It becomes a
-    /// letter that has used no attempt.
+    /// dead letter that has used no attempt.
     Deferred,
 }
 
@@ -142,7 +142,7 @@ impl FaultKind {
 }
 
 /// Events that a handler emitted, each with the position of the event that it handled. They travel with the result of
-/// their run or try: letters of two components may have the same position.
+/// their run or try: dead letters of two components may have the same position.
 pub type EmittedFor = Vec<(Position, Output)>;
 
 /// An input of a segment worker.
@@ -166,7 +166,7 @@ pub enum Input<T> {
     Tried {
         /// The sequence.
         sequence: SequenceKey,
-        /// The letters that were tried, from the first one on: all but the last were handled.
+        /// The dead letters that were tried, from the first one on: all but the last were handled.
         positions: Vec<Position>,
         /// The failure of the last one, if it failed.
         fault: Option<Fault>,
@@ -176,7 +176,7 @@ pub enum Input<T> {
     /// This [`Ran`](Self::Ran) or [`Tried`](Self::Tried), after which a handler may still run: it has missed its
     /// deadline, or its connection has broken.
     Abandoned(Box<Self>),
-    /// The log was read for letters of a sequence.
+    /// The log was read for dead letters of a sequence.
     Listed {
         /// The sequence.
         sequence: SequenceKey,
@@ -211,8 +211,8 @@ impl<T> Input<T> {
     }
 }
 
-/// The most letters that are tried one after the other before the log learns of them.
-pub const TRY_LETTERS_MAX: usize = 256;
+/// The most dead letters that are tried one after the other before the log learns of them.
+pub const TRY_DEAD_LETTERS_MAX: usize = 256;
 
 /// What a segment worker requests, in order, before the next input.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -227,12 +227,12 @@ pub enum Effect<T> {
     },
     /// End the run after the event in the handler.
     StopRun,
-    /// Call the handler with the first letter of a sequence, and then with the following ones, as long as they are
-    /// handled: up to [`TRY_LETTERS_MAX`], and until one emits events. Answered by [`Input::Tried`].
+    /// Call the handler with the first dead letter of a sequence, and then with the following ones, as long as they are
+    /// handled: up to [`TRY_DEAD_LETTERS_MAX`], and until one emits events. Answered by [`Input::Tried`].
     Try {
         /// The sequence.
         sequence: SequenceKey,
-        /// The position of its first letter.
+        /// The position of its first dead letter.
         position: Position,
         /// The attempt.
         attempt: u32,
@@ -240,10 +240,10 @@ pub enum Effect<T> {
         lease: SequenceLease,
         /// The mask of the segment, from the same state as the lease.
         mask: u32,
-        /// Whether the letter is a replay.
+        /// Whether the dead letter is a replay.
         replaying: bool,
     },
-    /// Read the log for letters of a sequence, for a short time or until there are enough of them. Answered by
+    /// Read the log for dead letters of a sequence, for a short time or until there are enough of them. Answered by
     /// [`Input::Listed`].
     List {
         /// The sequence.
@@ -267,11 +267,11 @@ pub enum Effect<T> {
 pub struct Report {
     /// The number of the report, counted per segment worker from 1.
     pub number: u64,
-    /// Events done since the last report: handled, or letters by now. Always the first ones of those that it was fed
-    /// and had not reported before.
+    /// Events done since the last report: handled, or dead letters by now. Always the first ones of those that it was
+    /// fed and had not reported before.
     pub done: usize,
-    /// Letters for the log, in order.
-    pub letters: Vec<LetterMove>,
+    /// Dead letters for the log, in order.
+    pub dead_letters: Vec<DeadLetterMove>,
     /// Events that the handler emitted, in the order of the events that it handled.
     pub emitted: Vec<Emitted>,
     /// Whether no handler runs any more, and none will: the answer to [`Input::Drain`].
@@ -283,8 +283,8 @@ pub struct Report {
 pub struct Emitted {
     /// The event that was handled.
     pub position: Position,
-    /// If it was a letter, its sequence and the lease on that sequence.
-    pub letter: Option<(SequenceLease, SequenceKey)>,
+    /// If it was a dead letter, its sequence and the lease on that sequence.
+    pub dead_letter: Option<(SequenceLease, SequenceKey)>,
     /// What the handler emitted.
     pub output: Output,
 }

@@ -4,7 +4,7 @@
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::time::Duration;
 
-use crate::{command::SequenceLease, id::Position, letter::SequenceKey, time::Moment};
+use crate::{command::SequenceLease, dead_letter::SequenceKey, id::Position, time::Moment};
 
 /// An immutable map of sequences that are set aside. Cloning it, and comparing it with a clone, takes constant time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,11 +13,11 @@ pub struct SetAsideSequences(Option<Arc<Indexed>>);
 /// A sequence set aside, as the log knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetAsideSequence {
-    /// The position of its first letter.
+    /// The position of its first dead letter.
     pub position: Position,
-    /// How often the first letter was tried.
+    /// How often the first dead letter was tried.
     pub attempts: u32,
-    /// When the first letter is tried next; `None` if it waits for an operator.
+    /// When the first dead letter is tried next; `None` if it waits for an operator.
     pub due: Option<Moment>,
     /// The lease under which this segment worker may try it; `None` while it is lent to another node.
     pub lease: Option<SequenceLease>,
@@ -27,9 +27,10 @@ pub struct SetAsideSequence {
     pub revision: u32,
     /// The wait before the next try.
     pub wait: Duration,
-    /// Whether its first letter is a replay.
+    /// Whether its first dead letter is a replay.
     pub replaying: bool,
-    /// If its first letter is not listed, the position up to which the log has to be read for it, from `position` on.
+    /// If its first dead letter is not listed, the position up to which the log has to be read for it, from `position`
+    /// on.
     pub unlisted: Option<Position>,
     /// Whether its loan is to be returned instead of tried.
     pub is_recalled: bool,

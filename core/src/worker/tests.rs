@@ -67,7 +67,7 @@ fn ran(handled: usize, fault: Option<Fault>) -> Input<TestEvent> {
     Input::Ran { handled, fault, later: vec![], emitted: vec![] }
 }
 
-/// Returns the result of a try of letters in which nothing was emitted.
+/// Returns the result of a try of dead letters in which nothing was emitted.
 fn tried<const N: usize>(name: &str, positions: [u64; N], fault: Option<Fault>) -> Input<TestEvent> {
     Input::Tried { sequence: key(name), positions: positions.map(Position).into(), fault, emitted: vec![] }
 }
@@ -93,28 +93,28 @@ fn settle(worker: &mut Worker<TestEvent>, now: Moment, effects: &[Effect<TestEve
     worker.step(now, Input::SetAside { settled: report(effects).number, sequences: [].into() })
 }
 
-/// Describes the letters of a report.
+/// Describes the dead letters of a report.
 fn describe(report: &Report) -> Vec<String> {
-    let letters = report.letters.iter().map(|letter| match letter {
-        LetterMove::SetAside { position, failure, .. } => format!("aside {position} {}", failure.last),
-        LetterMove::Queue { position, .. } => format!("queue {position}"),
-        LetterMove::Skipped { position, .. } => format!("skipped {position}"),
-        LetterMove::Done { position, skipped, .. } => {
+    let dead_letters = report.dead_letters.iter().map(|dead_letter| match dead_letter {
+        DeadLetterMove::SetAside { position, failure, .. } => format!("aside {position} {}", failure.last),
+        DeadLetterMove::Queue { position, .. } => format!("queue {position}"),
+        DeadLetterMove::Skipped { position, .. } => format!("skipped {position}"),
+        DeadLetterMove::Done { position, skipped, .. } => {
             format!("done {position}{}", if *skipped { " skipped" } else { "" })
         }
-        LetterMove::Failed { position, failure, .. } => format!("failed {position} {}", failure.attempt),
-        LetterMove::Tried { position, failure, unable, .. } => {
+        DeadLetterMove::Failed { position, failure, .. } => format!("failed {position} {}", failure.attempt),
+        DeadLetterMove::Tried { position, failure, unable, .. } => {
             format!("{} {position} {}", if *unable { "unable" } else { "failed" }, failure.attempt)
         }
-        LetterMove::Stall { position, failure, .. } => {
+        DeadLetterMove::Stall { position, failure, .. } => {
             format!("stall {position} {} {}", failure.attempt, failure.wait_ms)
         }
-        LetterMove::Resume { position, .. } => format!("resume {position}"),
-        LetterMove::Renew { epoch, .. } => format!("renew {epoch}"),
-        LetterMove::Return { sequence, .. } => format!("return {}", sequence.name),
-        LetterMove::List { sequence, found, .. } => format!("list {} of {}", found.len(), sequence.name),
+        DeadLetterMove::Resume { position, .. } => format!("resume {position}"),
+        DeadLetterMove::Renew { epoch, .. } => format!("renew {epoch}"),
+        DeadLetterMove::Return { sequence, .. } => format!("return {}", sequence.name),
+        DeadLetterMove::List { sequence, found, .. } => format!("list {} of {}", found.len(), sequence.name),
     });
-    letters.collect()
+    dead_letters.collect()
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn p6_a_failed_event_sets_its_sequence_aside_and_the_others_go_on() {
     assert_eq!(runs(&effects), [(vec![0, 1, 2, 3], 1)]);
     let effects = worker.step(T0, ran(0, fault()));
     assert_eq!(describe(&report(&effects)), ["aside 0 false"]);
-    assert_eq!(runs(&effects), [(vec![1], 1)], "a queued event ends the run: letters are reported in order");
+    assert_eq!(runs(&effects), [(vec![1], 1)], "a queued event ends the run: dead letters are reported in order");
     let effects = worker.step(T0, ran(1, None));
     assert_eq!((describe(&report(&effects)), report(&effects).done), (vec![String::from("queue 2")], 2));
     assert_eq!(runs(&effects), [(vec![3], 1)]);
@@ -184,7 +184,7 @@ fn an_event_that_blocked_the_segment_is_queued_if_its_sequence_is_set_aside() {
 }
 
 #[test]
-fn a_skipped_letter_is_done_and_counted() {
+fn a_skipped_dead_letter_is_done_and_counted() {
     let mut worker = worker(OnError::SetAside);
     let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
     let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
@@ -194,15 +194,17 @@ fn a_skipped_letter_is_done_and_counted() {
 }
 
 #[test]
-fn letters_that_were_tried_in_a_row_are_done_and_the_last_one_fails_for_the_first_time() {
+fn dead_letters_that_were_tried_in_a_row_are_done_and_the_last_one_fails_for_the_first_time() {
     let mut worker = worker(OnError::SetAside);
     let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
     let waits = SetAsideSequence { attempts: 5, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
     worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits)].into() });
     let report = report(&worker.step(T0, tried("a", [0, 3, 9], fault())));
     assert_eq!(describe(&report)[..2], ["done 0", "done 3"]);
-    let LetterMove::Tried { position: Position(9), failure, .. } = &report.letters[2] else { panic!("{report:?}") };
-    assert_eq!((failure.attempt, report.letters.len()), (1, 3));
+    let DeadLetterMove::Tried { position: Position(9), failure, .. } = &report.dead_letters[2] else {
+        panic!("{report:?}")
+    };
+    assert_eq!((failure.attempt, report.dead_letters.len()), (1, 3));
 }
 
 #[test]
@@ -227,7 +229,7 @@ fn a_stalled_segment_keeps_its_event_and_the_number_of_attempts() {
 }
 
 #[test]
-fn p6_an_event_whose_handler_cannot_be_called_becomes_no_letter() {
+fn p6_an_event_whose_handler_cannot_be_called_becomes_no_dead_letter() {
     for on_error in [OnError::SetAside, OnError::Skip, OnError::Stop] {
         let mut worker = worker(on_error);
         worker.settings.backoff.attempts = 2;
@@ -273,7 +275,7 @@ fn attempts_without_a_handler_call_do_not_count_when_the_event_fails() {
 }
 
 #[test]
-fn a_letter_is_not_dead_while_its_handler_cannot_be_called() {
+fn a_sequence_is_not_dead_while_its_handler_cannot_be_called() {
     let mut worker = worker(OnError::SetAside);
     let lease = SequenceLease::Claim(SegmentId(0), Epoch(7));
     let waits = SetAsideSequence {
@@ -285,7 +287,9 @@ fn a_letter_is_not_dead_while_its_handler_cannot_be_called() {
     };
     worker.step(T0, Input::SetAside { settled: 0, sequences: [(key("a"), waits)].into() });
     let report = report(&worker.step(T0, tried("a", [0], unable())));
-    let [LetterMove::Tried { failure, unable: true, .. }] = report.letters.as_slice() else { panic!("{report:?}") };
+    let [DeadLetterMove::Tried { failure, unable: true, .. }] = report.dead_letters.as_slice() else {
+        panic!("{report:?}")
+    };
     assert_eq!((failure.attempt, failure.last, failure.wait_ms), (50, false, 16_000), "no attempt; the waits double");
 }
 
@@ -308,12 +312,12 @@ fn the_handlers_own_wait_is_used_and_the_last_attempt_is_marked() {
     let after = Some(Duration::from_secs(30));
     let fault = fault().map(|fault| Fault { after, ..fault });
     let report = report(&worker.step(T0, tried("a", [0], fault)));
-    let [LetterMove::Tried { failure, .. }] = report.letters.as_slice() else { panic!("{report:?}") };
+    let [DeadLetterMove::Tried { failure, .. }] = report.dead_letters.as_slice() else { panic!("{report:?}") };
     assert_eq!((failure.attempt, failure.wait_ms, failure.last), (attempts, 30_000, true));
 }
 
 #[test]
-fn a_letter_is_not_tried_again_before_the_log_has_processed_the_try() {
+fn a_dead_letter_is_not_tried_again_before_the_log_has_processed_the_try() {
     let mut worker = worker(OnError::SetAside);
     let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
     let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
@@ -327,7 +331,7 @@ fn a_letter_is_not_tried_again_before_the_log_has_processed_the_try() {
 }
 
 #[test]
-fn p5_p6_only_events_behind_a_dropped_letter_wait_for_the_end_of_its_try() {
+fn p5_p6_only_events_behind_a_dropped_dead_letter_wait_for_the_end_of_its_try() {
     let mut worker = worker(OnError::SetAside);
     let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
     let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
@@ -365,7 +369,7 @@ fn a_paused_worker_reports_when_no_handler_runs() {
 }
 
 #[test]
-fn p5_a_segment_is_not_handed_over_while_a_handler_has_a_letter() {
+fn p5_a_segment_is_not_handed_over_while_a_handler_has_a_dead_letter() {
     let mut worker = worker(OnError::SetAside);
     let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
     let waits = SetAsideSequence { attempts: 1, due: Some(T0), lease, ..SetAsideSequence::untried(Position(0)) };
@@ -496,7 +500,8 @@ fn p10_a_cause_is_truncated_by_the_worker() {
         worker.step(T0, Input::Feed(vec![work(0, "a")]));
         let fault = fault().map(|fault| Fault { cause: "\u{e9}".repeat(40), ..fault });
         let report = report(&worker.step(T0, ran(0, fault)));
-        let [LetterMove::SetAside { failure, .. } | LetterMove::Stall { failure, .. }] = report.letters.as_slice()
+        let [DeadLetterMove::SetAside { failure, .. } | DeadLetterMove::Stall { failure, .. }] =
+            report.dead_letters.as_slice()
         else {
             panic!("{report:?}")
         };
@@ -509,18 +514,19 @@ fn p5_what_two_components_emit_for_one_event_is_kept_apart() {
     let mut worker = worker(OnError::SetAside);
     let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
     let waits = SetAsideSequence { attempts: 3, due: Some(T0), lease, ..SetAsideSequence::untried(Position(4)) };
-    let letters = [0, 1].map(|component| SequenceKey { component: ComponentId(component), name: "a".into() });
-    let sequences = letters.iter().map(|letter| (letter.clone(), waits)).collect();
+    let dead_letters = [0, 1].map(|component| SequenceKey { component: ComponentId(component), name: "a".into() });
+    let sequences = dead_letters.iter().map(|dead_letter| (dead_letter.clone(), waits)).collect();
     assert_eq!(worker.step(T0, Input::SetAside { settled: 0, sequences }).len(), 2);
     let event = |kind: &str| Event { kind: kind.into(), ..Event::default() };
-    for (nth, letter) in letters.iter().enumerate() {
+    for (nth, dead_letter) in dead_letters.iter().enumerate() {
         let emitted = vec![(Position(4), vec![event(&format!("e{nth}"))].into())];
-        let result = Input::Tried { sequence: letter.clone(), positions: vec![Position(4)], fault: None, emitted };
-        let [Emitted { position, letter: Some((_, sequence)), output }] = &report(&worker.step(T0, result)).emitted[..]
+        let result = Input::Tried { sequence: dead_letter.clone(), positions: vec![Position(4)], fault: None, emitted };
+        let [Emitted { position, dead_letter: Some((_, sequence)), output }] =
+            &report(&worker.step(T0, result)).emitted[..]
         else {
             panic!("one event is emitted for each")
         };
-        assert_eq!((*position, sequence, &output.events[0].kind), (Position(4), letter, &format!("e{nth}")));
+        assert_eq!((*position, sequence, &output.events[0].kind), (Position(4), dead_letter, &format!("e{nth}")));
     }
 }
 

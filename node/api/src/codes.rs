@@ -224,8 +224,8 @@ codes! {
          empty: `--sequence ''`, or `\"sequence\":\"\"`. A sequence may have been handled in the meantime.";
     FENCED = "EV0305" Conflict 409 "the segment has another owner now",
         "read the current state; the new owner continues with the segment",
-        "Tokens, letters and claims change only under the claim's current epoch (P4). The segment was taken over in \
-         the meantime, which is not an error: `evener processor show NAME` shows its owner.";
+        "Tokens, dead letters and claims change only under the claim's current epoch (P4). The segment was taken over \
+         in the meantime, which is not an error: `evener processor show NAME` shows its owner.";
     OUTDATED = "EV0306" Conflict 409 "the state has changed since the request was made",
         "read the current state, and repeat the request if it still applies",
         "A confirmed change is refused if it would not do what its dry run showed. Changes of ownership name the \

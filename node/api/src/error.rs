@@ -302,7 +302,9 @@ impl From<RefusalReason> for ApiError {
             RefusalReason::NotFound(NotFound::Context(_)) => &codes::UNKNOWN_CONTEXT,
             RefusalReason::NotFound(NotFound::Processor(_) | NotFound::ProcessorNumber(_)) => &codes::UNKNOWN_PROCESSOR,
             RefusalReason::NotFound(NotFound::Segment { .. }) => &codes::UNKNOWN_SEGMENT,
-            RefusalReason::NotFound(NotFound::Sequence { .. } | NotFound::Letter { .. }) => &codes::UNKNOWN_SEQUENCE,
+            RefusalReason::NotFound(NotFound::Sequence { .. } | NotFound::DeadLetter { .. }) => {
+                &codes::UNKNOWN_SEQUENCE
+            }
             RefusalReason::NotFound(NotFound::Member(_)) => &codes::UNKNOWN_NODE,
             RefusalReason::Exists(Existing::Operation { .. }) => &codes::OTHER_CHANGE,
             RefusalReason::Exists(_) | RefusalReason::Access(AccessRefusal::NameInUse) => &codes::EXISTS,

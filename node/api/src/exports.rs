@@ -25,9 +25,9 @@ pub use crate::{aggregate, codes, error, event, handler, status};
 pub use crate::{client, cloudevent, text::masking, trace, wire};
 pub use evener_core::{
     criteria::{Criteria, Criterion},
+    dead_letter::DeadLetterEdit,
     event::Event as RawEvent,
     id::{ContextId, Epoch, Position, Revision, SegmentId},
-    letter::LetterEdit,
     processor::{DefinitionEdit, OnError},
     sequence::{SequencedBy, Sequencing},
 };

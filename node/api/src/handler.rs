@@ -31,7 +31,7 @@ pub(crate) mod inline;
 pub(crate) mod processor;
 mod reset;
 
-pub(crate) mod letters;
+pub(crate) mod dead_letters;
 pub(crate) mod pool;
 #[cfg(feature = "postgres")]
 pub(crate) mod pooler;

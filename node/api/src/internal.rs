@@ -27,12 +27,12 @@ pub use crate::{
     handler::{
         checkpoint::{Cause, ClaimRule, Failure, OpenTransaction, SegmentCheckpoint, Store, Tables},
         codec::{EncodedPayload, encode_with},
+        dead_letters::{DeadLetterHost, DeadLetterRun, NextDeadLetter},
         deadline::{Timing, missed},
         delivery::{MissingComponent, cause},
         emit::{EmittedEvents, TimerSink},
         event::{Encoded, all_names, names_len},
         function_runner::sequence_of,
-        letters::{LetterHost, Letters, NextLetter},
         own_stream::{Loader, OwnStream, OwnStreams},
         pool::{CREDITS_MAX, Handlers, Running},
         processor::assembly::{has_components, named_contexts, needs_segments, own_deadline},

@@ -69,7 +69,7 @@ async fn a_processor_loses_nothing_through_a_kill_a_failing_event_and_a_new_node
     assert_handled(&cluster, &folder, (0..200).chain(201..300)).await;
     assert_backs_off_and_moves(&cluster, &folder).await;
     fs::remove_file(folder.join("broken")).unwrap();
-    cluster.wait_for(PROCESSOR, "free of letters", |it| it.set_aside.letters == 0).await;
+    cluster.wait_for(PROCESSOR, "free of dead letters", |it| it.set_aside.letters == 0).await;
 
     cluster.add_node("n4", &[]).await;
     wait_balanced(&cluster).await;
@@ -127,10 +127,10 @@ async fn assert_backs_off_and_moves(cluster: &TestCluster, folder: &Path) {
         let waited = time(attempt + 1).duration_since(time(attempt)).unwrap() + Duration::from_millis(20);
         assert!(waited >= Backoff::default().wait(attempt, u16::MAX), "{waited:?} after attempt {attempt}");
     }
-    let letters = cluster.dead_letters(PROCESSOR).await;
+    let dead_letters = cluster.dead_letters(PROCESSOR).await;
     assert!(
-        matches!(&letters[..], [it] if it.sequence == "poison" && it.cause.contains("out of stock")),
-        "{letters:?}"
+        matches!(&dead_letters[..], [it] if it.sequence == "poison" && it.cause.contains("out of stock")),
+        "{dead_letters:?}"
     );
 }
 

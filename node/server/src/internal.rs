@@ -6,10 +6,10 @@ pub use crate::{
     engine::{
         appends::given_ids,
         applications::{Applications, Host as ApplicationHost},
+        dead_letters::of_processor as dead_letters_of,
         erasures::audit_erasures,
         lag::measure_paces,
         leader::clock_words,
-        letters::of_processor as dead_letters_of,
         local::{Engine, Permissions},
     },
     process::logs,

@@ -329,7 +329,7 @@ impl Metrics {
         let skipped = "events that a handler, on_error or an operator skipped since the processor was created";
         all.register("events_skipped", skipped, self.skipped.clone());
         all.register("letters", "events that wait in sequences set aside", self.letters.clone());
-        let fullest = "letters of the sequence with the most letters";
+        let fullest = "dead letters of the sequence that has the most";
         all.register("letters_fullest", fullest, self.letters_fullest.clone());
         all.register("limit", "limits on the events that a processor sets aside", self.limits.clone());
         all.register("events_handled", "events that handlers of this node finished", self.handled.clone());

@@ -46,8 +46,8 @@ async fn start(processor: Processor, accounts: u64) -> Node {
 /// Returns why an event was set aside.
 async fn cause(node: &Node) -> String {
     loop {
-        if let Some(letter) = node.dead_letters("accounts").list().await.unwrap().pop() {
-            return letter.cause;
+        if let Some(dead_letter) = node.dead_letters("accounts").list().await.unwrap().pop() {
+            return dead_letter.cause;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

@@ -85,10 +85,10 @@ async fn a_component_that_fails_sets_only_its_own_sequence_aside() {
     super::passed(&node, "billing").await;
     assert_eq!(calls.take(), ((0..8).collect(), vec![1, 3, 5, 7]), "each order has an invoice");
 
-    let letters = node.dead_letters("billing").list().await.unwrap();
-    let [letter] = &letters[..] else { panic!("one sequence is set aside: {letters:?}") };
-    let component = letter.component.as_ref().unwrap();
-    assert_eq!((letter.sequence.as_str(), component.name.as_str(), letter.count), ("7", "mails", 4));
+    let dead_letters = node.dead_letters("billing").list().await.unwrap();
+    let [dead_letter] = &dead_letters[..] else { panic!("one sequence is set aside: {dead_letters:?}") };
+    let component = dead_letter.component.as_ref().unwrap();
+    assert_eq!((dead_letter.sequence.as_str(), component.name.as_str(), dead_letter.count), ("7", "mails", 4));
     let status = node.processor("billing").status().await.unwrap();
     assert_eq!(status.component("mails").map(|id| id.0), Some(component.number));
     assert_eq!(status.component("letters"), None);

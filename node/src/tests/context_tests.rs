@@ -127,8 +127,8 @@ async fn a_processor_handles_the_events_of_several_contexts_in_order() {
     assert_eq!(*seen.lock().unwrap(), expected);
     let emitted = node.read(Criteria::ANY).await.unwrap().events;
     assert_eq!(emitted.len(), 5, "emitted events are stored in the context `default`");
-    let letters = node.dead_letters("all").list().await.unwrap();
-    assert_eq!(letters[0].letters[0].position, 2);
+    let dead_letters = node.dead_letters("all").list().await.unwrap();
+    assert_eq!(dead_letters[0].letters[0].position, 2);
 
     let merged = node.context("orders+returns");
     let error = merged.append("order", [Paid { order: 9 }]).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! What operators do with letters, as handlers notice it.
+//! What operators do with dead letters, as handlers notice it.
 
 use std::{
     sync::{Arc, Mutex},
@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{Node, caused_by, failed_before, of_type, sequence};
-use crate::{LetterEdit, ResetAt, ResetRequest, api::DeadLetter, codes, prelude::*};
+use crate::{DeadLetterEdit, ResetAt, ResetRequest, api::DeadLetter, codes, prelude::*};
 
 #[derive(Debug, Event, Serialize, Deserialize)]
 #[event(name = "order.paid.v1", key = order)]
@@ -24,9 +24,9 @@ async fn book(paid: Paid, Attempt(attempt): Attempt, State(seen): State<Seen>) -
 
 async fn set_aside(node: &Node, count: usize) -> Vec<DeadLetter> {
     loop {
-        let letters = node.dead_letters("books").list().await.unwrap();
-        if letters.iter().map(|aside| aside.letters.len()).sum::<usize>() == count {
-            return letters;
+        let dead_letters = node.dead_letters("books").list().await.unwrap();
+        if dead_letters.iter().map(|aside| aside.letters.len()).sum::<usize>() == count {
+            return dead_letters;
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
@@ -41,14 +41,14 @@ async fn handlers_receive_the_edited_payload_and_the_log_keeps_the_event() {
     let aside = set_aside(&node, 3).await;
     assert_eq!((aside[0].state.as_str(), aside[0].sequence.as_str()), ("dead", "1"));
 
-    let letters = node.dead_letters("books").because("a typing error");
-    letters.edit(LetterEdit::json("1", r#"{"order":1,"cents":9}"#).at(Position(2))).await.unwrap();
-    let edited = letters.list().await.unwrap().remove(0).letters.remove(2).edited.unwrap();
+    let dead_letters = node.dead_letters("books").because("a typing error");
+    dead_letters.edit(DeadLetterEdit::json("1", r#"{"order":1,"cents":9}"#).at(Position(2))).await.unwrap();
+    let edited = dead_letters.list().await.unwrap().remove(0).letters.remove(2).edited.unwrap();
     assert_eq!(edited.data.unwrap().text(), r#"{"order":1,"cents":9}"#);
     assert_eq!(*seen.lock().unwrap(), [(-5, 1)], "the failing event is not retried yet");
     let trial = node.processor("books").dry_run().reset(ResetRequest::to(ResetAt::Beginning)).await.unwrap();
     assert!(trial.why.unwrap().starts_with("it would handle 3 events again, and forget 1 edited payload; nothing was"));
-    letters.edit(LetterEdit::json("1", r#"{"order":1,"cents":5}"#)).await.unwrap();
+    dead_letters.edit(DeadLetterEdit::json("1", r#"{"order":1,"cents":5}"#)).await.unwrap();
     set_aside(&node, 0).await;
     assert_eq!(*seen.lock().unwrap(), [(-5, 1), (5, 1), (7, 1), (9, 1)]);
 
@@ -63,17 +63,17 @@ async fn an_edit_that_cannot_be_made_says_why() {
     let node = Node::ephemeral().processor(processor).start().await.unwrap();
     node.append("a", [Paid { order: 1, cents: -5 }]).await.unwrap();
     set_aside(&node, 1).await;
-    let letters = node.dead_letters("books");
-    let error = letters.edit(LetterEdit::json("1", "{")).await.unwrap_err();
+    let dead_letters = node.dead_letters("books");
+    let error = dead_letters.edit(DeadLetterEdit::json("1", "{")).await.unwrap_err();
     assert!(error.is(&codes::INVALID_CHANGE) && error.message.contains("it is not JSON"), "{error}");
     let deep = [vec![b'['; 101], vec![b']'; 101]].concat();
-    let error = letters.edit(LetterEdit::json("1", deep)).await.unwrap_err();
+    let error = dead_letters.edit(DeadLetterEdit::json("1", deep)).await.unwrap_err();
     assert!(error.message.contains("data_depth_max"), "{error}");
-    let error = letters.edit(LetterEdit::original("1").at(Position(3))).await.unwrap_err();
+    let error = dead_letters.edit(DeadLetterEdit::original("1").at(Position(3))).await.unwrap_err();
     assert!(error.is(&codes::UNKNOWN_SEQUENCE) && error.message.contains("position 3 is not set aside"), "{error}");
-    assert_eq!(letters.edit(LetterEdit::original("1")).await.unwrap().changed, Some(0));
-    letters.drop(sequence("1")).await.unwrap();
-    assert!(letters.edit(LetterEdit::json("1", "1")).await.unwrap_err().is(&codes::UNKNOWN_SEQUENCE));
+    assert_eq!(dead_letters.edit(DeadLetterEdit::original("1")).await.unwrap().changed, Some(0));
+    dead_letters.drop(sequence("1")).await.unwrap();
+    assert!(dead_letters.edit(DeadLetterEdit::json("1", "1")).await.unwrap_err().is(&codes::UNKNOWN_SEQUENCE));
 }
 
 #[tokio::test(start_paused = true)]
@@ -84,11 +84,11 @@ async fn all_sequences_that_failed_for_one_reason_are_changed_together() {
     let node = Node::ephemeral().processor(Processor::new("books").on(refuse)).start().await.unwrap();
     node.append("a", [(1, -5), (2, 7), (3, -9)].map(|(order, cents)| Paid { order, cents })).await.unwrap();
     set_aside(&node, 3).await;
-    let letters = node.dead_letters("books");
-    let changed = async |cause: &str| letters.drop(caused_by(cause)).await.unwrap().changed;
+    let dead_letters = node.dead_letters("books");
+    let changed = async |cause: &str| dead_letters.drop(caused_by(cause)).await.unwrap().changed;
     assert_eq!(changed("no such cause").await, Some(0));
-    assert_eq!(letters.clone().dry_run().drop(of_type("order.paid.v2")).await.unwrap().changed, Some(0));
-    assert_eq!(letters.clone().dry_run().drop(of_type("order.paid.v1")).await.unwrap().changed, Some(3));
+    assert_eq!(dead_letters.clone().dry_run().drop(of_type("order.paid.v2")).await.unwrap().changed, Some(0));
+    assert_eq!(dead_letters.clone().dry_run().drop(of_type("order.paid.v1")).await.unwrap().changed, Some(3));
     assert_eq!(changed("negative").await, Some(2));
     assert_eq!(set_aside(&node, 1).await[0].sequence, "2");
 }
@@ -102,8 +102,8 @@ async fn sequences_that_failed_long_ago_are_dropped_together() {
     node.append("a", [(1, 5), (2, 7)].map(|(order, cents)| Paid { order, cents })).await.unwrap();
     let failed = set_aside(&node, 2).await.remove(0).attempts;
     assert_eq!((failed.len(), failed[0].number, failed[0].cause.as_str()), (1, 1, "the books are closed"));
-    let letters = node.dead_letters("books");
-    let dropped = async |before: SystemTime| letters.drop(failed_before(before)).await.unwrap().changed;
+    let dead_letters = node.dead_letters("books");
+    let dropped = async |before: SystemTime| dead_letters.drop(failed_before(before)).await.unwrap().changed;
     let failed_at: SystemTime = failed[0].failed_at.parse::<jiff::Timestamp>().unwrap().try_into().unwrap();
     assert_eq!(dropped(failed_at).await, Some(0));
     assert_eq!(dropped(failed_at + Duration::from_hours(1)).await, Some(2));
@@ -136,17 +136,17 @@ async fn p6_keys_that_fail_delay_no_others_and_finish_in_order() {
     let of_others = books.lock().unwrap().1.len() as u64;
     assert_eq!(of_others, EVENTS - EVENTS / 100, "each event of the others is handled once");
 
-    let letters = node.dead_letters("books");
-    while !letters.list().await.unwrap().iter().all(|aside| aside.state == "dead") {
+    let dead_letters = node.dead_letters("books");
+    while !dead_letters.list().await.unwrap().iter().all(|aside| aside.state == "dead") {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let aside = letters.list().await.unwrap();
+    let aside = dead_letters.list().await.unwrap();
     assert_eq!((aside.len(), aside[0].letters.len() as u64), (10, EVENTS / KEYS));
     assert!(aside.iter().all(|aside| aside.cause == format!("order {} is closed", aside.sequence)), "{aside:?}");
     assert!(aside.iter().all(|aside| aside.attempts.iter().map(|attempt| attempt.number).eq(1..=3)), "{aside:?}");
 
     books.lock().unwrap().0 = true;
-    letters.retry(caused_by("is closed")).await.unwrap();
+    dead_letters.retry(caused_by("is closed")).await.unwrap();
     set_aside(&node, 0).await;
     let books = &books.lock().unwrap().1;
     assert_eq!(books.len() as u64, EVENTS);
@@ -157,7 +157,7 @@ async fn p6_keys_that_fail_delay_no_others_and_finish_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_sequence_is_shown_with_its_letters() {
+async fn one_sequence_is_shown_with_its_dead_letters() {
     let processor = Processor::new("books").on(book).with_state(Seen::default());
     let node = Node::ephemeral().processor(processor).start().await.unwrap();
     node.append("a", [(1, -5), (2, -5), (2, 7)].map(|(order, cents)| Paid { order, cents })).await.unwrap();
@@ -176,13 +176,13 @@ async fn a_wait_waits_for_retries_and_fails_on_dead_sequences() {
         }
     }
     let node = Node::ephemeral().processor(Processor::new("books").on(book)).start().await.unwrap();
-    let letters = node.dead_letters("books");
+    let dead_letters = node.dead_letters("books");
     let retried = node.append("a", [0, 1].map(|order| Paid { order, cents: 1 })).await.unwrap();
     node.caught_up("books").await.unwrap();
-    assert_eq!(letters.list().await.unwrap(), []);
+    assert_eq!(dead_letters.list().await.unwrap(), []);
     node.append("a", [Paid { order: 2, cents: 1 }]).await.unwrap();
     assert_eq!(node.caught_up("books").await.unwrap_err().message, "books has 1 dead sequence: a bug");
     node.caught_up_to("books", retried.next).await.unwrap();
-    letters.skip(evener_core::command::Selection::All).await.unwrap();
+    dead_letters.skip(evener_core::command::Selection::All).await.unwrap();
     node.caught_up("books").await.unwrap();
 }

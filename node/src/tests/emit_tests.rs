@@ -102,8 +102,8 @@ async fn p10_emitted_events_have_the_limits_of_an_append() {
     let node = Node::ephemeral().processor(Processor::new("billing").on(emit_too_much)).start().await.unwrap();
     node.append("a", [Ordered { order: 7 }]).await.unwrap();
     let cause = loop {
-        if let Some(letter) = node.dead_letters("billing").list().await.unwrap().pop() {
-            break letter.cause;
+        if let Some(dead_letter) = node.dead_letters("billing").list().await.unwrap().pop() {
+            break dead_letter.cause;
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     };

@@ -94,7 +94,7 @@ impl Projection {
 #[tokio::test]
 async fn p5_missing_events_take_effect_again_except_for_those_that_were_skipped() {
     let it = Projection::start().await;
-    let (processor, letters) = (it.node.processor("p"), it.node.dead_letters("p"));
+    let (processor, dead_letters) = (it.node.processor("p"), it.node.dead_letters("p"));
     it.execute("INSERT INTO refused VALUES (1), (2), (4)").await;
     it.append(&[1, 2, 11, 3]).await;
     it.back_up().await;
@@ -103,9 +103,9 @@ async fn p5_missing_events_take_effect_again_except_for_those_that_were_skipped(
     assert_eq!(it.rows().await, [0, 3, 5]);
     it.execute("DELETE FROM refused").await;
     for account in ["2", "4"] {
-        letters.skip(Selection::Sequence(ComponentId(0), account.into())).await.unwrap();
+        dead_letters.skip(Selection::Sequence(ComponentId(0), account.into())).await.unwrap();
     }
-    letters.retry(Selection::All).await.unwrap();
+    dead_letters.retry(Selection::All).await.unwrap();
     it.node.caught_up("p").await.unwrap();
     processor.pause().await.unwrap();
     it.reset(ResetAt::Head).await;

@@ -35,8 +35,8 @@ async fn a_batch_that_fails_is_halved_until_the_event_that_fails_is_alone() {
     let batches = stored.lock().unwrap().clone();
     assert_eq!(batches.concat(), amounts.filter(|cents| *cents >= 0).collect::<Vec<_>>(), "in order, each once");
     assert!(batches.len() < 20, "{batches:?}");
-    let letters = node.dead_letters("p").list().await.unwrap();
-    assert_eq!(letters.iter().map(|sequence| sequence.letters.len()).sum::<usize>(), 1);
+    let dead_letters = node.dead_letters("p").list().await.unwrap();
+    assert_eq!(dead_letters.iter().map(|sequence| sequence.letters.len()).sum::<usize>(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -57,9 +57,12 @@ async fn a_function_of_the_program_names_sequences() {
     node.append("a", amounts).await.unwrap();
     super::passed(&node, "p").await;
     assert_eq!(seen.lock().unwrap().iter().filter(|cents| *cents != "0").cloned().collect::<Vec<_>>(), ["10", "12"]);
-    let letters = node.dead_letters("p").list().await.unwrap();
+    let dead_letters = node.dead_letters("p").list().await.unwrap();
     assert_eq!(
-        letters.iter().map(|letter| (letter.sequence.as_str(), letter.letters.len())).collect::<Vec<_>>(),
+        dead_letters
+            .iter()
+            .map(|dead_letter| (dead_letter.sequence.as_str(), dead_letter.letters.len()))
+            .collect::<Vec<_>>(),
         [("1", 2)]
     );
     let status = node.processor("p").status().await.unwrap();

@@ -85,8 +85,8 @@ async fn append(node: &Node, events: impl Iterator<Item = Credited>) {
 
 async fn until_waiting(node: &Node, events: u64) {
     loop {
-        let letters = node.dead_letters("bank").list().await.unwrap();
-        if letters.iter().map(|aside| aside.count).sum::<u64>() == events {
+        let dead_letters = node.dead_letters("bank").list().await.unwrap();
+        if dead_letters.iter().map(|aside| aside.count).sum::<u64>() == events {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;

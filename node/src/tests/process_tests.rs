@@ -143,7 +143,7 @@ async fn p10_a_page_of_names_has_a_limit_and_a_listing_continues_beyond_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manager_that_waits_behind_a_refused_letter_can_be_reset() {
+async fn a_manager_that_waits_behind_a_refused_dead_letter_can_be_reset() {
     async fn refuse(Stepped { walker, step }: Stepped, mut count: Process<Count>) -> Result {
         if walker < 2 {
             Err(Error::set_aside("it is refused"))

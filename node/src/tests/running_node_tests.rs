@@ -110,19 +110,20 @@ async fn a_poisoned_sequence_waits_and_the_others_continue() {
     seen.sort_unstable();
     assert_eq!(seen, [(1, 8), (3, 9)]);
 
-    let letters = node.dead_letters("picky");
+    let dead_letters = node.dead_letters("picky");
     let dead = loop {
-        match &letters.list().await.unwrap()[..] {
+        match &dead_letters.list().await.unwrap()[..] {
             [one] if one.state == "dead" => break one.clone(),
             _ => tokio::time::sleep(100.millis()).await,
         }
     };
     assert_eq!((dead.sequence.as_str(), dead.cause.as_str()), ("7", "account 7 is poisoned"));
-    let places: Vec<(u64, u32)> = dead.letters.iter().map(|letter| (letter.position, letter.attempts)).collect();
+    let places: Vec<(u64, u32)> =
+        dead.letters.iter().map(|dead_letter| (dead_letter.position, dead_letter.attempts)).collect();
     assert_eq!(places, [(0, 2), (2, 0)]);
 
     poison.0.store(0, SeqCst);
-    letters.because("mended").retry(sequence("7")).await.unwrap();
+    dead_letters.because("mended").retry(sequence("7")).await.unwrap();
     while poison.1.lock().unwrap().len() < 4 {
         tokio::time::sleep(100.millis()).await;
     }

@@ -290,14 +290,14 @@ async fn a_worker_that_is_lost_in_a_transaction_is_not_reported_as_a_failure_of_
         sleep(PAUSE).await;
     }
     first.set(Wire::Severed);
-    // The event may be a bystander, so it gets another attempt, whose success removes the letter.
+    // The event may be a bystander, so it gets another attempt, whose success removes the dead letter.
     let is_read = CancellationToken::new();
     let until = is_read.clone();
     let held = App::new(&pool, move |_| block_in_place(|| Handle::current().block_on(until.cancelled())));
     let (working, stop) = second.work(tried_once(held));
     let cause = loop {
         match served.node.dead_letters("accounts").list().await.unwrap().pop() {
-            Some(letter) => break letter.cause,
+            Some(dead_letter) => break dead_letter.cause,
             None => sleep(PAUSE).await,
         }
     };

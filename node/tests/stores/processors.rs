@@ -226,15 +226,15 @@ async fn a_failing_sequence_is_set_aside_and_retried_while_the_others_continue()
     let dead = timeout(LONG, async {
         loop {
             looks.tick().await;
-            let letters = running.dead_letters().await.unwrap();
-            if letters[0].state == "dead" {
-                return letters;
+            let dead_letters = running.dead_letters().await.unwrap();
+            if dead_letters[0].state == "dead" {
+                return dead_letters;
             }
         }
     });
-    let letters = dead.await.expect("the attempts end");
-    assert_eq!((letters.len(), letters[0].sequence.as_str(), letters[0].count), (1, "7", 4));
-    assert!(letters[0].cause.contains("seven is broken"), "{}", letters[0].cause);
+    let dead_letters = dead.await.expect("the attempts end");
+    assert_eq!((dead_letters.len(), dead_letters[0].sequence.as_str(), dead_letters[0].count), (1, "7", 4));
+    assert!(dead_letters[0].cause.contains("seven is broken"), "{}", dead_letters[0].cause);
     assert_eq!(*state.attempts.lock().unwrap(), [1, 2, 3, 4]);
 
     // What is set aside outlives the program.
@@ -371,17 +371,19 @@ async fn p6_an_emitted_event_that_the_database_refuses_is_a_failure_of_its_own_e
     }
     has_dead_sequence(&running).await;
     let mut looks = tokio::time::interval(Duration::from_millis(20));
-    let mut letters = Vec::new();
+    let mut dead_letters = Vec::new();
     let ended = async {
-        while letters.len() != 2 || letters.iter().any(|letter: &evener::engine::DeadLetter| letter.state != "dead") {
+        while dead_letters.len() != 2
+            || dead_letters.iter().any(|dead_letter: &evener::engine::DeadLetter| dead_letter.state != "dead")
+        {
             looks.tick().await;
-            letters = running.dead_letters().await.unwrap();
+            dead_letters = running.dead_letters().await.unwrap();
         }
     };
     timeout(LONG, ended).await.expect("the attempts end");
-    for (letter, (sequence, cause)) in letters.iter().zip([("3", "no three"), ("7", "no_seven")]) {
-        assert_eq!((letter.sequence.as_str(), letter.count), (sequence, 5));
-        assert!(letter.cause.contains(cause), "{}", letter.cause);
+    for (dead_letter, (sequence, cause)) in dead_letters.iter().zip([("3", "no three"), ("7", "no_seven")]) {
+        assert_eq!((dead_letter.sequence.as_str(), dead_letter.count), (sequence, 5));
+        assert!(dead_letter.cause.contains(cause), "{}", dead_letter.cause);
     }
     let repair = "ALTER TABLE evener_events DROP CONSTRAINT no_seven; DROP TRIGGER no_three ON evener_events";
     sqlx::raw_sql(repair).execute(&database.pool).await.unwrap();

@@ -13,17 +13,17 @@ use evener_core::{
     canonical::samples::outcomes,
     checkpoint::Restored,
     command::{
-        Admit, Advance, Assign, Begin, Bootstrap, Change, Command, Entry, LetterMove, Move, Operate, Outcome, Progress,
-        RefusalReason, SequenceLease, TokenMove,
+        Admit, Advance, Assign, Begin, Bootstrap, Change, Command, DeadLetterMove, Entry, Move, Operate, Outcome,
+        Progress, RefusalReason, SequenceLease, TokenMove,
     },
     criteria::{Criteria, Criterion},
+    dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Failure, Loan, Payload, SequenceKey},
     event::{DataKind, Event},
     hash,
     id::{
         ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, NodeId, ProcessorId, SegmentId, SessionId,
     },
     incident::Incident,
-    letter::{Failure, Letter, LetterEdit, Letters, Loan, Payload, SequenceKey},
     limits::{LimitName, Limits},
     principal::Principal,
     processor::{Definition, Handler, OnError, Start},
@@ -119,8 +119,8 @@ impl Built {
     }
 
     /// Applies the progress that one node reports for a processor under its current session.
-    fn advance(&mut self, node: u64, processor: u32, tokens: Vec<TokenMove>, letters: Vec<LetterMove>) {
-        let item = Progress { processor: ProcessorId(processor), scanned: Some(Position(1)), tokens, letters };
+    fn advance(&mut self, node: u64, processor: u32, tokens: Vec<TokenMove>, dead_letters: Vec<DeadLetterMove>) {
+        let item = Progress { processor: ProcessorId(processor), scanned: Some(Position(1)), tokens, dead_letters };
         let session = self.state.sessions[&NodeId(node)].session;
         let (node, as_of) = (NodeId(node), LogIndex(self.index));
         let outcome = self.apply(Command::Advance(Advance { node, session, as_of, items: vec![item] }));
@@ -216,30 +216,31 @@ fn members_and_processors(built: &mut Built) {
     assert_eq!(built.apply(Command::Assign(Assign { generation, moves })), Outcome::Changed(6));
 }
 
-/// Progress, letters in every way to wait, and segments that wait with their event.
-fn progress_and_letters(built: &mut Built) {
+/// Progress, dead letters in every way to wait, and segments that wait with their event.
+fn progress_and_dead_letters(built: &mut Built) {
     let sequence = |name: &str| SequenceKey { component: ComponentId(0), name: name.into() };
     let set_aside = |built: &Built, name: &str, position, failure| {
         let (segment, epoch) = built.claim_of(1, &sequence(name));
         let (sequence, position) = (sequence(name), Position(position));
-        LetterMove::SetAside { segment, epoch, sequence, position, kind: "k".into(), failure }
+        DeadLetterMove::SetAside { segment, epoch, sequence, position, kind: "k".into(), failure }
     };
     let (segment, epoch) = built.claim_of(1, &sequence("a"));
-    let queued = LetterMove::Queue { segment, epoch, sequence: sequence("a"), position: Position(3), kind: "k".into() };
+    let queued =
+        DeadLetterMove::Queue { segment, epoch, sequence: sequence("a"), position: Position(3), kind: "k".into() };
     let lent = failure(Limits::IF_NOT_STORED.own_attempts, false);
-    let letters = vec![
+    let dead_letters = vec![
         set_aside(built, "a", 1, failure(1, false)),
         queued,
         set_aside(built, "b", 2, failure(9, true)),
         set_aside(built, "c", 4, lent),
     ];
     let (segment, epoch) = built.claim_of(1, &sequence("d"));
-    let skipped = LetterMove::Skipped { segment, epoch, sequence: sequence("d"), position: Position(5) };
+    let skipped = DeadLetterMove::Skipped { segment, epoch, sequence: sequence("d"), position: Position(5) };
     let token = TokenMove { segment: SegmentId(2), epoch: built.epoch(1, SegmentId(2)), next: Position(6) };
-    built.advance(1, 1, vec![token], [letters, vec![skipped]].concat());
+    built.advance(1, 1, vec![token], [dead_letters, vec![skipped]].concat());
     let (segment, epoch) = built.claim_of(1, &sequence("a"));
     let lease = SequenceLease::Claim(segment, epoch);
-    let tried = LetterMove::Tried {
+    let tried = DeadLetterMove::Tried {
         lease,
         sequence: sequence("a"),
         position: Position(1),
@@ -253,7 +254,7 @@ fn progress_and_letters(built: &mut Built) {
         let (segment, position) = (SegmentId(segment), Position(6));
         let epoch = built.epoch(2, segment);
         let failure = failure(if segment.0 == 1 { Limits::IF_NOT_STORED.own_attempts } else { 1 }, segment.0 == 0);
-        built.advance(node, 2, vec![], vec![LetterMove::Stall { segment, epoch, position, failure, unable }]);
+        built.advance(node, 2, vec![], vec![DeadLetterMove::Stall { segment, epoch, position, failure, unable }]);
     }
 }
 
@@ -269,7 +270,7 @@ fn operations(built: &mut Built) {
     built.change(Change::Reset("w".into(), ResetTo::At(Position(1)), Some("{}".into())));
     let payload = Some(Payload { kind: DataKind::Json, data: b"{}".to_vec() });
     let sequence = SequenceKey { component: ComponentId(0), name: "b".into() };
-    built.change(Change::EditLetter(p(), LetterEdit { sequence, position: None, payload }));
+    built.change(Change::EditDeadLetter(p(), DeadLetterEdit { sequence, position: None, payload }));
     built.change(Change::Expect("n9:4751".into()));
     built.change(Change::CreateContext("c".into()));
     built.change(Change::Scale(p(), Some(Scale { min: 2, max: 9 })));
@@ -286,18 +287,18 @@ fn fields_that_no_command_sets(built: &mut Built) {
     let processor = built.state.processors.get_mut(&ProcessorId(4)).unwrap();
     processor.generation = Generation(3);
     let aside = built.state.processors.get_mut(&ProcessorId(1)).unwrap().set_aside.values_mut().next().unwrap();
-    let replayed = |(nth, letter)| Letter { replaying: nth == 0, ..letter };
-    aside.letters = aside.letters.iter().enumerate().map(replayed).collect();
-    let last = aside.letters.last().unwrap();
+    let replayed = |(nth, dead_letter)| DeadLetter { replaying: nth == 0, ..dead_letter };
+    aside.dead_letters = aside.dead_letters.iter().enumerate().map(replayed).collect();
+    let last = aside.dead_letters.last().unwrap();
     for next in [10, 20, 30] {
-        assert!(aside.letters.push_unlisted(Position(last.0 + next), next == 30));
+        assert!(aside.dead_letters.push_unlisted(Position(last.0 + next), next == 30));
     }
     let (first, found) = (Position(last.0 + 10), (Position(last.0 + 10), "k".into()));
-    aside.letters.list(first.next(), &[found]);
-    let (letters, unlisted) = (aside.letters.clone(), aside.letters.unlisted());
+    aside.dead_letters.list(first.next(), &[found]);
+    let (dead_letters, unlisted) = (aside.dead_letters.clone(), aside.dead_letters.unlisted());
     built.state.processors.get_mut(&ProcessorId(1)).unwrap().unlisted = unlisted;
     let replay = built.state.processors.get_mut(&ProcessorId(3)).unwrap().replay.as_mut().unwrap();
-    replay.dropped = [(SequenceKey { component: ComponentId(0), name: "s".into() }, letters)].into();
+    replay.dropped = [(SequenceKey { component: ComponentId(0), name: "s".into() }, dead_letters)].into();
     let processor = built.state.processors.get_mut(&ProcessorId(4)).unwrap();
     let record = processor.segments.get_mut(&SegmentId(0)).unwrap();
     let (left, right) = record.segment.split().unwrap();
@@ -430,7 +431,7 @@ fn of_version_25() -> State {
 fn of_version_24() -> State {
     let mut built = Built { state: State::default(), index: 0 };
     members_and_processors(&mut built);
-    progress_and_letters(&mut built);
+    progress_and_dead_letters(&mut built);
     operations(&mut built);
     fields_that_no_command_sets(&mut built);
     draining(&mut built.state);
@@ -557,17 +558,17 @@ fn the_golden_state_has_every_field_set() {
 }
 
 #[test]
-fn p2_equal_letters_have_equal_bytes_whatever_was_removed_before() {
-    let letter = |position| Letter {
+fn p2_equal_dead_letters_have_equal_bytes_whatever_was_removed_before() {
+    let dead_letter = |position| DeadLetter {
         position: Position(position),
         kind: "k".into(),
         attempts: 0,
         replaying: false,
         edited: None,
     };
-    let mut letters: Letters = (0..3_000).map(letter).collect();
-    (0..700).for_each(|_| letters.pop());
-    let image = codec::encode_image(&letters);
-    let again: Letters = codec::decode_image(&image).unwrap();
+    let mut dead_letters: DeadLetterQueue = (0..3_000).map(dead_letter).collect();
+    (0..700).for_each(|_| dead_letters.pop());
+    let image = codec::encode_image(&dead_letters);
+    let again: DeadLetterQueue = codec::decode_image(&image).unwrap();
     assert_eq!(codec::encode_image(&again), image);
 }

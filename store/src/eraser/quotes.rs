@@ -39,8 +39,8 @@ impl Survey {
                 })?;
             for (entry, (processor, position), key) in reports {
                 let is_suspect = |it| self.erased.has(it) || (entry > storage.copies.as_of && it < erased_before);
-                if eraser.entry_of_letter(processor, position)?.is_none_or(is_suspect)
-                    && eraser.erases_letter(processor, position)?
+                if eraser.entry_of_dead_letter(processor, position)?.is_none_or(is_suspect)
+                    && eraser.erases_dead_letter(processor, position)?
                 {
                     self.keys.push((ContextId::SYSTEM, key));
                     eraser.rules.add_key(ContextId::SYSTEM, key, as_of.next());
@@ -53,7 +53,7 @@ impl Survey {
     }
 
     /// Adds the erased ones among the events of which the state has copies.
-    pub(super) fn add_letters(
+    pub(super) fn add_dead_letters(
         &mut self,
         eraser: &mut Eraser,
         storage: &Storage,
@@ -73,7 +73,7 @@ impl Survey {
                 Some(recent) => recent.iter().any(|it| it.quotes.has(entry)),
             };
             if is_suspect && eraser.erases(context, position)? {
-                self.letters.push((context, position));
+                self.dead_letters.push((context, position));
             }
         }
         Ok(())

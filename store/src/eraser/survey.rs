@@ -119,7 +119,7 @@ pub struct Survey {
     /// The events that end the live processes which lose all their records.
     pub ends: Vec<(ContextId, Event)>,
     /// The events of which the state has copies.
-    pub letters: Vec<(ContextId, Position)>,
+    pub dead_letters: Vec<(ContextId, Position)>,
     /// The chunks to examine.
     pub chunks: BTreeSet<LogIndex>,
     /// All chunks of the log.
@@ -157,7 +157,7 @@ impl Survey {
         }
         survey.keys.iter().for_each(|(context, key)| eraser.rules.add_key(*context, *key, as_of.next()));
         survey.add_reports(&mut eraser, storage, as_of)?;
-        survey.add_letters(&mut eraser, storage, copied, as_of)?;
+        survey.add_dead_letters(&mut eraser, storage, copied, as_of)?;
         let has_refused = |chunk: LogIndex| {
             let mut contexts = survey.copies.get(&chunk).into_iter().flat_map(|copies| &copies.refused);
             contexts.any(|it| eraser.rules.erases_refused(*it, as_of) || survey.expired.get(it) > Some(&chunk))

@@ -3,13 +3,13 @@
 use std::io;
 
 use evener_core::{
-    command::{Change, Command, LetterMove, Operate},
+    command::{Change, Command, DeadLetterMove, Operate},
+    dead_letter::DeadLetterEdit,
     erasure::{
         StorageChange, blank_edit,
         compaction::{CompactionChange, Quote, Quoted},
     },
     id::{Position, ProcessorId},
-    letter::LetterEdit,
 };
 
 use super::{Payload, kinds::put_command};
@@ -63,10 +63,12 @@ fn blank_command(command: &mut Command, blanking: &mut impl Blanking) -> io::Res
         Command::Advance(advance) => advance
             .items
             .iter_mut()
-            .try_fold(false, |any, item| Ok(any | blank_causes(item.processor, &mut item.letters, blanking)?)),
-        Command::HandOver(hand_over) => blank_causes(hand_over.processor, &mut hand_over.letters, blanking),
+            .try_fold(false, |any, item| Ok(any | blank_causes(item.processor, &mut item.dead_letters, blanking)?)),
+        Command::HandOver(hand_over) => blank_causes(hand_over.processor, &mut hand_over.dead_letters, blanking),
         Command::Operate(Operate { change, .. }) | Command::Previewed(Operate { change, .. }, _) => {
-            let Change::EditLetter(_, LetterEdit { payload: Some(edit), .. }) = change else { return Ok(false) };
+            let Change::EditDeadLetter(_, DeadLetterEdit { payload: Some(edit), .. }) = change else {
+                return Ok(false);
+            };
             let is_erased = blanking.edit(&edit.data)?;
             edit.data = blank_edit(&edit.data);
             Ok(is_erased)
@@ -92,13 +94,17 @@ fn blank_quote(Quote { processor, position, content }: &mut Quote, blanking: &mu
     })
 }
 
-fn blank_causes(processor: ProcessorId, letters: &mut [LetterMove], blanking: &mut impl Blanking) -> io::Result<bool> {
+fn blank_causes(
+    processor: ProcessorId,
+    dead_letters: &mut [DeadLetterMove],
+    blanking: &mut impl Blanking,
+) -> io::Result<bool> {
     let mut any = false;
-    for letter in letters {
-        if let LetterMove::SetAside { position, failure, .. }
-        | LetterMove::Failed { position, failure, .. }
-        | LetterMove::Stall { position, failure, .. }
-        | LetterMove::Tried { position, failure, .. } = letter
+    for dead_letter in dead_letters {
+        if let DeadLetterMove::SetAside { position, failure, .. }
+        | DeadLetterMove::Failed { position, failure, .. }
+        | DeadLetterMove::Stall { position, failure, .. }
+        | DeadLetterMove::Tried { position, failure, .. } = dead_letter
             && let Some(blanked) = blanking.cause(processor, *position, &failure.cause)?
         {
             (failure.cause, any) = (blanked, true);

@@ -36,12 +36,12 @@
 //!   Its tag is listed in `versioned`. A build that does not know the tag stops, as at an unknown kind: the meaning of
 //!   the field must not be guessed.
 //! - *An enum gains a variant*: it is added at the end, and commands that use it get the next version of their kind, at
-//!   which an older build stops. (`Tried` of letters and `SkipEvent` came in version 1; `Reset`, `Split`, `Merge` and
-//!   `Move` in version 2; `EditLetter`, `CreateContext` and `DeleteContext` in version 3; `Edit`, `Promote`, the
-//!   handler `Remote`, the policy `FirstOf` and the selection `Caused` in version 4; `Scale`, `MergeContexts`, the
+//!   which an older build stops. (`Tried` of dead letters and `SkipEvent` came in version 1; `Reset`, `Split`, `Merge`
+//!   and `Move` in version 2; `EditDeadLetter`, `CreateContext` and `DeleteContext` in version 3; `Edit`, `Promote`,
+//!   the handler `Remote`, the policy `FirstOf` and the selection `Caused` in version 4; `Scale`, `MergeContexts`, the
 //!   handler `WebhookBatch` and the policies `Function` and `Components` in version 5; the selections `FailedBefore`
-//!   and `OfType` in version 6; `List` of letters in version 7; `ResetAsNew` in version 9; the changes of storage and
-//!   access of level 17 in version 10; `Renew` of letters in version 11; the changes of workers of level 20 in
+//!   and `OfType` in version 6; `List` of dead letters in version 7; `ResetAsNew` in version 9; the changes of storage
+//!   and access of level 17 in version 10; `Renew` of dead letters in version 11; the changes of workers of level 20 in
 //!   version 13; `Drain` and the changes of workers of level 22 in version 15.) Otherwise the older build would skip
 //!   the command as unreadable, and its state would diverge.
 //! - *The meaning of a field or the order changes*: a new kind.
@@ -53,7 +53,7 @@
 use evener_core::{
     access::AccessChange,
     append::Append,
-    command::{Change, Command, Emit, Handled, LetterMove, Selection, WorkerChange},
+    command::{Change, Command, DeadLetterMove, Emit, Handled, Selection, WorkerChange},
     erasure::{self, StorageChange, Target},
     event::Event,
     id::{FeatureLevel, NodeId, ProcessorId, SessionId},
@@ -150,10 +150,10 @@ fn put_whole_append(out: &mut Vec<u8>, append: &Append) {
 /// Returns the version that introduced the newest variant that a command uses. A build before that version would decode
 /// another command or fail.
 fn version_needed(command: &Command) -> u16 {
-    let newest = |letters: &[LetterMove]| letters.iter().map(version_of_letter).max().unwrap_or(0);
+    let newest = |dead_letters: &[DeadLetterMove]| dead_letters.iter().map(version_of_dead_letter).max().unwrap_or(0);
     match command {
-        Command::Advance(advance) => advance.items.iter().map(|item| newest(&item.letters)).max().unwrap_or(0),
-        Command::HandOver(hand_over) => newest(&hand_over.letters),
+        Command::Advance(advance) => advance.items.iter().map(|item| newest(&item.dead_letters)).max().unwrap_or(0),
+        Command::HandOver(hand_over) => newest(&hand_over.dead_letters),
         Command::Bootstrap(bootstrap) => version_of_level(bootstrap.first.level),
         Command::RaiseLevel(level) => version_of_level(*level),
         Command::Append(_) | Command::Emit(_) if command.level() >= FeatureLevel::SAFE_DEFAULTS => 16,
@@ -208,11 +208,11 @@ const fn version_of_workers(change: &WorkerChange) -> u16 {
     }
 }
 
-fn version_of_letter(letter: &LetterMove) -> u16 {
-    match letter {
-        LetterMove::Tried { .. } => 1,
-        LetterMove::List { .. } => 7,
-        LetterMove::Renew { .. } => 11,
+fn version_of_dead_letter(dead_letter: &DeadLetterMove) -> u16 {
+    match dead_letter {
+        DeadLetterMove::Tried { .. } => 1,
+        DeadLetterMove::List { .. } => 7,
+        DeadLetterMove::Renew { .. } => 11,
         _ => 0,
     }
 }
@@ -220,7 +220,7 @@ fn version_of_letter(letter: &LetterMove) -> u16 {
 /// Returns the version that a change needs. It names every change, so that a new one does not compile without one.
 fn version_of_change(change: &Change) -> u16 {
     match change {
-        Change::Letters(_, Selection::FailedBefore(_) | Selection::OfType(_), _) => 6,
+        Change::DeadLetters(_, Selection::FailedBefore(_) | Selection::OfType(_), _) => 6,
         Change::Create(definition) if matches!(definition.handler, Handler::WebhookBatch(..)) => 5,
         Change::Create(definition)
             if matches!(definition.sequencing, Sequencing::Function(_) | Sequencing::Components(_)) =>
@@ -231,21 +231,21 @@ fn version_of_change(change: &Change) -> u16 {
         Change::Scale(..) | Change::MergeContexts(..) => 5,
         Change::Create(definition) if matches!(definition.handler, Handler::Remote) => 4,
         Change::Create(definition) if matches!(definition.sequencing, Sequencing::FirstOf(_)) => 4,
-        Change::Letters(_, Selection::Caused(_), _) => 4,
+        Change::DeadLetters(_, Selection::Caused(_), _) => 4,
         Change::Create(_)
         | Change::Delete(_)
         | Change::Pause(..)
         | Change::Release(..)
         | Change::Claim(..)
         | Change::Unpin(..)
-        | Change::Letters(..)
+        | Change::DeadLetters(..)
         | Change::SetLimits(_)
         | Change::Expect(_)
         | Change::Leave(_)
         | Change::Lead(..) => 0,
         Change::SkipEvent(..) => 1,
         Change::Reset(..) | Change::Split(..) | Change::Merge(..) | Change::Move(..) => 2,
-        Change::EditLetter(..) | Change::CreateContext(_) | Change::DeleteContext(_) => 3,
+        Change::EditDeadLetter(..) | Change::CreateContext(_) | Change::DeleteContext(_) => 3,
         Change::Edit(..) | Change::Promote(..) | Change::Throttle(..) => 4,
         Change::ResetAsNew(..) => 9,
         Change::Drain(..) => 15,

@@ -6,16 +6,16 @@ use evener_core::{
     append::Expected,
     backoff::Backoff,
     command::{
-        Admit, Advance, Assign, Begin, Bootstrap, Change, Emit, HandOver, Handled, LetterChange, LetterMove, Move,
-        Operate, Progress, Selection, SequenceLease, TokenMove,
+        Admit, Advance, Assign, Begin, Bootstrap, Change, DeadLetterChange, DeadLetterMove, Emit, HandOver, Handled,
+        Move, Operate, Progress, Selection, SequenceLease, TokenMove,
     },
     criteria::{Criteria, Criterion},
+    dead_letter::{self, DeadLetterEdit, Failure, SequenceKey},
     event::DataKind,
     id::{
         ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, LogIndex, NodeId, ProcessorId, SegmentId,
         SessionId, Term,
     },
-    letter::{self, Failure, LetterEdit, SequenceKey},
     limits::Limits,
     principal::Principal,
     processor::{Definition, DefinitionEdit, Handler, OnError, Start},
@@ -47,9 +47,9 @@ fn all_commands() -> Vec<Command> {
         http: "http://h:2".into(),
         level: FeatureLevel(1),
     };
-    let advance = |letters| {
+    let advance = |dead_letters| {
         let tokens = vec![TokenMove { segment: SegmentId(5), epoch: Epoch(6), next: Position(7) }];
-        let items = vec![Progress { processor: ProcessorId(4), scanned: Some(Position(70_000)), tokens, letters }];
+        let items = vec![Progress { processor: ProcessorId(4), scanned: Some(Position(70_000)), tokens, dead_letters }];
         Command::Advance(Advance { node: NodeId(1), session: SessionId(2), as_of: LogIndex(300), items })
     };
     let mut commands = vec![
@@ -59,7 +59,7 @@ fn all_commands() -> Vec<Command> {
             first: admit.clone(),
         }),
         Command::Append(full_append()),
-        advance(letters()),
+        advance(dead_letters()),
         Command::Admit(admit),
         Command::Remove(NodeId(3)),
         Command::Begin(Begin {
@@ -86,7 +86,7 @@ fn all_commands() -> Vec<Command> {
             epoch: Epoch(6),
             next: Position(7),
             to: Some(NodeId(2)),
-            letters: vec![],
+            dead_letters: vec![],
         }),
     ];
     commands.extend(first_changes());
@@ -118,12 +118,12 @@ fn all_commands() -> Vec<Command> {
             phase: ReplayPhase::Ending,
         }),
         // Since version 3.
-        operate(edit(Some(Position(7)), Some(letter::Payload { kind: DataKind::Json, data: b"{}".to_vec() }))),
+        operate(edit(Some(Position(7)), Some(dead_letter::Payload { kind: DataKind::Json, data: b"{}".to_vec() }))),
         operate(edit(None, None)),
         operate(Change::CreateContext("c".into())),
         operate(Change::DeleteContext("c".into())),
         samples::emitted(full_append()),
-        emitted_for_a_letter(),
+        emitted_for_a_dead_letter(),
     ]);
     commands.extend(later_commands::of_version_4());
     let create =
@@ -163,12 +163,16 @@ fn first_changes() -> Vec<Command> {
         operate(Change::Release("p".into(), SegmentId(5))),
         operate(Change::Claim("p".into(), SegmentId(5), NodeId(1))),
         operate(Change::Unpin("p".into(), SegmentId(5))),
-        operate(Change::Letters("p".into(), Selection::Sequence(ComponentId(0), "s".into()), LetterChange::Retry)),
-        operate(Change::Letters("p".into(), Selection::All, LetterChange::Skip)),
-        operate(Change::Letters("p".into(), Selection::All, LetterChange::Drop)),
-        operate(Change::Letters("p".into(), Selection::Caused("full".into()), LetterChange::Retry)),
-        operate(Change::Letters("p".into(), Selection::FailedBefore(Timestamp(7)), LetterChange::Drop)),
-        operate(Change::Letters("p".into(), Selection::OfType("t".into()), LetterChange::Drop)),
+        operate(Change::DeadLetters(
+            "p".into(),
+            Selection::Sequence(ComponentId(0), "s".into()),
+            DeadLetterChange::Retry,
+        )),
+        operate(Change::DeadLetters("p".into(), Selection::All, DeadLetterChange::Skip)),
+        operate(Change::DeadLetters("p".into(), Selection::All, DeadLetterChange::Drop)),
+        operate(Change::DeadLetters("p".into(), Selection::Caused("full".into()), DeadLetterChange::Retry)),
+        operate(Change::DeadLetters("p".into(), Selection::FailedBefore(Timestamp(7)), DeadLetterChange::Drop)),
+        operate(Change::DeadLetters("p".into(), Selection::OfType("t".into()), DeadLetterChange::Drop)),
         operate(Change::SetLimits(Limits::IF_NOT_STORED)),
         operate(Change::Expect("h:1".into())),
         operate(Change::Leave(NodeId(2))),
@@ -176,15 +180,15 @@ fn first_changes() -> Vec<Command> {
     ]
 }
 
-fn edit(position: Option<Position>, payload: Option<letter::Payload>) -> Change {
+fn edit(position: Option<Position>, payload: Option<dead_letter::Payload>) -> Change {
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
-    Change::EditLetter("p".into(), LetterEdit { sequence, position, payload })
+    Change::EditDeadLetter("p".into(), DeadLetterEdit { sequence, position, payload })
 }
 
-fn emitted_for_a_letter() -> Command {
+fn emitted_for_a_dead_letter() -> Command {
     let lease = SequenceLease::Loan { epoch: Epoch(6), segment: SegmentId(5), claim: Epoch(2) };
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
-    let handled = Handled::Letter { lease, sequence, position: Position(7) };
+    let handled = Handled::DeadLetter { lease, sequence, position: Position(7) };
     let (node, session, processor) = (NodeId(2), SessionId(3), ProcessorId(4));
     Command::Emit(Emit { node, session, processor, handled, append: Append::default() })
 }
@@ -204,14 +208,14 @@ fn definition(handler: Handler, sequencing: Sequencing, on_error: OnError) -> De
     }
 }
 
-fn letters() -> Vec<LetterMove> {
+fn dead_letters() -> Vec<DeadLetterMove> {
     let (segment, epoch, position) = (SegmentId(5), Epoch(6), Position(7));
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
     let failure = Failure { attempt: 1, cause: "c".into(), wait_ms: 1_000, random: 3, last: false };
     let kind = "k".to_owned();
     let lent = SequenceLease::Loan { epoch, segment, claim: Epoch(2) };
     vec![
-        LetterMove::SetAside {
+        DeadLetterMove::SetAside {
             segment,
             epoch,
             sequence: sequence.clone(),
@@ -219,33 +223,33 @@ fn letters() -> Vec<LetterMove> {
             kind: kind.clone(),
             failure: failure.clone(),
         },
-        LetterMove::Queue { segment, epoch, sequence: sequence.clone(), position, kind },
-        LetterMove::Skipped { segment, epoch, sequence: sequence.clone(), position },
-        LetterMove::Done {
+        DeadLetterMove::Queue { segment, epoch, sequence: sequence.clone(), position, kind },
+        DeadLetterMove::Skipped { segment, epoch, sequence: sequence.clone(), position },
+        DeadLetterMove::Done {
             lease: SequenceLease::Claim(segment, epoch),
             sequence: sequence.clone(),
             position,
             skipped: true,
         },
-        LetterMove::Failed { lease: lent, sequence: sequence.clone(), position, failure: failure.clone() },
-        LetterMove::Stall { segment, epoch, position, failure, unable: true },
-        LetterMove::Resume { segment, epoch, position },
-        LetterMove::Return { lease: lent, sequence },
+        DeadLetterMove::Failed { lease: lent, sequence: sequence.clone(), position, failure: failure.clone() },
+        DeadLetterMove::Stall { segment, epoch, position, failure, unable: true },
+        DeadLetterMove::Resume { segment, epoch, position },
+        DeadLetterMove::Return { lease: lent, sequence },
     ]
 }
 
-fn tried() -> LetterMove {
+fn tried() -> DeadLetterMove {
     let (segment, epoch, position) = (SegmentId(5), Epoch(6), Position(7));
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
     let failure = Failure { attempt: 1, cause: "c".into(), wait_ms: 1_000, random: 3, last: false };
     let lease = SequenceLease::Loan { epoch, segment, claim: Epoch(2) };
-    LetterMove::Tried { lease, sequence, position, revision: 9, failure, unable: true }
+    DeadLetterMove::Tried { lease, sequence, position, revision: 9, failure, unable: true }
 }
 
-fn listed() -> LetterMove {
-    let LetterMove::Tried { lease, sequence, .. } = tried() else { unreachable!("it is one") };
+fn listed() -> DeadLetterMove {
+    let DeadLetterMove::Tried { lease, sequence, .. } = tried() else { unreachable!("it is one") };
     let found = vec![(Position(300), "k".into()), (Position(301), "l".into())];
-    LetterMove::List { lease, sequence, from: Position(299), to: Position(400), found }
+    DeadLetterMove::List { lease, sequence, from: Position(299), to: Position(400), found }
 }
 
 fn full_append() -> Append {
@@ -538,7 +542,7 @@ fn read_all(bytes: &[u8]) {
         }
     }
     let _ = decode_image::<Vec<Definition>>(bytes);
-    let _ = decode_message::<(Limits, Vec<LetterMove>, Option<String>)>(bytes);
+    let _ = decode_message::<(Limits, Vec<DeadLetterMove>, Option<String>)>(bytes);
 }
 
 proptest! {

@@ -17,10 +17,10 @@
 
 use evener_core::{
     backoff::Backoff,
-    command::{Admit, Bootstrap, Change, Command, LetterChange, Operate, Preview, Selection},
+    command::{Admit, Bootstrap, Change, Command, DeadLetterChange, Operate, Preview, Selection},
     criteria::Criteria,
+    dead_letter::DeadLetterEdit,
     id::{ClusterId, ContextId, LogIndex, NodeId, Position, SegmentId, Term},
-    letter::LetterEdit,
     limits::Limits,
     principal::Principal,
     processor::{Definition, DefinitionEdit, Handler, Kept, OnError, Start},
@@ -104,7 +104,7 @@ changes! {
     Release(name: String, segment: SegmentId);
     Claim(name: String, segment: SegmentId, node: NodeId);
     Unpin(name: String, segment: SegmentId);
-    Letters(name: String, selection: Selection, change: LetterChange);
+    DeadLetters(name: String, selection: Selection, change: DeadLetterChange);
     SetLimits(limits: Limits0);
     Expect(peer: String);
     Leave(node: NodeId);
@@ -120,7 +120,7 @@ changes! {
     /// Since version 2.
     Move(name: String, segment: SegmentId, node: NodeId);
     /// Since version 3.
-    EditLetter(name: String, edit: LetterEdit);
+    EditDeadLetter(name: String, edit: DeadLetterEdit);
     /// Since version 3.
     CreateContext(name: String);
     /// Since version 3.

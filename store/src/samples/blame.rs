@@ -7,7 +7,7 @@ use evener_core::{
     id::{
         ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Term,
     },
-    past::{FirstLetters, Former, Past, Reached},
+    past::{FirstDeadLetters, Former, Past, Reached},
     principal::Principal,
     reason::Invalid,
     segment::Segment,
@@ -86,11 +86,18 @@ pub(crate) fn add_to(state: &mut State) {
     state.troubles.insert(ProcessorId(3), troubles);
     let reached = Reached { fingerprint: 5, next: [(Segment { id: 1, mask: 3 }, Position(6))].into_iter().collect() };
     let (processor, criteria, from) = (ProcessorId(3), Criteria::types(["t"]), Position(2));
-    let (letters, new_from) = (FirstLetters::new([(Position(4), 11)].into_iter()), reached.next.clone());
-    let former = vec![Former { processor, criteria, from, until: reached.clone(), new_from, letters: letters.clone() }];
+    let (dead_letters, new_from) = (FirstDeadLetters::new([(Position(4), 11)].into_iter()), reached.next.clone());
+    let former = vec![Former {
+        processor,
+        criteria,
+        from,
+        until: reached.clone(),
+        new_from,
+        dead_letters: dead_letters.clone(),
+    }];
     let (passed, read) = (Some((reached, LogIndex(8))), vec![([ContextId(9), ContextId(2)], LogIndex(10))]);
     let replayed_until = [(processor, Position(12))].into();
-    state.past.insert("p".into(), Past { context: ContextId(2), passed, letters, replayed_until, former, read });
+    state.past.insert("p".into(), Past { context: ContextId(2), passed, dead_letters, replayed_until, former, read });
     state.drained.insert(NodeId(2));
     state.instances.insert(NodeId(1), [(ProcessorId(3), vec![0, 5, 600])].into());
     let refused = RefusalReason::Invalid(Invalid::LastNode { member: "m".into(), processor: "p".into() });

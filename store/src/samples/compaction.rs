@@ -1,12 +1,12 @@
 //! Samples of [`Compaction`], with every field and every change.
 
 use evener_core::{
+    dead_letter::Payload,
     erasure::compaction::{
         BaselineLocation, Compacted, Compaction, CompactionChange, Floor, Floors, Quote, Quoted, Step,
     },
     event::DataKind,
     id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
-    letter::Payload,
     time::Timestamp,
 };
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_cluster::Cluster;
 use evener_core::{
-    command::{Change, LetterChange, Selection},
+    command::{Change, DeadLetterChange, Selection},
     context,
     id::{ContextId, Position},
     sequence::Sequencing,
@@ -94,7 +94,7 @@ impl Application {
         self.handlers.database.end_faults();
         for name in [BILLING, LEDGER] {
             // Faults of the database may have used up the attempts of an event.
-            let retry = Change::Letters(name.into(), Selection::All, LetterChange::Retry);
+            let retry = Change::DeadLetters(name.into(), Selection::All, DeadLetterChange::Retry);
             for change in [Change::Pause(name.into(), false), Change::Throttle(name.into(), None), retry] {
                 operators::propose(run, &mut rng, change, u64::MAX).await;
             }

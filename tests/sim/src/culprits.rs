@@ -18,12 +18,12 @@ use evener::{
 use evener_core::{
     append::Request,
     backoff::Backoff,
-    command::{Change, LetterChange, Selection},
+    command::{Change, DeadLetterChange, Selection},
     context,
+    dead_letter::WaitsFor,
     event::Event,
     hash,
     id::NodeId,
-    letter::WaitsFor,
     processor::{Definition, OnError, Processor},
     state::State,
 };
@@ -313,7 +313,7 @@ fn dead(processor: &Processor) -> Vec<u64> {
 }
 
 fn retry(position: u64) -> Change {
-    Change::Letters(NAME.into(), Selection::Sequence(Default::default(), key_of(position)), LetterChange::Retry)
+    Change::DeadLetters(NAME.into(), Selection::Sequence(Default::default(), key_of(position)), DeadLetterChange::Retry)
 }
 
 /// Appends events until it is stopped.

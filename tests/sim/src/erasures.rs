@@ -16,12 +16,12 @@ use std::{
 use evener::internal::backup::in_bucket;
 use evener_cluster::{Cluster, Error, Selector};
 use evener_core::{
-    command::{Change, LetterChange, Selection},
+    command::{Change, DeadLetterChange, Selection},
     context,
+    dead_letter::DeadLetterEdit,
     erasure::{COMPLETED_KEPT, Erase, Stage, StorageChange, Target, snapshot_tag},
     event::Event,
     id::{FeatureLevel, Position},
-    letter::LetterEdit,
 };
 use evener_store::archive::{BucketFault, MemoryBucket};
 use parking_lot::Mutex;
@@ -196,23 +196,24 @@ impl Erasures {
         self.run.trace.record(format_args!("the log has {change:?}"));
     }
 
-    /// Edits a letter, twice, and retries letters by their cause: the outcomes of both depend on what is blanked.
+    /// Edits a dead letter, twice, and retries dead letters by their cause: the outcomes of both depend on what is
+    /// blanked.
     async fn meddle(&self, rng: &mut SimRng) {
         let node = self.ask(rng, async |node| node.barrier().await.map(|_| node)).await;
-        let letter = node.with_state(|state, _| {
+        let dead_letter = node.with_state(|state, _| {
             let (sequence, set_aside) = state.processor(quoting::NAME)?.set_aside.iter().next()?;
             Some((sequence.name.clone(), set_aside.first().position))
         });
-        let Some((sequence, position)) = letter else { return };
+        let Some((sequence, position)) = dead_letter else { return };
         let stored = node.events().get(context::of(quoting::NAME), position).ok().flatten();
         let is_person =
             |id| self.logs.lock().get(PEOPLE).into_iter().flatten().any(|it| it.event.id == id && !it.is_erased);
         let edit = stored.filter(|stored| is_person(stored.event.id)).map(|stored| {
-            let edit = LetterEdit::json(sequence, format!("\"edited {}\"", canary(stored.event.id)));
-            Change::EditLetter(quoting::NAME.into(), edit.at(position))
+            let edit = DeadLetterEdit::json(sequence, format!("\"edited {}\"", canary(stored.event.id)));
+            Change::EditDeadLetter(quoting::NAME.into(), edit.at(position))
         });
         let caused = Selection::Caused(quoting::COMPLAINT.into());
-        let retry = Change::Letters(quoting::NAME.into(), caused, LetterChange::Retry);
+        let retry = Change::DeadLetters(quoting::NAME.into(), caused, DeadLetterChange::Retry);
         for change in [edit.clone(), edit, Some(retry)].into_iter().flatten() {
             operators::propose(&self.run, rng, change, u64::MAX).await;
         }

@@ -132,7 +132,7 @@ async fn promote(app: &Timers, rng: &mut SimRng) {
         node.propose_all(&[Command::Workers(WorkerChange::HandleAdded(id))]).await
     };
     app.ask(rng, handle_added).await;
-    // It is refused while the first version has letters.
+    // It is refused while the first version has dead letters.
     let promote = Change::Promote(VERSIONS[1].into(), Promote::default());
     while !matches!(operators::propose(&app.run, rng, promote.clone(), u64::MAX).await, Some(Outcome::Changed(_))) {
         sleep(Duration::from_millis(200)).await;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use evener_core::{
-    command::{Change, Command, LetterChange, Operate, Outcome, Preview, Selection},
+    command::{Change, Command, DeadLetterChange, Operate, Outcome, Preview, Selection},
     id::{FeatureLevel, NodeId, Position, SegmentId},
     processor::{DefinitionEdit, Processor},
     replay::ResetTo,
@@ -69,8 +69,8 @@ async fn change_processors(context: &RunContext, rng: &mut SimRng) {
 
 /// Returns the position before which a processor has handled all events.
 pub(super) fn handled_until(processor: &Processor) -> Position {
-    let letters = processor.set_aside.values().map(|set_aside| set_aside.first().position);
-    letters.chain(processor.low()).min().unwrap_or_default()
+    let dead_letters = processor.set_aside.values().map(|set_aside| set_aside.first().position);
+    dead_letters.chain(processor.low()).min().unwrap_or_default()
 }
 
 /// Returns the name that means this version, whichever is in place.
@@ -180,10 +180,10 @@ fn change(rng: &mut SimRng, name: &str, state: &State) -> Change {
         // Skipped and dropped events are never handled, so only the temporary processor, which no oracle checks, may
         // have any.
         _ if name.starts_with(handlers::TEMPORARY) => {
-            let change = rng.pick(&[LetterChange::Retry, LetterChange::Skip, LetterChange::Drop]);
-            Change::Letters(name_owned, Selection::All, change)
+            let change = rng.pick(&[DeadLetterChange::Retry, DeadLetterChange::Skip, DeadLetterChange::Drop]);
+            Change::DeadLetters(name_owned, Selection::All, change)
         }
-        _ => Change::Letters(name_owned, Selection::All, LetterChange::Retry),
+        _ => Change::DeadLetters(name_owned, Selection::All, DeadLetterChange::Retry),
     }
 }
 
@@ -196,8 +196,9 @@ pub(super) async fn propose(
     attempts_max: u64,
 ) -> Option<Outcome> {
     let operate = Operate { operation: rng.uuid(), principal: None, reason: None, change };
-    // Half of the changes of letters confirm a dry run, on a node that may be behind.
-    let is_confirmed = matches!(operate.change, Change::Letters(..)) && operate.operation.as_u128().is_multiple_of(2);
+    // Half of the changes of dead letters confirm a dry run, on a node that may be behind.
+    let is_confirmed =
+        matches!(operate.change, Change::DeadLetters(..)) && operate.operation.as_u128().is_multiple_of(2);
     let mut as_of = None;
     for _ in 0..attempts_max {
         let Some(process) = rng.pick(&context.machines).process() else {

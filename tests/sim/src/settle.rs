@@ -218,9 +218,9 @@ impl Settling<'_> {
                 .processors
                 .values()
                 .map(|processor| {
-                    let (name, low, letters) = (&processor.definition.name, processor.low(), &processor.set_aside);
+                    let (name, low, dead_letters) = (&processor.definition.name, processor.low(), &processor.set_aside);
                     let head = state.head(processor.definition.context);
-                    format!("{name} is at {low:?} of {head}; set aside: {letters:?}; {:?}", processor.segments)
+                    format!("{name} is at {low:?} of {head}; set aside: {dead_letters:?}; {:?}", processor.segments)
                 })
                 .collect();
             states.extend(oracle::balanced::check(state).iter().map(|what| format!("{what:?}")));

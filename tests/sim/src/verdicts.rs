@@ -30,7 +30,7 @@ use crate::oracle::Violation;
 
 /// The nodes' `health.lag_max`.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(2);
-/// An event may wait for that long in its segment and then as a letter, and a node measures every two seconds.
+/// An event may wait for that long in its segment and then as a dead letter, and a node measures every two seconds.
 const STALL_MAX: Duration = Duration::from_secs(2 * LAG_MAX.as_secs() + 5);
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -57,10 +57,10 @@ impl Stuck {
     }
 }
 
-/// The oldest unhandled event of a processor, as a node sees it, and whether it is set aside: the age of a letter
+/// The oldest unhandled event of a processor, as a node sees it, and whether it is set aside: the age of a dead letter
 /// counts from then. The generations are the present one and that after the pending resets: the verdict counts from
-/// when a reset is accepted, and again from when it takes effect. The repair of a database discards letters, so one at
-/// the same position is new if the fence has changed.
+/// when a reset is accepted, and again from when it takes effect. The repair of a database discards dead letters, so
+/// one at the same position is new if the fence has changed.
 type Front = (NodeId, ProcessorId, [Generation; 2], Position, bool, Option<Epoch>);
 
 /// Checks the verdicts of all nodes, until it is dropped.
@@ -106,11 +106,11 @@ fn fronts(node: NodeId, state: &State) -> BTreeMap<Front, String> {
     let running = state.processors.values().filter(|it| !it.role.is_released() && it.definition.criteria.is_any());
     let fronts = running.filter_map(|it| {
         let unread = it.low().filter(|low| *low < state.readable_until(it));
-        let letters = it.set_aside.values().map(|aside| (aside.first().position, true));
-        let (oldest, is_letter) = letters.chain(unread.map(|low| (low, false))).min_by_key(|(at, _)| *at)?;
+        let dead_letters = it.set_aside.values().map(|aside| (aside.first().position, true));
+        let (oldest, is_dead_letter) = dead_letters.chain(unread.map(|low| (low, false))).min_by_key(|(at, _)| *at)?;
         let generations = [it.generation, state.after_resets(it.id)?.generation];
-        let fence = state.databases.get(&it.id).filter(|_| is_letter).map(|expected| expected.fence);
-        Some(((node, it.id, generations, oldest, is_letter, fence), state.address(it)))
+        let fence = state.databases.get(&it.id).filter(|_| is_dead_letter).map(|expected| expected.fence);
+        Some(((node, it.id, generations, oldest, is_dead_letter, fence), state.address(it)))
     });
     fronts.collect()
 }
@@ -122,7 +122,7 @@ fn head(node: &Cluster, processor: ProcessorId) -> Position {
 
 /// Returns whether an event before `head` waits at this front. While nothing can be committed, the tokens of segments
 /// without events stand still too.
-fn has_event(node: &Cluster, &(_, id, _, oldest, is_letter, _): &Front, head: Position) -> bool {
+fn has_event(node: &Cluster, &(_, id, _, oldest, is_dead_letter, _): &Front, head: Position) -> bool {
     let Some(processor) = node.state().processors.get(&id).cloned() else { return false };
     let Definition { context, sequencing, .. } = &processor.definition;
     let waits = |stored: Stored| {
@@ -135,7 +135,7 @@ fn has_event(node: &Cluster, &(_, id, _, oldest, is_letter, _): &Front, head: Po
     };
     // Only the program knows the sequences that it names, so any event counts.
     sequencing.needs_program()
-        || is_letter
+        || is_dead_letter
         || (oldest.0..head.0).filter_map(|at| node.events().get(*context, Position(at)).ok()?).any(waits)
 }
 

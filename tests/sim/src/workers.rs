@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use evener::handler::Delivery;
 use evener_core::{
-    command::{Change, LetterChange, Selection},
+    command::{Change, DeadLetterChange, Selection},
     processor::{Definition, Handler},
 };
 use parking_lot::Mutex;
@@ -50,7 +50,7 @@ impl Workers {
         self.run.stop.cancelled().await;
         sleep(ANSWER_WAIT).await;
         // The faults may have used up the attempts of an event.
-        let retry = Change::Letters(PROCESSOR.into(), Selection::All, LetterChange::Retry);
+        let retry = Change::DeadLetters(PROCESSOR.into(), Selection::All, DeadLetterChange::Retry);
         operators::propose(&self.run, &mut rng, retry, u64::MAX).await;
     }
 

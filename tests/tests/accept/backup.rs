@@ -151,9 +151,10 @@ async fn restored_elsewhere(first: &str, second: &str) -> (TestCluster, TestClus
     for (processor, restored) in PROCESSORS.iter().zip(restored["processors"].as_array().unwrap()) {
         assert_eq!(restored["name"], *processor);
         check_continued(&seen.join(processor), other.process_id("r1"), restored, head, &failing);
-        let letters = other.dead_letters(processor).await;
-        let positions = letters.iter().flat_map(|set_aside| &set_aside.letters).map(|letter| letter.position);
-        // A node lists only the first letters of a sequence.
+        let dead_letters = other.dead_letters(processor).await;
+        let positions =
+            dead_letters.iter().flat_map(|set_aside| &set_aside.letters).map(|dead_letter| dead_letter.position);
+        // A node lists only the first dead letters of a sequence.
         assert_eq!(positions.collect::<Vec<_>>(), failing[..failing.len().min(1_024)]);
     }
     (cluster, other)

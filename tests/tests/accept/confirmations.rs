@@ -51,24 +51,24 @@ async fn append(cluster: &TestCluster, stream: &str, count: usize) {
     }
 }
 
-async fn wait_for_letters(cluster: &TestCluster, count: u64) {
+async fn wait_for_dead_letters(cluster: &TestCluster, count: u64) {
     cluster.wait_for("p", "failing", |processor| processor.set_aside.letters == count).await;
 }
 
 /// Returns a node whose processor `p` has set this many events of the stream `a` aside.
-async fn node_with_letters(count: usize) -> TestCluster {
+async fn node_with_dead_letters(count: usize) -> TestCluster {
     let mut cluster = TestCluster::new(EVENER);
     cluster.add_node("n1", &[]).await;
     cluster.run_ok(&["processor", "create", "p", "--segments", "1", "--exec", FAILS]).await;
     append(&cluster, "a", count).await;
-    wait_for_letters(&cluster, count as u64).await;
+    wait_for_dead_letters(&cluster, count as u64).await;
     cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Python"]
 async fn a_reset_skips_only_the_events_that_it_has_shown() {
-    let cluster = node_with_letters(0).await;
+    let cluster = node_with_dead_letters(0).await;
     run(&cluster, "processor pause p").await;
     append(&cluster, "a", 3).await;
     let question = Question::ask(&cluster, "processor reset p --to head", "it would skip 3 events").await;
@@ -79,27 +79,27 @@ async fn a_reset_skips_only_the_events_that_it_has_shown() {
 
     let question = Question::ask(&cluster, "processor reset p --to 5", "it would skip 2 events").await;
     run(&cluster, "processor resume p").await;
-    wait_for_letters(&cluster, 4).await;
+    wait_for_dead_letters(&cluster, 4).await;
     question.confirm(false, "EV0306").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Python"]
-async fn only_the_letters_that_were_shown_are_given_up() {
-    let cluster = node_with_letters(5).await;
+async fn only_the_dead_letters_that_were_shown_are_given_up() {
+    let cluster = node_with_dead_letters(5).await;
     let question = Question::ask(&cluster, "dead-letter skip p --all", "discards 1 event").await;
     append(&cluster, "b", 1).await;
-    wait_for_letters(&cluster, 6).await;
+    wait_for_dead_letters(&cluster, 6).await;
     question.confirm(true, "1 sequence of p skipped").await;
 
     let question = Question::ask(&cluster, "dead-letter drop p --sequence a", "discards 4 events").await;
     append(&cluster, "a", 3).await;
-    wait_for_letters(&cluster, 8).await;
+    wait_for_dead_letters(&cluster, 8).await;
     question.confirm(true, "4 events of 1 sequence of p are dropped").await;
 
     let question = Question::ask(&cluster, "processor delete p", "4 events set aside").await;
     append(&cluster, "a", 1).await;
-    wait_for_letters(&cluster, 5).await;
+    wait_for_dead_letters(&cluster, 5).await;
     question.confirm(false, "EV0306").await;
 
     let question = Question::ask(&cluster, "dead-letter drop p --all", "discards 5 events").await;
@@ -119,7 +119,7 @@ async fn a_member_does_not_leave_if_another_has_stopped_since_the_question() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_answer_to_a_repeated_change_describes_the_first() {
-    let cluster = node_with_letters(3).await;
+    let cluster = node_with_dead_letters(3).await;
     let twice = async |nth: u8, command: &str| {
         let command = format!("{command} --operation 00000000-0000-0000-0000-00000000000{nth}");
         run(&cluster, &command).await;

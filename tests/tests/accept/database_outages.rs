@@ -21,7 +21,7 @@ const FUNCTIONS: &str = "
     CREATE FUNCTION lose() RETURNS trigger LANGUAGE plpgsql AS
         $$ BEGIN PERFORM pg_terminate_backend(pg_backend_pid()); END $$";
 /// Faults of the save, of the commit, and of the handler's own statements. Only the first attempt updates the row of
-/// its segment: later ones are recorded as letters.
+/// its segment: later ones are recorded as dead letters.
 const FAULTS: [&str; 6] = [
     "CREATE TRIGGER fail AFTER UPDATE ON evener_checkpoints FOR EACH ROW EXECUTE FUNCTION fill()",
     "CREATE CONSTRAINT TRIGGER fail AFTER INSERT ON entries INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION fill()",
@@ -106,7 +106,7 @@ async fn handle(node: &Node, count: usize) -> Vec<String> {
     node.append("a", (0..count).map(|number| Noted { number })).await.unwrap();
     let waited = tokio::time::timeout(TIMEOUT, node.caught_up("p")).await.expect("no segment stays blocked");
     assert!(waited.as_ref().err().is_none_or(|error| error.code == "EV0608"), "{waited:?}");
-    node.dead_letters("p").list().await.unwrap().into_iter().map(|letter| letter.cause).collect()
+    node.dead_letters("p").list().await.unwrap().into_iter().map(|dead_letter| dead_letter.cause).collect()
 }
 
 async fn embedded(processor: Processor) -> Node {

@@ -94,10 +94,10 @@ async fn a_hung_worker_is_reported_by_its_name_until_it_answers() {
     }
     // The retries find no worker that can take them.
     tokio::time::sleep(Duration::from_secs(7)).await;
-    let letter = cluster.dead_letters("p").await.remove(0);
+    let dead_letter = cluster.dead_letters("p").await.remove(0);
     assert!(
-        letter.cause.starts_with("worker billing-7 did not answer within") && letter.attempts.len() == 1,
-        "{letter:?}"
+        dead_letter.cause.starts_with("worker billing-7 did not answer within") && dead_letter.attempts.len() == 1,
+        "{dead_letter:?}"
     );
     fs::remove_file(hang).unwrap();
     clears(&cluster, "worker-hung").await;

@@ -159,7 +159,7 @@ async fn a_canary_and_its_copies_leave_every_view_and_then_every_file() {
     assert!(erase(&cluster, "--tag of=gone").await.starts_with("erased 2 events"));
     assert_in_no_view(&cluster).await;
     cluster.wait_passed("stalled").await;
-    cluster.wait_for("aside", "free of letters", |processor| processor.set_aside.letters == 0).await;
+    cluster.wait_for("aside", "free of dead letters", |processor| processor.set_aside.letters == 0).await;
     assert_eq!(findings::appears(&cluster, "erasure-delayed").await.subject, "node/n3");
     until("it waits", async || run(&cluster, "erasures").await.contains("rewriting, waiting for n3")).await;
     assert!(!files_with(&cluster.folder().join("n3"), CANARY).is_empty());

@@ -4,9 +4,9 @@
 //! version of `ledger`, and as an event that one version of `billing` emits. A delivery is repeated only next to a kill
 //! or a freeze.
 
+mod dead_letters;
 mod deliveries;
 mod ledger;
-mod letters;
 
 use std::{collections::BTreeMap, fmt::Write, ops::Range, path::Path, time::Duration};
 
@@ -38,10 +38,10 @@ const CHANGES: [(Change, usize); 13] = [
     (Change::Processors(Verb::Move), 1),
     (Change::Processors(Verb::Reset), 3),
     (Change::Processors(Verb::Promote), 2),
-    (Change::Letters(&["retry"]), 1),
-    (Change::Letters(&["skip", "--yes"]), 1),
-    (Change::Letters(&["drop", "--yes"]), 1),
-    (Change::Letters(&["edit", "--data", "1"]), 1),
+    (Change::DeadLetters(&["retry"]), 1),
+    (Change::DeadLetters(&["skip", "--yes"]), 1),
+    (Change::DeadLetters(&["drop", "--yes"]), 1),
+    (Change::DeadLetters(&["edit", "--data", "1"]), 1),
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,7 @@ enum Change {
     JoinOrLeave,
     Processors(Verb),
     /// A `dead-letter` command on a sequence of `billing` that is lent.
-    Letters(&'static [&'static str]),
+    DeadLetters(&'static [&'static str]),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +80,7 @@ async fn run(events: u64, in_batches: bool) {
     changes.shuffle(&mut run.random);
     let (rounds, orders, begun) = (changes.len() as u64, ORDERS_MAX.min(events / 8), Instant::now());
     for (nth, change) in (1..).zip(changes) {
-        if matches!(change, Change::Letters(_)) {
+        if matches!(change, Change::DeadLetters(_)) {
             run.lend_poison().await;
         }
         run.import(events * nth / rounds, orders * nth / rounds).await;
@@ -194,8 +194,8 @@ impl Run {
         let handled = (0..STREAMS).map(|stream| format!("s{stream}")).map(|account| {
             let hash = hash::sequence(account.as_bytes());
             let segment = processor.segments.iter().find(|it| Segment { id: it.id, mask: it.mask }.holds(hash));
-            let letters = set_aside.iter().filter(|it| it.sequence == account).map(|it| it.letters[0].position);
-            let next = letters.fold(segment.unwrap().token, u64::min);
+            let dead_letters = set_aside.iter().filter(|it| it.sequence == account).map(|it| it.letters[0].position);
+            let next = dead_letters.fold(segment.unwrap().token, u64::min);
             (account, next)
         });
         let progress = Progress { handled: handled.collect(), entries: self.ledger.entries().await };
@@ -205,10 +205,10 @@ impl Run {
     /// Appends an order that always fails, and waits until its sequence is lent.
     async fn lend_poison(&self) {
         self.wait_until("billing", |processor| processor.version == self.versions["billing"]).await;
-        letters::append(&self.cluster, "poison").await;
+        dead_letters::append(&self.cluster, "poison").await;
         let head = self.cluster.processor("billing").await.head;
         self.wait_until("billing", |processor| processor.segments.iter().all(|segment| segment.token >= head)).await;
-        letters::wait_lent(&self.cluster, "billing").await;
+        dead_letters::wait_lent(&self.cluster, "billing").await;
     }
 
     fn any_node(&mut self) -> String {
@@ -237,7 +237,7 @@ impl Run {
                 self.cluster.run_ok(&["cluster", "leave", &node, "--yes"]).await;
                 self.cluster.wait_exit(&node).await;
             }
-            Change::Letters(verb) => {
+            Change::DeadLetters(verb) => {
                 self.cluster.run_ok(&[&["dead-letter"], verb, &["billing", "--sequence", "poison"]].concat()).await;
                 if matches!(verb[0], "retry" | "edit") {
                     self.cluster.run_ok(&["dead-letter", "drop", "billing", "--sequence", "poison", "--yes"]).await;

@@ -2,7 +2,7 @@
 //! has an older format, and without.
 //!
 //! `tests/data/version-1` is the directory of a stopped node, with the answers of that version: events with and without
-//! streams, tags, keys and given ids, refused and repeated appends, processors with letters, a stalled segment and
+//! streams, tags, keys and given ids, refused and repeated appends, processors with dead letters, a stalled segment and
 //! operations. All processors are paused, so that nothing changes.
 
 use std::{fs, path::Path};
@@ -46,10 +46,10 @@ async fn events(cluster: &TestCluster) -> Vec<Value> {
     lines(&answer.text().await.unwrap())
 }
 
-/// Returns the letters of a processor without times.
-fn letters_of(letters: &Value) -> Vec<Value> {
-    let letters = letters.as_array().unwrap().iter();
-    letters.map(|one| json!([one["sequence"], one["state"], one["cause"], one["letters"]])).collect()
+/// Returns the dead letters of a processor without times.
+fn dead_letters_of(dead_letters: &Value) -> Vec<Value> {
+    let dead_letters = dead_letters.as_array().unwrap().iter();
+    dead_letters.map(|one| json!([one["sequence"], one["state"], one["cause"], one["letters"]])).collect()
 }
 
 async fn check_opened(cluster: &TestCluster) {
@@ -57,12 +57,12 @@ async fn check_opened(cluster: &TestCluster) {
     let now = events(cluster).await;
     assert_eq!(now.len(), before.len());
     now.iter().zip(&before).for_each(|(now, before)| check_contains("an event", now, before));
-    let letters: Value = serde_json::from_str(&answered("letters.json")).unwrap();
+    let dead_letters: Value = serde_json::from_str(&answered("letters.json")).unwrap();
     for before in lines(&answered("processors.ndjson")) {
         let name = before["name"].as_str().unwrap();
         check_contains(name, &serde_json::to_value(cluster.processor(name).await).unwrap(), &before);
         let now = serde_json::to_value(cluster.dead_letters(name).await).unwrap();
-        assert_eq!(letters_of(&now), letters_of(&letters[name]), "{name}");
+        assert_eq!(dead_letters_of(&now), dead_letters_of(&dead_letters[name]), "{name}");
     }
     for before in lines(&answered("operations.ndjson")) {
         let id = before["operation"].as_str().unwrap();

@@ -147,12 +147,12 @@ async fn append_more(cluster: &TestCluster) {
     }
 }
 
-/// Lets a processor handle its backlog and its letters.
+/// Lets a processor handle its backlog and its dead letters.
 async fn finish(cluster: &TestCluster, name: &str) {
     cluster.run_ok(&["processor", "resume", name]).await;
     cluster.run_ok(&["dead-letter", "retry", name, "--all"]).await;
     cluster.wait_passed(name).await;
-    cluster.wait_for(name, "free of letters", |processor| processor.set_aside.letters == 0).await;
+    cluster.wait_for(name, "free of dead letters", |processor| processor.set_aside.letters == 0).await;
 }
 
 #[track_caller]

@@ -87,7 +87,7 @@ async fn every_order_ends_once(program: &Path, arguments: &[&str]) {
     for processor in ["fulfilment", "order-table"] {
         cluster.wait_passed(processor).await;
         // The events that a killed worker has left unanswered are set aside until their next attempt.
-        cluster.wait_for(processor, "free of letters", |it| it.set_aside.letters == 0).await;
+        cluster.wait_for(processor, "free of dead letters", |it| it.set_aside.letters == 0).await;
     }
     assert!(run(&command, &["pay"], &rounds[3][..1]).await.contains("3.0: refused, because it has expired"));
     let (streams, pool) = (streams(&cluster).await, SqliteConnectOptions::new().filename(&database));

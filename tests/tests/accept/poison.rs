@@ -49,10 +49,10 @@ async fn p6_a_failing_case_delays_only_itself() {
             (processor.set_aside.sequences, processor.set_aside.dead) == (1, 1)
         })
         .await;
-    let letters = cluster.dead_letters("receipts").await;
-    assert_eq!(letters[0].sequence, ALWAYS);
-    assert!(letters[0].cause.contains("fails as configured"), "{}", letters[0].cause);
-    assert_eq!(letters[0].letters.len(), of(ALWAYS), "its later events wait behind it");
+    let dead_letters = cluster.dead_letters("receipts").await;
+    assert_eq!(dead_letters[0].sequence, ALWAYS);
+    assert!(dead_letters[0].cause.contains("fails as configured"), "{}", dead_letters[0].cause);
+    assert_eq!(dead_letters[0].letters.len(), of(ALWAYS), "its later events wait behind it");
 
     let all = handled_events(&folder);
     let done: Vec<&Handled> = all.iter().filter(|seen| seen.ok).collect();
@@ -97,12 +97,12 @@ async fn due_until_dead(cluster: &TestCluster) -> BTreeMap<u32, Retry> {
     let until = tokio::time::Instant::now() + TIMEOUT + (1..attempts()).map(|attempt| wait(attempt).1).sum();
     let mut due = BTreeMap::new();
     loop {
-        let letters = cluster.dead_letters("receipts").await;
-        if let Some(letter) = letters.into_iter().find(|letter| letter.sequence == ALWAYS) {
-            let Some(at) = letter.retry_at else { return due };
+        let dead_letters = cluster.dead_letters("receipts").await;
+        if let Some(dead_letter) = dead_letters.into_iter().find(|dead_letter| dead_letter.sequence == ALWAYS) {
+            let Some(at) = dead_letter.retry_at else { return due };
             let at: jiff::Timestamp = at.parse().unwrap();
             let retry = Retry { due_us: u64::try_from(at.as_microsecond()).unwrap(), seen_us: now_us() };
-            due.entry(letter.letters[0].attempts).or_insert(retry);
+            due.entry(dead_letter.letters[0].attempts).or_insert(retry);
         }
         assert!(tokio::time::Instant::now() < until, "the case is not dead: {due:?}");
         pause().await;

@@ -26,7 +26,7 @@ async fn outages(cases: &[(u16, &[&str])], is_certain: bool) {
             .wait_for(&name, "stalled", |p| p.segments[0].reason.as_ref().is_some_and(|why| why.contains(&answered)))
             .await;
         assert!(!is_certain || waiting.set_aside.sequences == 0, "{status}: {waiting:?}");
-        assert!(cluster.dead_letters(&name).await.iter().all(|letter| letter.state != "dead"), "{status}");
+        assert!(cluster.dead_letters(&name).await.iter().all(|dead_letter| dead_letter.state != "dead"), "{status}");
         is_up.store(true, Relaxed);
         cluster.wait_for(&name, "done", |p| p.segments[0].token == p.head && p.set_aside.sequences == 0).await;
     }

@@ -100,8 +100,8 @@ async fn p5_p6_a_webhook_of_batches_gets_every_event_in_order() {
     assert!(batches.iter().any(|events| *events > 4), "{batches:?}");
     assert_eq!(batches.iter().sum::<u64>(), 39, "{batches:?}");
     assert!(received.values().all(|numbers| numbers.is_sorted()), "{received:?}");
-    let letters = cluster.dead_letters("hooks").await;
-    assert_eq!((letters.len(), letters[0].sequence.as_str()), (1, "poison"));
+    let dead_letters = cluster.dead_letters("hooks").await;
+    assert_eq!((dead_letters.len(), dead_letters[0].sequence.as_str()), (1, "poison"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,9 +133,9 @@ async fn p5_p6_a_webhook_gets_every_event_in_order_once_it_can_be_reached() {
     cluster.wait_passed("hooks").await;
     let expected = (0..5).map(|stream| (format!("s{stream}"), (0..4).map(|nth| stream + nth * 5).collect()));
     assert_eq!(*received.lock(), expected.collect());
-    let letters = cluster.dead_letters("hooks").await;
-    assert_eq!((letters.len(), letters[0].sequence.as_str()), (1, "poison"));
-    assert!(letters[0].cause.contains("answered 422 Unprocessable Entity"), "{}", letters[0].cause);
+    let dead_letters = cluster.dead_letters("hooks").await;
+    assert_eq!((dead_letters.len(), dead_letters[0].sequence.as_str()), (1, "poison"));
+    assert!(dead_letters[0].cause.contains("answered 422 Unprocessable Entity"), "{}", dead_letters[0].cause);
 
     let unlisted = format!("localhost:{port}");
     let (_, stderr) =

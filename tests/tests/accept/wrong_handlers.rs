@@ -24,8 +24,8 @@ async fn a_faulty_handler_program_is_reported_with_its_fault() {
     }
     for (name, _, fault) in programs {
         cluster.wait_for(name, "set aside", |processor| processor.set_aside.dead == 1).await;
-        let letters = cluster.dead_letters(name).await;
-        assert!(letters[0].cause.contains(fault), "{name}: {}", letters[0].cause);
+        let dead_letters = cluster.dead_letters(name).await;
+        assert!(dead_letters[0].cause.contains(fault), "{name}: {}", dead_letters[0].cause);
         let output = cluster.run_ok(&["dead-letter", "list", name, "-o", "json"]).await;
         assert!(output.contains("cause"), "{output}");
     }

@@ -154,8 +154,8 @@ pub(crate) async fn a_refused_event_delays_only_its_sequence(rig: &mut Rig, sett
     let _bridges = (rig.bridge("out", "large", ""), rig.bridge("in", "large", ""));
     rig.published("large").await;
     assert_eq!(by_stream(rig.stored("large", 6).await), events[1..7]);
-    let letters = rig.cluster.run_ok(&["dead-letter", "list", "large-out", "-o", "json"]).await;
-    assert!(letters.contains(cause), "{letters}");
+    let dead_letters = rig.cluster.run_ok(&["dead-letter", "list", "large-out", "-o", "json"]).await;
+    assert!(dead_letters.contains(cause), "{dead_letters}");
     assert_eq!(rig.cluster.processor("large-out").await.set_aside.sequences, 1);
 }
 

@@ -47,8 +47,8 @@ async fn only_unroutable_events_are_set_aside(rig: &mut Rig) {
     let mut read: Vec<String> = serde_json::from_value(rig.peer("read", "routes", Value::Null)).unwrap();
     read.sort();
     assert_eq!(read, ["0", "1", "3", "5", "6"]);
-    let letters = rig.cluster.run_ok(&["dead-letter", "list", "routes-out", "-o", "json"]).await;
-    assert!(letters.contains("no queue takes") && letters.contains("255 bytes"), "{letters}");
+    let dead_letters = rig.cluster.run_ok(&["dead-letter", "list", "routes-out", "-o", "json"]).await;
+    assert!(dead_letters.contains("no queue takes") && dead_letters.contains("255 bytes"), "{dead_letters}");
     bridge.stop().await;
     let _bridge = rig.bridge("out", "routes", "--allow-unroutable");
     rig.cluster.wait_for("routes-out", "one dead letter", |processor| processor.set_aside.sequences == 1).await;

@@ -166,8 +166,8 @@ async fn a_refused_emission_is_set_aside_and_a_version_is_promoted(servers: &Mon
     order(&store, 0).await;
     order(&store, 1).await;
     has_dead_sequence(&first).await;
-    let letter = until(async || first.dead_letters().await.unwrap().pop().filter(|one| one.state == "dead")).await;
-    assert_eq!((&*letter.sequence, letter.count), ("7", 2));
+    let dead_letter = until(async || first.dead_letters().await.unwrap().pop().filter(|one| one.state == "dead")).await;
+    assert_eq!((&*dead_letter.sequence, dead_letter.count), ("7", 2));
     first.stop().await;
 
     validate(doc! {}).await.unwrap();

@@ -8,8 +8,8 @@ use super::*;
 use crate::{
     command::SequenceLease,
     coordinator::Bounds,
+    dead_letter::Failure,
     id::{ComponentId, Epoch, SegmentId},
-    letter::Failure,
     limits::LimitName,
 };
 
@@ -30,7 +30,7 @@ enum Event {
 enum Step {
     /// The worker reports these events, this number of results of tries, and perhaps a stall or the end of one.
     Report(Vec<Event>, usize, Option<bool>),
-    /// As much as fits is sent: at most this number of letters.
+    /// As much as fits is sent: at most this number of dead letters.
     Send(usize),
     /// The answer arrives.
     Answered,
@@ -63,39 +63,39 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     collection::vec(step, 0..120)
 }
 
-/// A log that knows one segment: it accepts letters in order, refuses those that it has no room for, and moves the
-/// token no further than the first refused letter.
+/// A log that knows one segment: it accepts dead letters in order, refuses those that it has no room for, and moves the
+/// token no further than the first refused dead letter.
 #[derive(Default)]
 struct Log {
     token: u64,
-    /// Letters that hold the token, in the order of arrival.
-    holding: Vec<LetterMove>,
-    tries: Vec<LetterMove>,
-    stall: Option<LetterMove>,
+    /// Dead letters that hold the token, in the order of arrival.
+    holding: Vec<DeadLetterMove>,
+    tries: Vec<DeadLetterMove>,
+    stall: Option<DeadLetterMove>,
     is_full: bool,
 }
 
 impl Log {
-    /// Evaluates one progress; returns whether the limit refused a letter.
-    fn apply(&mut self, next: Position, letters: &[LetterMove]) -> bool {
+    /// Evaluates one progress; returns whether the limit refused a dead letter.
+    fn apply(&mut self, next: Position, dead_letters: &[DeadLetterMove]) -> bool {
         let mut held = None;
-        for letter in letters {
-            match letter.holds() {
+        for dead_letter in dead_letters {
+            match dead_letter.holds() {
                 _ if held.is_some() => {}
                 Some(position) if position.0 < self.token => {}
                 Some(position) if self.is_full => held = Some(position),
-                Some(_) => self.holding.push(letter.clone()),
-                None if is_about_stall(letter) => self.stall = Some(letter.clone()),
-                None if self.tries.contains(letter) => {}
-                None => self.tries.push(letter.clone()),
+                Some(_) => self.holding.push(dead_letter.clone()),
+                None if is_about_stall(dead_letter) => self.stall = Some(dead_letter.clone()),
+                None if self.tries.contains(dead_letter) => {}
+                None => self.tries.push(dead_letter.clone()),
             }
         }
         self.token = self.token.max(held.map_or(next, |held| next.min(held)).0);
         held.is_some()
     }
 
-    fn has(&self, letter: &LetterMove) -> bool {
-        self.holding.contains(letter) || self.tries.contains(letter)
+    fn has(&self, dead_letter: &DeadLetterMove) -> bool {
+        self.holding.contains(dead_letter) || self.tries.contains(dead_letter)
     }
 }
 
@@ -103,16 +103,16 @@ impl Log {
 struct Setup {
     outbox: Outbox,
     log: Log,
-    /// Whether the outbox is for lent letters: its worker reports results of tries only, and moves no token.
+    /// Whether the outbox is for lent dead letters: its worker reports results of tries only, and moves no token.
     is_lent: bool,
     now: u64,
     events: u64,
     /// Reports of the present worker.
     reports: u64,
-    /// All letters, each with the report of the present worker that had it; 0 if a predecessor had it.
-    reported: Vec<(u64, LetterMove)>,
-    last_stall: Option<LetterMove>,
-    sent: Option<(Position, Vec<LetterMove>)>,
+    /// All dead letters, each with the report of the present worker that had it; 0 if a predecessor had it.
+    reported: Vec<(u64, DeadLetterMove)>,
+    last_stall: Option<DeadLetterMove>,
+    sent: Option<(Position, Vec<DeadLetterMove>)>,
 }
 
 impl Setup {
@@ -130,62 +130,62 @@ impl Setup {
         }
     }
 
-    fn letter_of(position: u64, event: Event) -> Option<LetterMove> {
+    fn dead_letter_of(position: u64, event: Event) -> Option<DeadLetterMove> {
         let position = Position(position);
         let (segment, epoch, sequence, kind) = (SEGMENT, EPOCH, sequence(position.0), String::new());
         match event {
             Event::Handled => None,
             Event::SetAside => {
-                Some(LetterMove::SetAside { segment, epoch, sequence, position, kind, failure: failure() })
+                Some(DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure: failure() })
             }
-            Event::Queued => Some(LetterMove::Queue { segment, epoch, sequence, position, kind }),
-            Event::Skipped => Some(LetterMove::Skipped { segment, epoch, sequence, position }),
+            Event::Queued => Some(DeadLetterMove::Queue { segment, epoch, sequence, position, kind }),
+            Event::Skipped => Some(DeadLetterMove::Skipped { segment, epoch, sequence, position }),
         }
     }
 
     fn report(&mut self, events: &[Event], tries: usize, stall: Option<bool>) {
-        let mut letters = Vec::new();
+        let mut dead_letters = Vec::new();
         for nth in 0..tries as u64 {
             let (lease, unique) =
                 (SequenceLease::Claim(SEGMENT, EPOCH), Position(1_000_000 + self.reported.len() as u64 + nth));
-            letters.push(LetterMove::Done { lease, sequence: sequence(0), position: unique, skipped: false });
+            dead_letters.push(DeadLetterMove::Done { lease, sequence: sequence(0), position: unique, skipped: false });
         }
         let events = if self.is_lent { &[] } else { events };
         for (position, event) in (self.events..).zip(events) {
-            letters.extend(Self::letter_of(position, *event));
+            dead_letters.extend(Self::dead_letter_of(position, *event));
         }
         self.events += events.len() as u64;
         if let Some(stalls) = stall.filter(|_| !self.is_lent) {
             let (segment, epoch, position) = (SEGMENT, EPOCH, Position(self.events));
             self.last_stall = Some(match stalls {
-                true => LetterMove::Stall { segment, epoch, position, failure: failure(), unable: false },
-                false => LetterMove::Resume { segment, epoch, position },
+                true => DeadLetterMove::Stall { segment, epoch, position, failure: failure(), unable: false },
+                false => DeadLetterMove::Resume { segment, epoch, position },
             });
-            letters.extend(self.last_stall.clone());
+            dead_letters.extend(self.last_stall.clone());
         }
         self.reports += 1;
-        let kept = letters.iter().filter(|letter| !is_about_stall(letter));
-        self.reported.extend(kept.map(|letter| (self.reports, letter.clone())));
+        let kept = dead_letters.iter().filter(|dead_letter| !is_about_stall(dead_letter));
+        self.reported.extend(kept.map(|dead_letter| (self.reports, dead_letter.clone())));
         let (done, emitted) = (events.len(), Vec::new());
-        self.outbox.receive(Report { number: self.reports, done, letters, emitted, drained: false });
+        self.outbox.receive(Report { number: self.reports, done, dead_letters, emitted, drained: false });
     }
 
     fn send(&mut self, letters_max: usize) {
         if self.sent.is_some() {
             return;
         }
-        let bounds = Bounds { progress_letters_max: letters_max, ..Bounds::default() };
-        let ((mut room, _), mut letters) = (Room::of(bounds), Vec::new());
+        let bounds = Bounds { progress_dead_letters_max: letters_max, ..Bounds::default() };
+        let ((mut room, _), mut dead_letters) = (Room::of(bounds), Vec::new());
         let next = Position(self.events);
-        let sent = self.outbox.send(Moment(self.now), next, &mut room, &mut letters);
+        let sent = self.outbox.send(Moment(self.now), next, &mut room, &mut dead_letters);
         assert!(sent <= next && sent >= self.outbox.acknowledged_position());
-        assert!(letters.len() <= letters_max);
-        self.sent = Some((sent, letters));
+        assert!(dead_letters.len() <= letters_max);
+        self.sent = Some((sent, dead_letters));
     }
 
     fn answer(&mut self, is_processed: bool, is_lost: bool) {
-        let Some((next, letters)) = self.sent.take() else { return };
-        let is_refused = is_processed && self.log.apply(next, &letters);
+        let Some((next, dead_letters)) = self.sent.take() else { return };
+        let is_refused = is_processed && self.log.apply(next, &dead_letters);
         if is_lost {
             return self.outbox.take_back(Moment(self.now));
         }
@@ -199,8 +199,8 @@ impl Setup {
 
     /// Starts another worker. A coordinator does that only if nothing is pending or in flight.
     fn restart(&mut self) {
-        let nothing_in_flight = self.sent.as_ref().is_none_or(|(_, letters)| letters.is_empty());
-        if nothing_in_flight && !self.outbox.has_letters() && self.outbox.unacknowledged_events() == 0 {
+        let nothing_in_flight = self.sent.as_ref().is_none_or(|(_, dead_letters)| dead_letters.is_empty());
+        if nothing_in_flight && !self.outbox.has_dead_letters() && self.outbox.unacknowledged_events() == 0 {
             self.outbox.restart();
             self.reports = 0;
             self.reported.iter_mut().for_each(|(report, _)| *report = 0);
@@ -223,20 +223,23 @@ impl Setup {
     /// Checks the properties that the coordinator and the worker rely on, after every step.
     fn check(&self) {
         let refused: BTreeSet<_> = self.outbox.refused_sequences().map(|(sequence, _)| sequence).collect();
-        for (report, letter) in &self.reported {
-            if letter.holds().is_some_and(|position| position.0 < self.log.token) {
-                assert!(self.log.has(letter), "the token passed a letter that the log does not have: {letter:?}");
+        for (report, dead_letter) in &self.reported {
+            if dead_letter.holds().is_some_and(|position| position.0 < self.log.token) {
+                assert!(
+                    self.log.has(dead_letter),
+                    "the token passed a dead letter that the log does not have: {dead_letter:?}"
+                );
             }
-            let is_known = match letter {
-                LetterMove::Skipped { .. } => true,
-                LetterMove::SetAside { sequence, .. } | LetterMove::Queue { sequence, .. } => {
-                    refused.contains(sequence) || self.log.has(letter)
+            let is_known = match dead_letter {
+                DeadLetterMove::Skipped { .. } => true,
+                DeadLetterMove::SetAside { sequence, .. } | DeadLetterMove::Queue { sequence, .. } => {
+                    refused.contains(sequence) || self.log.has(dead_letter)
                 }
-                _ => self.log.has(letter),
+                _ => self.log.has(dead_letter),
             };
             assert!(
                 is_known || *report == 0 || *report > self.outbox.settled(),
-                "settled although the log never had it: {letter:?}"
+                "settled although the log never had it: {dead_letter:?}"
             );
         }
         let again = self.events.saturating_sub(self.log.token);
@@ -265,9 +268,17 @@ impl Setup {
         self.take(&Step::Answered);
         assert!(self.outbox.is_empty());
         assert_eq!(self.log.token, self.events);
-        let holding = self.reported.iter().map(|(_, letter)| letter).filter(|letter| letter.holds().is_some());
+        let holding = self
+            .reported
+            .iter()
+            .map(|(_, dead_letter)| dead_letter)
+            .filter(|dead_letter| dead_letter.holds().is_some());
         assert_eq!(self.log.holding, holding.cloned().collect::<Vec<_>>(), "each arrives once, in order");
-        let tries = self.reported.iter().map(|(_, letter)| letter).filter(|letter| letter.holds().is_none());
+        let tries = self
+            .reported
+            .iter()
+            .map(|(_, dead_letter)| dead_letter)
+            .filter(|dead_letter| dead_letter.holds().is_none());
         assert_eq!(self.log.tries, tries.cloned().collect::<Vec<_>>());
         assert_eq!(self.log.stall, self.last_stall, "only the latest counts");
     }
@@ -299,7 +310,7 @@ fn an_abandoned_outbox_awaits_its_answer_and_is_empty_after_it() {
     setup.take(&Step::Send(4));
     setup.take(&Step::Report(vec![Event::Handled], 0, None));
     setup.outbox.abandon();
-    assert!(setup.outbox.is_in_flight() && !setup.outbox.has_letters());
+    assert!(setup.outbox.is_in_flight() && !setup.outbox.has_dead_letters());
     assert_eq!(setup.outbox.unacknowledged_events(), 0);
     setup.outbox.take_back(Moment(0));
     assert!(setup.outbox.is_empty());
@@ -309,15 +320,19 @@ fn an_abandoned_outbox_awaits_its_answer_and_is_empty_after_it() {
 fn p5_a_renewal_waits_for_emitted_events_but_no_failure_overtakes_it() {
     let failure = Failure { attempt: 1, cause: String::new(), wait_ms: 0, random: 0, last: false };
     let (sequence, position) = (SequenceKey { component: ComponentId(0), name: "a".into() }, Position(5));
-    let aside = LetterMove::SetAside { segment: SEGMENT, epoch: EPOCH, sequence, position, kind: "t".into(), failure };
-    let letters = vec![LetterMove::Renew { segment: SEGMENT, epoch: EPOCH }, aside];
+    let aside =
+        DeadLetterMove::SetAside { segment: SEGMENT, epoch: EPOCH, sequence, position, kind: "t".into(), failure };
+    let dead_letters = vec![DeadLetterMove::Renew { segment: SEGMENT, epoch: EPOCH }, aside];
     for (emitted_at, letters_max, expected) in [(4, 9, 0), (6, 9, 2), (6, 1, 0)] {
-        let emitted =
-            vec![crate::worker::Emitted { position: Position(emitted_at), letter: None, output: Vec::new().into() }];
+        let emitted = vec![crate::worker::Emitted {
+            position: Position(emitted_at),
+            dead_letter: None,
+            output: Vec::new().into(),
+        }];
         let (mut outbox, mut sent) = (Outbox::default(), Vec::new());
-        outbox.receive(Report { number: 1, done: 2, letters: letters.clone(), emitted, drained: false });
-        let (mut room, _) = Room::of(Bounds { progress_letters_max: letters_max, ..Bounds::default() });
+        outbox.receive(Report { number: 1, done: 2, dead_letters: dead_letters.clone(), emitted, drained: false });
+        let (mut room, _) = Room::of(Bounds { progress_dead_letters_max: letters_max, ..Bounds::default() });
         outbox.send(Moment(0), Position(7), &mut room, &mut sent);
-        assert_eq!((sent.len(), outbox.letters.len()), (expected, 2 - expected));
+        assert_eq!((sent.len(), outbox.dead_letters.len()), (expected, 2 - expected));
     }
 }

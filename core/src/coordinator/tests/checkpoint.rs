@@ -52,7 +52,7 @@ fn sequencing() -> impl Strategy<Value = Sequencing> {
     prop_oneof![2 => Just(Sequencing::KeyElseStream), 1 => Just(three_components())]
 }
 
-/// So few sequences can be set aside that the log refuses letters.
+/// So few sequences can be set aside that the log refuses dead letters.
 fn few_sequences() -> impl Strategy<Value = Limits> {
     (1_u32..3).prop_map(|sequences_max| Limits { sequences_max, ..Limits::DEFAULT })
 }

@@ -115,7 +115,8 @@ fn p6_an_event_that_one_component_cannot_handle_delays_no_other_component() {
         let handled = |cluster: &TestCluster, component: ComponentId| -> Vec<u64> {
             let of = cluster.calls.iter().filter(|call| call.component == component && call.ok);
             let mut positions: Vec<u64> = of.map(|call| call.position).collect();
-            // A letter that emits events may be tried again, before the log knows that those before it are handled.
+            // A dead letter that emits events may be tried again, before the log knows that those before it are
+            // handled.
             positions.dedup();
             positions
         };

@@ -9,8 +9,8 @@ use std::{
 
 use crate::{
     command::SequenceLease,
+    dead_letter::SequenceKey,
     id::{Epoch, NodeId, SegmentId},
-    letter::SequenceKey,
     processor::Processor,
     segment::Segment,
 };

@@ -12,7 +12,7 @@ use super::{
     test_cluster::{Faults, NODES, TestCluster},
 };
 use crate::{
-    command::{Change, LetterChange},
+    command::{Change, DeadLetterChange},
     id::Position,
     limits::Limits,
     processor::OnError,
@@ -27,7 +27,7 @@ fn step() -> impl Strategy<Value = Option<Action>> {
         1 => (1..=NODES).prop_map(Disturbance::Move),
         4 => Just(Disturbance::PassTime),
         1 => (1..=NODES).prop_map(Disturbance::ToggleHang),
-        1 => (0..SEQUENCES).prop_map(|sequence| Disturbance::ChangeLetters(sequence, LetterChange::Retry)),
+        1 => (0..SEQUENCES).prop_map(|sequence| Disturbance::ChangeDeadLetters(sequence, DeadLetterChange::Retry)),
         120 => (0_usize..1_000).prop_map(Disturbance::TakeStep),
     ];
     let action = prop_oneof![100 => other.prop_map(Action::Other), 1 => reshape::reshape()];

@@ -5,7 +5,7 @@ use super::{
     test_cluster::{Faults, Step, TestCluster},
 };
 use crate::{
-    command::{Change, LetterMove},
+    command::{Change, DeadLetterMove},
     coordinator::{Halt, STALLED},
     id::FeatureLevel,
     limits::{LimitName, Limits},
@@ -60,22 +60,22 @@ fn a_stalled_segment_reports_the_limit_it_reached() {
 }
 
 #[test]
-fn a_sequence_stays_set_aside_while_refused_letters_are_sent_again() {
+fn a_sequence_stays_set_aside_while_refused_dead_letters_are_sent_again() {
     let faults = Faults { fail: [(0, 1)].into(), ..Faults::default() };
     let limits = Limits { letters_max: 1, ..Limits::DEFAULT };
     let mut cluster = TestCluster::new(3, OnError::SetAside, limits, faults);
     cluster.state.level = FeatureLevel::ABILITIES;
     (0..2).for_each(|_| cluster.append("s0"));
-    // Letters that had room are done, and those that had none are in flight again.
+    // Dead letters that had room are done, and those that had none are in flight again.
     let sent_again = |cluster: &TestCluster| {
         let sent = cluster
             .nodes
             .values()
             .filter_map(|node| node.progress.as_ref())
-            .flat_map(|(_, progress, _)| &progress.letters);
+            .flat_map(|(_, progress, _)| &progress.dead_letters);
         cluster.calls.len() > 1
             && cluster.processor().set_aside.is_empty()
-            && sent.filter_map(LetterMove::holds).count() > 0
+            && sent.filter_map(DeadLetterMove::holds).count() > 0
     };
     while !sent_again(&cluster) {
         match cluster.enabled().first().cloned() {
@@ -90,7 +90,7 @@ fn a_sequence_stays_set_aside_while_refused_letters_are_sent_again() {
     while let Some(step) = cluster.enabled().into_iter().find(|step| !matches!(step, Step::ApplyProgress(_))) {
         cluster.take(step);
     }
-    assert!(cluster.calls.iter().all(|call| call.position < 2), "event 2 overtakes the letters");
+    assert!(cluster.calls.iter().all(|call| call.position < 2), "event 2 overtakes the dead letters");
     assert!(cluster.settle(cluster.now + 600_000));
     assert_all_handled_in_order(&cluster, false);
     assert_settled(&cluster);

@@ -9,9 +9,9 @@ use super::{
     test_cluster::{Faults, NODES, TestCluster},
 };
 use crate::{
-    command::{Change, LetterChange, Outcome, Selection},
+    command::{Change, DeadLetterChange, Outcome, Selection},
+    dead_letter::{DeadLetterEdit, Loan},
     id::{Epoch, FeatureLevel, NodeId, SegmentId},
-    letter::{LetterEdit, Loan},
     limits::Limits,
     processor::OnError,
     replay::ResetTo,
@@ -23,8 +23,11 @@ const LIMITS: Limits = Limits { own_attempts: 1, ..Limits::DEFAULT };
 /// Loans are given, taken back because of deaths and by operators, and overlap with hand-overs.
 fn loan_disturbance() -> impl Strategy<Value = Disturbance> {
     let node = 1..=NODES;
-    let change =
-        prop_oneof![3 => Just(LetterChange::Retry), 1 => Just(LetterChange::Skip), 1 => Just(LetterChange::Drop)];
+    let change = prop_oneof![
+        3 => Just(DeadLetterChange::Retry),
+        1 => Just(DeadLetterChange::Skip),
+        1 => Just(DeadLetterChange::Drop),
+    ];
     prop_oneof![
         12 => (0..2 * SEQUENCES).prop_map(Disturbance::Append),
         1 => node.clone().prop_map(Disturbance::Kill),
@@ -38,7 +41,7 @@ fn loan_disturbance() -> impl Strategy<Value = Disturbance> {
         2 => any::<usize>().prop_map(Disturbance::Split),
         2 => any::<usize>().prop_map(Disturbance::Merge),
         6 => (0_usize..1_000).prop_map(Disturbance::DelayedWrite),
-        3 => (0..2 * SEQUENCES, change).prop_map(|(sequence, change)| Disturbance::ChangeLetters(sequence, change)),
+        3 => (0..2 * SEQUENCES, change).prop_map(|(sequence, change)| Disturbance::ChangeDeadLetters(sequence, change)),
         60 => (0_usize..1_000).prop_map(Disturbance::TakeStep),
     ]
 }
@@ -107,10 +110,10 @@ fn p4_a_lost_borrower_writes_nothing_once_another_node_has_written() {
 
 #[test]
 fn p4_an_operators_retry_of_a_lent_sequence_fences_its_borrower_at_an_earlier_level() {
-    for change in [LetterChange::Retry, LetterChange::Skip, LetterChange::Drop] {
+    for change in [DeadLetterChange::Retry, DeadLetterChange::Skip, DeadLetterChange::Drop] {
         let (mut cluster, _, loan) = lent();
         cluster.state.level = FeatureLevel::RECHECKS;
-        cluster.change_letters("lent", change);
+        cluster.change_dead_letters("lent", change);
         cluster.append("other");
         cluster.run_until(|cluster| cluster.calls.iter().any(|call| call.position == 1));
         cluster.slow.clear();
@@ -179,7 +182,7 @@ fn a_leaving_node_returns_loans_that_wait_for_a_retry() {
     let (before, first) = (claim(&cluster), loan_of(&cluster).expect("it was waited for"));
     cluster.drain(first.node);
     cluster.run_until(|cluster| loan_of(cluster).is_some_and(|other| other.node != first.node));
-    assert_eq!(cluster.calls.len(), 1, "the scheduled letter was not tried");
+    assert_eq!(cluster.calls.len(), 1, "the scheduled dead letter was not tried");
     assert_eq!(claim(&cluster), before);
     finish(&mut cluster);
 }
@@ -231,9 +234,9 @@ fn a_leaving_borrower_with_progress_in_flight_returns_its_other_loans() {
 
 #[test]
 fn p5_p6_a_change_of_a_lent_sequence_disturbs_no_other_and_keeps_its_own_order() {
-    let changes = [LetterChange::Retry, LetterChange::Skip, LetterChange::Drop];
-    let changes = changes.map(|change| Change::Letters("p".into(), Selection::All, change));
-    for change in changes.into_iter().chain([Change::EditLetter("p".into(), LetterEdit::json("lent", "1"))]) {
+    let changes = [DeadLetterChange::Retry, DeadLetterChange::Skip, DeadLetterChange::Drop];
+    let changes = changes.map(|change| Change::DeadLetters("p".into(), Selection::All, change));
+    for change in changes.into_iter().chain([Change::EditDeadLetter("p".into(), DeadLetterEdit::json("lent", "1"))]) {
         let (mut cluster, owner, _) = lent();
         cluster.slow.insert(owner);
         cluster.append("other");
@@ -259,7 +262,7 @@ fn handled(cluster: &TestCluster) -> Vec<u64> {
 #[test]
 fn p4_a_borrower_that_dies_with_a_recalled_loan_is_fenced() {
     let (mut cluster, _, loan) = lent();
-    cluster.change_letters("lent", LetterChange::Drop);
+    cluster.change_dead_letters("lent", DeadLetterChange::Drop);
     cluster.append("lent");
     cluster.kill(loan.node);
     assert!(cluster.settle(cluster.now + 60_000));

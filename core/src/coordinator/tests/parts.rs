@@ -9,8 +9,8 @@ use super::{
     test_cluster::{Faults, TestCluster},
 };
 use crate::{
+    dead_letter::DeadLetter,
     id::{NodeId, Position, SegmentId},
-    letter::Letter,
     limits::Limits,
     processor::OnError,
 };
@@ -45,7 +45,7 @@ fn send_all(cluster: &mut TestCluster) -> usize {
 }
 
 type SegmentSummary = (SegmentId, Position, Option<NodeId>, Option<Position>);
-type SetAsideContent = (String, Vec<Letter>, String, u32, Option<NodeId>);
+type SetAsideContent = (String, Vec<DeadLetter>, String, u32, Option<NodeId>);
 
 /// Returns the state of the log without times.
 fn known(cluster: &TestCluster) -> (Vec<SegmentSummary>, Vec<SetAsideContent>, u64) {
@@ -54,8 +54,8 @@ fn known(cluster: &TestCluster) -> (Vec<SegmentSummary>, Vec<SetAsideContent>, u
         (*id, record.token.low(), record.claim.owner, record.stalled.as_ref().map(|stall| stall.position))
     });
     let set_aside = processor.set_aside.iter().map(|(key, aside)| {
-        let letters = aside.letters.iter().collect();
-        (key.name.clone(), letters, aside.cause.clone(), aside.wait_ms, aside.loan.map(|loan| loan.node))
+        let dead_letters = aside.dead_letters.iter().collect();
+        (key.name.clone(), dead_letters, aside.cause.clone(), aside.wait_ms, aside.loan.map(|loan| loan.node))
     });
     (records.collect(), set_aside.collect(), processor.skipped)
 }
@@ -117,7 +117,7 @@ fn p10_a_stalled_event_is_not_retried_while_no_progress_can_be_sent() {
     cluster.take(Step::ApplyProgress(node));
     retry_without_progress(&mut cluster);
     let (_, progress, _) = cluster.nodes[&node].progress.as_ref().expect("the next progress is sent");
-    assert_eq!((cluster.calls.len(), progress.letters.len()), (2, 1));
+    assert_eq!((cluster.calls.len(), progress.dead_letters.len()), (2, 1));
 }
 
 #[test]

@@ -14,9 +14,9 @@ use super::{
 };
 use crate::{
     command::{Change, Outcome},
+    dead_letter::SequenceKey,
     hash,
     id::{ComponentId, Epoch, FeatureLevel, Position},
-    letter::SequenceKey,
     processor::OnError,
     replay::ResetTo,
 };
@@ -29,7 +29,7 @@ struct Reset {
     from: u64,
     /// The events that had been passed before it, or before an earlier one.
     passed: BTreeSet<u64>,
-    /// Events of letters that it dropped and that were never handled.
+    /// Events of dead letters that it dropped and that were never handled.
     unhandled: BTreeSet<u64>,
 }
 
@@ -87,11 +87,12 @@ impl Resets {
     /// Returns whether an event must be marked as a replay for a handler that has received this epoch, if that is
     /// certain.
     fn replays(&self, position: u64, epoch: Epoch) -> Option<bool> {
-        // An event before the position of a reset is a letter that the reset has kept as it was.
+        // An event before the position of a reset is a dead letter that the reset has kept as it was.
         let reset = self.all.iter().rev().find(|reset| reset.epoch < epoch && reset.from <= position);
         let Some(reset) = reset else { return Some(false) };
         let replays = reset.passed.contains(&position) && !reset.unhandled.contains(&position);
-        // After the end of a replay, its letters are marked, and letters from before the reset are as they were.
+        // After the end of a replay, its dead letters are marked, and dead letters from before the reset are as they
+        // were.
         let ended = self.ends.iter().any(|end| *end >= reset.epoch && *end < epoch);
         (!(ended && replays)).then_some(replays)
     }

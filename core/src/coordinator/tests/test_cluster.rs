@@ -30,17 +30,17 @@ use crate::{
     backoff::Backoff,
     checkpoint::Checkpoint,
     command::{
-        Admit, Assign, Begin, Bootstrap, Change, Command, Emission, Entry, HandOver, LetterChange, Operate, Outcome,
-        Progress, Selection, SequenceLease,
+        Admit, Assign, Begin, Bootstrap, Change, Command, DeadLetterChange, Emission, Entry, HandOver, Operate,
+        Outcome, Progress, Selection, SequenceLease,
     },
     coordinator::{Bounds, Coordinator, Effect, Hook, Input, ProcessorView, WorkerId},
     criteria::Criteria,
+    dead_letter::SequenceKey,
     event::Event,
     id::{
         ClusterId, ComponentId, ContextId, Epoch, FeatureLevel, Incarnation, LogIndex, NodeId, Position, ProcessorId,
         SegmentId, SessionId,
     },
-    letter::SequenceKey,
     limits::Limits,
     processor::{Definition, Handler, OnError, Processor, Start},
     segment::{Segment, SegmentSet},
@@ -65,7 +65,7 @@ pub(super) struct Faults {
     pub(super) skip: BTreeSet<u64>,
     /// How many tries of an event find no handler to call.
     pub(super) unable: BTreeMap<u64, u32>,
-    /// Letters and tokens for which one progress has room, if not the usual number.
+    /// Dead letters and tokens for which one progress has room, if not the usual number.
     pub(super) room: Option<usize>,
     /// The minimum size of each cause.
     pub(super) cause_bytes: usize,
@@ -87,7 +87,7 @@ pub(super) struct TestCluster {
     pub(super) slow: BTreeSet<NodeId>,
     /// How many of the next reads of a node have events whose sequences nothing there can name.
     pub(super) unnamed: BTreeMap<NodeId, u32>,
-    /// How often an operator changed letters.
+    /// How often an operator changed dead letters.
     pub(super) operator_changes: usize,
     /// The database to which the handlers write.
     pub(super) database: Database,
@@ -136,7 +136,7 @@ struct TestWorker {
     mail: VecDeque<worker::Input<TestEvent>>,
     run: Option<Run>,
     tries: VecDeque<Tried>,
-    /// The sequences for whose letters the log is read, with the first and the last position.
+    /// The sequences for whose dead letters the log is read, with the first and the last position.
     lists: VecDeque<(SequenceKey, Position, Position)>,
     wake: Option<u64>,
 }
@@ -265,7 +265,7 @@ impl TestCluster {
         let Outcome::Begun(session) = self.apply(Command::Begin(begin)) else { panic!("a process begins") };
         let mut bounds = Bounds { batch_events_max: BATCH, block_events_max: 3, ..Bounds::default() };
         if let Some(room) = self.faults.room {
-            (bounds.progress_letters_max, bounds.progress_tokens_max, bounds.progress_bytes_max) =
+            (bounds.progress_dead_letters_max, bounds.progress_tokens_max, bounds.progress_bytes_max) =
                 (room, room, room * 300);
         }
         let coordinator = Coordinator::new(ProcessorId(1), bounds);
@@ -327,15 +327,15 @@ impl TestCluster {
         }
     }
 
-    /// Changes the letters of a sequence, if it is set aside.
-    pub(super) fn change_letters(&mut self, sequence: &str, change: LetterChange) {
+    /// Changes the dead letters of a sequence, if it is set aside.
+    pub(super) fn change_dead_letters(&mut self, sequence: &str, change: DeadLetterChange) {
         self.operator_changes += 1;
         let selection = Selection::Sequence(ComponentId(0), sequence.into());
-        self.change(Change::Letters("p".into(), selection, change));
+        self.change(Change::DeadLetters("p".into(), selection, change));
     }
 
     pub(super) fn retry_all(&mut self) {
-        self.change(Change::Letters("p".into(), Selection::All, LetterChange::Retry));
+        self.change(Change::DeadLetters("p".into(), Selection::All, DeadLetterChange::Retry));
     }
 
     /// Returns all steps that are possible without time passing.
@@ -387,7 +387,7 @@ impl TestCluster {
             Step::Mail(node) => self.mail(node),
             Step::WorkerMail(node, worker) => self.worker_mail(node, worker),
             Step::Handle(node, worker) => self.handle(node, worker),
-            Step::Try(node, worker) => self.try_letter(node, worker),
+            Step::Try(node, worker) => self.try_dead_letter(node, worker),
             Step::List(node, worker) => self.list(node, worker),
             Step::Read(node) => self.read(node),
             Step::Tick(node) => {
@@ -431,8 +431,8 @@ impl TestCluster {
 
     fn hand_over(&mut self, id: NodeId, processed: bool, answered: bool) {
         let (segment, epoch, next, to) = self.node(id).hand_overs.pop_front().expect("a claim is handed over");
-        let (session, processor, letters) = (self.node(id).session, ProcessorId(1), Vec::new());
-        let command = HandOver { node: id, session, processor, segment, epoch, next, to, letters };
+        let (session, processor, dead_letters) = (self.node(id).session, ProcessorId(1), Vec::new());
+        let command = HandOver { node: id, session, processor, segment, epoch, next, to, dead_letters };
         if processed {
             self.apply(Command::HandOver(command));
         }

@@ -12,7 +12,7 @@ pub(super) fn can_lack_names(cluster: &TestCluster) -> bool {
     cluster.state.level >= FeatureLevel::BOUNDS
 }
 
-/// No letter reports the end of such a stall, and `Emit` may be the last command that moves the token.
+/// No move reports the end of such a stall, and `Emit` may be the last command that moves the token.
 #[test]
 fn p6_no_stall_for_a_name_outlasts_the_emit_that_passes_its_event() {
     for level in FeatureLevel::ABILITIES.0..=FeatureLevel::CURRENT.0 {

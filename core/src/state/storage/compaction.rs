@@ -6,9 +6,9 @@ use core::{mem, time::Duration};
 use super::OUTDATED;
 use crate::{
     command::Outcome,
+    dead_letter::{DeadLetterQueue, Payload},
     erasure::compaction::{BaselineLocation, CompactionChange, Floor, Floors, Quote, Quoted, Step, first_position},
     id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
-    letter::{Letters, Payload},
     reason::Invalid,
     state::{State, invalid},
 };
@@ -165,12 +165,12 @@ impl State {
             replace_cause(incident.processor, incident.position, &mut incident.cause, replace);
         }
         for (id, processor) in &mut self.processors {
-            for letters in processor.replay.iter_mut().flat_map(|replay| replay.dropped.values_mut()) {
-                replace_edits(*id, letters, replace);
+            for dead_letters in processor.replay.iter_mut().flat_map(|replay| replay.dropped.values_mut()) {
+                replace_edits(*id, dead_letters, replace);
             }
             for set_aside in processor.set_aside.values_mut() {
                 let position = set_aside.first().position;
-                replace_edits(*id, &mut set_aside.letters, replace);
+                replace_edits(*id, &mut set_aside.dead_letters, replace);
                 set_aside.causes_mut().for_each(|cause| replace_cause(*id, position, cause, replace));
             }
             for stall in processor.segments.values_mut().filter_map(|record| record.stalled.as_mut()) {
@@ -188,12 +188,12 @@ fn replace_cause(processor: ProcessorId, position: Position, cause: &mut String,
     }
 }
 
-fn replace_edits(processor: ProcessorId, letters: &mut Letters, replace: &mut Replace<'_>) {
-    let edits: Vec<_> = letters.edited().filter_map(|at| Some((at, letters.at(at)?.edited?))).collect();
+fn replace_edits(processor: ProcessorId, dead_letters: &mut DeadLetterQueue, replace: &mut Replace<'_>) {
+    let edits: Vec<_> = dead_letters.edited().filter_map(|at| Some((at, dead_letters.at(at)?.edited?))).collect();
     for (position, payload) in edits {
         let content = Quoted::Edit(Arc::unwrap_or_clone(payload));
         if let Quoted::Edit(new) = replace(Quote { processor, position, content }) {
-            letters.set_edited(position, Some(Arc::new(new)));
+            dead_letters.set_edited(position, Some(Arc::new(new)));
         }
     }
 }

@@ -4,17 +4,18 @@ use std::{time::Duration, vec, vec::Vec};
 
 use super::{
     Log, OnError,
-    letters::{failed, key, place, send, set_aside, set_up},
+    dead_letters::{failed, key, place, send, set_aside, set_up},
 };
 use crate::{
     balance::plan,
     blame::{Attempted, Call, Crash, Hung, PlaceId, Precaution, TRIAL_TIME, Trouble, is_crashing_place},
     command::{
-        Assign, Change, Command, LetterChange, LetterMove, Outcome, Selection, SequenceLease, TokenMove, WorkerChange,
+        Assign, Change, Command, DeadLetterChange, DeadLetterMove, Outcome, Selection, SequenceLease, TokenMove,
+        WorkerChange,
     },
+    dead_letter::SequenceKey,
     evidence::{Ejection, Evidence, Failed, RetryDecision},
     id::{NodeId, Position, SessionId},
-    letter::SequenceKey,
     replay::ResetTo,
     segment::Segment,
     time::Moment,
@@ -51,12 +52,17 @@ impl Owner {
     /// Fails at the event of the stream with this number, and sets it aside after so many attempts.
     fn fail(&mut self, nth: u64, attempts: u32) -> RetryDecision {
         let (call, name) = (self.call(), std::format!("s{nth}"));
-        let event =
-            Failed { sequence: key(&name), position: Position(nth), attempt: 1, is_letter: false, is_borrowed: false };
+        let event = Failed {
+            sequence: key(&name),
+            position: Position(nth),
+            attempt: 1,
+            is_dead_letter: false,
+            is_borrowed: false,
+        };
         self.evidence.failed(self.now, &call, &event, false);
-        let ((segment, epoch), letter) = (place(&self.log, &name), set_aside(&self.log, &name, nth, attempts));
+        let ((segment, epoch), dead_letter) = (place(&self.log, &name), set_aside(&self.log, &name, nth, attempts));
         assert_eq!(
-            send(&mut self.log, 1, vec![letter], vec![TokenMove { segment, epoch, next: Position(nth + 1) }]),
+            send(&mut self.log, 1, vec![dead_letter], vec![TokenMove { segment, epoch, next: Position(nth + 1) }]),
             []
         );
         self.evidence.decide_retry(self.now, &call, &event)
@@ -67,13 +73,13 @@ impl Owner {
         let (sequence, position) = (key(&std::format!("s{nth}")), Position(nth));
         let (loan, (segment, claim)) =
             (self.log.processor().set_aside[&sequence].loan, place(&self.log, &sequence.name));
-        let (loan, failure) = (loan.unwrap(), super::letters::failure(4, false));
+        let (loan, failure) = (loan.unwrap(), super::dead_letters::failure(4, false));
         let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim };
-        let letter = match succeeds {
-            true => LetterMove::Done { lease, sequence, position, skipped: false },
-            false => LetterMove::Failed { lease, sequence, position, failure },
+        let dead_letter = match succeeds {
+            true => DeadLetterMove::Done { lease, sequence, position, skipped: false },
+            false => DeadLetterMove::Failed { lease, sequence, position, failure },
         };
-        assert_eq!(send(&mut self.log, loan.node.0, vec![letter], vec![]), []);
+        assert_eq!(send(&mut self.log, loan.node.0, vec![dead_letter], vec![]), []);
     }
 
     fn wait(&mut self, time: Duration) -> Vec<SequenceKey> {
@@ -343,7 +349,7 @@ fn p6_a_restarted_node_counts_its_retries_although_former_sessions_had_an_outage
         owner.wait(Duration::ZERO);
     }
     let (call, sequence) = (owner.call(), key("s0"));
-    let retry = Failed { sequence, position: Position(0), attempt: 9, is_letter: true, is_borrowed: false };
+    let retry = Failed { sequence, position: Position(0), attempt: 9, is_dead_letter: true, is_borrowed: false };
     owner.evidence.failed(owner.now, &call, &retry, false);
     assert!(!owner.evidence.is_clear());
 }
@@ -415,11 +421,11 @@ fn an_event_is_refused_after_four_noted_crashes_and_its_neighbours_are_not() {
     crash(&mut log, 0, true);
     assert_eq!([0, 1].map(|nth| precaution(&log, nth)), [Precaution::Refused(5), deciding(20)]);
 
-    let letter = set_aside(&log, "s0", 0, 1);
-    send(&mut log, 1, vec![letter], vec![]);
+    let dead_letter = set_aside(&log, "s0", 0, 1);
+    send(&mut log, 1, vec![dead_letter], vec![]);
     let refused = |log: &Log| log.state.troubles[&log.processor().id].suspects.refused(log.processor());
     assert_eq!(refused(&log), [(Position(0), 5)].into());
-    log.change(Change::Letters("p".into(), Selection::All, LetterChange::Retry));
+    log.change(Change::DeadLetters("p".into(), Selection::All, DeadLetterChange::Retry));
     assert_eq!((precaution(&log, 0), refused(&log).len()), (deciding(20), 0));
     log.reset(ResetTo::Beginning, None);
     assert_eq!(precaution(&log, 0), Precaution::None);

@@ -5,7 +5,7 @@ use std::string::ToString;
 use super::*;
 use crate::{
     append::{Checked, Condition, Expect, Expected, Refusal, Request, check},
-    command::{LetterChange, RefusalReason, Selection},
+    command::{DeadLetterChange, RefusalReason, Selection},
     criteria::Criterion,
     event::Event,
     id::{ComponentId, Position, SegmentId},
@@ -275,8 +275,8 @@ fn p10_every_limit_of_a_change_is_refused_by_its_name() {
         ("name_bytes_max", Change::Claim(name(), SegmentId(0), NodeId(1))),
         ("name_bytes_max", Change::Unpin(name(), SegmentId(0))),
         ("name_bytes_max", Change::SkipEvent(name(), SegmentId(0), Position(0))),
-        ("name_bytes_max", Change::Letters(name(), Selection::All, LetterChange::Retry)),
-        ("extension_bytes_max", Change::Letters("p".into(), sequence, LetterChange::Retry)),
+        ("name_bytes_max", Change::DeadLetters(name(), Selection::All, DeadLetterChange::Retry)),
+        ("extension_bytes_max", Change::DeadLetters("p".into(), sequence, DeadLetterChange::Retry)),
         ("name_bytes_max", Change::Expect(name())),
         ("name_bytes_max", Change::CreateContext(name())),
         ("name_bytes_max", Change::Reset(name(), ResetTo::Head, None)),

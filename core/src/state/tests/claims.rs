@@ -47,12 +47,12 @@ fn advance(log: &mut Log, node: u64, session: SessionId, as_of: u64, progress: P
 
 fn scanned(log: &Log, next: u64) -> Progress {
     let processor = log.processor().id;
-    Progress { processor, scanned: Some(Position(next)), tokens: vec![], letters: vec![] }
+    Progress { processor, scanned: Some(Position(next)), tokens: vec![], dead_letters: vec![] }
 }
 
 fn moved(log: &Log, segment: u32, epoch: Epoch, next: u64) -> Progress {
     let moved = TokenMove { segment: SegmentId(segment), epoch, next: Position(next) };
-    Progress { processor: log.processor().id, scanned: None, tokens: vec![moved], letters: vec![] }
+    Progress { processor: log.processor().id, scanned: None, tokens: vec![moved], dead_letters: vec![] }
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn hand_over(log: &mut Log, from: u64, to: u64, epoch: Epoch) -> Outcome {
         epoch,
         next: Position(0),
         to: Some(NodeId(to)),
-        letters: vec![],
+        dead_letters: vec![],
     };
     log.apply(Command::HandOver(hand_over))
 }
@@ -221,7 +221,7 @@ fn a_hand_over_passes_token_and_claim_in_one_entry() {
         epoch: record.claim.epoch,
         next: Position(6),
         to: Some(NodeId(2)),
-        letters: vec![],
+        dead_letters: vec![],
     };
     assert_eq!(log.apply(Command::HandOver(hand_over.clone())), Outcome::Advanced(vec![]));
     let record = &log.processor().segments[&SegmentId(0)];
@@ -312,7 +312,7 @@ proptest! {
                     mover = Some(node);
                     log.apply(Command::HandOver(HandOver {
                         node: NodeId(node), session, processor, segment: SegmentId(segment), epoch,
-                        next: Position(next), to: Some(NodeId(to)), letters: vec![],
+                        next: Position(next), to: Some(NodeId(to)), dead_letters: vec![],
                     }));
                 }
                 Step::Expire(node) => {

@@ -2,7 +2,7 @@
 
 use std::{vec, vec::Vec};
 
-use super::{Log, OnError, letters};
+use super::{Log, OnError, dead_letters};
 use crate::{
     checkpoint::{Doubt, RETRIED_MAX, Receipts, Record, Row, SKIPPED_MAX, Shortfall, SourceLog, compare},
     command::{Command, Outcome, RefusalReason, TokenMove, WorkerChange},
@@ -17,11 +17,11 @@ const EPOCH: Epoch = Epoch(1);
 impl Log {
     /// Returns a processor that has passed 10 events, and whose database has committed the first 8.
     fn with_database(retried: impl IntoIterator<Item = (u64, u32)>) -> Self {
-        let mut log = letters::set_up(OnError::SetAside, 10);
+        let mut log = dead_letters::set_up(OnError::SetAside, 10);
         log.receive(retried);
         let claims = log.processor().segments.iter().map(|(segment, record)| (*segment, record.claim.epoch));
         let tokens = claims.map(|(segment, epoch)| TokenMove { segment, epoch, next: Position(10) }).collect();
-        assert_eq!(letters::send(&mut log, 1, vec![], tokens), []);
+        assert_eq!(dead_letters::send(&mut log, 1, vec![], tokens), []);
         log
     }
 
@@ -68,7 +68,7 @@ fn p5_a_lost_retry_is_repaired_unless_it_may_have_been_overtaken() {
     let doubt = |nexts, records: &[_]| log.compare(nexts, records).unwrap().doubt;
     assert_eq!(doubt([9, 8], &[(2, 0, false)]), Some(Doubt::Order(Position(2))));
     assert_eq!(doubt([8, 8], &[(2, 0, false), (4, 0, true)]), Some(Doubt::Order(Position(2))));
-    assert_eq!(doubt([8, 8], &[]), Some(Doubt::Skips), "its letter was not listed");
+    assert_eq!(doubt([8, 8], &[]), Some(Doubt::Skips), "its dead letter was not listed");
     assert_eq!([[1, 8], [0, 8]].map(|nexts| doubt(nexts, &[(2, 0, true)])), [None, Some(Doubt::Order(Position(2)))]);
 }
 

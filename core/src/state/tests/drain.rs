@@ -4,7 +4,7 @@ use std::{vec, vec::Vec};
 
 use super::{
     Log, OnError,
-    letters::{key, send, set_up},
+    dead_letters::{key, send, set_up},
     reset::{hook_done, lows, passed, phase, tokens},
 };
 use crate::{

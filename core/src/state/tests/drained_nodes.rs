@@ -6,12 +6,12 @@ use uuid::Uuid;
 
 use super::{
     Log, OnError,
-    letters::{key, place, send, set_aside, set_up},
+    dead_letters::{key, place, send, set_aside, set_up},
 };
 use crate::{
     balance::plan,
     claim::Motion,
-    command::{Assign, Change, Command, HandOver, LetterMove, Outcome, SequenceLease},
+    command::{Assign, Change, Command, DeadLetterMove, HandOver, Outcome, SequenceLease},
     coordinator::ProcessorView,
     id::{ClusterId, LogIndex, NodeId, SegmentId},
     reason::{Invalid, NotFound},
@@ -47,7 +47,16 @@ fn settle(log: &mut Log) -> Vec<usize> {
         };
         let (node, epoch, next) = (record.claim.owner.unwrap(), record.claim.epoch, record.token.low());
         let session = log.session(node.0).unwrap();
-        log.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters: vec![] }));
+        log.apply(Command::HandOver(HandOver {
+            node,
+            session,
+            processor,
+            segment,
+            epoch,
+            next,
+            to,
+            dead_letters: vec![],
+        }));
     }
     (1..=3).map(|node| log.state.work_of(NodeId(node)).0).collect()
 }
@@ -125,6 +134,6 @@ fn a_drained_node_returns_its_loan() {
     assert!(view.returns_loans && !log.state.reached(&Goal::Drained(loan.node)));
     let (segment, claim) = place(&log, "s0");
     let lease = SequenceLease::Loan { epoch: loan.epoch, segment, claim };
-    assert_eq!(send(&mut log, loan.node.0, vec![LetterMove::Return { lease, sequence: key("s0") }], vec![]), []);
+    assert_eq!(send(&mut log, loan.node.0, vec![DeadLetterMove::Return { lease, sequence: key("s0") }], vec![]), []);
     assert!(log.state.reached(&Goal::Drained(loan.node)));
 }

@@ -1,17 +1,17 @@
-//! Edits of letters and of definitions.
+//! Edits of dead letters and of definitions.
 
 use std::{vec, vec::Vec};
 
 use super::{
     Log, OnError,
-    letters::{key, place, send, set_aside, set_up},
+    dead_letters::{key, place, send, set_aside, set_up},
 };
 use crate::{
-    command::{Change, LetterMove, Outcome, RefusalReason, SequenceLease, TokenMove},
+    command::{Change, DeadLetterMove, Outcome, RefusalReason, SequenceLease, TokenMove},
     criteria::{Criteria, Criterion},
+    dead_letter::{DeadLetterEdit, Failure, Payload, WaitsFor},
     event::DataKind,
     id::{FeatureLevel, Position},
-    letter::{Failure, LetterEdit, Payload, WaitsFor},
     limits::{LimitExceeded, LimitName, Limits, Measured},
     processor::{DefinitionEdit, Handler},
     reason::{Invalid, NotFound},
@@ -23,21 +23,24 @@ fn payload(bytes: usize) -> Option<Payload> {
 }
 
 fn edit(name: &str, position: Option<u64>, payload: Option<Payload>) -> Change {
-    Change::EditLetter("p".into(), LetterEdit { sequence: key(name), position: position.map(Position), payload })
+    Change::EditDeadLetter(
+        "p".into(),
+        DeadLetterEdit { sequence: key(name), position: position.map(Position), payload },
+    )
 }
 
-fn tried(log: &Log, revision: u32, attempt: u32, last: bool) -> LetterMove {
+fn tried(log: &Log, revision: u32, attempt: u32, last: bool) -> DeadLetterMove {
     let (segment, epoch) = place(log, "s0");
     let failure = Failure { attempt, cause: "no".into(), wait_ms: 1_000, random: 0, last };
     let (lease, sequence, position) = (SequenceLease::Claim(segment, epoch), key("s0"), Position(0));
-    LetterMove::Tried { lease, sequence, position, revision, failure, unable: false }
+    DeadLetterMove::Tried { lease, sequence, position, revision, failure, unable: false }
 }
 
 /// Returns a log in which the events 0 and 1 of `s0` are set aside, and the first one has failed for good.
 fn dead() -> Log {
     let mut log = set_up(OnError::SetAside, 2);
     let (segment, epoch) = place(&log, "s0");
-    let behind = LetterMove::Queue { segment, epoch, sequence: key("s0"), position: Position(1), kind: "t".into() };
+    let behind = DeadLetterMove::Queue { segment, epoch, sequence: key("s0"), position: Position(1), kind: "t".into() };
     let first = set_aside(&log, "s0", 0, 1);
     let token = TokenMove { segment, epoch, next: Position(2) };
     assert_eq!(send(&mut log, 1, vec![first, behind], vec![token]), []);
@@ -48,11 +51,15 @@ fn dead() -> Log {
 }
 
 fn payloads(log: &Log) -> Vec<Option<Payload>> {
-    log.processor().set_aside[&key("s0")].letters.iter().map(|letter| letter.edited.as_deref().cloned()).collect()
+    log.processor().set_aside[&key("s0")]
+        .dead_letters
+        .iter()
+        .map(|dead_letter| dead_letter.edited.as_deref().cloned())
+        .collect()
 }
 
 #[test]
-fn an_edited_letter_is_tried_now_and_an_earlier_try_is_not_counted() {
+fn an_edited_dead_letter_is_tried_now_and_an_earlier_try_is_not_counted() {
     let mut log = dead();
     let before = log.processor().set_aside[&key("s0")].revision;
     assert_eq!(log.change(edit("s0", None, payload(3))), Outcome::Changed(1));
@@ -67,7 +74,7 @@ fn an_edited_letter_is_tried_now_and_an_earlier_try_is_not_counted() {
 }
 
 #[test]
-fn an_edit_of_a_later_letter_leaves_the_schedule() {
+fn an_edit_of_a_later_dead_letter_leaves_the_schedule() {
     let mut log = dead();
     assert_eq!(log.change(edit("s0", Some(1), payload(3))), Outcome::Changed(1));
     assert_eq!(payloads(&log), [None, payload(3)]);
@@ -99,7 +106,7 @@ fn p10_edited_payloads_are_bounded_each_and_together() {
     assert_eq!(log.change(edit("s0", Some(1), payload(501))), all);
     assert_eq!(log.change(edit("s0", Some(1), payload(400))), Outcome::Changed(1));
     assert_eq!(log.change(edit("s0", None, payload(1_100))), Outcome::Changed(1), "the previous payload is replaced");
-    // A letter that a reset dropped keeps its payload.
+    // A dead letter that a reset dropped keeps its payload.
     log.reset(ResetTo::At(Position(1)), None);
     assert_eq!(log.change(edit("s0", None, payload(1_101))), all);
 }
@@ -108,8 +115,8 @@ fn p10_edited_payloads_are_bounded_each_and_together() {
 fn an_edit_of_what_is_not_set_aside_names_it() {
     let mut log = dead();
     let before = log.state.changed;
-    let letter = NotFound::Letter { processor: "p".into(), sequence: "s0".into(), position: Position(7) };
-    assert_eq!(log.change(edit("s0", Some(7), payload(1))), Outcome::Refused(RefusalReason::NotFound(letter)));
+    let dead_letter = NotFound::DeadLetter { processor: "p".into(), sequence: "s0".into(), position: Position(7) };
+    assert_eq!(log.change(edit("s0", Some(7), payload(1))), Outcome::Refused(RefusalReason::NotFound(dead_letter)));
     let refused = log.change(edit("s1", None, payload(1)));
     assert!(matches!(refused, Outcome::Refused(RefusalReason::NotFound(NotFound::Sequence { .. }))), "{refused:?}");
     assert_eq!(log.state.changed, before);

@@ -8,18 +8,18 @@ use uuid::Uuid;
 
 use super::{
     Log, OnError,
-    letters::{send, set_aside, set_up},
+    dead_letters::{send, set_aside, set_up},
 };
 use crate::{
     append::Append,
-    command::{Change, Command, LetterChange, LetterMove, Outcome, RefusalReason, Selection},
+    command::{Change, Command, DeadLetterChange, DeadLetterMove, Outcome, RefusalReason, Selection},
+    dead_letter::DeadLetterEdit,
     erasure::{
         COMPLETED_KEPT, ChunkRecord, Erase, Object, Rules, Stage, StorageChange, Target, blank_edit,
         requests::RequestsChange,
     },
     event::{DataKind, Event},
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
-    letter::LetterEdit,
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
@@ -111,12 +111,13 @@ fn p11_any_mixture_of_blanked_causes_and_edits_gives_the_same_state() {
     let replay = |cause: String, edits: [Vec<u8>; 3]| {
         let mut log = set_up(OnError::SetAside, 2);
         let mut failed = set_aside(&log, "s0", 0, 1);
-        let LetterMove::SetAside { failure, .. } = &mut failed else { unreachable!() };
+        let DeadLetterMove::SetAside { failure, .. } = &mut failed else { unreachable!() };
         failure.cause = cause;
         assert_eq!(send(&mut log, 1, vec![failed], vec![]), []);
-        let edits = edits.map(|data| log.change(Change::EditLetter("p".into(), LetterEdit::json("s0", data))));
+        let edits = edits.map(|data| log.change(Change::EditDeadLetter("p".into(), DeadLetterEdit::json("s0", data))));
         assert_eq!(edits, [1, 0, 1].map(Outcome::Changed));
-        let retry = |text: &str| Change::Letters("p".into(), Selection::Caused(text.into()), LetterChange::Retry);
+        let retry =
+            |text: &str| Change::DeadLetters("p".into(), Selection::Caused(text.into()), DeadLetterChange::Retry);
         assert_eq!(["ungültig", "other"].map(|text| log.change(retry(text))), [1, 0].map(Outcome::Changed));
         let copied: Vec<_> = log.state.events_with_copies().into_iter().collect();
         assert_eq!(copied, [(ContextId::DEFAULT, Position(0))]);

@@ -4,11 +4,11 @@ use std::{vec, vec::Vec};
 
 use super::{
     Log, OnError, begin,
-    letters::{failure, place, send, set_up},
+    dead_letters::{failure, place, send, set_up},
 };
 use crate::{
     balance::plan,
-    command::{Change, Command, LetterMove},
+    command::{Change, Command, DeadLetterMove},
     id::{FeatureLevel, NodeId, Position, SegmentId},
     session::TAKES_SEGMENTS,
 };
@@ -54,7 +54,7 @@ fn a_blocked_segment_goes_to_a_node_with_room() {
         let (segment, epoch) = place(&log, "s0");
         for attempt in 1..=4 {
             let (position, failure) = (Position(0), failure(attempt, false));
-            let stall = LetterMove::Stall { segment, epoch, position, failure, unable: false };
+            let stall = DeadLetterMove::Stall { segment, epoch, position, failure, unable: false };
             send(&mut log, 1, vec![stall], vec![]);
         }
         assert_eq!(log.processor().segments[&segment].claim.owner, Some(NodeId(other)));

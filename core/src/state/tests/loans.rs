@@ -3,20 +3,21 @@
 use std::{vec, vec::Vec};
 
 use super::{
-    Log, OnError, definition,
-    letters::{failed, key, place, send, set_aside, set_up},
+    Log, OnError,
+    dead_letters::{failed, key, place, send, set_aside, set_up},
+    definition,
 };
 use crate::{
-    command::{Change, Command, LetterChange, LetterMove, Outcome, RefusalReason, Selection, SequenceLease},
+    command::{Change, Command, DeadLetterChange, DeadLetterMove, Outcome, RefusalReason, Selection, SequenceLease},
+    dead_letter::Loan,
     id::{Epoch, FeatureLevel, NodeId, Position},
-    letter::Loan,
 };
 
 /// Returns a log in which node 1 owns everything; the first event of `s0` is lent, the second is queued behind it.
 fn lent() -> (Log, Loan) {
     let mut log = set_up(OnError::SetAside, 2);
     let (segment, epoch) = place(&log, "s0");
-    let behind = LetterMove::Queue { segment, epoch, sequence: key("s0"), position: Position(1), kind: "t".into() };
+    let behind = DeadLetterMove::Queue { segment, epoch, sequence: key("s0"), position: Position(1), kind: "t".into() };
     let sent = vec![set_aside(&log, "s0", 0, 3), behind];
     assert!(send(&mut log, 1, sent, vec![]).is_empty());
     let loan = loan_of(&log).expect("three attempts were the owner's");
@@ -33,15 +34,15 @@ fn lease(log: &Log, loan: Loan) -> SequenceLease {
     SequenceLease::Loan { epoch: loan.epoch, segment, claim }
 }
 
-fn by_loan(log: &Log, loan: Loan, attempt: u32) -> LetterMove {
-    let LetterMove::Failed { sequence, position, failure, .. } = failed(log, "s0", 0, attempt, false) else {
-        unreachable!("`failed` makes such a letter")
+fn by_loan(log: &Log, loan: Loan, attempt: u32) -> DeadLetterMove {
+    let DeadLetterMove::Failed { sequence, position, failure, .. } = failed(log, "s0", 0, attempt, false) else {
+        unreachable!("`failed` makes such a dead letter")
     };
-    LetterMove::Failed { lease: lease(log, loan), sequence, position, failure }
+    DeadLetterMove::Failed { lease: lease(log, loan), sequence, position, failure }
 }
 
-fn done(lease: SequenceLease) -> LetterMove {
-    LetterMove::Done { lease, sequence: key("s0"), position: Position(0), skipped: false }
+fn done(lease: SequenceLease) -> DeadLetterMove {
+    DeadLetterMove::Done { lease, sequence: key("s0"), position: Position(0), skipped: false }
 }
 
 #[test]
@@ -54,10 +55,10 @@ fn p4_taking_back_an_unreported_loan_renews_the_claim_in_the_same_entry() {
         log.begin(loan.node.0);
     });
     check("it is removed", |log, loan| drop(log.apply(Command::Remove(loan.node))));
-    for change in [LetterChange::Retry, LetterChange::Skip, LetterChange::Drop] {
+    for change in [DeadLetterChange::Retry, DeadLetterChange::Skip, DeadLetterChange::Drop] {
         check("an operator, at an earlier level", |log, _| {
             log.state.level = FeatureLevel::RECHECKS;
-            log.change(Change::Letters("p".into(), Selection::All, change));
+            log.change(Change::DeadLetters("p".into(), Selection::All, change));
         });
     }
 
@@ -73,10 +74,10 @@ fn p4_taking_back_an_unreported_loan_renews_the_claim_in_the_same_entry() {
 
 #[test]
 fn a_loan_that_ends_with_a_report_does_not_change_the_claim() {
-    let ends: [fn(&Log, Loan) -> LetterMove; 3] = [
+    let ends: [fn(&Log, Loan) -> DeadLetterMove; 3] = [
         |log, loan| by_loan(log, loan, 4),
         |log, loan| done(lease(log, loan)),
-        |log, loan| LetterMove::Return { lease: lease(log, loan), sequence: key("s0") },
+        |log, loan| DeadLetterMove::Return { lease: lease(log, loan), sequence: key("s0") },
     ];
     for end in ends {
         let (mut log, loan) = lent();
@@ -104,7 +105,7 @@ fn p4_under_an_old_epoch_a_failure_does_not_count_but_a_success_does() {
 #[test]
 fn p4_no_epoch_is_assigned_twice_after_deletions_and_repeated_failures() {
     let (mut log, loan) = lent();
-    log.change(Change::Letters("p".into(), Selection::All, LetterChange::Drop));
+    log.change(Change::DeadLetters("p".into(), Selection::All, DeadLetterChange::Drop));
     log.begin(loan.node.0);
     let sent = set_aside(&log, "s0", 2, 3);
     assert!(send(&mut log, 1, vec![sent], vec![]).is_empty(), "an event of it failed once more");
@@ -128,8 +129,8 @@ fn p4_a_node_with_a_new_loan_changes_nothing_under_its_previous_one() {
     let (mut log, first) = lent();
     let mut now = first;
     for attempt in [4, 5] {
-        let letter = by_loan(&log, now, attempt);
-        assert!(send(&mut log, now.node.0, vec![letter], vec![]).is_empty());
+        let dead_letter = by_loan(&log, now, attempt);
+        assert!(send(&mut log, now.node.0, vec![dead_letter], vec![]).is_empty());
         now = loan_of(&log).expect("it is lent to the next node");
     }
     assert_eq!((now.node, now.epoch > first.epoch), (first.node, true), "both other nodes take turns");

@@ -2,18 +2,18 @@
 
 use std::{string::ToString, vec};
 
-use super::{letters::*, *};
+use super::{dead_letters::*, *};
 use crate::{
-    command::{LetterChange, Mark, Preview, RefusalReason, Selection},
+    command::{DeadLetterChange, Mark, Preview, RefusalReason, Selection},
+    dead_letter::DeadLetterEdit,
     id::Position,
-    letter::LetterEdit,
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
 
 fn fail(log: &mut Log, name: &str, position: u64) {
-    let letter = set_aside(log, name, position, 1);
-    assert_eq!(send(log, 1, vec![letter], vec![]), []);
+    let dead_letter = set_aside(log, name, position, 1);
+    assert_eq!(send(log, 1, vec![dead_letter], vec![]), []);
 }
 
 /// Makes a dry run of a change, and confirms it after something else has happened.
@@ -28,16 +28,16 @@ fn confirm(log: &mut Log, change: Change, meanwhile: impl FnOnce(&mut Log)) -> O
 }
 
 fn drop_of(selection: Selection) -> Change {
-    Change::Letters("p".into(), selection, LetterChange::Drop)
+    Change::DeadLetters("p".into(), selection, DeadLetterChange::Drop)
 }
 
 #[test]
-fn a_drop_spares_later_letters_and_is_refused_for_earlier_ones() {
+fn a_drop_spares_later_dead_letters_and_is_refused_for_earlier_ones() {
     let mut log = set_up(OnError::SetAside, 6);
     fail(&mut log, "s1", 1);
     assert_eq!(confirm(&mut log, drop_of(Selection::All), |log| fail(log, "s4", 4)), Outcome::Changed(1));
     assert_eq!(confirm(&mut log, drop_of(Selection::All), |log| fail(log, "s3", 3)), OUTDATED);
-    assert_eq!((log.processor().letters, log.processor().skipped), (2, 1));
+    assert_eq!((log.processor().dead_letters, log.processor().skipped), (2, 1));
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn a_refusal_keeps_the_text_that_selected_the_causes() {
 fn an_edit_does_not_overwrite_another() {
     let mut log = set_up(OnError::SetAside, 1);
     fail(&mut log, "s0", 0);
-    let edit = |json: &str| Change::EditLetter("p".into(), LetterEdit::json("s0", json));
+    let edit = |json: &str| Change::EditDeadLetter("p".into(), DeadLetterEdit::json("s0", json));
     assert_eq!(confirm(&mut log, edit("1"), |log| drop(log.change(edit("2")))), OUTDATED);
     assert_eq!(confirm(&mut log, edit("1"), |_| {}), Outcome::Changed(1));
 }
@@ -74,15 +74,15 @@ fn a_mark_is_void_for_another_processor_of_the_same_name() {
 fn golden_marks() {
     let mut log = set_up(OnError::SetAside, 3);
     fail(&mut log, "s1", 1);
-    let edit = Change::EditLetter("p".into(), LetterEdit::json("s1", "1"));
+    let edit = Change::EditDeadLetter("p".into(), DeadLetterEdit::json("s1", "1"));
     log.change(edit.clone());
-    let letters = |change| Change::Letters("p".into(), Selection::All, change);
+    let dead_letters = |change| Change::DeadLetters("p".into(), Selection::All, change);
     let changes = [
         Change::Reset("p".into(), ResetTo::Head, None),
         Change::Reset("p".into(), ResetTo::Beginning, None),
-        letters(LetterChange::Retry),
-        letters(LetterChange::Skip),
-        letters(LetterChange::Drop),
+        dead_letters(DeadLetterChange::Retry),
+        dead_letters(DeadLetterChange::Skip),
+        dead_letters(DeadLetterChange::Drop),
         edit,
         Change::Delete("p".into()),
         Change::SkipEvent("p".into(), crate::id::SegmentId(0), Position(0)),

@@ -1,17 +1,17 @@
-//! Resets move tokens, drop letters, renew claims and start hooks.
+//! Resets move tokens, drop dead letters, renew claims and start hooks.
 
 use std::{format, string::String, vec, vec::Vec};
 
 use super::{
     Log, OnError,
-    letters::{key, place, send, set_up},
+    dead_letters::{key, place, send, set_up},
 };
 use crate::{
     checkpoint::{Checkpoint, Row, SourceLog},
-    command::{Change, Command, LetterMove, Outcome, RefusalReason, TokenMove},
+    command::{Change, Command, DeadLetterMove, Outcome, RefusalReason, TokenMove},
+    dead_letter::{DeadLetterQueue, Failure},
     id::{Epoch, FeatureLevel, Generation, LogIndex, Position, SegmentId},
     interest::{Interest, Interests},
-    letter::{Failure, Letters},
     processor::Handler,
     reason::{Invalid, NotFound},
     replay::{HookDone, ReplayPhase, ResetTo},
@@ -28,8 +28,8 @@ pub(super) fn passed() -> Log {
         let (segment, epoch) = place(&log, &name);
         let failure = Failure { attempt: 3, cause: "planned".into(), wait_ms: 1_000, random: 0, last: false };
         let (sequence, position, kind) = (key(&name), Position(position), String::from("t"));
-        let letter = LetterMove::SetAside { segment, epoch, sequence, position, kind, failure };
-        assert_eq!(send(&mut log, 1, vec![letter], vec![]), []);
+        let dead_letter = DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure };
+        assert_eq!(send(&mut log, 1, vec![dead_letter], vec![]), []);
     }
     let moves = tokens(&log, EVENTS);
     assert_eq!(send(&mut log, 1, vec![], moves), []);
@@ -101,13 +101,13 @@ fn p4_a_reset_renews_every_claim_and_takes_back_every_loan() {
 }
 
 #[test]
-fn a_reset_drops_the_letters_from_its_position_on() {
+fn a_reset_drops_the_dead_letters_from_its_position_on() {
     let mut log = passed();
     reset(&mut log, ResetTo::At(Position(4)));
     let left: Vec<_> = log.processor().set_aside.keys().collect();
-    assert_eq!((left, log.processor().letters), (vec![&key("s0")], 1));
+    assert_eq!((left, log.processor().dead_letters), (vec![&key("s0")], 1));
     reset(&mut log, ResetTo::Beginning);
-    assert_eq!((log.processor().set_aside.len(), log.processor().letters), (0, 0));
+    assert_eq!((log.processor().set_aside.len(), log.processor().dead_letters), (0, 0));
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn a_running_replay_can_be_ended() {
 }
 
 #[test]
-fn p6_a_replay_that_is_ended_gives_back_the_letters_that_it_has_not_reached() {
+fn p6_a_replay_that_is_ended_gives_back_the_dead_letters_that_it_has_not_reached() {
     let mut log = passed();
     reset(&mut log, ResetTo::Beginning);
     hook_done(&mut log, 1, ReplayPhase::Preparing);
@@ -195,26 +195,26 @@ fn p6_a_replay_that_is_ended_gives_back_the_letters_that_it_has_not_reached() {
     send(&mut log, 1, vec![], moves);
     reset(&mut log, ResetTo::ReplayEnd);
     let left: Vec<_> = log.processor().set_aside.keys().cloned().collect();
-    assert_eq!((left, log.processor().letters), (vec![key("s11")], 1));
+    assert_eq!((left, log.processor().dead_letters), (vec![key("s11")], 1));
     assert_eq!(log.processor().set_aside[&key("s11")].first().position, Position(EVENTS - 1));
     assert!(log.processor().replay.as_ref().is_some_and(|replay| replay.dropped.is_empty()));
 }
 
-fn first_letters(log: &mut Log) -> &mut Letters {
+fn first_dead_letters(log: &mut Log) -> &mut DeadLetterQueue {
     let id = log.processor().id;
-    &mut log.state.processors.get_mut(&id).unwrap().set_aside.get_mut(&key("s0")).unwrap().letters
+    &mut log.state.processors.get_mut(&id).unwrap().set_aside.get_mut(&key("s0")).unwrap().dead_letters
 }
 
 #[test]
-fn p5_an_unlisted_letter_that_a_cancelled_replay_has_handled_stays_handled() {
+fn p5_an_unlisted_dead_letter_that_a_cancelled_replay_has_handled_stays_handled() {
     let (mut log, hash, positions) = (passed(), key("s0").hash(), [0, 1, 2].map(Position));
-    assert!(positions[1..].iter().all(|position| first_letters(&mut log).push_unlisted(*position, false)));
+    assert!(positions[1..].iter().all(|position| first_dead_letters(&mut log).push_unlisted(*position, false)));
     reset(&mut log, ResetTo::Beginning);
     hook_done(&mut log, 1, ReplayPhase::Preparing);
     let (replaying, epoch) = (log.processor().clone(), log.state.issued.epoch);
     reset(&mut log, ResetTo::ReplayEnd);
     let cancelled = log.processor().clone();
-    first_letters(&mut log).list(Position(3), &positions.map(|position| (position, "t".into())));
+    first_dead_letters(&mut log).list(Position(3), &positions.map(|position| (position, "t".into())));
     let source_log = SourceLog { cluster: log.state.cluster, restores: &[], expected: None, head: Position(u64::MAX) };
     // The log never learns of the replay's transaction, whichever of these states its claim has seen.
     for seen in [&replaying, &cancelled, log.processor()] {
@@ -253,7 +253,7 @@ fn p10_a_reset_beyond_the_head_or_of_nothing_changes_nothing() {
 }
 
 #[test]
-fn a_letter_of_a_replayed_event_is_marked_for_its_tries() {
+fn a_dead_letter_of_a_replayed_event_is_marked_for_its_tries() {
     let mut log = passed();
     reset(&mut log, ResetTo::Beginning);
     hook_done(&mut log, 1, ReplayPhase::Preparing);
@@ -262,7 +262,7 @@ fn a_letter_of_a_replayed_event_is_marked_for_its_tries() {
         let (segment, epoch): (SegmentId, Epoch) = place(log, &name);
         let failure = Failure { attempt: 1, cause: "planned".into(), wait_ms: 1_000, random: 0, last: false };
         let (sequence, position, kind) = (key(&name), Position(position), String::from("t"));
-        send(log, 1, vec![LetterMove::SetAside { segment, epoch, sequence, position, kind, failure }], vec![]);
+        send(log, 1, vec![DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure }], vec![]);
     };
     set_aside(&mut log, 2);
     assert!(log.processor().set_aside[&key("s2")].first().replaying);
@@ -273,7 +273,7 @@ fn a_letter_of_a_replayed_event_is_marked_for_its_tries() {
     send(&mut log, 1, vec![], moves);
     assert!(
         log.processor().set_aside[&key("s2")].first().replaying,
-        "the letter is still marked after the replay has ended"
+        "the dead letter is still marked after the replay has ended"
     );
 }
 

@@ -2,7 +2,7 @@
 
 use std::vec::Vec;
 
-use super::{Log, OnError, letters::set_up};
+use super::{Log, OnError, dead_letters::set_up};
 use crate::{
     command::{Change, Outcome, RefusalReason},
     id::{Position, SegmentId},

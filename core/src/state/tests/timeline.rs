@@ -3,14 +3,15 @@
 use std::{format, string::String, vec, vec::Vec};
 
 use super::{
-    Log, OnError, definition,
-    letters::{failure, send},
+    Log, OnError,
+    dead_letters::{failure, send},
+    definition,
 };
 use crate::{
     balance::plan,
     blame::Trouble,
     claim::Motion,
-    command::{Assign, Change, Command, HandOver, LetterMove, Outcome, WorkerChange},
+    command::{Assign, Change, Command, DeadLetterMove, HandOver, Outcome, WorkerChange},
     id::{FeatureLevel, NodeId, Position, SegmentId, Term},
     timeline::{Happening, Timeline},
 };
@@ -39,8 +40,8 @@ fn settle(log: &mut Log) {
             };
             let Some(node) = record.claim.owner else { continue };
             let (session, epoch, next) = (log.session(node.0).unwrap(), record.claim.epoch, record.token.low());
-            let (processor, segment, letters) = (known.id, *segment, vec![]);
-            log.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters }));
+            let (processor, segment, dead_letters) = (known.id, *segment, vec![]);
+            log.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, dead_letters }));
         }
     }
 }
@@ -138,7 +139,7 @@ fn the_moves_that_operators_and_failures_cause_say_so() {
         super::claims::events(&mut log, 1);
         let (segment, position, failure) = (of_node(&log, 1), Position(0), failure(3, false));
         let epoch = log.processor().segments[&segment].claim.epoch;
-        send(&mut log, 1, vec![LetterMove::Stall { segment, epoch, position, failure, unable }], vec![]);
+        send(&mut log, 1, vec![DeadLetterMove::Stall { segment, epoch, position, failure, unable }], vec![]);
         assert_eq!(news(&mut log), [format!("1 n1>n2 {cause}")]);
     }
 }

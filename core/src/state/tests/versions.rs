@@ -6,11 +6,11 @@ use proptest::{collection::vec, option, prelude::*};
 
 use super::{
     Log, OnError,
-    letters::{key, set_aside, set_up},
+    dead_letters::{key, set_aside, set_up},
 };
 use crate::{
     command::{
-        Advance, Assign, Change, Command, HandOver, LetterMove, Move, Outcome, Progress, RefusalReason, TokenMove,
+        Advance, Assign, Change, Command, DeadLetterMove, HandOver, Move, Outcome, Progress, RefusalReason, TokenMove,
     },
     hash,
     id::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
@@ -54,11 +54,11 @@ fn assign(log: &mut Log) {
 }
 
 /// Reports that all segments of a version have passed the events before `next`.
-fn pass(log: &mut Log, name: &str, next: u64, letters: Vec<LetterMove>) -> Outcome {
+fn pass(log: &mut Log, name: &str, next: u64, dead_letters: Vec<DeadLetterMove>) -> Outcome {
     let processor = log.state.processor(name).unwrap();
     let owned = processor.segments.iter().filter(|(_, record)| record.claim.owner.is_some());
     let tokens = owned.map(|(id, record)| TokenMove { segment: *id, epoch: record.claim.epoch, next: Position(next) });
-    let items = vec![Progress { processor: processor.id, scanned: None, tokens: tokens.collect(), letters }];
+    let items = vec![Progress { processor: processor.id, scanned: None, tokens: tokens.collect(), dead_letters }];
     let (session, as_of) = (log.session(1).unwrap(), LogIndex(log.index));
     log.apply(Command::Advance(Advance { node: NodeId(1), session, as_of, items }))
 }
@@ -77,7 +77,7 @@ fn release(log: &mut Log, name: &str, next: impl Fn(SegmentId) -> u64) {
             epoch: record.claim.epoch,
             next: Position(next(*id)),
             to: Some(NodeId(1)),
-            letters: vec![],
+            dead_letters: vec![],
         }));
     }
 }
@@ -160,12 +160,12 @@ fn a_promotion_under_load_waits_for_what_was_passed_a_moment_ago() {
 }
 
 #[test]
-fn letters_are_left_only_if_the_operator_says_so() {
+fn dead_letters_are_left_only_if_the_operator_says_so() {
     let mut log = set_up(OnError::SetAside, 1);
-    let letter = set_aside(&log, "s0", 0, 1);
-    pass(&mut log, "p", 1, vec![letter]);
+    let dead_letter = set_aside(&log, "s0", 0, 1);
+    pass(&mut log, "p", 1, vec![dead_letter]);
     create(&mut log, 2);
-    assert_eq!(promote(&mut log, 2), refused(Invalid::LettersLeft { processor: "p".into(), letters: 1 }));
+    assert_eq!(promote(&mut log, 2), refused(Invalid::DeadLettersLeft { processor: "p".into(), dead_letters: 1 }));
     let forced = Promote { force: true, leave_letters: true, version: None };
     assert_eq!(log.change(Change::Promote("p".into(), forced)), Outcome::Changed(1));
     let previous = log.state.processor("p@1").unwrap();
@@ -180,8 +180,8 @@ fn a_promotion_waits_for_events_that_are_set_aside_meanwhile() {
     assign(&mut log);
     promote(&mut log, 2);
     assert_eq!(meant(&log, "p").unwrap().1, Role::Leaving);
-    let letter = set_aside(&log, "s0", 0, 1);
-    pass(&mut log, "p", 1, vec![letter]);
+    let dead_letter = set_aside(&log, "s0", 0, 1);
+    pass(&mut log, "p", 1, vec![dead_letter]);
     assert_eq!(meant(&log, "p"), Some(("p".into(), Role::Present)), "its owners return, and try it again");
     let left = Promote { leave_letters: true, ..Promote::default() };
     assert_eq!(promote(&mut log, 2), Outcome::Changed(0));
@@ -195,8 +195,8 @@ fn a_promotion_waits_for_events_that_are_set_aside_meanwhile() {
 #[test]
 fn an_event_that_the_replaced_version_has_set_aside_is_new_for_the_other_one() {
     let mut log = set_up(OnError::SetAside, 3);
-    let letter = set_aside(&log, "s1", 1, 1);
-    pass(&mut log, "p", 3, vec![letter]);
+    let dead_letter = set_aside(&log, "s1", 1, 1);
+    pass(&mut log, "p", 3, vec![dead_letter]);
     create(&mut log, 2);
     let forced = Promote { force: true, leave_letters: true, version: None };
     log.change(Change::Promote("p".into(), forced));
@@ -210,13 +210,15 @@ fn an_event_that_the_replaced_version_has_set_aside_is_new_for_the_other_one() {
 }
 
 #[test]
-fn p5_a_version_that_has_inherited_unlisted_letters_cannot_skip_them() {
+fn p5_a_version_that_has_inherited_unlisted_dead_letters_cannot_skip_them() {
     for is_listed in [true, false] {
         let mut log = set_up(OnError::SetAside, 3);
-        let letter = set_aside(&log, "s1", 1, 1);
-        pass(&mut log, "p", 3, vec![letter]);
+        let dead_letter = set_aside(&log, "s1", 1, 1);
+        pass(&mut log, "p", 3, vec![dead_letter]);
         let set_aside = log.state.processors.values_mut().flat_map(|processor| processor.set_aside.values_mut());
-        set_aside.filter(|_| !is_listed).for_each(|aside| assert!(aside.letters.push_unlisted(Position(2), false)));
+        set_aside
+            .filter(|_| !is_listed)
+            .for_each(|aside| assert!(aside.dead_letters.push_unlisted(Position(2), false)));
         create(&mut log, 2);
         log.change(Change::Promote("p".into(), Promote { force: true, leave_letters: true, version: None }));
         let expected = if is_listed { Outcome::Changed(3) } else { refused(Invalid::NoReplay("p".into())) };
@@ -225,22 +227,22 @@ fn p5_a_version_that_has_inherited_unlisted_letters_cannot_skip_them() {
 }
 
 /// Returns version 2 in place, reset while the second of three events was set aside, and version 3 behind it.
-fn reset_with_a_letter() -> Log {
+fn reset_with_a_dead_letter() -> Log {
     let mut log = set_up(OnError::SetAside, 3);
     create(&mut log, 2);
     promote(&mut log, 2);
     release(&mut log, "p", |_| 0);
     create(&mut log, 3);
     assign(&mut log);
-    let letter = set_aside(&log, "s1", 1, 1);
-    pass(&mut log, "p", 3, vec![letter]);
+    let dead_letter = set_aside(&log, "s1", 1, 1);
+    pass(&mut log, "p", 3, vec![dead_letter]);
     assert_eq!(log.reset(ResetTo::Beginning, None), Outcome::Changed(3));
     log
 }
 
 #[test]
-fn p5_a_promotion_waits_for_an_event_whose_letter_a_reset_has_dropped() {
-    let mut log = reset_with_a_letter();
+fn p5_a_promotion_waits_for_an_event_whose_dead_letter_a_reset_has_dropped() {
+    let mut log = reset_with_a_dead_letter();
     assert_eq!(promote(&mut log, 1), Outcome::Changed(1));
     assert_eq!(meant(&log, "p").unwrap().1, Role::Present, "no version has handled the event");
     pass(&mut log, "p", 2, vec![]);
@@ -248,8 +250,8 @@ fn p5_a_promotion_waits_for_an_event_whose_letter_a_reset_has_dropped() {
 }
 
 #[test]
-fn p5_an_event_whose_letter_a_reset_has_dropped_is_new_after_a_forced_promotion() {
-    let mut log = reset_with_a_letter();
+fn p5_an_event_whose_dead_letter_a_reset_has_dropped_is_new_after_a_forced_promotion() {
+    let mut log = reset_with_a_dead_letter();
     log.change(Change::Promote("p".into(), Promote { force: true, ..Promote::default() }));
     assert_eq!(meant(&log, "p"), Some(("p@3".into(), Role::Present)));
     assert_eq!([replays(&log, "s0", 0), replays(&log, "s1", 1)], [Some(true), Some(false)]);

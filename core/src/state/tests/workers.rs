@@ -5,16 +5,18 @@ use std::{boxed::Box, time::Duration, vec};
 use uuid::Uuid;
 
 use super::{
-    Log, OnError, definition,
-    letters::{failure, key, place, send, set_aside, set_up},
+    Log, OnError,
+    dead_letters::{failure, key, place, send, set_aside, set_up},
+    definition,
 };
 use crate::{
     balance::plan,
     command::{
-        Announcement, Change, Command, Entry, LetterMove, Operate, Outcome, RefusalReason, SequenceLease, WorkerChange,
+        Announcement, Change, Command, DeadLetterMove, Entry, Operate, Outcome, RefusalReason, SequenceLease,
+        WorkerChange,
     },
+    dead_letter::Failure,
     id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, SessionId},
-    letter::Failure,
     processor::{Definition, DefinitionEdit, Handler},
 };
 
@@ -79,11 +81,11 @@ fn hung_workers_are_announced_and_forgotten() {
 fn p5_a_failure_and_the_renewal_of_its_claim_take_effect_together_and_once() {
     let mut log = set_up(OnError::SetAside, 1);
     let (segment, epoch) = place(&log, "s0");
-    let letters = vec![LetterMove::Renew { segment, epoch }, set_aside(&log, "s0", 0, 1)];
-    assert_eq!(send(&mut log, 1, letters, vec![]), []);
+    let dead_letters = vec![DeadLetterMove::Renew { segment, epoch }, set_aside(&log, "s0", 0, 1)];
+    assert_eq!(send(&mut log, 1, dead_letters, vec![]), []);
     let renewed = place(&log, "s0").1;
     assert!(renewed > epoch && log.processor().set_aside[&key("s0")].first().attempts == 1);
-    send(&mut log, 2, vec![LetterMove::Renew { segment, epoch }], vec![]);
+    send(&mut log, 2, vec![DeadLetterMove::Renew { segment, epoch }], vec![]);
     assert_eq!(place(&log, "s0").1, renewed);
 }
 
@@ -92,8 +94,8 @@ fn p6_an_abandoned_event_for_which_there_is_no_room_stalls_its_segment() {
     let mut log = set_up(OnError::SetAside, 1);
     log.state.limits.sequences_max = 0;
     let (segment, epoch) = place(&log, "s0");
-    let letters = vec![LetterMove::Renew { segment, epoch }, set_aside(&log, "s0", 0, 1)];
-    assert_eq!(send(&mut log, 1, letters, vec![]).len(), 1);
+    let dead_letters = vec![DeadLetterMove::Renew { segment, epoch }, set_aside(&log, "s0", 0, 1)];
+    assert_eq!(send(&mut log, 1, dead_letters, vec![]).len(), 1);
     let stall = log.processor().segments[&segment].stalled.as_ref().unwrap();
     assert!(place(&log, "s0").1 > epoch && stall.failure.cause.contains("sequences_max") && stall.failure.wait_ms > 0);
 }
@@ -106,11 +108,13 @@ fn a_handler_that_cannot_be_called_leaves_the_cause_of_the_last_attempt() {
         log.state.level = level;
         let ((segment, epoch), position) = (place(&log, "s0"), Position(0));
         let absent = Failure { cause: "no worker".into(), ..failure(1, false) };
-        let stall = |failure, unable| LetterMove::Stall { segment, epoch, position, failure, unable };
+        let stall = |failure, unable| DeadLetterMove::Stall { segment, epoch, position, failure, unable };
         let (lease, sequence) = (SequenceLease::Claim(segment, epoch), key("s0"));
-        let tried = LetterMove::Tried { lease, sequence, position, revision: 0, failure: absent.clone(), unable: true };
-        let letters = vec![set_aside(&log, "s0", 0, 1), tried, stall(failure(1, false), false), stall(absent, true)];
-        assert_eq!(send(&mut log, 1, letters, vec![]), []);
+        let tried =
+            DeadLetterMove::Tried { lease, sequence, position, revision: 0, failure: absent.clone(), unable: true };
+        let dead_letters =
+            vec![set_aside(&log, "s0", 0, 1), tried, stall(failure(1, false), false), stall(absent, true)];
+        assert_eq!(send(&mut log, 1, dead_letters, vec![]), []);
         let (aside, stalled) = (&log.processor().set_aside[&key("s0")], &log.processor().segments[&segment].stalled);
         assert_eq!([&aside.cause, &stalled.as_ref().unwrap().failure.cause], [cause; 2]);
     }

@@ -20,7 +20,7 @@ fn calls(effects: &[Effect<TestEvent>]) -> bool {
 
 #[test]
 fn p5_no_handler_is_called_under_the_epoch_of_an_abandoned_attempt() {
-    for (on_error, failure, letter) in [
+    for (on_error, failure, dead_letter) in [
         (OnError::SetAside, fault(), "aside 0 false"),
         (OnError::SetAside, unable(), "stall 0 1 1000"),
         (OnError::Stop, fault(), "stall 0 1 1000"),
@@ -28,7 +28,7 @@ fn p5_no_handler_is_called_under_the_epoch_of_an_abandoned_attempt() {
         let mut worker = worker(on_error);
         worker.step(T0, Input::Feed(vec![work(0, "a"), work(1, "b")]));
         let effects = worker.step(T0, abandoned(ran(0, failure)));
-        assert_eq!(describe(&report(&effects)), ["renew 7", letter]);
+        assert_eq!(describe(&report(&effects)), ["renew 7", dead_letter]);
         let later = worker.step(T0.after(WAIT), due(1, SequenceLease::Claim(SegmentId(0), Epoch(7))));
         assert!(!calls(&effects) && !calls(&later));
     }

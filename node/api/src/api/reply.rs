@@ -218,9 +218,9 @@ pub struct WantedBy {
 pub struct Room {
     /// Set-aside sequences, limited by `sequences_max`. At the limit, all segments stall if another sequence fails.
     pub sequences: Used,
-    /// Letters in the longest sequence. Up to `letters_max` are listed per sequence.
+    /// Dead letters in the longest sequence. Up to `letters_max` are listed per sequence.
     pub letters: Used,
-    /// Letters of all sequences, of which up to `all_letters_max` are listed.
+    /// Dead letters of all sequences, of which up to `all_letters_max` are listed.
     #[serde(default)]
     pub all_letters: Used,
 }
@@ -290,7 +290,7 @@ pub struct Segment {
 pub struct SetAside {
     /// Sequences.
     pub sequences: u64,
-    /// Letters of all these sequences.
+    /// Dead letters of all these sequences.
     pub letters: u64,
     /// Sequences that wait for an operator.
     pub dead: u64,

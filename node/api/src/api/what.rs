@@ -3,8 +3,8 @@
 
 use evener_core::{
     command::Selection,
+    dead_letter::DeadLetterEdit,
     id::{Position, SegmentId},
-    letter::LetterEdit,
     processor::DefinitionEdit,
     state::ChangeKind,
 };
@@ -142,7 +142,7 @@ macro_rules! changes {
                 Edit {
                     /// Edits the payload that handlers receive for a set-aside event; the event in the log stays as it
                     /// is. If it is the failing event of its sequence, it is retried now, with a new attempt count.
-                    takes: [name: String] by letter_edit: LetterEdit,
+                    takes: [name: String] by dead_letter_edit: DeadLetterEdit,
                     kind: Edit, counts: "event",
                     method: edit;
                 }
@@ -287,7 +287,7 @@ impl Argument for DefinitionEdit {}
 
 impl Argument for Promotion {}
 
-impl Argument for LetterEdit {}
+impl Argument for DeadLetterEdit {}
 
 macro_rules! define {
     ($($section:ident {$($verb:ident {

@@ -166,7 +166,8 @@ impl fmt::Debug for Deadline {
     }
 }
 
-/// The time limit of the deliveries of one run, or of one try of letters. Clones share what the runner has observed.
+/// The time limit of the deliveries of one run, or of one try of dead letters. Clones share what the runner has
+/// observed.
 #[derive(Clone, Debug, Default)]
 pub struct Timing {
     /// The processor's own deadline.

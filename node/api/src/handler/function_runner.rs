@@ -10,7 +10,7 @@ use std::{
 
 use evener_core::{
     criteria::{Criteria, Criterion},
-    letter::truncate,
+    dead_letter::truncate,
     replay::ReplayPhase,
     sequence::PAYLOAD_NAME_BYTES_MAX,
 };

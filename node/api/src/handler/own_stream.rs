@@ -47,7 +47,7 @@ pub struct OwnStreams {
     pub prefix: String,
     /// What names the sequences.
     pub policy: Sequencing,
-    /// The sequence of all events, if they are letters: an operator may have edited what the policy looks at.
+    /// The sequence of all events, if they are dead letters: an operator may have edited what the policy looks at.
     pub sequence: Option<String>,
 }
 

@@ -276,7 +276,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         emitted.sort_by_key(|(position, _)| *position);
         faults.truncate(next);
         // An event that blocks the segment is handled again with all that follow it. If one of them is done, it
-        // becomes a letter instead.
+        // becomes a dead letter instead.
         let done = faults.iter().rposition(Option::is_none).unwrap_or(0);
         for fault in faults[..done].iter_mut().flatten().filter(|fault| fault.kind == FaultKind::Unable) {
             fault.kind = FaultKind::Deferred;

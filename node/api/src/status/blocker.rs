@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Blocker {
-    /// The log has no room for more letters.
+    /// The log has no room for more dead letters.
     Limit,
     /// The token in the program's database is beyond the head.
     TokenBeyondHead,

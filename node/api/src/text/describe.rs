@@ -130,7 +130,7 @@ fn not_found(thing: &NotFound) -> String {
             format!("the processor {processor} has no sequence {sequence:?} set aside")
         }
         NotFound::Member(node) => format!("there is no member {node}"),
-        NotFound::Letter { processor, sequence, position } => {
+        NotFound::DeadLetter { processor, sequence, position } => {
             format!("the event at position {position} is not set aside in the sequence {sequence:?} of {processor}")
         }
     }
@@ -280,7 +280,7 @@ pub(crate) fn subject(kind: ChangeKind, of: &Subject) -> String {
 fn limit_reached(reached: &LimitReached) -> String {
     let LimitReached { limit, max, sequence } = reached;
     let what = match (limit, sequence) {
-        (_, Some(sequence)) => format!("the sequence {sequence:?} already has {max} letters"),
+        (_, Some(sequence)) => format!("the sequence {sequence:?} already has {max} dead letters"),
         (LimitName::Sequences, None) => format!("{max} sequences are already set aside"),
         (LimitName::Timers, None) => format!("{max} timers are already pending: cancel some, or wait until they fire"),
         (LimitName::Renames, None) => format!("the context has {max} renamed types: write the event without upcasters"),
@@ -380,7 +380,7 @@ fn invalid(wrong: &Invalid) -> String {
         Invalid::NothingToPromote(processor) => {
             format!("the latest version of {processor} is already in place; --version names another one")
         }
-        Invalid::LettersLeft { processor, letters } => letters_left(processor, *letters),
+        Invalid::DeadLettersLeft { processor, dead_letters } => dead_letters_left(processor, *dead_letters),
         Invalid::VersionContext(processor) => {
             format!("all versions of {processor} handle the events of one context: give the processor another name")
         }
@@ -405,10 +405,10 @@ fn source_of_manager(name: &str, processor: &str) -> String {
     format!("the process manager {processor} emits to {name}, and would miss its timers without that source")
 }
 
-fn letters_left(processor: &str, letters: u64) -> String {
-    let events = if letters == 1 { "event" } else { "events" };
+fn dead_letters_left(processor: &str, count: u64) -> String {
+    let events = if count == 1 { "event" } else { "events" };
     format!(
-        "{processor} has {letters} {events} set aside, which another version does not take over: retry, skip or drop \
+        "{processor} has {count} {events} set aside, which another version does not take over: retry, skip or drop \
          them (`evener dead-letter list {processor}`), or leave them with the replaced version (--leave-letters)"
     )
 }

@@ -9,9 +9,10 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::{
-    Call, as_of, definition, definition_edit,
+    Call, as_of,
+    dead_letter_edit::{self, take_data, with_data},
+    definition, definition_edit,
     fields::{Common, plain, rest, take_flag, value, wrong},
-    letter_edit::{self, take_data, with_data},
     promotion,
     query::Query,
     reset, selection,

@@ -247,8 +247,8 @@ fn all_sequences(name: &str, server: &Server) -> Result<Vec<DeadLetter>, ApiErro
 }
 
 fn list(name: &str, server: &Server) -> Result<(), ApiError> {
-    let letters = all_sequences(name, server)?;
-    server.format().show(&letters, || text(name, &letters))
+    let dead_letters = all_sequences(name, server)?;
+    server.format().show(&dead_letters, || text(name, &dead_letters))
 }
 
 /// Returns the display name of a sequence, with that of its component if there are several.
@@ -260,24 +260,24 @@ fn called(aside: &DeadLetter) -> String {
     }
 }
 
-fn text(name: &str, letters: &[DeadLetter]) -> String {
-    if letters.is_empty() {
+fn text(name: &str, dead_letters: &[DeadLetter]) -> String {
+    if dead_letters.is_empty() {
         return format!("{name} has set nothing aside\n");
     }
-    let rows = letters.iter().map(|aside| {
+    let rows = dead_letters.iter().map(|aside| {
         let first = aside.letters.first();
         [
             called(aside),
             if aside.state == "dead" { "dead" } else { "retrying" }.into(),
             count(aside.count),
-            maybe(first.map(|letter| letter.position)),
-            maybe(first.map(|letter| letter.attempts)),
+            maybe(first.map(|dead_letter| dead_letter.position)),
+            maybe(first.map(|dead_letter| dead_letter.attempts)),
             maybe(aside.retry_at.as_deref().map(due)),
             aside.cause.lines().next().unwrap_or_default().to_owned(),
         ]
     });
     let mut text = table(["sequence", "state", "events", "position", "attempts", "retry", "cause"], rows);
-    if let Some(unnamed) = letters.iter().find_map(|aside| aside.unnamed.as_ref()) {
+    if let Some(unnamed) = dead_letters.iter().find_map(|aside| aside.unnamed.as_ref()) {
         text += &format!("\n{unnamed} is the sequence without a name: select it with --sequence ''\n");
     }
     text + &wrapped(&format!("\n{}\n", take_up(name)))
@@ -318,13 +318,13 @@ mod tests {
 
     #[test]
     fn the_note_on_changed_programs_is_shown_before_and_with_a_retry() {
-        let letter = Letter { position: Position(3).0, kind: "t".into(), attempts: 1, edited: None };
+        let dead_letter = Letter { position: Position(3).0, kind: "t".into(), attempts: 1, edited: None };
         let aside = DeadLetter {
             sequence: "s".into(),
             unnamed: None,
             state: "dead".into(),
             count: 1,
-            letters: vec![letter],
+            letters: vec![dead_letter],
             cause: "boom".into(),
             attempts: Vec::new(),
             retry_at: None,
@@ -345,13 +345,13 @@ mod tests {
 
     #[test]
     fn a_sequence_without_a_name_is_listed_and_can_be_selected() {
-        let letter = Letter { position: Position(3).0, kind: "t".into(), attempts: 1, edited: None };
+        let dead_letter = Letter { position: Position(3).0, kind: "t".into(), attempts: 1, edited: None };
         let aside = DeadLetter {
             sequence: String::new(),
             unnamed: Some("(no subject)".into()),
             state: "dead".into(),
             count: 1,
-            letters: vec![letter],
+            letters: vec![dead_letter],
             cause: "boom".into(),
             attempts: Vec::new(),
             retry_at: None,

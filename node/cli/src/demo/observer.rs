@@ -29,7 +29,7 @@ pub(super) struct Snapshot {
     pub head: u64,
     /// Each segment's owner and token.
     pub segments: BTreeMap<u32, (Option<String>, u64)>,
-    /// The number of letters set aside.
+    /// The number of dead letters set aside.
     pub letters: u64,
 }
 

@@ -4,8 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use evener_core::{
     command::Selection,
+    dead_letter::DeadLetterEdit,
     id::{ComponentId, Position, SegmentId},
-    letter::LetterEdit,
     processor::DefinitionEdit,
     time::Timestamp,
 };
@@ -166,7 +166,7 @@ impl DeadLetters {
         self
     }
 
-    /// Returns the sequences that are set aside, with their letters and causes.
+    /// Returns the sequences that are set aside, with their dead letters and causes.
     ///
     /// # Errors
     /// If there is no such processor, or the node cannot answer.
@@ -174,8 +174,8 @@ impl DeadLetters {
         self.ask(None).await
     }
 
-    /// Returns the sequence of this name with its first thousand letters, its cause and its latest attempts: once for
-    /// each component that has set it aside. [`Node::read`] returns the event at the position of a letter.
+    /// Returns the sequence of this name with its first thousand dead letters, its cause and its latest attempts: once
+    /// for each component that has set it aside. [`Node::read`] returns the event at the position of a dead letter.
     ///
     /// # Errors
     /// If there is no such processor, or the node cannot answer.

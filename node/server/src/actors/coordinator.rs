@@ -512,8 +512,8 @@ impl State {
         let (services, processor) = (self.arguments.services.clone(), self.arguments.id);
         self.tasks.spawn(async move {
             let node = services.me();
-            let letters = Vec::new();
-            let hand_over = HandOver { node, session, processor, segment, epoch, next, to, letters };
+            let dead_letters = Vec::new();
+            let hand_over = HandOver { node, session, processor, segment, epoch, next, to, dead_letters };
             let answer = match services.propose(Command::HandOver(hand_over)).await {
                 // Fenced: the applied state has another owner by now.
                 Ok(Outcome::Advanced(_) | Outcome::Refused(_)) => Ok(()),

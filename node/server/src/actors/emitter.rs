@@ -12,14 +12,14 @@ mod timers;
 
 use std::{sync::Arc, time::Duration};
 
-use evener_api::internal::{Emitted, Host, LetterHost, NextLetter, OwnStream, OwnStreams, TimerSink, fault_of};
+use evener_api::internal::{DeadLetterHost, Emitted, Host, NextDeadLetter, OwnStream, OwnStreams, TimerSink, fault_of};
 use evener_core::{
     append::{self, History, Request},
     causation::PROCESSOR_SOURCE,
     command::{Output, SequenceLease},
+    dead_letter::SequenceKey,
     event::Event,
     id::{ContextId, Position, ProcessorId, SessionId},
-    letter::SequenceKey,
     limits::Limits,
     unstored,
     version::split,
@@ -73,8 +73,8 @@ pub(super) struct HandlingNode {
     pub own_streams: Option<Arc<OwnStreams>>,
     /// The event whose emissions the log must have before a handler is called.
     pub awaited: Option<unstored::Cause>,
-    /// The last letter that a try may reach.
-    pub last_letter: Position,
+    /// The last dead letter that a try may reach.
+    pub last_dead_letter: Position,
 }
 
 impl Host for HandlingNode {
@@ -147,16 +147,21 @@ impl Host for HandlingNode {
     }
 }
 
-impl LetterHost for HandlingNode {
-    async fn letter(&self, sequence: &SequenceKey, position: Position) -> Result<Arc<LogEvent>, String> {
-        self.services.letter(self.context, self.processor_id, sequence, position).await
+impl DeadLetterHost for HandlingNode {
+    async fn dead_letter(&self, sequence: &SequenceKey, position: Position) -> Result<Arc<LogEvent>, String> {
+        self.services.dead_letter(self.context, self.processor_id, sequence, position).await
     }
 
-    fn next_letter(&self, lease: SequenceLease, sequence: &SequenceKey, position: Position) -> Option<NextLetter> {
+    fn next_dead_letter(
+        &self,
+        lease: SequenceLease,
+        sequence: &SequenceKey,
+        position: Position,
+    ) -> Option<NextDeadLetter> {
         self.services.look(|state, _| {
             let processor = state.processors.get(&self.processor_id)?;
-            let next = NextLetter::after(processor, self.services.me(), lease, sequence, position);
-            next.filter(|next| next.position <= self.last_letter)
+            let next = NextDeadLetter::after(processor, self.services.me(), lease, sequence, position);
+            next.filter(|next| next.position <= self.last_dead_letter)
         })
     }
 }

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    command::LetterMove,
+    command::DeadLetterMove,
+    dead_letter::Failure,
     id::Position,
-    letter::Failure,
     processor::OnError,
     time::Moment,
     worker::{Report, Settings},
@@ -68,8 +68,8 @@ impl Failures {
 
     /// Adds a report.
     pub(super) fn add(&mut self, settings: &Settings, report: &Report) {
-        for letter in &report.letters {
-            if let Some((kind, occurrence)) = self.classify(settings.on_error, letter) {
+        for dead_letter in &report.dead_letters {
+            if let Some((kind, occurrence)) = self.classify(settings.on_error, dead_letter) {
                 let fold = self.folds.entry(kind).or_default();
                 fold.count += 1;
                 fold.latest = Some(occurrence);
@@ -93,27 +93,27 @@ impl Failures {
         self.folds.values().any(|fold| fold.latest.is_some())
     }
 
-    fn classify(&mut self, on_error: OnError, letter: &LetterMove) -> Option<(Kind, Occurrence)> {
+    fn classify(&mut self, on_error: OnError, dead_letter: &DeadLetterMove) -> Option<(Kind, Occurrence)> {
         let occurrence = |position: &Position, failure: Option<&Failure>| Occurrence {
             position: *position,
             failure: failure.map(|failure| (failure.attempt, failure.cause.clone())),
         };
         // Events that `on_error: skip` skips are logged as skipped.
         let skips = |failure: &Failure| on_error == OnError::Skip && failure.last;
-        Some(match letter {
-            LetterMove::SetAside { position, failure, .. } if !skips(failure) => {
+        Some(match dead_letter {
+            DeadLetterMove::SetAside { position, failure, .. } if !skips(failure) => {
                 let kind = if failure.last { Kind::Dead } else { Kind::SetAside };
                 (kind, occurrence(position, Some(failure)))
             }
-            LetterMove::Tried { position, failure, .. } if failure.last && !skips(failure) => {
+            DeadLetterMove::Tried { position, failure, .. } if failure.last && !skips(failure) => {
                 (Kind::Dead, occurrence(position, Some(failure)))
             }
-            LetterMove::Done { position, skipped: false, .. } => (Kind::Recovered, occurrence(position, None)),
-            LetterMove::Stall { position, failure, .. } if self.stalled != Some(*position) => {
+            DeadLetterMove::Done { position, skipped: false, .. } => (Kind::Recovered, occurrence(position, None)),
+            DeadLetterMove::Stall { position, failure, .. } if self.stalled != Some(*position) => {
                 self.stalled = Some(*position);
                 (Kind::Stalled, occurrence(position, Some(failure)))
             }
-            LetterMove::Resume { position, .. } => {
+            DeadLetterMove::Resume { position, .. } => {
                 self.stalled = None;
                 (Kind::Resumed, occurrence(position, None))
             }
@@ -159,8 +159,8 @@ mod tests {
     use evener_core::{
         backoff::Backoff,
         command::SequenceLease,
+        dead_letter::SequenceKey,
         id::{ComponentId, Epoch, SegmentId},
-        letter::SequenceKey,
     };
 
     use super::*;
@@ -173,8 +173,8 @@ mod tests {
         Settings { claim, mask: 0, on_error, backoff, batch_events_max: 1, cause_bytes_max: 64, stalled }
     }
 
-    fn report(letters: Vec<LetterMove>) -> Report {
-        Report { number: 1, done: 1, letters, emitted: Vec::new(), drained: false }
+    fn report(dead_letters: Vec<DeadLetterMove>) -> Report {
+        Report { number: 1, done: 1, dead_letters, emitted: Vec::new(), drained: false }
     }
 
     fn sequence() -> SequenceKey {
@@ -185,14 +185,14 @@ mod tests {
         Failure { attempt, cause: "boom".into(), wait_ms: 0, random: 0, last }
     }
 
-    fn aside(position: u64, last: bool) -> LetterMove {
+    fn aside(position: u64, last: bool) -> DeadLetterMove {
         let (position, sequence, failure) = (Position(position), sequence(), failure(1, last));
-        LetterMove::SetAside { segment: SEGMENT, epoch: EPOCH, sequence, position, kind: "k".into(), failure }
+        DeadLetterMove::SetAside { segment: SEGMENT, epoch: EPOCH, sequence, position, kind: "k".into(), failure }
     }
 
-    fn stall(position: u64, attempt: u32) -> LetterMove {
+    fn stall(position: u64, attempt: u32) -> DeadLetterMove {
         let (position, failure) = (Position(position), failure(attempt, false));
-        LetterMove::Stall { segment: SEGMENT, epoch: EPOCH, position, failure, unable: false }
+        DeadLetterMove::Stall { segment: SEGMENT, epoch: EPOCH, position, failure, unable: false }
     }
 
     fn kinds(lines: &[Line]) -> Vec<(Kind, u64, u64)> {
@@ -225,7 +225,7 @@ mod tests {
         );
         failures.add(&settings, &report(vec![stall(7, 2)]));
         assert_eq!(failures.due(Moment(60_000), false), [], "it is known");
-        let resume = LetterMove::Resume { segment: SEGMENT, epoch: EPOCH, position: Position(7) };
+        let resume = DeadLetterMove::Resume { segment: SEGMENT, epoch: EPOCH, position: Position(7) };
         failures.add(&settings, &report(vec![resume, stall(8, 1)]));
         assert_eq!(kinds(&failures.due(Moment(60_000), false)), [(Kind::Stalled, 1, 8), (Kind::Resumed, 1, 7)]);
     }
@@ -237,7 +237,7 @@ mod tests {
         assert!(!failures.has_pending());
         let done = |skipped| {
             let lease = SequenceLease::Claim(SEGMENT, EPOCH);
-            LetterMove::Done { lease, sequence: sequence(), position: Position(9), skipped }
+            DeadLetterMove::Done { lease, sequence: sequence(), position: Position(9), skipped }
         };
         failures.add(&settings(OnError::SetAside), &report(vec![done(true), done(false)]));
         assert_eq!(kinds(&failures.due(Moment(0), false)), [(Kind::Recovered, 1, 9)]);

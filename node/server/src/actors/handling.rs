@@ -10,15 +10,15 @@ use std::{
 };
 
 use evener_api::internal::{
-    EmittedEvents, Handlers, Host, LetterHost, Letters, NextLetter, OpenTransaction, Ran, Run, SegmentCheckpoint,
-    SequenceGuard, SequenceLocks, Timing,
+    DeadLetterHost, DeadLetterRun, EmittedEvents, Handlers, Host, NextDeadLetter, OpenTransaction, Ran, Run,
+    SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing,
 };
 use evener_core::{
     blame::Attempted,
     command::SequenceLease,
     coordinator::ProcessorView,
+    dead_letter::SequenceKey,
     id::{Generation, Position},
-    letter::SequenceKey,
     sequence::Sequencing,
     time::Moment,
     worker::{Effect, FaultKind, Input, Settings, Work, Worker},
@@ -201,25 +201,25 @@ impl Handling {
         }
     }
 
-    /// Tries letters of a sequence, and returns one input for all of them.
-    pub fn try_letters<H: LetterHost>(
+    /// Tries dead letters of a sequence, and returns one input for all of them.
+    pub fn try_dead_letters<H: DeadLetterHost>(
         &mut self,
         (runner, host): (Arc<dyn Runner>, H),
         (lease, mask): (SequenceLease, u32),
         checkpoint: Arc<SegmentCheckpoint>,
         sequence: SequenceKey,
-        first: NextLetter,
+        first: NextDeadLetter,
         admission: Admission,
     ) -> impl Future<Output = Input<Arc<LogEvent>>> + Send + use<H> {
         let (handlers, processor) = (self.handlers.clone(), self.processor.clone());
         let repeated = Some((sequence.hash(), first.position, first.attempt > 1));
         let timing = self.begin_call(Some(&sequence), repeated, &host, &admission);
         let deliver = self.delivery(&host, lease, mask, Some(checkpoint), timing.clone());
-        let letters = Letters { host, handlers, runner, processor, lease, timing, deliver };
+        let run = DeadLetterRun { host, handlers, runner, processor, lease, timing, deliver };
         async move {
             let (_admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
-            let (positions, fault) = letters.handle(&sequence, first, &mut emitted).await;
-            marked(Input::Tried { sequence, positions, fault, emitted }, &letters.timing)
+            let (positions, fault) = run.handle(&sequence, first, &mut emitted).await;
+            marked(Input::Tried { sequence, positions, fault, emitted }, &run.timing)
         }
     }
 
@@ -239,25 +239,25 @@ impl Handling {
         timing
     }
 
-    /// Returns the segment for log lines; the segment worker of lent letters has none.
+    /// Returns the segment for log lines; the segment worker of lent dead letters has none.
     fn segment(&self) -> Option<u32> {
         self.settings.claim.map(|(segment, _)| segment.0)
     }
 
-    /// `of_letters` is the checkpoint of events that are set aside.
+    /// `of_dead_letters` is the checkpoint of events that are set aside.
     fn delivery<H: Host>(
         &self,
         host: &H,
         lease: SequenceLease,
         mask: u32,
-        of_letters: Option<Arc<SegmentCheckpoint>>,
+        of_dead_letters: Option<Arc<SegmentCheckpoint>>,
         timing: Timing,
     ) -> impl Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Send + Sync + use<H> {
         let (timers, own_streams) = (host.timers(), host.own_streams());
         let ((segment, epoch), processor) = (lease.claim(), self.processor.clone());
         let LatestReset { generation, context } = self.reset.clone();
-        let is_set_aside = of_letters.is_some();
-        let checkpoint = of_letters.unwrap_or_else(|| self.checkpoint.clone());
+        let is_set_aside = of_dead_letters.is_some();
+        let checkpoint = of_dead_letters.unwrap_or_else(|| self.checkpoint.clone());
         move |stored: Arc<LogEvent>, attempt, replaying, guard| Delivery {
             processor: processor.clone(),
             segment,

@@ -37,8 +37,8 @@ pub(super) async fn pass_on_hook(services: &NodeServices, processor: ProcessorId
         nodes.clone().find(|other| *other > node).or_else(|| nodes.next()).filter(|other| *other != node)
     });
     if to.is_some() {
-        let (segment, epoch, next, letters) = (hook.segment, hook.epoch, Position(0), Vec::new());
-        let hand_over = HandOver { node, session, processor, segment, epoch, next, to, letters };
+        let (segment, epoch, next, dead_letters) = (hook.segment, hook.epoch, Position(0), Vec::new());
+        let hand_over = HandOver { node, session, processor, segment, epoch, next, to, dead_letters };
         // If this is refused, the hook waits for a worker here.
         let _ = services.propose(Command::HandOver(hand_over)).await;
     }

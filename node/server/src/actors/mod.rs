@@ -9,7 +9,7 @@
 //!       ├─ progress sender   one Advance a tick for all processors
 //!       └─ NAME              a coordinator per processor
 //!           ├─ NAME/0        a segment worker per segment that has work
-//!           └─ NAME/loans    a segment worker for the letters lent to this node
+//!           └─ NAME/loans    a segment worker for the dead letters lent to this node
 //! ```
 //!
 //! The root restarts a child that fails, with exponential back-off, and a coordinator replaces a segment worker that

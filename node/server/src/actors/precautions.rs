@@ -5,12 +5,12 @@ use std::{sync::Arc, time::Duration};
 
 use evener_core::{
     blame::{Call, Precaution},
+    dead_letter::SequenceKey,
     id::{Position, ProcessorId},
-    letter::SequenceKey,
     processor::{Handler, OnError, Processor},
     segment::Segment,
     state::State,
-    worker::{Fault, FaultKind, TRY_LETTERS_MAX},
+    worker::{Fault, FaultKind, TRY_DEAD_LETTERS_MAX},
 };
 use futures::FutureExt;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
@@ -103,7 +103,7 @@ pub(super) fn plan(services: &Arc<NodeServices>, id: ProcessorId, next: &Next<'_
         Precaution::Noted => (count.min(next.noted_max).min(events.len()), false),
         Precaution::Alone => (1, true),
         Precaution::Deciding(quiet_time) => match postponed(services, id, quiet_time) {
-            // A letter keeps its attempts.
+            // A dead letter keeps its attempts.
             Some(fault) if next.is_try => return Plan::Refuse(Fault { kind: FaultKind::Unable, ..fault }),
             Some(fault) => return Plan::Refuse(fault),
             None => (1, true),
@@ -127,11 +127,11 @@ fn postponed(services: &NodeServices, id: ProcessorId, quiet_time: Duration) -> 
     (!delay.is_zero()).then(|| Fault { cause, kind: FaultKind::Doubted, after: Some(delay), random: services.random() })
 }
 
-/// Lists the letters that one try of a sequence may reach.
-pub(super) fn letters(processor: &Processor, sequence: &SequenceKey, from: Position) -> Vec<(u64, Position)> {
-    let later = processor.set_aside.get(sequence).into_iter().flat_map(|it| it.letters.iter_from(from.next()));
-    let (positions, hash) = ([from].into_iter().chain(later.map(|letter| letter.position)), sequence.hash());
-    positions.take(TRY_LETTERS_MAX).map(|position| (hash, position)).collect()
+/// Lists the dead letters that one try of a sequence may reach.
+pub(super) fn dead_letters(processor: &Processor, sequence: &SequenceKey, from: Position) -> Vec<(u64, Position)> {
+    let later = processor.set_aside.get(sequence).into_iter().flat_map(|it| it.dead_letters.iter_from(from.next()));
+    let (positions, hash) = ([from].into_iter().chain(later.map(|dead_letter| dead_letter.position)), sequence.hash());
+    positions.take(TRY_DEAD_LETTERS_MAX).map(|position| (hash, position)).collect()
 }
 
 /// Waits until no other suspect is in the workers of a processor.

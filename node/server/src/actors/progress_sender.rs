@@ -276,9 +276,9 @@ mod tests {
     use std::sync::Mutex;
 
     use evener_core::{
-        command::{LetterMove, RefusalReason},
+        command::{DeadLetterMove, RefusalReason},
+        dead_letter::SequenceKey,
         id::{ComponentId, Epoch, Position, ProcessorId, SegmentId},
-        letter::SequenceKey,
     };
 
     use futures::future::ready;
@@ -288,8 +288,8 @@ mod tests {
     fn item(processor: u32, name_bytes: usize) -> Progress {
         let sequence = SequenceKey { component: ComponentId(0), name: "x".repeat(name_bytes) };
         let (segment, epoch, position) = (SegmentId(0), Epoch(1), Position(0));
-        let letters = vec![LetterMove::Skipped { segment, epoch, sequence, position }];
-        Progress { processor: ProcessorId(processor), scanned: None, tokens: Vec::new(), letters }
+        let dead_letters = vec![DeadLetterMove::Skipped { segment, epoch, sequence, position }];
+        Progress { processor: ProcessorId(processor), scanned: None, tokens: Vec::new(), dead_letters }
     }
 
     fn processors(items: &[Progress]) -> Vec<u32> {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use evener_api::internal::MissingComponent;
 use evener_core::{
     criteria::Criteria,
+    dead_letter::{Found, SequenceKey},
     id::{Position, ProcessorId},
-    letter::{Found, SequenceKey},
     processor::Definition,
     segment::Segment,
     sequence::Sequencing,
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::handler::Runner;
 
-/// How long the log is read for letters of a sequence before what was found is reported.
+/// How long the log is read for dead letters of a sequence before what was found is reported.
 const LIST_TIME_MAX: Duration = Duration::from_millis(100);
 /// The positions of one block of such a read.
 const LIST_BLOCK: usize = 4_096;
@@ -31,7 +31,7 @@ const LIST_PAGE: usize = 256;
 /// The wait after a read that failed.
 const RETRY_WAIT: Duration = Duration::from_secs(1);
 
-/// Reads the log for letters of a sequence, from one position to another. Returns the position before which it was
+/// Reads the log for dead letters of a sequence, from one position to another. Returns the position before which it was
 /// read, which is `from` if that failed, and what was found.
 pub(super) async fn list(
     services: &NodeServices,
@@ -57,7 +57,7 @@ pub(super) async fn list(
             Some(lookup) => search.in_index(lookup, next).await,
             None => search.in_block(next).await,
         };
-        let (to, letters) = match read {
+        let (to, dead_letters) = match read {
             Ok(read) => read,
             Err(Unrouted::Unreadable(error) | Unrouted::Unnamed(_, error)) => {
                 tracing::warn!(error, position = next.0, "failed to read events that are set aside; retrying");
@@ -65,7 +65,7 @@ pub(super) async fn list(
                 break;
             }
         };
-        for (position, kind) in letters {
+        for (position, kind) in dead_letters {
             if !found.push(position, kind) {
                 return (position, found);
             }

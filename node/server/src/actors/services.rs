@@ -11,8 +11,8 @@ use evener_api::internal::{Handlers, SegmentCheckpoint};
 use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock};
 use evener_core::{
     command::{Command, DEFAULT_DEADLINE, Emit, Outcome},
+    dead_letter::{Payload, SequenceKey},
     id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SessionId},
-    letter::{Payload, SequenceKey},
     segment::Segment,
     state::State,
     time::{Moment, Timestamp},
@@ -334,8 +334,8 @@ impl NodeServices {
         block.event(0).map_err(|error| error_chain(&error))
     }
 
-    /// Reads the event of a letter, with the payload that an operator gave it, if any.
-    pub async fn letter(
+    /// Reads the event of a dead letter, with the payload that an operator gave it, if any.
+    pub async fn dead_letter(
         &self,
         context: ContextId,
         processor: ProcessorId,
@@ -345,7 +345,7 @@ impl NodeServices {
         let stored = self.event(context, position).await?;
         let edited = self.look(|state, _| {
             let set_aside = state.processors.get(&processor)?.set_aside.get(sequence)?;
-            set_aside.letters.at(position)?.edited.map(|payload| Payload::clone(&payload))
+            set_aside.dead_letters.at(position)?.edited.map(|payload| Payload::clone(&payload))
         });
         Ok(match edited {
             Some(Payload { kind, data }) => Arc::new(stored.with_payload(kind, data)),

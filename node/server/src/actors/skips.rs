@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_core::{
-    command::LetterMove,
+    command::DeadLetterMove,
     processor::OnError,
     time::Moment,
     worker::{Report, Settings},
@@ -31,8 +31,10 @@ impl Skips {
 
     /// Counts the skips of a report; returns the line to log now, if any.
     pub(super) fn add(&mut self, now: Moment, settings: &Settings, report: &Report) -> Option<Line> {
-        for (position, cause) in
-            report.letters.iter().filter_map(|letter| skipped(settings.on_error, letter, &self.handler_cause))
+        for (position, cause) in report
+            .dead_letters
+            .iter()
+            .filter_map(|dead_letter| skipped(settings.on_error, dead_letter, &self.handler_cause))
         {
             self.count += 1;
             self.latest = Some((position, cause));
@@ -69,15 +71,15 @@ impl Line {
     }
 }
 
-/// Returns the event that a letter skips, and the cause.
-fn skipped(on_error: OnError, letter: &LetterMove, handler_cause: &str) -> Option<(u64, String)> {
-    match letter {
-        LetterMove::Skipped { position, .. } | LetterMove::Done { position, skipped: true, .. } => {
+/// Returns the event that a move skips, and the cause.
+fn skipped(on_error: OnError, dead_letter: &DeadLetterMove, handler_cause: &str) -> Option<(u64, String)> {
+    match dead_letter {
+        DeadLetterMove::Skipped { position, .. } | DeadLetterMove::Done { position, skipped: true, .. } => {
             Some((position.0, handler_cause.to_owned()))
         }
-        LetterMove::SetAside { position, failure, .. }
-        | LetterMove::Failed { position, failure, .. }
-        | LetterMove::Tried { position, failure, unable: false, .. }
+        DeadLetterMove::SetAside { position, failure, .. }
+        | DeadLetterMove::Failed { position, failure, .. }
+        | DeadLetterMove::Tried { position, failure, unable: false, .. }
             if on_error == OnError::Skip && failure.last =>
         {
             Some((position.0, format!("on_error: skip, after attempt {}: {}", failure.attempt, failure.cause)))
@@ -90,8 +92,8 @@ fn skipped(on_error: OnError, letter: &LetterMove, handler_cause: &str) -> Optio
 mod tests {
     use evener_core::{
         backoff::Backoff,
+        dead_letter::{Failure, SequenceKey},
         id::{ComponentId, Epoch, Position, SegmentId},
-        letter::{Failure, SequenceKey},
     };
 
     use super::*;
@@ -100,8 +102,9 @@ mod tests {
         let (segment, epoch, position) = (SegmentId(0), Epoch(1), Position(position));
         let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
         let failure = Failure { attempt: 3, cause: "boom".into(), wait_ms: 0, random: 0, last };
-        let letters = vec![LetterMove::SetAside { segment, epoch, sequence, position, kind: "k".into(), failure }];
-        Report { number: 1, done: 1, letters, emitted: Vec::new(), drained: false }
+        let dead_letters =
+            vec![DeadLetterMove::SetAside { segment, epoch, sequence, position, kind: "k".into(), failure }];
+        Report { number: 1, done: 1, dead_letters, emitted: Vec::new(), drained: false }
     }
 
     #[test]

@@ -6,10 +6,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
     blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, PlaceId, Trouble, is_crashing_place},
-    command::{Change, Command, LetterChange, Operate, Selection, WorkerChange},
+    command::{Change, Command, DeadLetterChange, Operate, Selection, WorkerChange},
+    dead_letter::SequenceKey,
     evidence::Ejection,
     id::{ProcessorId, SessionId},
-    letter::SequenceKey,
     processor::Processor,
     state::State,
     worker::EventNames,
@@ -109,7 +109,7 @@ async fn revive(services: &NodeServices, id: ProcessorId, processor: String, seq
         operation: services.random_id(),
         principal: None,
         reason: Some("retried automatically: it died while no call succeeded".into()),
-        change: Change::Letters(processor, selection, LetterChange::Retry),
+        change: Change::DeadLetters(processor, selection, DeadLetterChange::Retry),
     };
     if services.propose(Command::Operate(operate)).await.is_ok() {
         services.evidence(id).lock().revived(services.now(), &sequence);

@@ -6,12 +6,12 @@ use std::{
     sync::Arc,
 };
 
-use evener_api::internal::{MissingComponent, NextLetter, SegmentCheckpoint};
+use evener_api::internal::{MissingComponent, NextDeadLetter, SegmentCheckpoint};
 use evener_core::{
     command::SequenceLease,
     coordinator::{self, WorkerId},
+    dead_letter::SequenceKey,
     id::{ComponentId, ContextId, Epoch, Position, ProcessorId, SegmentId},
-    letter::SequenceKey,
     processor::Processor,
     segment::Segment,
     sequence::Sequencing,
@@ -71,7 +71,7 @@ impl Arguments {
 }
 
 /// The most sequences of which a segment worker keeps the checkpoint.
-const LETTER_CHECKPOINTS_MAX: usize = 16;
+const DEAD_LETTER_CHECKPOINTS_MAX: usize = 16;
 
 /// The state of a running segment worker.
 pub(super) struct State {
@@ -80,10 +80,10 @@ pub(super) struct State {
     handler_metrics: HandlerMetrics,
     tally: Arc<Tally>,
     tasks: JoinSet<()>,
-    /// The checkpoints of the sequences tried last: each asks the database about all letters of the segment, once for a
-    /// claim.
-    letter_checkpoints: BTreeMap<SequenceKey, (SequenceLease, u32, Arc<SegmentCheckpoint>)>,
-    /// The segments of the letters that were lent to this node.
+    /// The checkpoints of the sequences tried last: each asks the database about all dead letters of the segment, once
+    /// for a claim.
+    dead_letter_checkpoints: BTreeMap<SequenceKey, (SequenceLease, u32, Arc<SegmentCheckpoint>)>,
+    /// The segments of the dead letters that were lent to this node.
     lent: BTreeSet<SegmentId>,
     timer: Timer,
     /// When the next combined log line is due.
@@ -128,7 +128,7 @@ impl Actor for WorkerActor {
             handler_metrics,
             tally,
             tasks,
-            letter_checkpoints: BTreeMap::new(),
+            dead_letter_checkpoints: BTreeMap::new(),
             lent: BTreeSet::new(),
             timer: Timer::default(),
             log_at: None,
@@ -177,11 +177,11 @@ impl State {
             Effect::Run { works, attempt } => self.run(works, attempt, answer),
             Effect::StopRun => self.handling.stop_run(),
             Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
-                self.try_letters(sequence, NextLetter { position, attempt, replaying }, (lease, mask), answer);
+                self.try_dead_letters(sequence, NextDeadLetter { position, attempt, replaying }, (lease, mask), answer);
             }
             Effect::List { sequence, from, last } => {
-                // The next one asks the database about the letters that are found.
-                self.letter_checkpoints.remove(&sequence);
+                // The next one asks the database about the dead letters that are found.
+                self.dead_letter_checkpoints.remove(&sequence);
                 let (services, runner) = (self.arguments.services.clone(), self.arguments.runner.clone());
                 let processor = self.arguments.processor_id;
                 self.tasks.spawn(async move {
@@ -230,17 +230,17 @@ impl State {
         });
     }
 
-    fn try_letters(
+    fn try_dead_letters(
         &mut self,
         sequence: SequenceKey,
-        first: NextLetter,
+        first: NextDeadLetter,
         (lease, mask): (SequenceLease, u32),
         answer: impl FnOnce(Input<Arc<LogEvent>>) + Send + 'static,
     ) {
         let next = Next {
             first: (first.position, first.attempt),
             part: Segment::of_hash(sequence.hash()),
-            events: &|processor: &Processor| precautions::letters(processor, &sequence, first.position),
+            events: &|processor: &Processor| precautions::dead_letters(processor, &sequence, first.position),
             noted_max: usize::MAX,
             is_try: true,
         };
@@ -254,10 +254,10 @@ impl State {
         if self.arguments.id.segment.is_none() {
             self.lent.insert(lease.claim().0);
         }
-        let checkpoint = self.checkpoint_of_letters(&sequence, lease, mask);
+        let checkpoint = self.checkpoint_of_dead_letters(&sequence, lease, mask);
         let (runner, host) = self.host(sequence.component, Some(&sequence.name));
-        let host = (runner, HandlingNode { last_letter: last, ..host });
-        let tried = self.handling.try_letters(host, (lease, mask), checkpoint, sequence, first, admission);
+        let host = (runner, HandlingNode { last_dead_letter: last, ..host });
+        let tried = self.handling.try_dead_letters(host, (lease, mask), checkpoint, sequence, first, admission);
         self.tasks.spawn(tried.map(answer));
     }
 
@@ -296,7 +296,7 @@ impl State {
         let _ = self.arguments.coordinator.cast(CoordinatorMessage::Input(input));
     }
 
-    /// Returns what runs the handlers of a component: for its segment, or for the letters of a sequence.
+    /// Returns what runs the handlers of a component: for its segment, or for the dead letters of a sequence.
     fn host(&self, component: ComponentId, sequence: Option<&str>) -> (Arc<dyn Runner>, HandlingNode) {
         let Arguments { services, processor, version, runner, sequencing, .. } = &self.arguments;
         let component_id = component;
@@ -331,30 +331,30 @@ impl State {
             timers: evener_api::internal::TimerSink::open(),
             own_streams: None,
             awaited: None,
-            last_letter: Position(u64::MAX),
+            last_dead_letter: Position(u64::MAX),
         };
         host.name_own_streams(policy, sequence);
         (host.runner.clone(), host)
     }
 
-    /// Returns the checkpoint with which letters of a sequence are tried.
-    fn checkpoint_of_letters(
+    /// Returns the checkpoint with which dead letters of a sequence are tried.
+    fn checkpoint_of_dead_letters(
         &mut self,
         sequence: &SequenceKey,
         lease: SequenceLease,
         mask: u32,
     ) -> Arc<SegmentCheckpoint> {
-        if let Some((of, under, known)) = self.letter_checkpoints.get(sequence)
+        if let Some((of, under, known)) = self.dead_letter_checkpoints.get(sequence)
             && (*of, *under) == (lease, mask)
         {
             return known.clone();
         }
-        if self.letter_checkpoints.len() >= LETTER_CHECKPOINTS_MAX {
-            self.letter_checkpoints.clear();
+        if self.dead_letter_checkpoints.len() >= DEAD_LETTER_CHECKPOINTS_MAX {
+            self.dead_letter_checkpoints.clear();
         }
         let (segment, epoch) = lease.claim();
         let checkpoint = self.arguments.checkpoint(segment, mask, epoch);
-        self.letter_checkpoints.insert(sequence.clone(), (lease, mask, checkpoint.clone()));
+        self.dead_letter_checkpoints.insert(sequence.clone(), (lease, mask, checkpoint.clone()));
         checkpoint
     }
 

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
-    applications, backup, busiest, change, database, lag, letters,
+    applications, backup, busiest, change, database, dead_letters, lag,
     local::{ANSWER_WAIT, Engine, OfProcessors},
     node_status, operations, peers, quotes, read, snapshots,
 };
@@ -214,12 +214,12 @@ impl Answer<ask::DeadLetters> for Engine {
         let ask::DeadLetters(name, sequence) = request;
         // The whole list is a diagnosis, whereas one sequence is requested for its data.
         if sequence.is_none() && self.is_cut_off() {
-            let mut all = letters::list(self, name, None)?;
+            let mut all = dead_letters::list(self, name, None)?;
             all.iter_mut().for_each(quotes::dead_letter);
             return Ok(all);
         }
         read::fresh_data(self).await?;
-        self.conceal_sequences(name, letters::list(self, name, sequence.as_deref())?).await
+        self.conceal_sequences(name, dead_letters::list(self, name, sequence.as_deref())?).await
     }
 }
 

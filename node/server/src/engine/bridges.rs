@@ -11,10 +11,10 @@ use evener_cluster::SearchPhase;
 use evener_core::{
     append, context,
     criteria::Criteria,
+    dead_letter::truncate,
     event::Event,
     health::{BRIDGE_GRACE, BridgeFacts, BridgeState},
     id::{ContextId, NodeId, Position},
-    letter::truncate,
 };
 use serde_json::json;
 use tokio::time::timeout;

@@ -7,8 +7,8 @@ use std::{
 
 use evener_cluster::SearchPhase;
 use evener_core::{
+    dead_letter::SequenceKey,
     id::Position,
-    letter::SequenceKey,
     processor::{Definition, Processor},
 };
 use evener_store::{
@@ -16,7 +16,7 @@ use evener_store::{
     events::{Query, ReadError},
 };
 
-use super::{letters::unnamed, local::Engine, read::unread};
+use super::{dead_letters::unnamed, local::Engine, read::unread};
 use crate::{api::BusySequence, codes, error::ApiError};
 
 /// The most events that are counted, the latest ones.
@@ -35,7 +35,7 @@ pub(super) async fn list(engine: &Engine, name: &str) -> Result<Vec<BusySequence
         let Some(processor) = state.processor(name) else {
             return Err(ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {name}")));
         };
-        (processor.without_letters(), state.head(processor.definition.context))
+        (processor.without_dead_letters(), state.head(processor.definition.context))
     };
     if processor.definition.sequencing.needs_program() {
         let why = format!("the sequences of {name} are named by a function of its program, which a node cannot call");

@@ -21,10 +21,10 @@ pub(super) mod tables;
 use std::time::Duration;
 
 use evener_core::{
-    command::{self, Command, LetterChange, Mark, Operate, Outcome, Preview, RefusalReason},
+    command::{self, Command, DeadLetterChange, Mark, Operate, Outcome, Preview, RefusalReason},
     context,
+    dead_letter::DeadLetterEdit,
     id::NodeId,
-    letter::LetterEdit,
     processor::{Handler, Start},
     reason::Existing,
     scale::Scale,
@@ -149,10 +149,10 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
             To::Move(name, segment, node)
         }
         What::Claim(name, segment, node) => To::Claim(name, segment, claimant(engine, change, node.as_deref())?),
-        What::Retry(name, selection) => To::Letters(name, selection, LetterChange::Retry),
-        What::Skip(name, selection) => To::Letters(name, selection, LetterChange::Skip),
-        What::Drop(name, selection) => To::Letters(name, selection, LetterChange::Drop),
-        What::Edit(name, edit) => To::EditLetter(name, edit::checked(edit)?),
+        What::Retry(name, selection) => To::DeadLetters(name, selection, DeadLetterChange::Retry),
+        What::Skip(name, selection) => To::DeadLetters(name, selection, DeadLetterChange::Skip),
+        What::Drop(name, selection) => To::DeadLetters(name, selection, DeadLetterChange::Drop),
+        What::Edit(name, edit) => To::EditDeadLetter(name, edit::checked(edit)?),
         What::CreateContext(name) => {
             check_context(&name)?;
             To::CreateContext(name)
@@ -368,10 +368,10 @@ fn with_node(change: command::Change, node: NodeId) -> command::Change {
 fn said(change: &command::Change) -> Option<String> {
     match change {
         command::Change::SkipEvent(.., position) => Some(format!("the event at position {position} was skipped")),
-        command::Change::EditLetter(_, LetterEdit { payload: Some(_), .. }) => {
+        command::Change::EditDeadLetter(_, DeadLetterEdit { payload: Some(_), .. }) => {
             Some("handlers receive the new payload from the next attempt on".into())
         }
-        command::Change::EditLetter(..) => Some("handlers receive the original payload again".into()),
+        command::Change::EditDeadLetter(..) => Some("handlers receive the original payload again".into()),
         _ => None,
     }
 }

@@ -7,9 +7,9 @@ use evener_core::{
     blame::Blame,
     checkpoint::ClaimError,
     claim::CooldownCause,
+    dead_letter::SetAside,
     health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
     id::{Position, SegmentId},
-    letter::SetAside,
     processor::{self, Handler, OnError, SegmentRecord},
     time::Timestamp,
     version::Role,
@@ -119,7 +119,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
     let dead = if known.role.is_released() { 0 } else { facts.dead };
     let retried = || known.set_aside.values().filter(|aside| aside.due().is_some() && !known.role.is_released());
     ProcessorFacts {
-        retrying: (retried().count() as u64, retried().map(|aside| aside.letters.len() as u64).sum()),
+        retrying: (retried().count() as u64, retried().map(|aside| aside.dead_letters.len() as u64).sum()),
         retrying_time: retried().map(|aside| failing_time(engine, known, aside, now)).max().unwrap_or_default(),
         segments: shown.segments.iter().map(segment).collect(),
         is_commit_bound: shown.segments.iter().any(|it| reported.blockers.get(&it.epoch) == Some(&Blocker::Commits)),
@@ -134,7 +134,7 @@ pub(super) fn of_processor(engine: &Engine, shown: &Processor, reported: &OfProc
 pub(super) fn failing_time(engine: &Engine, of: &processor::Processor, aside: &SetAside, now: Timestamp) -> Duration {
     // The attempts cover the time before this node has started.
     let since_attempt = aside.attempts.first().map(|attempt| now.since(attempt.recorded));
-    let stood = engine.monitor().stall_timer.time_at((of.id, of.generation, Front::Letter, aside.first().position));
+    let stood = engine.monitor().stall_timer.time_at((of.id, of.generation, Front::DeadLetter, aside.first().position));
     stood.max(since_attempt.unwrap_or_default())
 }
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use evener_api::internal::Blocker;
 use evener_core::{
     claim::Motion,
+    dead_letter::{self, SequenceKey},
     id::{NodeId, Position, SegmentId},
-    letter::{self, SequenceKey},
     limits::Limits,
     processor::{self, Definition, LimitUsage, OnError, Reshape, SegmentRecord, UsageLevel},
     scale::Scale,
@@ -19,8 +19,8 @@ use serde_json::Value;
 
 use super::{
     change::reset_waits_for,
+    dead_letters,
     lag_counter::Lags,
-    letters,
     local::{Engine, Now, OfProcessors},
     node_status::why_unowned,
     pace::{self, Pace},
@@ -93,9 +93,12 @@ pub(super) async fn processor(
             segment(&state, known, record, &set_aside, &full, now)
         });
         let segments = segments.collect::<Vec<_>>();
-        let light = known.without_letters();
-        let aside =
-            SetAside { sequences: known.set_aside.len() as u64, letters: known.letters, dead: known.dead() as u64 };
+        let light = known.without_dead_letters();
+        let aside = SetAside {
+            sequences: known.set_aside.len() as u64,
+            letters: known.dead_letters,
+            dead: known.dead() as u64,
+        };
         let room = room(known, &state.limits);
         let rate = known.rate.map(|rate| {
             let name = state.address(known);
@@ -241,7 +244,7 @@ fn without_leader(segment: &mut Segment) {
 }
 
 /// A sequence that is set aside.
-pub(super) type Sequence<'p> = (&'p SequenceKey, &'p letter::SetAside);
+pub(super) type Sequence<'p> = (&'p SequenceKey, &'p dead_letter::SetAside);
 
 /// Returns the set-aside sequences of each segment, in one pass: no entry of the log is applied meanwhile.
 pub(super) fn set_aside_by_segment(processor: &processor::Processor) -> BTreeMap<SegmentId, Vec<Sequence<'_>>> {
@@ -354,7 +357,7 @@ fn show_set_aside(
     let mut next = None;
     for &(key, aside) in set_aside {
         segment.set_aside.sequences += 1;
-        segment.set_aside.letters += aside.letters.len() as u64;
+        segment.set_aside.letters += aside.dead_letters.len() as u64;
         segment.set_aside.dead += u64::from(aside.due().is_none());
         let due = aside.due().unwrap_or(Timestamp(u64::MAX));
         if next.is_none_or(|(_, _, earliest)| due < earliest) {
@@ -365,7 +368,7 @@ fn show_set_aside(
     segment.attempt = Some(aside.first().attempts);
     segment.retry_at = aside.due().map(|due| now.due_text(due));
     let name = match state.may_show_sequence(processor, aside) {
-        true => letters::called(&processor.definition.sequencing, key),
+        true => dead_letters::called(&processor.definition.sequencing, key),
         false => format!("of the event at position {}", aside.first().position),
     };
     let more = match segment.set_aside.sequences - 1 {
@@ -380,11 +383,11 @@ fn show_set_aside(
 /// Returns what a processor has set aside of what it may.
 fn room(processor: &processor::Processor, limits: &Limits) -> Room {
     let LimitUsage { used, max } = processor.sequences_usage(limits);
-    let letters = processor.set_aside.values().map(|aside| aside.letters.len() as u64).max().unwrap_or(0);
+    let letters = processor.set_aside.values().map(|aside| aside.dead_letters.len() as u64).max().unwrap_or(0);
     Room {
         sequences: Used { used, max },
         letters: Used { used: letters, max: limits.letters_max.into() },
-        all_letters: Used { used: processor.letters, max: limits.all_letters_max.into() },
+        all_letters: Used { used: processor.dead_letters, max: limits.all_letters_max.into() },
     }
 }
 

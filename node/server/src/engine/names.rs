@@ -7,9 +7,9 @@ use evener_cluster::SearchPhase;
 use evener_core::{
     command::Selection,
     conceal::{concealed, is_concealed, is_same},
+    dead_letter::{DeadLetterEdit, SequenceKey},
     event::Event,
     id::{ComponentId, ContextId, Position},
-    letter::{LetterEdit, SequenceKey},
     processor::Processor,
     state::State,
 };
@@ -60,7 +60,7 @@ pub(super) fn resolved<'r>(state: &State, request: &'r Change) -> Cow<'r, Change
     if let What::Retry(processor, Selection::Sequence(_, name))
     | What::Skip(processor, Selection::Sequence(_, name))
     | What::Drop(processor, Selection::Sequence(_, name))
-    | What::Edit(processor, LetterEdit { sequence: SequenceKey { name, .. }, .. }) = &mut resolved.what
+    | What::Edit(processor, DeadLetterEdit { sequence: SequenceKey { name, .. }, .. }) = &mut resolved.what
         && is_concealed(name.as_bytes())
     {
         // A repetition may find the sequence gone.
@@ -108,7 +108,7 @@ impl Engine {
         };
         let concealing = self.cluster().search(SearchPhase::Continue, move |events| {
             for nth in doubtful {
-                let first = all[nth].letters.first().map(|letter| Position(letter.position));
+                let first = all[nth].letters.first().map(|dead_letter| Position(dead_letter.position));
                 // The list must not depend on the archive, and the hash is always safe.
                 if first.is_none_or(|first| events.is_concealed(context, first).unwrap_or(true)) {
                     all[nth].sequence = streams.or_concealed(&all[nth].sequence);

@@ -71,7 +71,7 @@ pub(super) fn dead_letter(shown: &mut DeadLetter) {
     }
     shown.cause = HIDDEN.into();
     shown.attempts.iter_mut().for_each(|attempt| attempt.cause = HIDDEN.into());
-    shown.letters.iter_mut().for_each(|letter| letter.edited = None);
+    shown.letters.iter_mut().for_each(|dead_letter| dead_letter.edited = None);
 }
 
 fn processor(shown: &mut Processor) {

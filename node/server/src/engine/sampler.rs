@@ -40,11 +40,11 @@ async fn lag(engine: &Engine) -> Sample {
     let behind: Vec<_> = engine.cluster().with_state(|state, _| {
         let head = |processor: &Processor| state.head(processor.definition.context);
         let behind = state.processors.values().filter(|processor| processor.low() < Some(head(processor)));
-        behind.map(|processor| (processor.without_letters(), head(processor))).collect()
+        behind.map(|processor| (processor.without_dead_letters(), head(processor))).collect()
     });
     let (mut sample, now) = (Sample::default(), engine.cluster().log_time());
     sample.set_aside_events = engine.cluster().with_state(|state, _| {
-        state.processors.values().filter(|it| !it.role.is_released()).map(|it| it.letters).sum()
+        state.processors.values().filter(|it| !it.role.is_released()).map(|it| it.dead_letters).sum()
     });
     for (processor, head) in behind {
         let lags = engine.lag_counter().count(engine.cluster(), &processor, head).await;

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 pub(super) enum Front {
     /// The lowest token.
     Token,
-    /// The oldest letter that will be tried again.
-    Letter,
+    /// The oldest dead letter that will be tried again.
+    DeadLetter,
 }
 
 /// See the [module](self).
@@ -33,8 +33,8 @@ impl StallTimer {
             // While a reset is pending, events wait at the present token and at the one that it will set.
             let (token, reset) = (unread(processor), state.after_resets(*id).and_then(|it| unread(&it)));
             let retried = processor.set_aside.values().filter(|aside| aside.due().is_some());
-            let letter = retried.map(|aside| aside.first().position).min();
-            let fronts = [(Front::Token, token), (Front::Token, reset), (Front::Letter, letter)].into_iter();
+            let dead_letter = retried.map(|aside| aside.first().position).min();
+            let fronts = [(Front::Token, token), (Front::Token, reset), (Front::DeadLetter, dead_letter)].into_iter();
             fronts.filter_map(|(front, at)| Some((*id, processor.generation, front, at?)))
         });
         let mut all = self.0.lock();

@@ -14,13 +14,13 @@ use evener_cluster::{
 use evener_core::{
     append::{Condition, Expect, Expected},
     command::{
-        Advance, Assign, Change as To, Command, LetterMove, Move, Operate, Outcome, Progress, Selection, TokenMove,
+        Advance, Assign, Change as To, Command, DeadLetterMove, Move, Operate, Outcome, Progress, Selection, TokenMove,
     },
     criteria::{Criteria, Criterion},
+    dead_letter::{Failure, SequenceKey},
     event::{DataKind, Event},
     hash,
     id::{ComponentId, Epoch, Position, Revision, SegmentId},
-    letter::{Failure, SequenceKey},
     principal::Principal,
     processor::{DefinitionEdit, Handler},
     session::{RUNS_PROGRAMS, SENDS_WEBHOOKS, TAKES_SEGMENTS},
@@ -249,7 +249,7 @@ async fn own_all(engine: &Engine) {
     assert!(matches!(outcome, Outcome::Changed(_)), "{outcome:?}");
 }
 
-async fn progress(engine: &Engine, tokens: Vec<TokenMove>, letters: Vec<LetterMove>) {
+async fn progress(engine: &Engine, tokens: Vec<TokenMove>, dead_letters: Vec<DeadLetterMove>) {
     let advance = {
         let (state, cluster) = (engine.cluster().state(), engine.cluster());
         let processor = *state.processors.keys().next().expect("there is one processor");
@@ -257,7 +257,7 @@ async fn progress(engine: &Engine, tokens: Vec<TokenMove>, letters: Vec<LetterMo
             node: cluster.me(),
             session: (*cluster.session().borrow()).expect("it has a session"),
             as_of: cluster.applied().borrow().index,
-            items: vec![Progress { processor, scanned: None, tokens, letters }],
+            items: vec![Progress { processor, scanned: None, tokens, dead_letters }],
         }
     };
     assert_eq!(propose(engine, Command::Advance(advance)).await, Outcome::Advanced(vec![]));
@@ -435,8 +435,8 @@ async fn set_aside_events_are_listed_retried_and_dropped() {
     let (segment, epoch) = (SegmentId(0), Epoch(processor(&engine, "p").await.segments[0].epoch));
     let sequence = SequenceKey { component: ComponentId(0), name: "case-3".into() };
     let failure = Failure { attempt: 1, cause: "boom".into(), wait_ms: 60_000, random: 0, last: false };
-    let letters = vec![
-        LetterMove::SetAside {
+    let dead_letters = vec![
+        DeadLetterMove::SetAside {
             segment,
             epoch,
             sequence: sequence.clone(),
@@ -444,9 +444,9 @@ async fn set_aside_events_are_listed_retried_and_dropped() {
             kind: "odd".into(),
             failure,
         },
-        LetterMove::Queue { segment, epoch, sequence, position: Position(8), kind: "even".into() },
+        DeadLetterMove::Queue { segment, epoch, sequence, position: Position(8), kind: "even".into() },
     ];
-    progress(&engine, vec![TokenMove { segment, epoch, next: Position(10) }], letters).await;
+    progress(&engine, vec![TokenMove { segment, epoch, next: Position(10) }], dead_letters).await;
 
     let shown = processor(&engine, "p").await;
     assert_eq!(shown.set_aside, SetAside { sequences: 1, letters: 2, dead: 0 });
@@ -454,15 +454,15 @@ async fn set_aside_events_are_listed_retried_and_dropped() {
     assert_eq!(shown.segments[0].reason.as_deref(), Some("the sequence 'case-3' is set aside: boom"));
     assert_eq!((shown.segments[0].set_aside, shown.segments[0].state.as_str()), (shown.set_aside, "caught-up"));
     let list = async || engine.get(ask::DeadLetters("p".into(), None)).await.unwrap();
-    let letters = list().await;
-    assert_eq!((letters[0].sequence.as_str(), letters[0].state.as_str()), ("case-3", "waiting"));
-    let positions: Vec<u64> = letters[0].letters.iter().map(|letter| letter.position).collect();
-    assert_eq!((positions, letters[0].cause.as_str()), (vec![3, 8], "boom"));
+    let dead_letters = list().await;
+    assert_eq!((dead_letters[0].sequence.as_str(), dead_letters[0].state.as_str()), ("case-3", "waiting"));
+    let positions: Vec<u64> = dead_letters[0].letters.iter().map(|dead_letter| dead_letter.position).collect();
+    assert_eq!((positions, dead_letters[0].cause.as_str()), (vec![3, 8], "boom"));
 
     let which = |name: &str| Selection::Sequence(ComponentId(0), name.to_owned());
     let error = change(&engine, What::Retry("p".into(), which("case-4"))).await.unwrap_err();
     assert_eq!((error.code.as_ref(), error.status()), ("EV0304", 404));
-    let due = letters[0].retry_at.clone();
+    let due = dead_letters[0].retry_at.clone();
     assert_eq!(change(&engine, What::Retry("p".into(), which("case-3"))).await.unwrap().changed, Some(1));
     assert!(list().await[0].retry_at < due, "it is due immediately");
     change(&engine, What::Skip("p".into(), which("case-3"))).await.unwrap();
@@ -501,7 +501,7 @@ async fn a_stalled_segment_shows_the_reason_and_a_remedy() {
     progress(
         &engine,
         vec![],
-        vec![LetterMove::Stall { segment, epoch, position: Position(0), failure, unable: false }],
+        vec![DeadLetterMove::Stall { segment, epoch, position: Position(0), failure, unable: false }],
     )
     .await;
     let segment = &processor(&engine, "p").await.segments[1];

@@ -52,10 +52,10 @@ pub(super) fn waits_for(state: &State, id: ProcessorId) -> Option<String> {
     if present.role == Role::Leaving {
         return Some(format!("the owners of {other} first finish the events that they are handling"));
     }
-    if present.letters > 0 && state.promotions.get(&id).is_some_and(|promotion| !promotion.leave_letters) {
-        let letters = present.letters;
+    if present.dead_letters > 0 && state.promotions.get(&id).is_some_and(|promotion| !promotion.leave_letters) {
+        let count = present.dead_letters;
         return Some(format!(
-            "{other} has set {letters} events aside: retry or skip them (`evener dead-letter`), or promote again with \
+            "{other} has set {count} events aside: retry or skip them (`evener dead-letter`), or promote again with \
              --leave-letters"
         ));
     }

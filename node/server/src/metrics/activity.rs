@@ -13,8 +13,8 @@ use std::{
 };
 
 use evener_core::{
+    dead_letter::truncate,
     id::{LogIndex, Position, ProcessorId, SegmentId},
-    letter::truncate,
     state::State,
 };
 use parking_lot::Mutex;
@@ -31,7 +31,7 @@ const QUOTE_BYTES_MAX: u32 = 256;
 /// Replaces an error once an erasure has begun.
 const ERASED: &str = "the cause is not shown, because it may quote an event that was erased since";
 
-/// The tallies of a node. The worker of lent letters has no segment.
+/// The tallies of a node. The worker of lent dead letters has no segment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Activity(Arc<Mutex<BTreeMap<TallyKey, Arc<Tally>>>>);
 

@@ -94,7 +94,7 @@ pub struct Settings {
     pub answer_wait: Duration,
 }
 
-/// Reads an event as it was appended, without the edits of its letter.
+/// Reads an event as it was appended, without the edits of its dead letter.
 pub(crate) type ReadOriginal = Box<dyn Fn(Position) -> BoxFuture<'static, Result<Arc<LogEvent>, String>> + Send + Sync>;
 
 /// Posts a processor's events. Clones share its connections.
@@ -114,7 +114,7 @@ struct Shared {
     settings: Arc<Settings>,
     free: Semaphore,
     original: ReadOriginal,
-    /// Until when each segment was asked to wait, and why. This also holds back its letters and concurrent events.
+    /// Until when each segment was asked to wait, and why. This also holds back its dead letters and concurrent events.
     held: Mutex<BTreeMap<SegmentId, (Instant, String)>>,
 }
 

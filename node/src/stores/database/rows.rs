@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use evener_core::{
     claim::{Claim, Cooldown, Motion},
+    dead_letter::{Attempt, DeadLetter, DeadLetterQueue, Loan, SequenceKey, SetAside, WaitsFor},
     id::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
-    letter::{Attempt, Letter, Letters, Loan, SequenceKey, SetAside, WaitsFor},
     processor::{Reshape, SegmentRecord, Stall},
     replay::{Committed, Replay, ReplayPhase},
     segment::Segment,
@@ -27,7 +27,7 @@ pub struct ReplayRow {
     from: Position,
     until: Position,
     phase: ReplayPhase,
-    dropped: Vec<(SequenceKey, Vec<Letter>)>,
+    dropped: Vec<(SequenceKey, Vec<DeadLetter>)>,
     #[serde(default)]
     committed: Committed,
     #[serde(default)]
@@ -114,12 +114,12 @@ pub(super) fn knows_drains(session: &Session) -> bool {
 
 /// Returns the sequence of a row; `None` if it has no events.
 pub(super) fn sequence(row: SetAsideRow) -> Option<(SequenceKey, SetAside)> {
-    let letter =
-        |(((position, kind), attempts), replaying)| Letter { position, kind, attempts, replaying, edited: None };
-    let letters: Letters =
-        row.positions.into_iter().zip(row.types).zip(row.attempts).zip(row.replays).map(letter).collect();
+    let dead_letter =
+        |(((position, kind), attempts), replaying)| DeadLetter { position, kind, attempts, replaying, edited: None };
+    let dead_letters: DeadLetterQueue =
+        row.positions.into_iter().zip(row.types).zip(row.attempts).zip(row.replays).map(dead_letter).collect();
     let set_aside = SetAside {
-        letters,
+        dead_letters,
         cause: row.cause,
         attempts: row.tried,
         recorded: row.failed_at,
@@ -130,7 +130,7 @@ pub(super) fn sequence(row: SetAsideRow) -> Option<(SequenceKey, SetAside)> {
         revision: row.revision,
     };
     let key = SequenceKey { component: ComponentId(0), name: unescaped(&row.sequence) };
-    (!set_aside.letters.is_empty()).then_some((key, set_aside))
+    (!set_aside.dead_letters.is_empty()).then_some((key, set_aside))
 }
 
 pub(super) fn segment_row(record: &SegmentRecord) -> SegmentRow {
@@ -161,10 +161,10 @@ pub(super) fn set_aside_row(key: &SequenceKey, aside: &SetAside) -> SetAsideRow 
     SetAsideRow {
         id: sequence_id(&key.name),
         sequence: escaped(&key.name),
-        positions: aside.letters.iter().map(|letter| letter.position).collect(),
-        types: aside.letters.iter().map(|letter| letter.kind).collect(),
-        attempts: aside.letters.iter().map(|letter| letter.attempts).collect(),
-        replays: aside.letters.iter().map(|letter| letter.replaying).collect(),
+        positions: aside.dead_letters.iter().map(|dead_letter| dead_letter.position).collect(),
+        types: aside.dead_letters.iter().map(|dead_letter| dead_letter.kind).collect(),
+        attempts: aside.dead_letters.iter().map(|dead_letter| dead_letter.attempts).collect(),
+        replays: aside.dead_letters.iter().map(|dead_letter| dead_letter.replaying).collect(),
         cause: aside.cause.clone(),
         failed_at: aside.recorded,
         wait: aside.wait_ms,
@@ -179,13 +179,15 @@ pub(super) fn set_aside_row(key: &SequenceKey, aside: &SetAside) -> SetAsideRow 
 
 pub(super) fn replay_row(replay: &Replay) -> ReplayRow {
     let Replay { context, started, from, until, phase, dropped, committed, as_new } = replay.clone();
-    let dropped = dropped.into_iter().map(|(sequence, letters)| (sequence, letters.iter().collect())).collect();
+    let dropped =
+        dropped.into_iter().map(|(sequence, dead_letters)| (sequence, dead_letters.iter().collect())).collect();
     ReplayRow { context, started, from, until, phase, dropped, committed, as_new }
 }
 
 pub(super) fn replay(row: ReplayRow) -> Replay {
     let ReplayRow { context, started, from, until, phase, dropped, committed, as_new } = row;
-    let dropped = dropped.into_iter().map(|(sequence, letters)| (sequence, letters.into_iter().collect())).collect();
+    let dropped =
+        dropped.into_iter().map(|(sequence, dead_letters)| (sequence, dead_letters.into_iter().collect())).collect();
     Replay { context, started, from, until, phase, dropped, committed, as_new }
 }
 

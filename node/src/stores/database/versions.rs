@@ -2,8 +2,8 @@
 
 use evener_core::{
     criteria::Criteria,
+    dead_letter::{Loan, SequenceKey},
     id::{Epoch, Generation, LogIndex, Position, ProcessorId},
-    letter::{Loan, SequenceKey},
     processor::{Definition, Handler, OnError, Processor, Start},
     replay::PendingResets,
     sequence::Sequencing,
@@ -112,7 +112,7 @@ pub(super) fn restore(Version { row, segments, set_aside }: Version, own: &Defin
         created_epoch: Epoch(0),
         replaces_rows,
         changed,
-        letters: set_aside.values().map(|aside| aside.letters.len() as u64).sum(),
+        dead_letters: set_aside.values().map(|aside| aside.dead_letters.len() as u64).sum(),
         unlisted: 0,
         segments: segments.into_iter().map(rows::segment_record).collect(),
         set_aside,

@@ -23,8 +23,8 @@ async fn p10_a_sequence_with_a_long_name_is_set_aside() {
     let events = vec![event("refused", &name), event("accepted", &name), event("accepted", "short")];
     database.store.append(Request { events, ..Request::default() }).await.unwrap();
     has_dead_sequence(&running).await;
-    let letters = running.dead_letters().await.unwrap();
-    assert_eq!((letters.len(), letters[0].count, letters[0].sequence == name), (1, 2, true));
+    let dead_letters = running.dead_letters().await.unwrap();
+    assert_eq!((dead_letters.len(), dead_letters[0].count, dead_letters[0].sequence == name), (1, 2, true));
     running.stop().await;
 }
 

@@ -74,8 +74,8 @@ fn of_level_19() -> Vec<Command> {
 fn of_level_18() -> Vec<Command> {
     let (node, session, processor) = (NodeId(1), SessionId(2), ProcessorId(3));
     let announcement = Announcement { workers: 4, stand_ins: 1, overdue: vec![5, 600] };
-    let letters = vec![LetterMove::Renew { segment: SegmentId(6), epoch: Epoch(7) }];
-    let items = vec![Progress { processor, scanned: None, tokens: Vec::new(), letters }];
+    let dead_letters = vec![DeadLetterMove::Renew { segment: SegmentId(6), epoch: Epoch(7) }];
+    let items = vec![Progress { processor, scanned: None, tokens: Vec::new(), dead_letters }];
     vec![
         Command::RaiseLevel(FeatureLevel::DEADLINES),
         Command::Workers(WorkerChange::Deadline {

@@ -48,14 +48,14 @@ fn unreadable_commands_in_the_log_are_skipped() {
 fn commands_of(count: usize) -> Vec<Command> {
     let moved = TokenMove { segment: SegmentId(0), epoch: Epoch(0), next: Position(0) };
     let to = Move { processor: ProcessorId(0), segment: SegmentId(0), to: NodeId(0) };
-    let letter = || LetterMove::Resume { segment: SegmentId(0), epoch: Epoch(0), position: Position(0) };
-    let progress = |tokens, letters| Progress { processor: ProcessorId(0), scanned: None, tokens, letters };
+    let dead_letter = || DeadLetterMove::Resume { segment: SegmentId(0), epoch: Epoch(0), position: Position(0) };
+    let progress = |tokens, dead_letters| Progress { processor: ProcessorId(0), scanned: None, tokens, dead_letters };
     let advance =
         |items| Command::Advance(Advance { node: NodeId(0), session: SessionId(0), as_of: LogIndex(0), items });
     let texts = || vec![String::new(); count];
     let mut all = vec![
         advance(vec![progress(vec![moved; count], vec![])]),
-        advance(vec![progress(vec![], (0..count).map(|_| letter()).collect())]),
+        advance(vec![progress(vec![], (0..count).map(|_| dead_letter()).collect())]),
         advance((0..count).map(|_| progress(vec![], vec![])).collect()),
         Command::Assign(Assign { generation: Generation(0), moves: vec![to; count] }),
         Command::Append(Append { events: vec![Event::default(); count], ..Append::default() }),
@@ -68,7 +68,7 @@ fn commands_of(count: usize) -> Vec<Command> {
                 all.push(Command::Begin(begin));
             }
             Command::HandOver(mut hand_over) => {
-                hand_over.letters = (0..count).map(|_| letter()).collect();
+                hand_over.dead_letters = (0..count).map(|_| dead_letter()).collect();
                 all.push(Command::HandOver(hand_over));
             }
             Command::Operate(Operate { operation, principal, reason, change: Change::Create(definition) }) => {

@@ -13,7 +13,7 @@ proptest! {
     ) {
         let big = |n: usize| numbers.get(n).copied().unwrap_or(u64::MAX);
         let (segment, epoch, position) = (SegmentId(big(0) as u32), Epoch(big(1)), Position(big(2)));
-        let mut letters = letters();
+        let mut dead_letters = dead_letters();
         for (name, cause) in texts {
             let sequence = SequenceKey { component: ComponentId(u16::MAX), name: "n".repeat(name) };
             let failure = Failure {
@@ -25,8 +25,8 @@ proptest! {
             };
             let lease = SequenceLease::Loan { epoch, segment, claim: Epoch(u64::MAX) };
             let kind = "k".repeat(name);
-            letters.extend([
-                LetterMove::Tried {
+            dead_letters.extend([
+                DeadLetterMove::Tried {
                     lease,
                     sequence: sequence.clone(),
                     position,
@@ -34,12 +34,12 @@ proptest! {
                     failure: failure.clone(),
                     unable: true,
                 },
-                LetterMove::SetAside { segment, epoch, sequence, position, kind, failure },
+                DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure },
             ]);
         }
         let tokens = numbers.iter().map(|next| TokenMove { segment, epoch, next: Position(*next) }).collect();
         let (processor, scanned) = (ProcessorId(u32::MAX), Some(Position(u64::MAX)));
-        let progress = Progress { processor, scanned, tokens, letters };
+        let progress = Progress { processor, scanned, tokens, dead_letters };
         let (stated, empty) = (progress.bytes(), Vec::new());
         let advance = |items| {
             let (node, session) = (NodeId(u64::MAX), SessionId(u64::MAX));
@@ -54,13 +54,13 @@ proptest! {
     fn p10_encoded_emitted_events_are_no_larger_than_their_stated_size(
         events in vec(any_event(), 0..4),
         sequence in "[a-z]{0,300}",
-        is_letter in any::<bool>(),
+        is_dead_letter in any::<bool>(),
     ) {
         let (segment, epoch, position) = (SegmentId(u32::MAX), Epoch(u64::MAX), Position(u64::MAX));
         let sequence = SequenceKey { component: ComponentId(u16::MAX), name: sequence };
         let lease = SequenceLease::Loan { epoch, segment, claim: epoch };
-        let handled = match is_letter {
-            true => Handled::Letter { lease, sequence, position },
+        let handled = match is_dead_letter {
+            true => Handled::DeadLetter { lease, sequence, position },
             false => Handled::InOrder { segment, epoch, position, after: position, next: position },
         };
         let stated = Emission { handled: handled.clone(), output: events.clone().into() }.bytes();

@@ -7,7 +7,7 @@ use evener_cluster::Cluster;
 use evener_core::{
     append::Append,
     command::{
-        Advance, Change, Command, Emit, HandOver, Handled, LetterMove, Operate, Outcome, Progress, RefusalReason,
+        Advance, Change, Command, DeadLetterMove, Emit, HandOver, Handled, Operate, Outcome, Progress, RefusalReason,
         SequenceLease, TokenMove,
     },
     event::Event,
@@ -76,13 +76,22 @@ fn reports_of_owner(state: &State, node: NodeId, epoch: Epoch, event: Event) -> 
     let (processor, next, head) =
         (owned.id, owned.segments[&segment].token.low(), state.head(owned.definition.context));
     let tokens = vec![TokenMove { segment, epoch, next }];
-    let items = vec![Progress { processor, scanned: None, tokens, letters: Vec::new() }];
+    let items = vec![Progress { processor, scanned: None, tokens, dead_letters: Vec::new() }];
     let handled = Handled::InOrder { segment, epoch, position: next, after: next, next: next.next() };
     let append = Append { checked_to: head, events: vec![event], ..Append::default() };
     Some([
         Command::Advance(Advance { node, session, as_of: owned.changed, items }),
         Command::Emit(Emit { node, session, processor, handled, append }),
-        Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to: None, letters: Vec::new() }),
+        Command::HandOver(HandOver {
+            node,
+            session,
+            processor,
+            segment,
+            epoch,
+            next,
+            to: None,
+            dead_letters: Vec::new(),
+        }),
     ])
 }
 
@@ -93,8 +102,8 @@ fn report_of_borrower(state: &State) -> Option<Command> {
         processor.set_aside.iter().find_map(|(key, it)| Some((key.clone(), it.first().position, it.loan?)))?;
     let (&segment, record) = processor.segment_of(sequence.hash())?;
     let lease = SequenceLease::Loan { epoch: Epoch(loan.epoch.0 - 1), segment, claim: record.claim.epoch };
-    let letters = vec![LetterMove::Done { lease, sequence, position, skipped: false }];
-    let items = vec![Progress { processor: processor.id, scanned: None, tokens: Vec::new(), letters }];
+    let dead_letters = vec![DeadLetterMove::Done { lease, sequence, position, skipped: false }];
+    let items = vec![Progress { processor: processor.id, scanned: None, tokens: Vec::new(), dead_letters }];
     let session = state.sessions.get(&loan.node)?.session;
     Some(Command::Advance(Advance { node: loan.node, session, as_of: processor.changed, items }))
 }

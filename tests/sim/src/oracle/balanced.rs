@@ -113,7 +113,7 @@ mod tests {
             segments: records.collect(),
             set_aside: evener_core::shared_map::SharedMap::new(),
             recalled: [].into(),
-            letters: 0,
+            dead_letters: 0,
             unlisted: 0,
             skipped: 0,
             definition,

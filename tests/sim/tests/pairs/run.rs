@@ -132,8 +132,8 @@ impl<'a> Run<'a> {
         for timer in self.pending().await? {
             self.note(Fact::Pending(timer.key), Duration::from_secs(END));
         }
-        for letter in self.site.node.dead_letters(MANAGER).list().await? {
-            self.outcome.problems.push(format!("{} is set aside: {}", letter.sequence, letter.cause));
+        for dead_letter in self.site.node.dead_letters(MANAGER).list().await? {
+            self.outcome.problems.push(format!("{} is set aside: {}", dead_letter.sequence, dead_letter.cause));
         }
         let again = office::BOOKED.take()[1].len();
         if again > 0 && !self.operations.iter().any(|(_, operation)| operation.redelivers()) {

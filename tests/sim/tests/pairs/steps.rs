@@ -8,9 +8,9 @@ use evener::{
     node,
 };
 use evener_core::{
+    dead_letter::{DeadLetterEdit, Payload, SequenceKey},
     event::DataKind,
     id::{ComponentId, SegmentId},
-    letter::{LetterEdit, Payload, SequenceKey},
     processor::DefinitionEdit,
 };
 use tokio::time::sleep;
@@ -44,7 +44,7 @@ pub(super) enum Step {
     Pin,
     Release,
     /// Sets an event aside, and ends that in one way.
-    Letter(Remedy),
+    DeadLetter(Remedy),
     /// Deletes a context and its processor.
     EvictTenant,
     /// Creates both again. The new tenant's ids are those of the old one.
@@ -103,7 +103,7 @@ impl Run<'_> {
                 manager.claim(first, None).await?;
                 manager.unpin(first).await?
             }
-            Step::Letter(remedy) => return self.remedy(remedy).await,
+            Step::DeadLetter(remedy) => return self.remedy(remedy).await,
             Step::EvictTenant => return self.evict_tenant().await,
             Step::AdmitTenant => return self.admit_tenant().await,
             Step::SpareContexts => {
@@ -126,26 +126,26 @@ impl Run<'_> {
     }
 
     async fn remedy(&self, remedy: Remedy) -> Fallible {
-        let letters = self.site.node.dead_letters(MANAGER);
+        let dead_letters = self.site.node.dead_letters(MANAGER);
         IS_BROKEN.set(true);
         let visit = Action::Visit { customer: TROUBLEMAKER.into(), term: None };
         visit.perform(&self.site.node, self.door(), self.started.elapsed().as_secs(), false).await?;
         sleep(MOMENT).await;
-        ensure(!letters.list().await?.is_empty(), "no event is set aside")?;
+        ensure(!dead_letters.list().await?.is_empty(), "no event is set aside")?;
         IS_BROKEN.set(false);
         let selection = node::sequence(TROUBLEMAKER);
         match remedy {
-            Remedy::Retry => letters.retry(selection).await?,
-            Remedy::Skip => letters.skip(selection).await?,
-            Remedy::Drop => letters.drop(selection).await?,
+            Remedy::Retry => dead_letters.retry(selection).await?,
+            Remedy::Skip => dead_letters.skip(selection).await?,
+            Remedy::Drop => dead_letters.drop(selection).await?,
             Remedy::Edit => {
                 let sequence = SequenceKey { component: ComponentId(0), name: TROUBLEMAKER.into() };
                 let payload = Some(Payload { kind: DataKind::Json, data: br#"{"at":0,"note":""}"#.to_vec() });
-                letters.edit(LetterEdit { sequence, position: None, payload }).await?
+                dead_letters.edit(DeadLetterEdit { sequence, position: None, payload }).await?
             }
         };
         sleep(MOMENT).await;
-        ensure(letters.list().await?.is_empty(), "the event is still set aside")
+        ensure(dead_letters.list().await?.is_empty(), "the event is still set aside")
     }
 
     async fn evict_tenant(&mut self) -> Fallible {

@@ -1,7 +1,7 @@
 //! A change as the command line, HTTP and Rust express it.
 
 use evener::{
-    DefinitionEdit, LetterEdit, Position, Promotion, ResetAt, ResetRequest, SegmentId,
+    DeadLetterEdit, DefinitionEdit, Position, Promotion, ResetAt, ResetRequest, SegmentId,
     engine::{Change, Operation, What},
     error::ApiError,
     node::sequence,
@@ -154,7 +154,7 @@ pub(super) fn of_sequence(name: &str) -> Vec<Case> {
         let path = format!("/processors/{name}/dead-letters/{verb}");
         post(format!("dead-letter {verb} {name} --sequence s {flags}"), path, body, what)
     };
-    let edit = What::Edit(name.into(), LetterEdit::json("s", "1"));
+    let edit = What::Edit(name.into(), DeadLetterEdit::json("s", "1"));
     vec![
         case("retry", "", json!({"sequence": "s"}), What::Retry(name.into(), sequence("s"))),
         case("skip", "--yes", json!({"sequence": "s"}), What::Skip(name.into(), sequence("s"))),

@@ -67,7 +67,7 @@ impl Client {
     }
 
     pub(super) async fn run(&mut self, command: &str, args: &Value) -> std::result::Result<Value, ApiError> {
-        let (shop, letters) = (self.node.context("shop"), self.node.dead_letters("p"));
+        let (shop, dead_letters) = (self.node.context("shop"), self.node.dead_letters("p"));
         let (stream, count) = (args["stream"].as_str().unwrap_or_default(), args["count"].as_u64().unwrap_or(0));
         let data = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap();
         Ok(match command {
@@ -117,8 +117,8 @@ impl Client {
                 pause().await;
             },
             "caught_up" => self.node.caught_up("p").await.map(Value::from)?,
-            "dead_letters" => letters.list().await?.iter().map(|it| json!([it.sequence, it.cause])).collect(),
-            "skip" => letters.skip(sequence(args["sequence"].as_str().unwrap())).await?.changed.into(),
+            "dead_letters" => dead_letters.list().await?.iter().map(|it| json!([it.sequence, it.cause])).collect(),
+            "skip" => dead_letters.skip(sequence(args["sequence"].as_str().unwrap())).await?.changed.into(),
             _ => panic!("{command} is not a command"),
         })
     }

@@ -2,10 +2,10 @@
 
 use evener_core::{
     backoff::Backoff,
-    command::{Advance, LetterMove, Progress},
+    command::{Advance, DeadLetterMove, Progress},
+    dead_letter::Failure,
     erasure::loss::LossChange,
     id::{Epoch, SegmentId},
-    letter::Failure,
     processor::{Definition, Handler, OnError, Start},
     sequence::Sequencing,
 };
@@ -99,11 +99,11 @@ impl TestCluster {
         node.propose(Command::Operate(create)).await.unwrap();
         self.until("it has a session", |_| !node.state().sessions.is_empty()).await;
         let failure = Failure { attempt: 1, cause: "planned".into(), wait_ms: 1, random: 0, last: false };
-        let letters =
-            vec![LetterMove::Stall { segment: SegmentId(0), epoch: Epoch(0), position, failure, unable: false }];
+        let dead_letters =
+            vec![DeadLetterMove::Stall { segment: SegmentId(0), epoch: Epoch(0), position, failure, unable: false }];
         let advance = node.with_state(|state, as_of| {
             let processor = *state.processors.keys().next().unwrap();
-            let items = vec![Progress { processor, scanned: None, tokens: Vec::new(), letters }];
+            let items = vec![Progress { processor, scanned: None, tokens: Vec::new(), dead_letters }];
             Advance { node: node.me(), session: state.sessions[&node.me()].session, as_of, items }
         });
         node.propose(Command::Advance(advance)).await.unwrap();

@@ -52,7 +52,7 @@ pub(in super::super) struct Checkpoints {
 pub(super) struct Event {
     pub(super) hash: u64,
     pub(super) position: Position,
-    pub(super) is_letter: bool,
+    pub(super) is_dead_letter: bool,
     pub(super) replaying: bool,
 }
 
@@ -143,7 +143,7 @@ impl Checkpoints {
 impl Event {
     fn save(self, checkpoint: &Checkpoint) -> Save {
         match self {
-            Self { hash, position, is_letter: true, .. } => checkpoint.save_letter(hash, position),
+            Self { hash, position, is_dead_letter: true, .. } => checkpoint.save_dead_letter(hash, position),
             Self { hash, position, .. } => checkpoint.save(&[(hash, position)]),
         }
     }
@@ -167,12 +167,12 @@ impl TestCluster {
         let Some(mut database) = self.checkpoints.take() else {
             return self.call(event.position, attempt, event.replaying, write);
         };
-        let (node, letter) = (write.node, Checkpoint::new(write.segment(), write.lease.claim().1));
+        let (node, dead_letter) = (write.node, Checkpoint::new(write.segment(), write.lease.claim().1));
         let own = self.node(node).workers.get_mut(&worker).and_then(|test_worker| test_worker.checkpoint.as_mut());
-        let mut checkpoint = own.filter(|_| !event.is_letter).map_or(letter, |own| own.clone());
+        let mut checkpoint = own.filter(|_| !event.is_dead_letter).map_or(dead_letter, |own| own.clone());
         let fault = self.transact(&mut database, &mut checkpoint, event, attempt, write);
         let own = self.node(node).workers.get_mut(&worker).and_then(|test_worker| test_worker.checkpoint.as_mut());
-        if let Some(own) = own.filter(|_| !event.is_letter) {
+        if let Some(own) = own.filter(|_| !event.is_dead_letter) {
             *own = checkpoint;
         }
         self.checkpoints = Some(database);
@@ -197,13 +197,13 @@ impl TestCluster {
             return Some(fault);
         }
         let unresolved = [(event.hash, event.position)];
-        let unresolved = if event.is_letter { &[][..] } else { &unresolved };
+        let unresolved = if event.is_dead_letter { &[][..] } else { &unresolved };
         if event.position.0.is_multiple_of(LATE_COMMITS) && attempt == 1 {
             // The handler's worker was cut off, and commits later, if at all.
             let (checkpoint_then, processor) = (checkpoint.clone(), self.processor().clone());
             database.delayed.push(Transaction { checkpoint: checkpoint_then, processor, event });
             checkpoint.forget(unresolved);
-            // The outcome is determined before the event may become a letter.
+            // The outcome is determined before the event may become a dead letter.
             let resolved = database.claim(checkpoint, self.processor());
             return self.fault("cut off", if resolved.is_ok() { FaultKind::Retry } else { FaultKind::Unable });
         }
@@ -227,15 +227,16 @@ impl TestCluster {
         let processor = self.processor().clone();
         let next = test_worker.run.iter().filter_map(|run| run.works.get(run.handled));
         let runs = next.filter_map(|work| {
-            let event = Event { hash: work.hash, position: work.position, is_letter: false, replaying: work.replaying };
+            let event =
+                Event { hash: work.hash, position: work.position, is_dead_letter: false, replaying: work.replaying };
             Some((test_worker.checkpoint.clone()?, event))
         });
         let tries = test_worker.tries.iter().map(|tried| {
             let (segment, epoch) = tried.lease.claim();
             let hash = tried.sequence.hash();
             let checkpoint = Checkpoint::new(Segment { id: segment.0, mask: tried.mask }, epoch);
-            let position = *tried.positions.last().expect("a letter is tried");
-            (checkpoint, Event { hash, position, is_letter: true, replaying: tried.replaying })
+            let position = *tried.positions.last().expect("a dead letter is tried");
+            (checkpoint, Event { hash, position, is_dead_letter: true, replaying: tried.replaying })
         });
         // A handler that skips an event writes nothing.
         let writes = |(_, event): &(Checkpoint, Event)| !self.faults.skip.contains(&event.position.0);

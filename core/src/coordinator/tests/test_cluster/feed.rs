@@ -8,8 +8,8 @@ use std::{
 use super::TestCluster;
 use crate::{
     coordinator::{Input, WorkerId},
+    dead_letter::{Found, SequenceKey},
     id::{NodeId, Position},
-    letter::{Found, SequenceKey},
     sequence::Sequencing,
     worker::{self, Work, tests::TestEvent},
 };
@@ -31,10 +31,10 @@ impl TestCluster {
         self.node(id).mail.push_back(Input::Block { from, to: Position(to), works });
     }
 
-    /// Reads a few events for letters of a sequence.
+    /// Reads a few events for dead letters of a sequence.
     pub(super) fn list(&mut self, id: NodeId, worker: WorkerId) {
         let lists = &mut self.node(id).workers.get_mut(&worker).expect("the worker runs").lists;
-        let (sequence, from, last) = lists.pop_front().expect("letters are listed");
+        let (sequence, from, last) = lists.pop_front().expect("dead letters are listed");
         let (to, mut found) = ((from.0 + 3).min(last.0 + 1), Found::default());
         for position in from.0..to {
             let names = self.processor().definition.sequencing.components().map(|(component, policy)| SequenceKey {

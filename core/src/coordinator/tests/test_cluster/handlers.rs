@@ -6,8 +6,8 @@ use super::{BATCH, Call, TestCluster, TestWorker, checkpoints::Event, emissions:
 use crate::{
     command::SequenceLease,
     coordinator::{WorkerId, tests::database::Write},
+    dead_letter::SequenceKey,
     id::{ComponentId, NodeId, Position},
-    letter::SequenceKey,
     segment::Segment,
     sequence::Sequencing,
     worker::{self, Fault, FaultKind, Work, tests::TestEvent},
@@ -22,7 +22,7 @@ pub(super) struct Run {
     pub stop: bool,
 }
 
-/// Letters of a sequence that a handler tries one after the other.
+/// Dead letters of a sequence that a handler tries one after the other.
 #[derive(Clone, Debug)]
 pub(super) struct Tried {
     pub sequence: SequenceKey,
@@ -55,7 +55,7 @@ impl TestCluster {
         let is_wanted = record.token.wants(hash, position) || !self.database.is_valid(write.lease);
         assert!(is_wanted, "event {position} is handled though the token has passed it");
         let component = write.sequence.component;
-        let fault = self.call_once(worker, Event { hash, position, is_letter: false, replaying }, attempt, write);
+        let fault = self.call_once(worker, Event { hash, position, is_dead_letter: false, replaying }, attempt, write);
         let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
         let run = test_worker.run.as_mut().expect("a run is active");
         if fault.is_some() {
@@ -66,20 +66,20 @@ impl TestCluster {
         }
     }
 
-    pub(super) fn try_letter(&mut self, id: NodeId, worker: WorkerId) {
+    pub(super) fn try_dead_letter(&mut self, id: NodeId, worker: WorkerId) {
         let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
         let Tried { sequence, mut positions, attempt, lease, mask, replaying } =
-            test_worker.tries.pop_front().expect("a letter is tried");
-        let position = *positions.last().expect("a letter is tried");
+            test_worker.tries.pop_front().expect("a dead letter is tried");
+        let position = *positions.last().expect("a dead letter is tried");
         let write = Write { node: id, lease, mask, sequence: sequence.clone() };
         if self.database.is_valid(lease) {
             let first = self.processor().set_aside.get(&sequence).map(|set_aside| set_aside.first().position);
             let skipped = first.is_none_or(|first| first > positions[0]) && self.operator_changes > 0;
-            assert!(first == Some(positions[0]) || skipped, "the first letter of {sequence:?} is tried first");
+            assert!(first == Some(positions[0]) || skipped, "the first dead letter of {sequence:?} is tried first");
         }
         let hash = sequence.hash();
-        let fault = self.call_once(worker, Event { hash, position, is_letter: true, replaying }, attempt, write);
-        let next = self.processor().next_letter(id, lease, &sequence, position);
+        let fault = self.call_once(worker, Event { hash, position, is_dead_letter: true, replaying }, attempt, write);
+        let next = self.processor().next_dead_letter(id, lease, &sequence, position);
         let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
         let emitted = fault.is_none().then(|| emitted(sequence.component, position, replaying)).flatten();
         let emitted: worker::EmittedFor = emitted.into_iter().collect();
@@ -121,7 +121,7 @@ impl TestCluster {
         Some(Fault { cause, kind, after: None, random: 0 })
     }
 
-    /// Returns whether a handler of the node is trying a letter.
+    /// Returns whether a handler of the node is trying a dead letter.
     pub(in super::super) fn is_trying(&self, node: NodeId) -> bool {
         self.nodes[&node].workers.values().any(|test_worker| !test_worker.tries.is_empty())
     }

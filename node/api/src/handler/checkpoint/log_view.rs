@@ -1,5 +1,5 @@
 //! A copy of what the log says about a processor. It is taken before the tables are read, so that they must have all
-//! that it expects, and so that no entry is applied late because many letters are compared.
+//! that it expects, and so that no entry is applied late because many dead letters are compared.
 
 use evener_core::{
     checkpoint::{Expected, Receipts, Restored, SourceLog},

@@ -62,14 +62,14 @@ struct Given {
 
 struct Known {
     checkpoint: Checkpoint,
-    /// The events of the latest transaction, unless it handles a letter.
+    /// The events of the latest transaction, unless it handles a dead letter.
     events: Vec<(u64, Position)>,
     /// Whether that is being committed. If it still is when the next one begins, its outcome is unknown.
     is_committing: bool,
     /// Why its outcome was unknown, until the database has told it.
     lost: Option<String>,
-    /// Whether it is used for letters.
-    has_letters: bool,
+    /// Whether it is used for dead letters.
+    has_dead_letters: bool,
     /// When the latest transaction or claim was committed.
     confirmed: Option<Instant>,
     /// The number of lock conflicts in a row, and when the first one occurred.
@@ -97,7 +97,7 @@ impl SegmentCheckpoint {
             events: Vec::new(),
             is_committing: false,
             lost: None,
-            has_letters: false,
+            has_dead_letters: false,
             confirmed: None,
             conflicts: None,
             has_new_conflict: false,
@@ -130,7 +130,7 @@ impl SegmentCheckpoint {
 
     /// Learns what the worker reports to the log, before it handles later events.
     pub fn report(&self, report: &Report) {
-        if report.letters.is_empty() {
+        if report.dead_letters.is_empty() {
             return;
         }
         let checkpoint = &mut self.known.lock().checkpoint;
@@ -184,9 +184,13 @@ impl SegmentCheckpoint {
             return verdict;
         }
         deliveries.retain(|delivery| !self.has_handled(event_of(delivery)));
-        let Some(is_letter) = deliveries.first().map(|delivery| delivery.is_set_aside) else { return Verdict::Handled };
+        let Some(is_dead_letter) = deliveries.first().map(|delivery| delivery.is_set_aside) else {
+            return Verdict::Handled;
+        };
         let save = match events.as_slice() {
-            [(hash, position)] if is_letter => self.begin(&[], |checkpoint| checkpoint.save_letter(*hash, *position)),
+            [(hash, position)] if is_dead_letter => {
+                self.begin(&[], |checkpoint| checkpoint.save_dead_letter(*hash, *position))
+            }
             events => self.begin(events, |checkpoint| checkpoint.save(events)),
         };
         let (timing, begun) = (deliveries[0].timing.clone(), Instant::now());
@@ -362,10 +366,11 @@ impl SegmentCheckpoint {
     async fn claim(&self, store: &dyn Tables, purpose: Purpose) -> Result<(), Cause> {
         let segment = {
             let mut known = self.known.lock();
-            let Known { checkpoint, events, is_committing, confirmed, has_letters, .. } = &mut *known;
-            // A transaction notices only the loss of the last change of its row, and that of a letter not even this.
+            let Known { checkpoint, events, is_committing, confirmed, has_dead_letters, .. } = &mut *known;
+            // A transaction notices only the loss of the last change of its row, and that of a dead letter not even
+            // this.
             let has_paused = confirmed.is_none_or(|confirmed| confirmed.elapsed() > PAUSE);
-            let mut may_miss_loss = has_paused && *has_letters;
+            let mut may_miss_loss = has_paused && *has_dead_letters;
             if has_paused {
                 (self.state)(&mut |state, id| {
                     may_miss_loss |=
@@ -425,7 +430,7 @@ impl SegmentCheckpoint {
     /// Returns what the transaction of these events writes.
     fn begin(&self, events: &[(u64, Position)], save: impl FnOnce(&Checkpoint) -> Save) -> Save {
         let mut known = self.known.lock();
-        (known.events, known.has_letters) = (events.to_vec(), events.is_empty());
+        (known.events, known.has_dead_letters) = (events.to_vec(), events.is_empty());
         save(&known.checkpoint)
     }
 

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use evener_core::{
+    dead_letter::{DeadLetterEdit, Payload, SequenceKey},
     event::DataKind,
     id::Position,
-    letter::{LetterEdit, Payload, SequenceKey},
 };
 
 use super::{component_id, listed};
@@ -55,7 +55,7 @@ impl Edit {
             check_is_one(&changing.server, &name, &sequence)?;
         }
         let component = component_id(&changing.server, &name, component.as_deref())?;
-        let edit = LetterEdit {
+        let edit = DeadLetterEdit {
             sequence: SequenceKey { component, name: sequence },
             position: position.map(Position),
             payload: data.map(|data| Payload { kind: DataKind::Json, data }),
@@ -68,9 +68,9 @@ impl Edit {
 fn check_is_one(server: &Server, processor: &str, sequence: &str) -> Result<(), ApiError> {
     let client = server.client()?;
     // The edit itself reports a processor that does not exist.
-    let Ok(letters) = block_on(listed(&client, processor, Some(sequence))) else { return Ok(()) };
+    let Ok(dead_letters) = block_on(listed(&client, processor, Some(sequence))) else { return Ok(()) };
     let components: Vec<&str> =
-        letters.iter().filter_map(|letter| Some(letter.component.as_ref()?.name.as_str())).collect();
+        dead_letters.iter().filter_map(|dead_letter| Some(dead_letter.component.as_ref()?.name.as_str())).collect();
     if components.len() < 2 {
         return Ok(());
     }

@@ -30,9 +30,10 @@ pub(super) fn show(name: &str, sequence: &str, component: Option<&str>, server: 
     let found = block_on(async {
         let aside = find(listed(&client, name, Some(sequence)).await?, name, sequence, component)?;
         let context = context(&client, name).await?;
-        let letters = aside.letters.iter().take(most);
+        let dead_letters = aside.letters.iter().take(most);
         // An event that cannot be read is left out; the others are shown.
-        let events = stream::iter(letters).map(|letter| event(&client, context, letter)).buffered(AT_A_TIME);
+        let events =
+            stream::iter(dead_letters).map(|dead_letter| event(&client, context, dead_letter)).buffered(AT_A_TIME);
         let events: Vec<Option<String>> = events.try_collect().await?;
         Ok((aside, events))
     });
@@ -59,9 +60,9 @@ async fn context(client: &Client, name: &str) -> Result<ContextId, ApiError> {
     Ok(processor.context())
 }
 
-/// Reads the event of a letter, as JSON.
-async fn event(client: &Client, context: ContextId, letter: &Letter) -> Result<Option<String>, ApiError> {
-    let (from, to) = (Position(letter.position), Some(Position(letter.position + 1)));
+/// Reads the event of a dead letter, as JSON.
+async fn event(client: &Client, context: ContextId, dead_letter: &Letter) -> Result<Option<String>, ApiError> {
+    let (from, to) = (Position(dead_letter.position), Some(Position(dead_letter.position + 1)));
     // A failed event has been applied, so a local read is sufficient.
     let consistency = Consistency::Local;
     let mut reading =
@@ -72,16 +73,16 @@ async fn event(client: &Client, context: ContextId, letter: &Letter) -> Result<O
     }
 }
 
-/// Returns the sequence as JSON, each letter with its event.
+/// Returns the sequence as JSON, each dead letter with its event.
 fn whole(aside: &DeadLetter, events: &[Option<String>]) -> ExactJson {
     let mut all = ExactJson::of(aside);
     if let ExactJson::Object(fields) = &mut all
-        && let Some(ExactJson::Array(letters)) = fields.get_mut("letters")
+        && let Some(ExactJson::Array(dead_letters)) = fields.get_mut("letters")
     {
-        for (letter, event) in letters.iter_mut().zip(events) {
-            let ExactJson::Object(letter) = letter else { continue };
+        for (dead_letter, event) in dead_letters.iter_mut().zip(events) {
+            let ExactJson::Object(dead_letter) = dead_letter else { continue };
             let event = event.as_deref().and_then(|json| serde_json::from_str::<&RawValue>(json).ok());
-            letter.insert("event".into(), ExactJson::of(&event));
+            dead_letter.insert("event".into(), ExactJson::of(&event));
         }
     }
     all
@@ -152,8 +153,8 @@ pub(super) fn text(name: &str, aside: &DeadLetter, events: &[Option<String>]) ->
 }
 
 /// Returns the payload that an operator gave the event.
-fn edited(letter: &Letter) -> Option<String> {
-    let EditedPayload { data, data_base64 } = letter.edited.as_ref()?;
+fn edited(dead_letter: &Letter) -> Option<String> {
+    let EditedPayload { data, data_base64 } = dead_letter.edited.as_ref()?;
     let data = data.as_ref().map(|json| json.text().to_owned());
     data.or_else(|| data_base64.as_ref().map(|base64| format!("base64 {base64}")))
 }
@@ -168,15 +169,15 @@ fn attempts(attempts: &[Attempt]) -> String {
 }
 
 /// Formats the events that wait behind the failing one.
-fn behind(count: u64, letters: &[Letter], events: &[Option<String>]) -> String {
-    let rows = letters.iter().zip(events).map(|(letter, event)| {
+fn behind(count: u64, dead_letters: &[Letter], events: &[Option<String>]) -> String {
+    let rows = dead_letters.iter().zip(events).map(|(dead_letter, event)| {
         let (id, data) = Shown::of(event).map_or_else(Default::default, |event| (event.id.clone(), event.data()));
-        let data = edited(letter).map_or_else(|| data.clone(), |edited| format!("{data}, edited: {edited}"));
-        [letter.position.to_string(), letter.kind.clone(), id, data]
+        let data = edited(dead_letter).map_or_else(|| data.clone(), |edited| format!("{data}, edited: {edited}"));
+        [dead_letter.position.to_string(), dead_letter.kind.clone(), id, data]
     });
     let all = some(count, "event");
-    let more = match letters.len() - events.len() {
-        _ if count > letters.len() as u64 => ", only the first are shown; -o json lists a thousand",
+    let more = match dead_letters.len() - events.len() {
+        _ if count > dead_letters.len() as u64 => ", only the first are shown; -o json lists a thousand",
         0 => "",
         _ => ", only the first are shown; -o json lists all",
     };
@@ -195,7 +196,7 @@ mod tests {
     }
 
     fn aside(positions: std::ops::Range<u64>) -> DeadLetter {
-        let letter = |position| {
+        let dead_letter = |position| {
             let (kind, attempts) = ("order.placed.v1".to_owned(), u32::from(position == 3));
             Letter { position, kind, attempts, edited: None }
         };
@@ -204,7 +205,7 @@ mod tests {
             unnamed: Some("(no subject)".into()),
             state: "dead".into(),
             count: positions.end - positions.start,
-            letters: positions.map(letter).collect(),
+            letters: positions.map(dead_letter).collect(),
             cause: "Traceback:\n  File handler.py, line 12\nKeyError: 'total'".into(),
             attempts: vec![attempt(1, "n1"), attempt(2, "n3")],
             retry_at: None,
@@ -244,8 +245,8 @@ mod tests {
         let events: Vec<_> = (3..5).map(event).collect();
         let mut aside = aside(3..5);
         let data = JsonText::of(br#"{"a": 4.50}"#);
-        for letter in &mut aside.letters {
-            letter.edited = Some(EditedPayload { data: data.clone(), data_base64: None });
+        for dead_letter in &mut aside.letters {
+            dead_letter.edited = Some(EditedPayload { data: data.clone(), data_base64: None });
         }
         let shown = text("totals", &aside, &events);
         let first = "data: {\"b\":1, \"a\":3}\nedited: {\"a\": 4.50}\nhandlers receive the edited data\n";

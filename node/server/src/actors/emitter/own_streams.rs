@@ -21,8 +21,8 @@ use crate::event::LogEvent;
 const RUN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 impl HandlingNode {
-    /// Names the streams for the events of a policy, or for the letters of a sequence, if the runner needs them. All
-    /// versions of a processor share them, because the next one continues where the previous one has ended.
+    /// Names the streams for the events of a policy, or for the dead letters of a sequence, if the runner needs them.
+    /// All versions of a processor share them, because the next one continues where the previous one has ended.
     pub(in crate::actors) fn name_own_streams(&mut self, policy: &Sequencing, sequence: Option<&str>) {
         if !self.runner.has_own_streams() {
             return;

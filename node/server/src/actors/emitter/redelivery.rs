@@ -79,7 +79,7 @@ fn repeated(state: &State, processor: ProcessorId, feed: &Feed, emission: &Emiss
     let part = match handled {
         _ if output.timers.is_empty() => return None,
         Handled::InOrder { segment, .. } => segments.get(segment)?.segment,
-        Handled::Letter { sequence, .. } => Segment::of_hash(sequence.hash()),
+        Handled::DeadLetter { sequence, .. } => Segment::of_hash(sequence.hash()),
     };
     let before = state.passed_before(processor, part, position_of(handled))?;
     Some(Repeated { before, pending: output.timers.iter().map(|it| state.timers.get(feed.target, &it.key)).collect() })
@@ -105,7 +105,7 @@ fn follow_transfers(
 }
 
 const fn position_of(handled: &Handled) -> Position {
-    let (Handled::InOrder { position, .. } | Handled::Letter { position, .. }) = handled;
+    let (Handled::InOrder { position, .. } | Handled::DeadLetter { position, .. }) = handled;
     *position
 }
 

@@ -5,9 +5,9 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
     claim::Motion,
+    dead_letter,
     health::{Severity, WorkerState},
     id::{NodeId, SegmentId},
-    letter,
     processor::{Processor, SegmentRecord},
     state::State,
     time::Timestamp,
@@ -210,7 +210,7 @@ impl ProcessorOnNode<'_> {
         let state = applying.into_iter().filter(|(_, applies)| *applies).map(|(it, _)| it).fold(least, Ord::min);
         let (failing, cause) = self.failing(record, sequences, failure.as_ref()).unzip();
         let of_stall = stall.filter(|_| record.stalled.is_none()).map(|stall| last_error(&stall.reason, None));
-        let letters = sequences.iter().map(|(_, it)| it.letters.len() as u64).sum();
+        let letters = sequences.iter().map(|(_, it)| it.dead_letters.len() as u64).sum();
         let shown = SegmentWorker {
             processor: self.state.address(self.processor),
             segment: id.0,
@@ -248,7 +248,7 @@ impl ProcessorOnNode<'_> {
             FailingEvent { position, key, attempts, backoff_ms, retry_in_ms, lent_to }
         };
         if let Some(stall) = &record.stalled {
-            let letter::Failure { attempt, wait_ms, last, ref cause, .. } = stall.failure;
+            let dead_letter::Failure { attempt, wait_ms, last, ref cause, .. } = stall.failure;
             let key = latest.filter(|it| it.position == stall.position).and_then(|it| it.key.clone());
             let event = shown(stall.position.0, key, attempt, stall.recorded, (!last).then_some(wait_ms), None);
             return Some((event, last_error(cause, Some(self.now.since(stall.recorded)))));

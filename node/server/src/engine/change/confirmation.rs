@@ -1,7 +1,7 @@
 //! Changes that confirm a dry run, and the numbers of events in their answers.
 
 use evener_core::{
-    command::{Change, Command, LetterChange, Mark, Operate, Preview},
+    command::{Change, Command, DeadLetterChange, Mark, Operate, Preview},
     id::FeatureLevel,
     plural::some,
     state::State,
@@ -35,8 +35,10 @@ pub(super) fn outdated() -> ApiError {
 /// has none, because the state no longer shows what the first attempt discarded.
 pub(super) fn counted(done: Done, change: &Change, confirmed: Option<Mark>, found: Option<Mark>) -> Done {
     let events = match change {
-        Change::Letters(.., LetterChange::Skip) => done.changed,
-        Change::Letters(.., LetterChange::Drop) | Change::Delete(_) => confirmed.or(found).map(|mark| mark.events),
+        Change::DeadLetters(.., DeadLetterChange::Skip) => done.changed,
+        Change::DeadLetters(.., DeadLetterChange::Drop) | Change::Delete(_) => {
+            confirmed.or(found).map(|mark| mark.events)
+        }
         _ => None,
     };
     let spared = confirmed.zip(found).map_or(0, |(confirmed, found)| found.events.saturating_sub(confirmed.events));

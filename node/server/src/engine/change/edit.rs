@@ -1,13 +1,13 @@
-//! Edits of processors and of letters, checked before they are proposed.
+//! Edits of processors and of dead letters, checked before they are proposed.
 
 use std::time::Duration;
 
 use evener_core::{
     command,
+    dead_letter::{DeadLetterEdit, Payload},
     declaration::{Policy, Types},
     event::{DataKind, Event},
     id::FeatureLevel,
-    letter::{LetterEdit, Payload},
     processor::{CannotKeep, Definition, DefinitionEdit, InvalidDefinition, Kept},
 };
 use serde_json::value::RawValue;
@@ -112,7 +112,7 @@ fn cannot_keep(name: &str, part: CannotKeep) -> ApiError {
 }
 
 /// Checks that the payload of an edit could be that of an event.
-pub(super) fn checked(edit: LetterEdit) -> Result<LetterEdit, ApiError> {
+pub(super) fn checked(edit: DeadLetterEdit) -> Result<DeadLetterEdit, ApiError> {
     let Some(Payload { kind, data }) = &edit.payload else { return Ok(edit) };
     let wrong = |why: String| ApiError::new(&codes::INVALID_CHANGE, format!("the new payload cannot be used: {why}"));
     if *kind == DataKind::Json {

@@ -1,10 +1,10 @@
 //! What the dry run of a change names as lost or missing. A reset counts its events itself.
 
 use evener_core::{
-    command::{Change, LetterChange},
+    command::{Change, DeadLetterChange},
     context,
+    dead_letter::{DeadLetterEdit, SetAside},
     id::{ContextId, Position},
-    letter::{LetterEdit, SetAside},
     plural::some,
     processor::{Definition, Processor, Start},
     state::State,
@@ -21,10 +21,9 @@ pub(super) fn of(state: &State, change: &Change) -> Vec<String> {
         Change::MergeContexts(name, sources) => return of_merge(state, name, sources),
         Change::Create(definition) => return of_creation(state, definition),
         Change::Delete(name) => state.processor(name).map(|processor| of_processor(state, processor)),
-        Change::Promote(name, _) => state
-            .processor(split(name).0)
-            .filter(|it| it.letters > 0)
-            .map(|present| format!("the present version would stop with {} set aside", some(present.letters, "event"))),
+        Change::Promote(name, _) => state.processor(split(name).0).filter(|it| it.dead_letters > 0).map(|present| {
+            format!("the present version would stop with {} set aside", some(present.dead_letters, "event"))
+        }),
         Change::EditKeeping(name, edit, kept) => {
             let edit = state.processor(name).and_then(|it| kept.complete(edit, &it.definition).ok());
             return of(state, &Change::Edit(name.clone(), edit.unwrap_or_default()));
@@ -35,14 +34,14 @@ pub(super) fn of(state: &State, change: &Change) -> Vec<String> {
             differs
                 .map(|_| "it would miss the events that no longer match, and those it has passed that match now".into())
         }
-        Change::EditLetter(name, edit) => state.processor(name).and_then(|processor| of_edit(processor, edit)),
-        Change::Letters(name, which, change @ (LetterChange::Drop | LetterChange::Skip)) => {
+        Change::EditDeadLetter(name, edit) => state.processor(name).and_then(|processor| of_edit(processor, edit)),
+        Change::DeadLetters(name, which, change @ (DeadLetterChange::Drop | DeadLetterChange::Skip)) => {
             let all = state.processor(name).into_iter().flat_map(|processor| &processor.set_aside);
             let edits = |aside: &SetAside| {
                 aside
-                    .letters
+                    .dead_letters
                     .edited()
-                    .filter(|at| *change == LetterChange::Drop || *at == aside.first().position)
+                    .filter(|at| *change == DeadLetterChange::Drop || *at == aside.first().position)
                     .count()
             };
             let edits: usize = all.filter(|(key, aside)| which.includes(key, aside)).map(|(_, it)| edits(it)).sum();
@@ -58,8 +57,8 @@ pub(super) fn of(state: &State, change: &Change) -> Vec<String> {
         _ => None,
     };
     let releases = match change {
-        Change::Delete(name) => state.processor(name).filter(|it| it.letters > 0 || behind(state, it) > 0),
-        Change::Letters(name, _, LetterChange::Drop | LetterChange::Skip) => state.processor(name),
+        Change::Delete(name) => state.processor(name).filter(|it| it.dead_letters > 0 || behind(state, it) > 0),
+        Change::DeadLetters(name, _, DeadLetterChange::Drop | DeadLetterChange::Skip) => state.processor(name),
         _ => None,
     };
     let expiry = releases.filter(|processor| is_retained(state, processor)).map(|_| EXPIRY.into());
@@ -118,13 +117,14 @@ fn of_creation(state: &State, definition: &Definition) -> Vec<String> {
 
 fn of_processor(state: &State, processor: &Processor) -> String {
     let behind = behind(state, processor);
-    let aside = (processor.letters > 0).then(|| format!(" and {} set aside", some(processor.letters, "event")));
+    let aside =
+        (processor.dead_letters > 0).then(|| format!(" and {} set aside", some(processor.dead_letters, "event")));
     let behind = (behind > 0).then(|| format!(", and up to {} would stay unhandled", some(behind, "event")));
     format!("its progress{} would be discarded{}", aside.unwrap_or_default(), behind.unwrap_or_default())
 }
 
-fn of_edit(processor: &Processor, edit: &LetterEdit) -> Option<String> {
+fn of_edit(processor: &Processor, edit: &DeadLetterEdit) -> Option<String> {
     let aside = processor.set_aside.get(&edit.sequence)?;
     let position = edit.position.unwrap_or_else(|| aside.first().position);
-    aside.letters.edited().any(|at| at == position).then(|| "its earlier edit would be discarded".into())
+    aside.dead_letters.edited().any(|at| at == position).then(|| "its earlier edit would be discarded".into())
 }

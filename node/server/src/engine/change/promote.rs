@@ -122,9 +122,9 @@ pub(super) async fn after_creation(
 fn kept(state: &State, id: ProcessorId) -> Option<String> {
     let previous = state.processors.get(&id).filter(|processor| processor.role == Role::Previous)?;
     let (address, version) = (state.address(previous), split(&previous.definition.name).1);
-    let aside = match previous.letters {
+    let aside = match previous.dead_letters {
         0 => String::new(),
-        letters => format!(" and {} set aside (`evener dead-letter list {address}`)", some(letters, "event")),
+        dead_letters => format!(" and {} set aside (`evener dead-letter list {address}`)", some(dead_letters, "event")),
     };
     Some(format!(
         "version {version} has stopped; it keeps its progress{aside} until `evener processor delete {address}`"

@@ -227,7 +227,7 @@ async fn touched(engine: &Engine, name: &str, to: ResetTo, as_of: Option<Mark>) 
             ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => None,
         };
         let sequences = state.processor(name).into_iter().flat_map(|processor| processor.set_aside.values());
-        let edited = from.map_or(0, |from| sequences.map(|set_aside| set_aside.letters.edited_from(from)).sum());
+        let edited = from.map_or(0, |from| sequences.map(|set_aside| set_aside.dead_letters.edited_from(from)).sum());
         let has_dropped = from.is_some_and(|from| from.max(state.start(before.definition.context)) < first);
         (head, edited, has_dropped.then_some(first))
     };
@@ -284,11 +284,11 @@ fn count(events: &EventReader, before: &Processor, after: &Processor, head: Posi
     Ok(touched)
 }
 
-/// Returns the processor after its pending resets, without its letters, which may be many.
+/// Returns the processor after its pending resets, without its dead letters, which may be many.
 fn processor(engine: &Engine, name: &str) -> Result<Processor, ApiError> {
     let state = engine.cluster().state();
     let unknown = || ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {name}"));
-    state.id_of(name).and_then(|id| state.after_resets(id)).map(|it| it.without_letters()).ok_or_else(unknown)
+    state.id_of(name).and_then(|id| state.after_resets(id)).map(|it| it.without_dead_letters()).ok_or_else(unknown)
 }
 
 #[cfg(test)]

@@ -227,7 +227,7 @@ async fn the_log_line_of_a_skipped_event_has_its_position() {
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
     let failure = Failure { attempt: 1, cause: "boom".into(), wait_ms: 1_000, random: 0, last: false };
     let (epoch, position, kind) = (Epoch(epoch), Position(3), "k".to_owned());
-    let aside = LetterMove::SetAside { segment, epoch, sequence, position, kind, failure };
+    let aside = DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure };
     progress(&engine, vec![TokenMove { segment, epoch, next: Position(10) }], vec![aside]).await;
     let state = engine.cluster().state();
     let passes_over = |what| crate::engine::change::passes_over(&state, &what);

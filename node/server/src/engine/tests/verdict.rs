@@ -20,7 +20,7 @@ async fn stalled(cause: String) -> (Engine, Epoch) {
     fill(&engine, 0..1).await;
     let (segment, epoch) = (SegmentId(0), Epoch(processor(&engine, "p").await.segments[0].epoch));
     let failure = Failure { attempt: 1, cause, wait_ms: 60_000, random: 0, last: false };
-    let stall = LetterMove::Stall { segment, epoch, position: Position(0), failure, unable: false };
+    let stall = DeadLetterMove::Stall { segment, epoch, position: Position(0), failure, unable: false };
     progress(&engine, vec![], vec![stall]).await;
     (engine, epoch)
 }

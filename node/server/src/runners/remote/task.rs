@@ -25,7 +25,7 @@ const NAME_BYTES_MAX: u32 = 128;
 
 /// Returns the name that the status shows for a worker.
 pub(crate) fn worker_name(given: &str) -> String {
-    evener_core::letter::truncate(&given.replace(char::is_control, " "), NAME_BYTES_MAX)
+    evener_core::dead_letter::truncate(&given.replace(char::is_control, " "), NAME_BYTES_MAX)
 }
 
 /// Tells who has named a type, as the log says now.

@@ -143,7 +143,7 @@ async fn an_event_is_posted_signed_with_its_delivery() {
     };
     assert_eq!(id_of(Delivery { attempt: 3, epoch: Epoch(9), ..delivery() }).await, id, "another attempt");
     assert_ne!(id_of(Delivery { generation: Generation(2), ..delivery() }).await, id, "after another reset");
-    assert_eq!(id_of(Delivery { is_set_aside: true, ..delivery() }).await, id, "as a letter");
+    assert_eq!(id_of(Delivery { is_set_aside: true, ..delivery() }).await, id, "as a dead letter");
     assert_eq!(id, "ba8be17a-472a-51d4-9998-b79c26a297e4", "as in earlier releases");
 }
 
@@ -176,7 +176,7 @@ async fn a_batch_is_posted_as_an_array() {
     assert_eq!(events, 2);
     assert_eq!(post(vec![delivery(), delivery()]).await, (2, id.clone()), "another attempt");
     let (events, half) = post(vec![delivery()]).await;
-    assert_eq!(events, 1, "a letter is an array, too");
+    assert_eq!(events, 1, "a dead letter is an array, too");
     assert_ne!(half, id);
 }
 

@@ -2,14 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_api::internal::{Emitted, Handlers, Host, LetterHost, NextLetter, SegmentCheckpoint, fault_of};
+use evener_api::internal::{DeadLetterHost, Emitted, Handlers, Host, NextDeadLetter, SegmentCheckpoint, fault_of};
 use evener_core::{
     command::{DEFAULT_DEADLINE, SequenceLease},
     criteria::Criteria,
+    dead_letter::SequenceKey,
     event::Event,
     feedback::{Chain, Repetition},
     id::{Epoch, NodeId, Position, ProcessorId},
-    letter::SequenceKey,
     processor::Definition,
     segment::Segment,
     time::Moment,
@@ -95,14 +95,19 @@ impl Host for ProgramHost {
     }
 }
 
-impl LetterHost for ProgramHost {
-    async fn letter(&self, _: &SequenceKey, position: Position) -> Result<Arc<LogEvent>, String> {
+impl DeadLetterHost for ProgramHost {
+    async fn dead_letter(&self, _: &SequenceKey, position: Position) -> Result<Arc<LogEvent>, String> {
         self.0.event(position).await
     }
 
-    fn next_letter(&self, lease: SequenceLease, sequence: &SequenceKey, position: Position) -> Option<NextLetter> {
+    fn next_dead_letter(
+        &self,
+        lease: SequenceLease,
+        sequence: &SequenceKey,
+        position: Position,
+    ) -> Option<NextDeadLetter> {
         let known = self.0.known.borrow();
-        NextLetter::after(known.state.processors.get(&self.0.id)?, self.0.me, lease, sequence, position)
+        NextDeadLetter::after(known.state.processors.get(&self.0.id)?, self.0.me, lease, sequence, position)
     }
 }
 

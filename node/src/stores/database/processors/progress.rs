@@ -212,18 +212,18 @@ impl Sender {
     }
 
     /// Returns an event to its segment, because the database refused what its handler emitted: it is handled once more,
-    /// and fails then. The claim is renewed, which ends the work on later events. A letter stays where it is.
+    /// and fails then. The claim is renewed, which ends the work on later events. A dead letter stays where it is.
     fn return_event(&self, change: &mut Change<'_>, handled: &Handled) -> Option<Stale> {
         let Handled::InOrder { segment, epoch, .. } = *handled else { return None };
-        let (node, session, processor, letters) = (self.me, self.session(), self.table.id, Vec::new());
+        let (node, session, processor, dead_letters) = (self.me, self.session(), self.table.id, Vec::new());
         let (next, to) = (Position(0), Some(node));
-        change.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters }));
+        change.apply(Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, dead_letters }));
         Some(Stale { processor, segment: Some(segment), reason: RefusalReason::Fenced })
     }
 
     async fn hand_over(&mut self, segment: SegmentId, epoch: Epoch, next: Position, to: Option<NodeId>) {
-        let (node, session, processor, letters) = (self.me, self.session(), self.table.id, Vec::new());
-        let command = Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, letters });
+        let (node, session, processor, dead_letters) = (self.me, self.session(), self.table.id, Vec::new());
+        let command = Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, dead_letters });
         let answer = match self.change(command).await {
             Ok(()) => Ok(()),
             Err(error) => {

@@ -6,7 +6,7 @@ use evener_api::internal::{
     RETRIES_POLL, TimeRange, check_promotion, reset_change, reset_needs_hook, reset_target, retried,
 };
 use evener_core::{
-    command::{Change, LetterChange, Selection},
+    command::{Change, DeadLetterChange, Selection},
     id::SegmentId,
     replay::ResetTo,
     state::State,
@@ -195,7 +195,7 @@ impl RunningProcessor {
     /// # Errors
     /// If there is no such sequence, or the database cannot be used.
     pub async fn retry(&self, which: Selection) -> Result<u64, ApiError> {
-        self.change(|name| Change::Letters(name, which, LetterChange::Retry)).await
+        self.change(|name| Change::DeadLetters(name, which, DeadLetterChange::Retry)).await
     }
 
     /// Skips the event that fails in each of these sequences. Returns how many.
@@ -203,7 +203,7 @@ impl RunningProcessor {
     /// # Errors
     /// If there is no such sequence, or the database cannot be used.
     pub async fn skip(&self, which: Selection) -> Result<u64, ApiError> {
-        self.change(|name| Change::Letters(name, which, LetterChange::Skip)).await
+        self.change(|name| Change::DeadLetters(name, which, DeadLetterChange::Skip)).await
     }
 
     /// Makes a change of the processor with this name, which may refer to the head; returns how much it changed.

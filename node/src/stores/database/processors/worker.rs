@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use evener_api::internal::NextLetter;
+use evener_api::internal::NextDeadLetter;
 use evener_core::{
     coordinator::{
         Input::{Report, WorkerPaused},
@@ -66,13 +66,13 @@ impl RunningWorker {
                 }
                 Effect::StopRun => self.handling.stop_run(),
                 Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
-                    let ((segment, epoch), first) = (lease.claim(), NextLetter { position, attempt, replaying });
+                    let ((segment, epoch), first) = (lease.claim(), NextDeadLetter { position, attempt, replaying });
                     let checkpoint = program.checkpoint(Segment { id: segment.0, mask }, epoch);
                     let (lease, admission) = ((lease, mask), Admission::default());
-                    let tried = self.handling.try_letters(host(), lease, checkpoint, sequence, first, admission);
+                    let tried = self.handling.try_dead_letters(host(), lease, checkpoint, sequence, first, admission);
                     self.tries.spawn(tried.map(answer));
                 }
-                // All letters are listed, at the level of the tables.
+                // All dead letters are listed, at the level of the tables.
                 Effect::List { .. } => {}
                 Effect::Report(report) => queue.push_back(Message::Coordinator(Report(id, report))),
                 Effect::ReportPaused => queue.push_back(Message::Coordinator(WorkerPaused(id))),

@@ -47,7 +47,7 @@ async fn sender(pool: &PgPool) -> Sender {
 /// Reports that the first event of a segment is handled, and what was emitted for it.
 async fn report(sender: &mut Sender, segment: SegmentId, epoch: Epoch) -> Vec<Stale> {
     let tokens = vec![TokenMove { segment, epoch, next: Position(0) }];
-    let progress = Progress { processor: ProcessorId(1), scanned: None, tokens, letters: Vec::new() };
+    let progress = Progress { processor: ProcessorId(1), scanned: None, tokens, dead_letters: Vec::new() };
     let (position, after, next) = (Position(0), Position(0), Position(1));
     let handled = Handled::InOrder { segment, epoch, position, after, next };
     let events = vec![Event { id: uuid::Uuid::new_v4(), kind: "emitted".into(), ..Event::default() }];

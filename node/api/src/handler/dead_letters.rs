@@ -1,13 +1,13 @@
-//! A row of letters: the events of a sequence that was set aside, tried one after the other in one task.
+//! A row of dead letters: the events of a sequence that was set aside, tried one after the other in one task.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
 use evener_core::{
     command::SequenceLease,
+    dead_letter::SequenceKey,
     id::{NodeId, Position},
-    letter::SequenceKey,
     processor::Processor,
-    worker::{Fault, FaultKind, TRY_LETTERS_MAX},
+    worker::{Fault, FaultKind, TRY_DEAD_LETTERS_MAX},
 };
 use tokio::time::Instant;
 
@@ -16,12 +16,12 @@ use super::{
 };
 use crate::event::LogEvent;
 
-/// How long letters of a sequence are tried one after the other before the results are reported.
+/// How long dead letters of a sequence are tried one after the other before the results are reported.
 const TRY_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// A letter to try.
+/// A dead letter to try.
 #[derive(Clone, Copy, Debug)]
-pub struct NextLetter {
+pub struct NextDeadLetter {
     /// The position of its event.
     pub position: Position,
     /// The number of the attempt.
@@ -30,8 +30,8 @@ pub struct NextLetter {
     pub replaying: bool,
 }
 
-impl NextLetter {
-    /// Returns the letter after the one at `position`, if `node` may still try it under this lease.
+impl NextDeadLetter {
+    /// Returns the dead letter after the one at `position`, if `node` may still try it under this lease.
     pub fn after(
         processor: &Processor,
         node: NodeId,
@@ -42,27 +42,36 @@ impl NextLetter {
         if processor.paused {
             return None;
         }
-        let letter = processor.next_letter(node, lease, sequence, position)?;
-        Some(Self { position: letter.position, attempt: letter.attempts + 1, replaying: letter.replaying })
+        let dead_letter = processor.next_dead_letter(node, lease, sequence, position)?;
+        Some(Self {
+            position: dead_letter.position,
+            attempt: dead_letter.attempts + 1,
+            replaying: dead_letter.replaying,
+        })
     }
 }
 
-/// Where letters come from.
-pub trait LetterHost: Host {
-    /// Returns the event of a letter, with its payload if that was edited.
-    fn letter(
+/// Where dead letters come from.
+pub trait DeadLetterHost: Host {
+    /// Returns the event of a dead letter, with its payload if that was edited.
+    fn dead_letter(
         &self,
         sequence: &SequenceKey,
         position: Position,
     ) -> impl Future<Output = Result<Arc<LogEvent>, String>> + Send;
 
-    /// Returns the next letter: see [`NextLetter::after`].
-    fn next_letter(&self, lease: SequenceLease, sequence: &SequenceKey, position: Position) -> Option<NextLetter>;
+    /// Returns the next dead letter: see [`NextDeadLetter::after`].
+    fn next_dead_letter(
+        &self,
+        lease: SequenceLease,
+        sequence: &SequenceKey,
+        position: Position,
+    ) -> Option<NextDeadLetter>;
 }
 
 /// See the module.
-pub struct Letters<H, D> {
-    /// The source of the letters.
+pub struct DeadLetterRun<H, D> {
+    /// The source of the dead letters.
     pub host: H,
     /// The pool on which handlers run.
     pub handlers: Handlers,
@@ -70,7 +79,7 @@ pub struct Letters<H, D> {
     pub runner: Arc<dyn Runner>,
     /// The processor's name.
     pub processor: Arc<str>,
-    /// The lease under which the letters are tried.
+    /// The lease under which the dead letters are tried.
     pub lease: SequenceLease,
     /// The time limit of the deliveries.
     pub timing: Timing,
@@ -78,33 +87,38 @@ pub struct Letters<H, D> {
     pub deliver: D,
 }
 
-impl<H: LetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Letters<H, D> {
-    /// Passes the first letter of a sequence to the handler, and then the following ones until one is not handled or
-    /// emits events. Adds what they emitted. Returns the positions that were tried, and the fault of the last one.
+impl<H: DeadLetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> DeadLetterRun<H, D> {
+    /// Passes the first dead letter of a sequence to the handler, and then the following ones until one is not handled
+    /// or emits events. Adds what they emitted. Returns the positions that were tried, and the fault of the last one.
     pub async fn handle(
         &self,
         sequence: &SequenceKey,
-        first: NextLetter,
+        first: NextDeadLetter,
         emitted: &mut Emitted,
     ) -> (Vec<Position>, Option<Fault>) {
         let (mut positions, mut next, begun) = (Vec::new(), Some(first), Instant::now());
         let mut fault = None;
-        while let Some(letter) = next {
-            positions.push(letter.position);
-            fault = self.handle_one(sequence, letter, emitted).await;
+        while let Some(dead_letter) = next {
+            positions.push(dead_letter.position);
+            fault = self.handle_one(sequence, dead_letter, emitted).await;
             let ends = fault.is_some()
                 || self.timing.is_abandoned()
                 || !emitted.is_empty()
-                || positions.len() >= TRY_LETTERS_MAX
+                || positions.len() >= TRY_DEAD_LETTERS_MAX
                 || begun.elapsed() > TRY_TIME_MAX;
-            next = if ends { None } else { self.host.next_letter(self.lease, sequence, letter.position) };
+            next = if ends { None } else { self.host.next_dead_letter(self.lease, sequence, dead_letter.position) };
         }
         (positions, fault)
     }
 
-    async fn handle_one(&self, sequence: &SequenceKey, letter: NextLetter, emitted: &mut Emitted) -> Option<Fault> {
-        let NextLetter { position, attempt, replaying } = letter;
-        let event = match self.host.letter(sequence, position).await {
+    async fn handle_one(
+        &self,
+        sequence: &SequenceKey,
+        dead_letter: NextDeadLetter,
+        emitted: &mut Emitted,
+    ) -> Option<Fault> {
+        let NextDeadLetter { position, attempt, replaying } = dead_letter;
+        let event = match self.host.dead_letter(sequence, position).await {
             Ok(event) => event,
             // The event could not be read, so the handler was not called.
             Err(cause) => {

@@ -1,7 +1,7 @@
-//! Failed events: a sequence set aside, its letters, and the loan of one try to another node.
+//! Failed events: a sequence set aside, its dead letters, and the loan of one try to another node.
 
 mod attempt;
-mod letters;
+mod queue;
 
 use alloc::{string::String, sync::Arc, vec::Vec};
 use core::time::Duration;
@@ -15,8 +15,8 @@ use crate::{
 };
 
 pub use attempt::{ATTEMPTS_KEPT, Attempt};
-pub(crate) use letters::letter_bytes;
-pub use letters::{Found, LISTED_BYTES_MAX, Letters, Unlisted};
+pub(crate) use queue::dead_letter_bytes;
+pub use queue::{DeadLetterQueue, Found, LISTED_BYTES_MAX, Unlisted};
 
 /// How long a segment waits with an event that the program of its node has no handler for, before it is tried there
 /// again: other nodes take it over at once.
@@ -41,7 +41,7 @@ impl SequenceKey {
 
 /// An event that waits in a sequence set aside.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Letter {
+pub struct DeadLetter {
     /// The position of the event.
     pub position: Position,
     /// Its type.
@@ -63,33 +63,33 @@ pub struct Payload {
     pub data: Vec<u8>,
 }
 
-/// An operator's edit of the payload of a letter. The event in the log stays as it is.
+/// An operator's edit of the payload of a dead letter. The event in the log stays as it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LetterEdit {
-    /// The sequence of the letter.
+pub struct DeadLetterEdit {
+    /// The sequence of the dead letter.
     pub sequence: SequenceKey,
-    /// The position of its event; `None` means the first letter of the sequence.
+    /// The position of its event; `None` means the first dead letter of the sequence.
     pub position: Option<Position>,
     /// The payload that handlers receive from now on; `None` means that of the event.
     pub payload: Option<Payload>,
 }
 
-impl LetterEdit {
-    /// Returns the edit that gives the first letter of a sequence this payload, a JSON text.
+impl DeadLetterEdit {
+    /// Returns the edit that gives the first dead letter of a sequence this payload, a JSON text.
     #[must_use]
     pub fn json(sequence: impl Into<String>, json: impl Into<Vec<u8>>) -> Self {
         let payload = Some(Payload { kind: DataKind::Json, data: json.into() });
         Self { payload, ..Self::original(sequence) }
     }
 
-    /// Returns the edit that restores the original payload of the first letter of a sequence.
+    /// Returns the edit that restores the original payload of the first dead letter of a sequence.
     #[must_use]
     pub fn original(sequence: impl Into<String>) -> Self {
         let sequence = SequenceKey { component: ComponentId::default(), name: sequence.into() };
         Self { sequence, position: None, payload: None }
     }
 
-    /// Selects the letter at this position in place of the first one.
+    /// Selects the dead letter at this position in place of the first one.
     #[must_use]
     pub const fn at(mut self, position: Position) -> Self {
         self.position = Some(position);
@@ -123,7 +123,7 @@ impl Failure {
 /// What a sequence waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WaitsFor {
-    /// Its first letter is tried again on its schedule.
+    /// Its first dead letter is tried again on its schedule.
     NextTry,
     /// It is *dead*: only an operator can retry, skip or drop it.
     Operator,
@@ -141,14 +141,14 @@ pub struct Loan {
     pub epoch: Epoch,
 }
 
-/// A sequence set aside: its first letter failed, the others queue behind it.
+/// A sequence set aside: its first dead letter failed, the others queue behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAside {
-    /// The letters; the first one failed. Never empty.
-    pub letters: Letters,
-    /// The cause of the first letter's latest failure.
+    /// The dead letters; the first one failed. Never empty.
+    pub dead_letters: DeadLetterQueue,
+    /// The cause of the first dead letter's latest failure.
     pub cause: String,
-    /// The latest attempts at the first letter, oldest first.
+    /// The latest attempts at the first dead letter, oldest first.
     pub attempts: Vec<Attempt>,
     /// When the log recorded that failure.
     pub recorded: Timestamp,
@@ -173,10 +173,10 @@ impl SetAside {
             .then(|| self.recorded.after(Duration::from_millis(u64::from(self.wait_ms))))
     }
 
-    /// Returns the letter that is tried next. If it is not [listed](Letters::to_list), it has no type yet.
+    /// Returns the dead letter that is tried next. If it is not [listed](DeadLetterQueue::to_list), it has no type yet.
     #[must_use]
-    pub fn first(&self) -> Letter {
-        self.letters.first().expect("a sequence set aside has at least one letter")
+    pub fn first(&self) -> DeadLetter {
+        self.dead_letters.first().expect("a sequence set aside has at least one dead letter")
     }
 }
 

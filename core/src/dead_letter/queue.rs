@@ -1,51 +1,51 @@
-//! The letters of a sequence. All events of a busy sequence wait behind one that fails, so a letter takes about four
-//! bytes: its distance from an earlier one, and the number of its type.
+//! The dead letters of a sequence. All events of a busy sequence wait behind one that fails, so a dead letter takes
+//! about four bytes: its distance from an earlier one, and the number of its type.
 
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
 use core::{fmt, iter};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
-use super::{Letter, Payload};
+use super::{DeadLetter, Payload};
 use crate::id::Position;
 
 #[cfg(test)]
 mod tests;
 mod unlisted;
 
-pub(crate) use unlisted::letter_bytes;
+pub(crate) use unlisted::dead_letter_bytes;
 pub use unlisted::{Found, LISTED_BYTES_MAX, Unlisted};
 
-/// The most letters in a chunk.
-const CHUNK_LETTERS: usize = 1_024;
-/// The bits of a letter for the number of its type, and the bit that says whether it is replayed. The rest is the
+/// The most dead letters in a chunk.
+const CHUNK_DEAD_LETTERS: usize = 1_024;
+/// The bits of a dead letter for the number of its type, and the bit that says whether it is replayed. The rest is the
 /// distance of its position from the first one of the chunk.
 const KIND_BITS: u32 = 8;
 const REPLAYING: u32 = 1 << KIND_BITS;
 const DISTANCE_SHIFT: u32 = KIND_BITS + 1;
 
-/// Letters in the order of their positions, each of which is there once. Copies of the state share the chunks that have
-/// not changed. If there are very many, not all are listed: see [`Unlisted`].
+/// Dead letters in the order of their positions, each of which is there once. Copies of the state share the chunks that
+/// have not changed. If there are very many, not all are listed: see [`Unlisted`].
 #[derive(Clone, Default)]
-pub struct Letters {
+pub struct DeadLetterQueue {
     chunks: VecDeque<Arc<Chunk>>,
     /// How many are listed.
     len: usize,
-    /// The parts of the log whose letters are not listed, in order.
+    /// The parts of the log whose dead letters are not listed, in order.
     unlisted: Vec<Unlisted>,
-    /// The first and the last position of letters that were listed later than the others.
+    /// The first and the last position of dead letters that were listed later than the others.
     found: Vec<(Position, Position)>,
 }
 
-/// Consecutive letters: at least one.
+/// Consecutive dead letters: at least one.
 #[derive(Clone)]
 struct Chunk {
     /// The position from which distances are counted.
     from: Position,
-    letters: Vec<u32>,
+    dead_letters: Vec<u32>,
     /// Their types.
     kinds: Vec<Arc<str>>,
-    /// What only a few letters have, in the order of their positions.
+    /// What only a few dead letters have, in the order of their positions.
     marks: Vec<Mark>,
 }
 
@@ -57,15 +57,15 @@ struct Mark {
 }
 
 impl Chunk {
-    fn new(letter: Letter) -> Self {
-        let (from, kinds) = (letter.position, Vec::from([letter.kind.clone()]));
-        let mut chunk = Self { from, letters: Vec::with_capacity(1), kinds, marks: Vec::new() };
-        chunk.add(letter, 0);
+    fn new(dead_letter: DeadLetter) -> Self {
+        let (from, kinds) = (dead_letter.position, Vec::from([dead_letter.kind.clone()]));
+        let mut chunk = Self { from, dead_letters: Vec::with_capacity(1), kinds, marks: Vec::new() };
+        chunk.add(dead_letter, 0);
         chunk
     }
 
-    fn kind_of(&self, letter: u32) -> Option<&Arc<str>> {
-        self.kinds.get((letter & (REPLAYING - 1)) as usize)
+    fn kind_of(&self, dead_letter: u32) -> Option<&Arc<str>> {
+        self.kinds.get((dead_letter & (REPLAYING - 1)) as usize)
     }
 
     /// Returns the number of a type, if it has one.
@@ -73,35 +73,35 @@ impl Chunk {
         self.kinds.iter().position(|known| known == kind)
     }
 
-    fn has_room_for(&self, letter: &Letter) -> bool {
-        self.letters.len() < CHUNK_LETTERS
-            && letter.position.0 - self.from.0 < 1 << (u32::BITS - DISTANCE_SHIFT)
-            && (self.kinds.len() < 1 << KIND_BITS || self.kind(&letter.kind).is_some())
+    fn has_room_for(&self, dead_letter: &DeadLetter) -> bool {
+        self.dead_letters.len() < CHUNK_DEAD_LETTERS
+            && dead_letter.position.0 - self.from.0 < 1 << (u32::BITS - DISTANCE_SHIFT)
+            && (self.kinds.len() < 1 << KIND_BITS || self.kind(&dead_letter.kind).is_some())
     }
 
-    /// Adds a letter after the others, with the number of its type.
-    fn add(&mut self, letter: Letter, kind: u32) {
-        let Letter { position, attempts, replaying, edited, .. } = letter;
+    /// Adds a dead letter after the others, with the number of its type.
+    fn add(&mut self, dead_letter: DeadLetter, kind: u32) {
+        let DeadLetter { position, attempts, replaying, edited, .. } = dead_letter;
         let distance = (position.0 - self.from.0) as u32;
-        self.letters.push(distance << DISTANCE_SHIFT | if replaying { REPLAYING } else { 0 } | kind);
+        self.dead_letters.push(distance << DISTANCE_SHIFT | if replaying { REPLAYING } else { 0 } | kind);
         if attempts > 0 || edited.is_some() {
             self.marks.push(Mark { position, attempts, edited });
         }
     }
 
-    fn position(&self, letter: u32) -> Position {
-        Position(self.from.0 + u64::from(letter >> DISTANCE_SHIFT))
+    fn position(&self, dead_letter: u32) -> Position {
+        Position(self.from.0 + u64::from(dead_letter >> DISTANCE_SHIFT))
     }
 
     fn last(&self) -> Position {
-        self.letters.last().map_or(self.from, |last| self.position(*last))
+        self.dead_letters.last().map_or(self.from, |last| self.position(*last))
     }
 
-    fn letter(&self, nth: usize) -> Option<Letter> {
-        let packed = *self.letters.get(nth)?;
+    fn dead_letter(&self, nth: usize) -> Option<DeadLetter> {
+        let packed = *self.dead_letters.get(nth)?;
         let position = self.position(packed);
         let mark = self.mark(position).ok().map(|at| &self.marks[at]);
-        Some(Letter {
+        Some(DeadLetter {
             position,
             kind: self.kind_of(packed)?.clone(),
             attempts: mark.map_or(0, |mark| mark.attempts),
@@ -114,7 +114,7 @@ impl Chunk {
         self.marks.binary_search_by_key(&position, |mark| mark.position)
     }
 
-    /// Changes what only a few letters have.
+    /// Changes what only a few dead letters have.
     fn change_mark(&mut self, position: Position, change: impl FnOnce(&mut Mark)) {
         let at = self.mark(position).unwrap_or_else(|at| {
             self.marks.insert(at, Mark { position, attempts: 0, edited: None });
@@ -127,7 +127,7 @@ impl Chunk {
     }
 }
 
-impl Letters {
+impl DeadLetterQueue {
     /// Returns how many there are, listed or not.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -143,11 +143,11 @@ impl Letters {
     /// Returns the first one. If it is not listed, that has no type, and the position from which the log has to be
     /// read.
     #[must_use]
-    pub fn first(&self) -> Option<Letter> {
+    pub fn first(&self) -> Option<DeadLetter> {
         let Some(Unlisted { from: position, replaying, .. }) = self.to_list() else {
-            return self.chunks.front()?.letter(0);
+            return self.chunks.front()?.dead_letter(0);
         };
-        Some(Letter { position, kind: "".into(), attempts: 0, replaying, edited: None })
+        Some(DeadLetter { position, kind: "".into(), attempts: 0, replaying, edited: None })
     }
 
     /// Returns the position of the last one.
@@ -157,7 +157,7 @@ impl Letters {
     }
 
     fn first_listed(&self) -> Option<Position> {
-        self.chunks.front().and_then(|chunk| Some(chunk.position(*chunk.letters.first()?)))
+        self.chunks.front().and_then(|chunk| Some(chunk.position(*chunk.dead_letters.first()?)))
     }
 
     fn last_listed(&self) -> Option<Position> {
@@ -166,34 +166,34 @@ impl Letters {
 
     /// Returns the first one at or after a position; `None` if it is not listed.
     #[must_use]
-    pub fn at_or_after(&self, position: Position) -> Option<Letter> {
-        let letter = self.listed_at_or_after(position)?;
-        let precedes = |part: &Unlisted| part.last >= position && part.from < letter.position;
-        (!self.unlisted.iter().any(precedes)).then_some(letter)
+    pub fn at_or_after(&self, position: Position) -> Option<DeadLetter> {
+        let dead_letter = self.listed_at_or_after(position)?;
+        let precedes = |part: &Unlisted| part.last >= position && part.from < dead_letter.position;
+        (!self.unlisted.iter().any(precedes)).then_some(dead_letter)
     }
 
-    fn listed_at_or_after(&self, position: Position) -> Option<Letter> {
+    fn listed_at_or_after(&self, position: Position) -> Option<DeadLetter> {
         let (chunk, nth) = self.find(position);
-        self.chunks.get(chunk)?.letter(nth)
+        self.chunks.get(chunk)?.dead_letter(nth)
     }
 
     /// Returns the one at a position, if it is listed.
     #[must_use]
-    pub fn at(&self, position: Position) -> Option<Letter> {
-        self.listed_at_or_after(position).filter(|letter| letter.position == position)
+    pub fn at(&self, position: Position) -> Option<DeadLetter> {
+        self.listed_at_or_after(position).filter(|dead_letter| dead_letter.position == position)
     }
 
     /// Returns all that are listed, in order.
-    pub fn iter(&self) -> impl Iterator<Item = Letter> {
-        self.chunks.iter().flat_map(|chunk| (0..chunk.letters.len()).filter_map(|nth| chunk.letter(nth)))
+    pub fn iter(&self) -> impl Iterator<Item = DeadLetter> {
+        self.chunks.iter().flat_map(|chunk| (0..chunk.dead_letters.len()).filter_map(|nth| chunk.dead_letter(nth)))
     }
 
     /// Returns those that are listed from a position on, in order.
-    pub fn iter_from(&self, position: Position) -> impl Iterator<Item = Letter> {
+    pub fn iter_from(&self, position: Position) -> impl Iterator<Item = DeadLetter> {
         let (nth, within) = self.find(position);
         let skips = iter::once(within).chain(iter::repeat(0));
         let chunks = self.chunks.range(nth.min(self.chunks.len())..).zip(skips);
-        chunks.flat_map(|(chunk, skip)| (skip..chunk.letters.len()).filter_map(|nth| chunk.letter(nth)))
+        chunks.flat_map(|(chunk, skip)| (skip..chunk.dead_letters.len()).filter_map(|nth| chunk.dead_letter(nth)))
     }
 
     /// Returns the bytes of all edited payloads.
@@ -216,33 +216,33 @@ impl Letters {
     }
 
     /// Adds one after the others; returns whether its position is after theirs. Otherwise nothing changes.
-    pub fn push(&mut self, letter: Letter) -> bool {
-        self.last().is_none_or(|last| last < letter.position) && self.push_listed(letter)
+    pub fn push(&mut self, dead_letter: DeadLetter) -> bool {
+        self.last().is_none_or(|last| last < dead_letter.position) && self.push_listed(dead_letter)
     }
 
     /// Adds one after those that are listed.
-    fn push_listed(&mut self, letter: Letter) -> bool {
-        if self.last_listed().is_some_and(|last| last >= letter.position) {
+    fn push_listed(&mut self, dead_letter: DeadLetter) -> bool {
+        if self.last_listed().is_some_and(|last| last >= dead_letter.position) {
             return false;
         }
         self.len += 1;
-        let letter = Letter { kind: self.shared(&letter.kind), ..letter };
-        let Some(last) = self.chunks.back_mut().filter(|last| last.has_room_for(&letter)) else {
-            self.chunks.push_back(Chunk::new(letter).into());
+        let dead_letter = DeadLetter { kind: self.shared(&dead_letter.kind), ..dead_letter };
+        let Some(last) = self.chunks.back_mut().filter(|last| last.has_room_for(&dead_letter)) else {
+            self.chunks.push_back(Chunk::new(dead_letter).into());
             return true;
         };
         let chunk = Arc::make_mut(last);
-        let kind = chunk.kind(&letter.kind).unwrap_or_else(|| {
-            chunk.kinds.push(letter.kind.clone());
+        let kind = chunk.kind(&dead_letter.kind).unwrap_or_else(|| {
+            chunk.kinds.push(dead_letter.kind.clone());
             chunk.kinds.len() - 1
         });
-        chunk.add(letter, kind as u32);
+        chunk.add(dead_letter, kind as u32);
         true
     }
 
-    /// Returns a type as the last chunks have it: there are few types, and very many letters.
+    /// Returns a type as the last chunks have it: there are few types, and very many dead letters.
     fn shared(&self, kind: &Arc<str>) -> Arc<str> {
-        let last = self.chunks.back().and_then(|chunk| chunk.kind_of(*chunk.letters.last()?));
+        let last = self.chunks.back().and_then(|chunk| chunk.kind_of(*chunk.dead_letters.last()?));
         let recent = self.chunks.iter().rev().take(2).flat_map(|chunk| &chunk.kinds);
         let known = last.into_iter().chain(recent).find(|known| *known == kind);
         known.unwrap_or(kind).clone()
@@ -255,12 +255,12 @@ impl Letters {
         }
         let Some(first) = self.chunks.front_mut() else { return };
         self.len -= 1;
-        if first.letters.len() == 1 {
+        if first.dead_letters.len() == 1 {
             self.chunks.pop_front();
             return;
         }
         let chunk = Arc::make_mut(first);
-        let first = chunk.letters.remove(0);
+        let first = chunk.dead_letters.remove(0);
         let position = chunk.position(first);
         if let Ok(at) = chunk.mark(position) {
             chunk.marks.remove(at);
@@ -282,14 +282,14 @@ impl Letters {
         {
             removed.chunks.pop_front();
             let mut kept = Self::default();
-            kept.extend((0..within).filter_map(|nth| cut.letter(nth)));
+            kept.extend((0..within).filter_map(|nth| cut.dead_letter(nth)));
             self.chunks.append(&mut kept.chunks);
             let mut rest = Self::default();
-            rest.extend((within..cut.letters.len()).filter_map(|nth| cut.letter(nth)));
+            rest.extend((within..cut.dead_letters.len()).filter_map(|nth| cut.dead_letter(nth)));
             rest.chunks.append(&mut removed.chunks);
             removed = rest;
         }
-        removed.len = removed.chunks.iter().map(|chunk| chunk.letters.len()).sum();
+        removed.len = removed.chunks.iter().map(|chunk| chunk.dead_letters.len()).sum();
         self.len -= removed.len;
         removed
     }
@@ -353,47 +353,46 @@ impl Letters {
     fn find(&self, position: Position) -> (usize, usize) {
         let nth = self.chunks.partition_point(|chunk| chunk.last() < position);
         let Some(chunk) = self.chunks.get(nth) else { return (nth, 0) };
-        (nth, chunk.letters.partition_point(|letter| chunk.position(*letter) < position))
+        (nth, chunk.dead_letters.partition_point(|dead_letter| chunk.position(*dead_letter) < position))
     }
 }
 
-impl PartialEq for Letters {
+impl PartialEq for DeadLetterQueue {
     fn eq(&self, other: &Self) -> bool {
-        let rest = |letters: &Self| (letters.len, letters.unlisted.clone(), letters.found.clone());
+        let rest = |dead_letters: &Self| (dead_letters.len, dead_letters.unlisted.clone(), dead_letters.found.clone());
         rest(self) == rest(other) && self.iter().eq(other.iter())
     }
 }
 
-impl Eq for Letters {}
+impl Eq for DeadLetterQueue {}
 
-impl fmt::Debug for Letters {
+impl fmt::Debug for DeadLetterQueue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter()).entries(&self.unlisted).finish()
     }
 }
 
-/// Adds letters in the order of their positions; others are left out.
-impl Extend<Letter> for Letters {
-    fn extend<I: IntoIterator<Item = Letter>>(&mut self, letters: I) {
-        for letter in letters {
-            self.push_listed(letter);
+/// Adds dead letters in the order of their positions; others are left out.
+impl Extend<DeadLetter> for DeadLetterQueue {
+    fn extend<I: IntoIterator<Item = DeadLetter>>(&mut self, dead_letters: I) {
+        for dead_letter in dead_letters {
+            self.push_listed(dead_letter);
         }
     }
 }
 
-/// Collects letters in the order of their positions; others are left out.
-impl FromIterator<Letter> for Letters {
-    fn from_iter<I: IntoIterator<Item = Letter>>(letters: I) -> Self {
+/// Collects dead letters in the order of their positions; others are left out.
+impl FromIterator<DeadLetter> for DeadLetterQueue {
+    fn from_iter<I: IntoIterator<Item = DeadLetter>>(dead_letters: I) -> Self {
         let mut all = Self::default();
-        all.extend(letters);
+        all.extend(dead_letters);
         all
     }
 }
 
-/// Letters as they are stored.
+/// Dead letters as they are stored.
 #[derive(Serialize, Deserialize)]
-#[serde(rename = "Letters")]
-struct StoredLetters {
+struct StoredQueue {
     chunks: Vec<StoredChunk>,
     unlisted: Vec<Unlisted>,
     found: Vec<(Position, Position)>,
@@ -402,10 +401,10 @@ struct StoredLetters {
 /// A chunk as it is stored.
 #[derive(Serialize, Deserialize)]
 struct StoredChunk {
-    /// The position before the first letter.
+    /// The position before the first dead letter.
     from: Position,
-    /// As in [`Chunk`], but each distance is counted from the letter before.
-    letters: Vec<u32>,
+    /// As in [`Chunk`], but each distance is counted from the dead letter before.
+    dead_letters: Vec<u32>,
     kinds: Vec<Arc<str>>,
     marks: Vec<Mark>,
 }
@@ -413,30 +412,32 @@ struct StoredChunk {
 impl From<&Chunk> for StoredChunk {
     fn from(chunk: &Chunk) -> Self {
         let mut before = 0;
-        let letter = |letter: &u32| {
-            let distance = letter >> DISTANCE_SHIFT;
-            letter - (core::mem::replace(&mut before, distance) << DISTANCE_SHIFT)
+        let dead_letter = |dead_letter: &u32| {
+            let distance = dead_letter >> DISTANCE_SHIFT;
+            dead_letter - (core::mem::replace(&mut before, distance) << DISTANCE_SHIFT)
         };
-        let letters = chunk.letters.iter().map(letter).collect();
-        Self { from: chunk.from, letters, kinds: chunk.kinds.clone(), marks: chunk.marks.clone() }
+        let dead_letters = chunk.dead_letters.iter().map(dead_letter).collect();
+        Self { from: chunk.from, dead_letters, kinds: chunk.kinds.clone(), marks: chunk.marks.clone() }
     }
 }
 
-impl Letters {
-    /// Adds the letters of a stored chunk; returns whether they follow the others, and each has a type.
+impl DeadLetterQueue {
+    /// Adds the dead letters of a stored chunk; returns whether they follow the others, and each has a type.
     fn add_stored(&mut self, chunk: StoredChunk) -> bool {
-        let StoredChunk { from: mut position, letters, kinds, marks } = chunk;
+        let StoredChunk { from: mut position, dead_letters, kinds, marks } = chunk;
         let mut marks = marks.into_iter().peekable();
-        let is_valid = letters.into_iter().all(|letter| {
-            let next = position.0.checked_add(u64::from(letter >> DISTANCE_SHIFT)).map(Position);
-            let Some((next, kind)) = next.zip(kinds.get((letter & (REPLAYING - 1)) as usize)) else { return false };
+        let is_valid = dead_letters.into_iter().all(|dead_letter| {
+            let next = position.0.checked_add(u64::from(dead_letter >> DISTANCE_SHIFT)).map(Position);
+            let Some((next, kind)) = next.zip(kinds.get((dead_letter & (REPLAYING - 1)) as usize)) else {
+                return false;
+            };
             position = next;
             let mark = marks.next_if(|mark| mark.position == position);
-            self.push(Letter {
+            self.push(DeadLetter {
                 position,
                 kind: kind.clone(),
                 attempts: mark.as_ref().map_or(0, |mark| mark.attempts),
-                replaying: letter & REPLAYING != 0,
+                replaying: dead_letter & REPLAYING != 0,
                 edited: mark.and_then(|mark| mark.edited),
             })
         });
@@ -444,24 +445,24 @@ impl Letters {
     }
 }
 
-impl Serialize for Letters {
+impl Serialize for DeadLetterQueue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // Chunks depend on which letters were removed, and on restarts. Equal letters must have equal bytes.
-        let letters: Self = self.iter().collect();
-        let chunks = letters.chunks.iter().map(|chunk| StoredChunk::from(&**chunk)).collect();
+        // Chunks depend on which dead letters were removed, and on restarts. Equal dead letters must have equal bytes.
+        let dead_letters: Self = self.iter().collect();
+        let chunks = dead_letters.chunks.iter().map(|chunk| StoredChunk::from(&**chunk)).collect();
         let (unlisted, found) = (self.unlisted.clone(), self.found.clone());
-        StoredLetters { chunks, unlisted, found }.serialize(serializer)
+        StoredQueue { chunks, unlisted, found }.serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Letters {
+impl<'de> Deserialize<'de> for DeadLetterQueue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let StoredLetters { chunks, unlisted, found } = StoredLetters::deserialize(deserializer)?;
+        let StoredQueue { chunks, unlisted, found } = StoredQueue::deserialize(deserializer)?;
         let mut all = Self::default();
         let is_valid = chunks.into_iter().all(|chunk| all.add_stored(chunk))
             && unlisted.iter().all(|part| part.from <= part.last)
             && unlisted.is_sorted_by(|before, after| before.last < after.from);
         (all.unlisted, all.found) = (unlisted, found);
-        if is_valid { Ok(all) } else { Err(D::Error::custom("letters are not in the order of their positions")) }
+        if is_valid { Ok(all) } else { Err(D::Error::custom("dead letters are not in the order of their positions")) }
     }
 }

@@ -1,24 +1,24 @@
-//! Letters that are not listed. A sequence may fail for days while it gets millions of events. The log has them
-//! already, so beyond a number of letters only the part of the log is kept in which they are: they are read again, and
-//! listed, once the sequence has come to them.
+//! Dead letters that are not listed. A sequence may fail for days while it gets millions of events. The log has them
+//! already, so beyond a number of dead letters only the part of the log is kept in which they are: they are read again,
+//! and listed, once the sequence has come to them.
 
 use alloc::{string::String, vec::Vec};
 use core::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Letter, Letters};
+use super::{DeadLetter, DeadLetterQueue};
 use crate::id::Position;
 
-/// From so many parts on, the letters of one part may be replays and others. Otherwise a new part begins wherever that
-/// changes.
+/// From so many parts on, the dead letters of one part may be replays and others. Otherwise a new part begins wherever
+/// that changes.
 const PARTS_MANY: usize = 64;
-/// The most letters that are listed in one command.
+/// The most dead letters that are listed in one command.
 const LISTED_MAX: usize = 1_024;
-/// The maximum size in bytes of the letters in one command.
+/// The maximum size in bytes of the dead letters in one command.
 pub const LISTED_BYTES_MAX: usize = 65_536;
 
-/// A part of the log in which all events of a sequence are letters.
+/// A part of the log in which all events of a sequence are dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unlisted {
     /// The position from which the log has to be read.
@@ -30,7 +30,7 @@ pub struct Unlisted {
     /// Whether they are replays.
     pub replaying: bool,
     /// Whether the next event of the sequence is added to it. Not after a reset: between them may be events that are no
-    /// letters.
+    /// dead letters.
     pub is_open: bool,
 }
 
@@ -50,33 +50,34 @@ impl Unlisted {
     }
 }
 
-/// Letters that were found in the log, within the bounds of a command.
+/// Dead letters that were found in the log, within the bounds of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     /// Their positions and types, in order.
-    pub letters: Vec<(Position, String)>,
+    pub dead_letters: Vec<(Position, String)>,
     bytes: usize,
 }
 
 impl Found {
-    /// Adds a letter after the others; returns whether there was room.
+    /// Adds a dead letter after the others; returns whether there was room.
     pub fn push(&mut self, position: Position, kind: String) -> bool {
-        let bytes = self.bytes + letter_bytes(&kind);
-        let has_room = self.letters.is_empty() || (self.letters.len() < LISTED_MAX && bytes <= LISTED_BYTES_MAX);
+        let bytes = self.bytes + dead_letter_bytes(&kind);
+        let has_room =
+            self.dead_letters.is_empty() || (self.dead_letters.len() < LISTED_MAX && bytes <= LISTED_BYTES_MAX);
         if has_room {
             self.bytes = bytes;
-            self.letters.push((position, kind));
+            self.dead_letters.push((position, kind));
         }
         has_room
     }
 }
 
-/// Returns the maximum size in bytes of a letter that is listed.
-pub(crate) const fn letter_bytes(kind: &str) -> usize {
+/// Returns the maximum size in bytes of a dead letter that is listed.
+pub(crate) const fn dead_letter_bytes(kind: &str) -> usize {
     kind.len() + 16
 }
 
-impl Letters {
+impl DeadLetterQueue {
     /// Returns how many are listed.
     #[must_use]
     pub const fn listed(&self) -> usize {
@@ -96,7 +97,7 @@ impl Letters {
     }
 
     /// Returns the part of the log that has to be read before anything else is done with the sequence, because its
-    /// first letter is not listed.
+    /// first dead letter is not listed.
     #[must_use]
     pub fn to_list(&self) -> Option<Unlisted> {
         let part = self.unlisted.first()?;
@@ -127,20 +128,20 @@ impl Letters {
         true
     }
 
-    /// Learns that its segment passes events that are no letters, or has skipped some.
+    /// Learns that its segment passes events that are not dead letters, or has skipped some.
     pub fn close(&mut self) {
         self.unlisted.iter_mut().for_each(|part| part.is_open = false);
     }
 
-    /// Lists the letters that were found between the beginning of the first part that is not listed and `to`.
+    /// Lists the dead letters that were found between the beginning of the first part that is not listed and `to`.
     pub fn list(&mut self, to: Position, found: &[(Position, String)]) {
         let Some(part) = self.unlisted.first().copied() else { return };
-        let letter = |(position, kind): &(Position, String)| {
+        let dead_letter = |(position, kind): &(Position, String)| {
             let kind = kind.as_str().into();
-            Letter { position: *position, kind, attempts: 0, replaying: part.replaying, edited: None }
+            DeadLetter { position: *position, kind, attempts: 0, replaying: part.replaying, edited: None }
         };
         let is_meant = |(position, _): &&(Position, String)| part.contains(*position) && *position < to;
-        let found: Self = found.iter().filter(is_meant).map(letter).collect();
+        let found: Self = found.iter().filter(is_meant).map(dead_letter).collect();
         if part.last < to {
             self.unlisted.remove(0);
         } else {
@@ -159,23 +160,23 @@ impl Letters {
         self.at(position).is_some() || self.is_unlisted(position)
     }
 
-    /// Returns whether a letter at a position would not be listed.
+    /// Returns whether a dead letter at a position would not be listed.
     #[must_use]
     pub fn is_unlisted(&self, position: Position) -> bool {
         self.unlisted.iter().any(|part| part.contains(position))
     }
 
-    /// Returns the parts of the log whose letters are not listed, or were not at first.
+    /// Returns the parts of the log whose dead letters are not listed, or were not at first.
     pub(crate) fn once_unlisted(&self) -> impl Iterator<Item = RangeInclusive<Position>> {
         let found = self.found.iter().map(|(first, last)| *first..=*last);
         found.chain(self.unlisted.iter().map(|part| part.from..=part.last))
     }
 
     /// Returns those that are listed now and were not at first, in order.
-    pub fn found(&self) -> impl Iterator<Item = Letter> {
+    pub fn found(&self) -> impl Iterator<Item = DeadLetter> {
         let within = |(first, last): &(Position, Position)| {
             let last = *last;
-            self.iter_from(*first).take_while(move |letter| letter.position <= last)
+            self.iter_from(*first).take_while(move |dead_letter| dead_letter.position <= last)
         };
         self.found.iter().flat_map(within)
     }
@@ -183,7 +184,7 @@ impl Letters {
     /// Returns whether the event at a position has one and was never handled: its segment did not pass it in a replay.
     #[must_use]
     pub fn is_unhandled(&self, position: Position) -> bool {
-        let replaying = self.at(position).map(|letter| letter.replaying);
+        let replaying = self.at(position).map(|dead_letter| dead_letter.replaying);
         let part = || self.unlisted.iter().find(|part| part.contains(position));
         replaying.or_else(|| part().map(|part| part.replaying)) == Some(false)
     }
@@ -191,13 +192,13 @@ impl Letters {
     /// Returns those that were never handled.
     #[must_use]
     pub fn unhandled(&self) -> Self {
-        let mut unhandled: Self = self.iter().filter(|letter| !letter.replaying).collect();
+        let mut unhandled: Self = self.iter().filter(|dead_letter| !dead_letter.replaying).collect();
         unhandled.unlisted = self.unlisted.iter().filter(|part| !part.replaying).copied().collect();
         unhandled.found.clone_from(&self.found);
         unhandled
     }
 
-    /// Moves what is not listed from a position on, and what is known of letters that were found there.
+    /// Moves what is not listed from a position on, and what is known of dead letters that were found there.
     pub(super) fn split_unlisted(&mut self, position: Position, removed: &mut Self) {
         self.close();
         let at = self.unlisted.partition_point(|part| part.from < position);

@@ -6,13 +6,13 @@ use super::{Log, OnError, names};
 use crate::{
     append::Append,
     command::{
-        Advance, Assign, Change, Command, LetterChange, LetterMove, Move, Outcome, Progress, RefusalReason, Selection,
-        SequenceLease, TokenMove,
+        Advance, Assign, Change, Command, DeadLetterChange, DeadLetterMove, Move, Outcome, Progress, RefusalReason,
+        Selection, SequenceLease, TokenMove,
     },
+    dead_letter::{Failure, Loan, SequenceKey, WaitsFor},
     event::Event,
     hash,
     id::{ComponentId, ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, SegmentId},
-    letter::{Failure, Loan, SequenceKey, WaitsFor},
     limits::LimitName,
 };
 
@@ -50,9 +50,14 @@ pub(super) fn place(log: &Log, name: &str) -> (SegmentId, Epoch) {
     (*id, record.claim.epoch)
 }
 
-pub(super) fn send(log: &mut Log, node: u64, letters: Vec<LetterMove>, tokens: Vec<TokenMove>) -> Vec<RefusalReason> {
+pub(super) fn send(
+    log: &mut Log,
+    node: u64,
+    dead_letters: Vec<DeadLetterMove>,
+    tokens: Vec<TokenMove>,
+) -> Vec<RefusalReason> {
     let (processor, session) = (log.processor().id, log.session(node).unwrap());
-    let items = vec![Progress { processor, scanned: None, tokens, letters }];
+    let items = vec![Progress { processor, scanned: None, tokens, dead_letters }];
     let advance = Advance { node: NodeId(node), session, as_of: LogIndex(log.index), items };
     match log.apply(Command::Advance(advance)) {
         Outcome::Advanced(stale) => stale.into_iter().map(|stale| stale.reason).collect(),
@@ -60,16 +65,16 @@ pub(super) fn send(log: &mut Log, node: u64, letters: Vec<LetterMove>, tokens: V
     }
 }
 
-pub(super) fn set_aside(log: &Log, name: &str, position: u64, attempt: u32) -> LetterMove {
+pub(super) fn set_aside(log: &Log, name: &str, position: u64, attempt: u32) -> DeadLetterMove {
     let (segment, epoch) = place(log, name);
     let (sequence, position) = (key(name), Position(position));
-    LetterMove::SetAside { segment, epoch, sequence, position, kind: "t".into(), failure: failure(attempt, false) }
+    DeadLetterMove::SetAside { segment, epoch, sequence, position, kind: "t".into(), failure: failure(attempt, false) }
 }
 
-pub(super) fn failed(log: &Log, name: &str, position: u64, attempt: u32, last: bool) -> LetterMove {
+pub(super) fn failed(log: &Log, name: &str, position: u64, attempt: u32, last: bool) -> DeadLetterMove {
     let (segment, epoch) = place(log, name);
     let lease = SequenceLease::Claim(segment, epoch);
-    LetterMove::Failed { lease, sequence: key(name), position: Position(position), failure: failure(attempt, last) }
+    DeadLetterMove::Failed { lease, sequence: key(name), position: Position(position), failure: failure(attempt, last) }
 }
 
 #[test]
@@ -91,7 +96,7 @@ fn from_the_fourth_attempt_on_a_sequence_is_lent_to_other_nodes() {
         "the owner has no lease while it is lent"
     );
     let (segment, claim) = place(&log, "s0");
-    let lent = |loan: Loan, attempt| LetterMove::Failed {
+    let lent = |loan: Loan, attempt| DeadLetterMove::Failed {
         lease: SequenceLease::Loan { epoch: loan.epoch, segment, claim },
         sequence: key("s0"),
         position: Position(0),
@@ -104,21 +109,21 @@ fn from_the_fourth_attempt_on_a_sequence_is_lent_to_other_nodes() {
 }
 
 #[test]
-fn p5_no_further_letter_is_tried_once_the_lease_on_its_sequence_has_ended() {
+fn p5_no_further_dead_letter_is_tried_once_the_lease_on_its_sequence_has_ended() {
     let mut log = set_up(OnError::SetAside, 2);
     let (segment, claim) = place(&log, "s0");
     let queue =
-        LetterMove::Queue { segment, epoch: claim, sequence: key("s0"), position: Position(1), kind: "t".into() };
+        DeadLetterMove::Queue { segment, epoch: claim, sequence: key("s0"), position: Position(1), kind: "t".into() };
     let sent = set_aside(&log, "s0", 0, 3);
     send(&mut log, 1, vec![sent, queue], vec![]);
     let loan = log.processor().set_aside[&key("s0")].loan.expect("it is lent after three attempts");
     let lent = SequenceLease::Loan { epoch: loan.epoch, segment, claim };
     let next = |log: &Log, node, lease| {
-        log.processor().next_letter(node, lease, &key("s0"), Position(0)).map(|letter| letter.position)
+        log.processor().next_dead_letter(node, lease, &key("s0"), Position(0)).map(|dead_letter| dead_letter.position)
     };
     assert_eq!(next(&log, loan.node, lent), Some(Position(1)));
     assert_eq!(next(&log, NodeId(1), SequenceLease::Claim(segment, claim)), None, "it is lent");
-    log.change(Change::Letters("p".into(), Selection::All, LetterChange::Retry));
+    log.change(Change::DeadLetters("p".into(), Selection::All, DeadLetterChange::Retry));
     log.begin(loan.node.0);
     assert_eq!(next(&log, loan.node, lent), None, "its session has ended");
     assert_eq!(next(&log, NodeId(1), SequenceLease::Claim(segment, claim)), None, "the claim was renewed");
@@ -156,7 +161,7 @@ fn p6_a_reached_limit_holds_the_token_back_and_loses_no_event() {
 }
 
 #[test]
-fn p10_all_letters_of_a_processor_are_limited_together_while_an_older_member_lists_them() {
+fn p10_all_dead_letters_of_a_processor_are_limited_together_while_an_older_member_lists_them() {
     let mut log = set_up(OnError::SetAside, 3);
     log.state.level = FeatureLevel::ABILITIES;
     log.state.limits.all_letters_max = 2;
@@ -165,7 +170,7 @@ fn p10_all_letters_of_a_processor_are_limited_together_while_an_older_member_lis
     let sent = vec![set_aside(&log, "s0", 0, 1), set_aside(&log, &other, 1, 1), set_aside(&log, "s0", 2, 1)];
     let why = send(&mut log, 1, sent, vec![TokenMove { segment, epoch, next: Position(3) }]);
     assert!(matches!(&why[..], [RefusalReason::Limit(limit)] if limit.limit == LimitName::AllLetters), "{why:?}");
-    assert_eq!(log.processor().letters, 2);
+    assert_eq!(log.processor().dead_letters, 2);
     assert_eq!(log.processor().segments[&segment].token.low(), Position(2), "the event is not passed");
 }
 
@@ -174,7 +179,7 @@ fn p6_a_long_sequence_keeps_only_the_position_from_which_the_log_is_read_for_it(
     let mut log = set_up(OnError::SetAside, 9);
     log.state.limits.letters_max = 2;
     let (segment, epoch) = place(&log, "s0");
-    let queue = |position| LetterMove::Queue {
+    let queue = |position| DeadLetterMove::Queue {
         segment,
         epoch,
         sequence: key("s0"),
@@ -185,35 +190,39 @@ fn p6_a_long_sequence_keeps_only_the_position_from_which_the_log_is_read_for_it(
     sent.extend([1, 3, 4, 6, 8].map(queue));
     assert_eq!(send(&mut log, 1, sent.clone(), vec![]), []);
     assert_eq!(send(&mut log, 1, sent, vec![TokenMove { segment, epoch, next: Position(9) }]), [], "sent again");
-    let letters = log.processor().set_aside[&key("s0")].letters.clone();
-    assert_eq!((letters.listed(), letters.unlisted(), letters.to_list()), (2, 4, None));
-    assert_eq!((log.processor().letters, log.processor().unlisted), (6, 4));
+    let dead_letters = log.processor().set_aside[&key("s0")].dead_letters.clone();
+    assert_eq!((dead_letters.listed(), dead_letters.unlisted(), dead_letters.to_list()), (2, 4, None));
+    assert_eq!((log.processor().dead_letters, log.processor().unlisted), (6, 4));
     let lease = SequenceLease::Claim(segment, epoch);
-    let done = |position| LetterMove::Done { lease, sequence: key("s0"), position: Position(position), skipped: false };
+    let done =
+        |position| DeadLetterMove::Done { lease, sequence: key("s0"), position: Position(position), skipped: false };
     assert_eq!(send(&mut log, 1, vec![done(0), done(1)], vec![]), []);
-    let part = log.processor().set_aside[&key("s0")].letters.to_list().expect("the log has to be read");
+    let part = log.processor().set_aside[&key("s0")].dead_letters.to_list().expect("the log has to be read");
     assert_eq!((part.from, part.last), (Position(3), Position(8)));
     let selection = || Selection::Sequence(ComponentId(0), "s0".into());
-    let skipped = log.change(Change::Letters("p".into(), selection(), LetterChange::Skip));
+    let skipped = log.change(Change::DeadLetters("p".into(), selection(), DeadLetterChange::Skip));
     assert!(format!("{skipped:?}").contains("NotListed"), "{skipped:?}");
     let list = |from, to, found: &[u64]| {
         let found = found.iter().map(|position| (Position(*position), "t".into())).collect();
-        LetterMove::List { lease, sequence: key("s0"), from: Position(from), to: Position(to), found }
+        DeadLetterMove::List { lease, sequence: key("s0"), from: Position(from), to: Position(to), found }
     };
     assert_eq!(send(&mut log, 1, vec![list(4, 9, &[4, 6, 8])], vec![]), [RefusalReason::Fenced], "not from there");
     assert_eq!(send(&mut log, 1, vec![list(3, 5, &[3, 4]), done(3)], vec![]), []);
-    let letters = log.processor().set_aside[&key("s0")].letters.clone();
-    assert_eq!((letters.first().unwrap().position, letters.listed(), letters.unlisted()), (Position(4), 1, 2));
+    let dead_letters = log.processor().set_aside[&key("s0")].dead_letters.clone();
+    assert_eq!(
+        (dead_letters.first().unwrap().position, dead_letters.listed(), dead_letters.unlisted()),
+        (Position(4), 1, 2)
+    );
     assert_eq!(send(&mut log, 1, vec![done(4), list(5, 9, &[6, 8]), done(6), done(8)], vec![]), []);
     assert!(log.processor().set_aside.is_empty());
-    assert_eq!((log.processor().letters, log.processor().unlisted), (0, 0));
+    assert_eq!((log.processor().dead_letters, log.processor().unlisted), (0, 0));
 }
 
 #[test]
-fn letters_are_removed_in_order_and_the_sequence_with_the_last() {
+fn dead_letters_are_removed_in_order_and_the_sequence_with_the_last() {
     let mut log = set_up(OnError::SetAside, 3);
     let (segment, epoch) = place(&log, "s0");
-    let queue = |position| LetterMove::Queue {
+    let queue = |position| DeadLetterMove::Queue {
         segment,
         epoch,
         sequence: key("s0"),
@@ -222,8 +231,8 @@ fn letters_are_removed_in_order_and_the_sequence_with_the_last() {
     };
     let sent = set_aside(&log, "s0", 0, 1);
     send(&mut log, 1, vec![sent, queue(1), queue(2), queue(2)], vec![]);
-    assert_eq!(log.processor().letters, 3, "sent twice, queued once");
-    let done = |position| LetterMove::Done {
+    assert_eq!(log.processor().dead_letters, 3, "sent twice, queued once");
+    let done = |position| DeadLetterMove::Done {
         lease: SequenceLease::Claim(segment, epoch),
         sequence: key("s0"),
         position: Position(position),
@@ -231,16 +240,16 @@ fn letters_are_removed_in_order_and_the_sequence_with_the_last() {
     };
     assert_eq!(send(&mut log, 1, vec![done(1)], vec![]), [RefusalReason::Fenced], "not the first");
     assert!(send(&mut log, 1, vec![done(0), done(1), done(2)], vec![]).is_empty());
-    assert!(log.processor().set_aside.is_empty() && log.processor().letters == 0);
+    assert!(log.processor().set_aside.is_empty() && log.processor().dead_letters == 0);
 }
 
 #[test]
-fn p5_a_letter_sent_again_after_the_token_passed_it_is_not_handled_twice() {
+fn p5_a_dead_letter_sent_again_after_the_token_passed_it_is_not_handled_twice() {
     let mut log = set_up(OnError::SetAside, 1);
     let (segment, epoch) = place(&log, "s0");
     let (sent, moved) = (set_aside(&log, "s0", 0, 1), vec![TokenMove { segment, epoch, next: Position(1) }]);
     send(&mut log, 1, vec![sent.clone()], moved.clone());
-    let done = LetterMove::Done {
+    let done = DeadLetterMove::Done {
         lease: SequenceLease::Claim(segment, epoch),
         sequence: key("s0"),
         position: Position(0),
@@ -252,23 +261,24 @@ fn p5_a_letter_sent_again_after_the_token_passed_it_is_not_handled_twice() {
 }
 
 #[test]
-fn an_operator_retries_skips_and_drops_letters() {
+fn an_operator_retries_skips_and_drops_dead_letters() {
     let mut log = set_up(OnError::SetAside, 2);
     let (segment, epoch) = place(&log, "s0");
     let (sent, dead) = (set_aside(&log, "s0", 0, 1), failed(&log, "s0", 0, 2, true));
-    let behind = LetterMove::Queue { segment, epoch, sequence: key("s0"), position: Position(1), kind: "t".into() };
+    let behind = DeadLetterMove::Queue { segment, epoch, sequence: key("s0"), position: Position(1), kind: "t".into() };
     send(&mut log, 1, vec![sent, dead, behind], vec![]);
     assert_eq!(log.processor().set_aside[&key("s0")].waits_for, WaitsFor::Operator);
     let meant = || Selection::Sequence(ComponentId(0), "s0".into());
-    let unknown = Change::Letters("p".into(), Selection::Sequence(ComponentId(0), "none".into()), LetterChange::Drop);
+    let unknown =
+        Change::DeadLetters("p".into(), Selection::Sequence(ComponentId(0), "none".into()), DeadLetterChange::Drop);
     assert!(matches!(log.change(unknown), Outcome::Refused(RefusalReason::NotFound(_))));
-    log.change(Change::Letters("p".into(), meant(), LetterChange::Retry));
+    log.change(Change::DeadLetters("p".into(), meant(), DeadLetterChange::Retry));
     let retried = log.processor().set_aside[&key("s0")].clone();
     assert_eq!((retried.waits_for, retried.first().attempts), (WaitsFor::NextTry, 0));
-    log.change(Change::Letters("p".into(), meant(), LetterChange::Skip));
+    log.change(Change::DeadLetters("p".into(), meant(), DeadLetterChange::Skip));
     assert_eq!(log.processor().set_aside[&key("s0")].first().position, Position(1));
-    log.change(Change::Letters("p".into(), meant(), LetterChange::Drop));
-    assert!(log.processor().set_aside.is_empty() && log.processor().letters == 0 && log.processor().skipped == 2);
+    log.change(Change::DeadLetters("p".into(), meant(), DeadLetterChange::Drop));
+    assert!(log.processor().set_aside.is_empty() && log.processor().dead_letters == 0 && log.processor().skipped == 2);
 }
 
 #[test]
@@ -284,8 +294,8 @@ fn an_event_that_is_skipped_after_its_only_attempt_is_counted_once_and_needs_no_
     let mut log = set_up(OnError::Skip, 2);
     log.state.limits.sequences_max = 1;
     let only = |log: &Log, name: &str, position| match set_aside(log, name, position, 1) {
-        LetterMove::SetAside { segment, epoch, sequence, position, kind, .. } => {
-            LetterMove::SetAside { segment, epoch, sequence, position, kind, failure: failure(1, true) }
+        DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, .. } => {
+            DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure: failure(1, true) }
         }
         other => panic!("{other:?}"),
     };
@@ -303,7 +313,7 @@ fn an_event_that_is_skipped_after_its_only_attempt_is_counted_once_and_needs_no_
 fn p3_a_skipped_event_is_counted_once_and_for_its_owner_only() {
     let mut log = set_up(OnError::SetAside, 1);
     let (segment, epoch) = place(&log, "s0");
-    let skipped = |epoch| LetterMove::Skipped { segment, epoch, sequence: key("s0"), position: Position(0) };
+    let skipped = |epoch| DeadLetterMove::Skipped { segment, epoch, sequence: key("s0"), position: Position(0) };
     let moved = |epoch| TokenMove { segment, epoch, next: Position(1) };
     let stale = Epoch(epoch.0 - 1);
     assert_eq!(
@@ -320,7 +330,7 @@ fn p3_a_skipped_event_is_counted_once_and_for_its_owner_only() {
 fn on_error_stop_moves_the_claim_after_the_owners_attempts() {
     let mut log = set_up(OnError::Stop, 1);
     let (segment, epoch) = place(&log, "s0");
-    let stall = |attempt| LetterMove::Stall {
+    let stall = |attempt| DeadLetterMove::Stall {
         segment,
         epoch,
         position: Position(0),
@@ -345,7 +355,7 @@ fn a_segment_whose_handler_cannot_be_called_moves_at_once_to_an_untried_node() {
         let (node, epoch) = (owner(&log), log.processor().segments[&segment].claim.epoch);
         tried.push(node.0);
         let (position, failure) = (Position(0), failure(attempt, false));
-        send(&mut log, node.0, vec![LetterMove::Stall { segment, epoch, position, failure, unable: true }], vec![]);
+        send(&mut log, node.0, vec![DeadLetterMove::Stall { segment, epoch, position, failure, unable: true }], vec![]);
     }
     assert_eq!(tried[0..3].iter().collect::<alloc::collections::BTreeSet<_>>().len(), 3, "{tried:?}");
     assert_eq!(tried[3..], [tried[2]; 2], "all nodes were tried: the segment stays");
@@ -365,10 +375,10 @@ fn an_operation_proposed_twice_is_applied_once() {
 }
 
 #[test]
-fn p5_after_a_refused_letter_later_letters_of_its_segment_are_refused_too() {
+fn p5_after_a_refused_dead_letter_later_dead_letters_of_its_segment_are_refused_too() {
     let mut log = set_up(OnError::SetAside, 9);
     let (segment, epoch) = place(&log, "s0");
-    let letter = |position: u64, epoch: Epoch| LetterMove::Queue {
+    let dead_letter = |position: u64, epoch: Epoch| DeadLetterMove::Queue {
         segment,
         epoch,
         sequence: key("s0"),
@@ -376,24 +386,24 @@ fn p5_after_a_refused_letter_later_letters_of_its_segment_are_refused_too() {
         kind: "t".into(),
     };
     let stale = Epoch(epoch.0 - 1);
-    let sent = send(&mut log, 1, vec![letter(3, stale), letter(4, epoch)], vec![]);
+    let sent = send(&mut log, 1, vec![dead_letter(3, stale), dead_letter(4, epoch)], vec![]);
     assert_eq!(sent, [RefusalReason::Fenced, RefusalReason::Fenced], "the second would overtake the first");
     assert!(log.processor().set_aside.is_empty());
 }
 
 #[test]
-fn p3_letters_sent_again_change_nothing() {
+fn p3_dead_letters_sent_again_change_nothing() {
     let mut log = set_up(OnError::SetAside, 9);
     let (segment, epoch) = place(&log, "s0");
     let (sequence, kind) = (key("s0"), || "t".into());
-    let queue = |position: u64| LetterMove::Queue {
+    let queue = |position: u64| DeadLetterMove::Queue {
         segment,
         epoch,
         sequence: key("s0"),
         position: Position(position),
         kind: kind(),
     };
-    let first = LetterMove::SetAside {
+    let first = DeadLetterMove::SetAside {
         segment,
         epoch,
         sequence: sequence.clone(),
@@ -402,17 +412,21 @@ fn p3_letters_sent_again_change_nothing() {
         failure: failure(1, false),
     };
     send(&mut log, 1, vec![first.clone(), queue(1), queue(2)], vec![]);
-    let failed = LetterMove::Failed {
+    let failed = DeadLetterMove::Failed {
         lease: SequenceLease::Claim(segment, epoch),
         sequence: sequence.clone(),
         position: Position(0),
         failure: failure(2, false),
     };
     send(&mut log, 1, vec![failed.clone()], vec![]);
-    let before = (log.processor().set_aside.clone(), log.processor().letters);
-    // The token has not moved, so that only the letters themselves show that these are known.
+    let before = (log.processor().set_aside.clone(), log.processor().dead_letters);
+    // The token has not moved, so that only the dead letters themselves show that these are known.
     assert_eq!(send(&mut log, 1, vec![first, queue(1), queue(2), failed], vec![]), []);
-    assert_eq!((log.processor().set_aside.clone(), log.processor().letters), before, "its wait does not start again");
+    assert_eq!(
+        (log.processor().set_aside.clone(), log.processor().dead_letters),
+        before,
+        "its wait does not start again"
+    );
 }
 
 #[test]
@@ -422,13 +436,13 @@ fn on_error_skip_skips_only_after_the_last_attempt() {
     send(&mut log, 1, vec![sent], vec![]);
     let again = failed(&log, "s0", 0, 2, false);
     send(&mut log, 1, vec![again], vec![]);
-    assert_eq!((log.processor().letters, log.processor().skipped), (1, 0));
+    assert_eq!((log.processor().dead_letters, log.processor().skipped), (1, 0));
     let last = failed(&log, "s0", 0, 3, true);
     send(&mut log, 1, vec![last], vec![]);
-    assert_eq!((log.processor().letters, log.processor().skipped), (0, 1));
+    assert_eq!((log.processor().dead_letters, log.processor().skipped), (0, 1));
 }
 
-fn tried(log: &Log, name: &str, attempt: u32, unable: bool) -> LetterMove {
+fn tried(log: &Log, name: &str, attempt: u32, unable: bool) -> DeadLetterMove {
     let (segment, epoch) = place(log, name);
     let set_aside = &log.processor().set_aside[&key(name)];
     let (position, revision) = (set_aside.first().position, set_aside.revision);
@@ -437,7 +451,7 @@ fn tried(log: &Log, name: &str, attempt: u32, unable: bool) -> LetterMove {
         None => SequenceLease::Claim(segment, epoch),
     };
     let failure = failure(attempt, attempt == 10);
-    LetterMove::Tried { lease, sequence: key(name), position, revision, failure, unable }
+    DeadLetterMove::Tried { lease, sequence: key(name), position, revision, failure, unable }
 }
 
 #[test]
@@ -448,7 +462,7 @@ fn an_operators_retry_is_not_undone_by_a_running_try() {
         let first = set_aside(&log, "s0", 0, 1);
         send(&mut log, 1, vec![first], vec![]);
         let runs = tried(&log, "s0", attempt, false);
-        let retry = Change::Letters("p".into(), Selection::All, LetterChange::Retry);
+        let retry = Change::DeadLetters("p".into(), Selection::All, DeadLetterChange::Retry);
         assert_eq!(log.change(retry), Outcome::Changed(1));
         let retried = log.processor().set_aside[&key("s0")].clone();
         assert_eq!((retried.first().attempts, retried.wait_ms, retried.waits_for), (0, 0, WaitsFor::NextTry));
@@ -495,7 +509,7 @@ fn stalled() -> (Log, SegmentId) {
     let mut log = set_up(OnError::Stop, 1);
     let (segment, epoch) = place(&log, "s0");
     let (position, failure) = (Position(0), failure(1, false));
-    send(&mut log, 1, vec![LetterMove::Stall { segment, epoch, position, failure, unable: false }], vec![]);
+    send(&mut log, 1, vec![DeadLetterMove::Stall { segment, epoch, position, failure, unable: false }], vec![]);
     (log, segment)
 }
 
@@ -516,14 +530,15 @@ fn an_operator_skips_only_the_event_with_which_a_segment_waits() {
     let record = &processor.segments[&segment];
     assert_eq!((record.token.low(), &record.stalled, processor.skipped), (Position(1), &None, 1));
     assert_eq!((record.claim.owner, record.claim.epoch > epoch), (Some(NodeId(1)), true), "its running try is fenced");
-    let late = LetterMove::Stall { segment, epoch, position: Position(0), failure: failure(2, false), unable: false };
+    let late =
+        DeadLetterMove::Stall { segment, epoch, position: Position(0), failure: failure(2, false), unable: false };
     assert_eq!(send(&mut log, 1, vec![late], vec![]), [RefusalReason::Fenced]);
     let again = log.change(skip(segment, 0));
     assert!(matches!(&again, Outcome::Refused(why) if format!("{why:?}").contains("waits_with: None")), "{again:?}");
 }
 
 #[test]
-fn p6_a_letter_behind_others_does_not_make_coordinators_read_all_sequences() {
+fn p6_a_dead_letter_behind_others_does_not_make_coordinators_read_all_sequences() {
     for (level, name, is_change) in [
         (FeatureLevel::CURRENT, "s0", false),
         (FeatureLevel::CURRENT, "s1", true),
@@ -534,8 +549,9 @@ fn p6_a_letter_behind_others_does_not_make_coordinators_read_all_sequences() {
         let first = set_aside(&log, "s0", 0, 1);
         send(&mut log, 1, vec![first], vec![]);
         let ((segment, epoch), before) = (place(&log, name), log.processor().changed);
-        let next = LetterMove::Queue { segment, epoch, sequence: key(name), position: Position(2), kind: "t".into() };
+        let next =
+            DeadLetterMove::Queue { segment, epoch, sequence: key(name), position: Position(2), kind: "t".into() };
         send(&mut log, 1, vec![next], vec![]);
-        assert_eq!((log.processor().letters, log.processor().changed > before), (2, is_change), "{level}, {name}");
+        assert_eq!((log.processor().dead_letters, log.processor().changed > before), (2, is_change), "{level}, {name}");
     }
 }

@@ -1,14 +1,16 @@
-//! Letters: events that failed, and events that are queued behind them.
+//! Dead letters: events that failed, and events that are queued behind them.
 
 use alloc::{boxed::Box, string::String, vec::Vec};
 
 use super::State;
 use crate::{
     claim::{Claim, Cooldown, CooldownCause},
-    command::{LetterChange, LetterMove, Outcome, RefusalReason, Selection, SequenceLease},
+    command::{DeadLetterChange, DeadLetterMove, Outcome, RefusalReason, Selection, SequenceLease},
+    dead_letter::{
+        DeadLetter, DeadLetterQueue, Failure, Loan, NO_HANDLER_WAIT, SequenceKey, SetAside, WaitsFor, truncate,
+    },
     id::{Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
     incident::Incident,
-    letter::{Failure, Letter, Letters, Loan, NO_HANDLER_WAIT, SequenceKey, SetAside, WaitsFor, truncate},
     limits::{LimitName, Limits},
     processor::{OnError, Processor, SegmentRecord, Stall},
     reason::{Invalid, LimitReached, NotFound},
@@ -22,11 +24,12 @@ use crate::{
 /// The bounds of what is set aside.
 struct Bounds {
     limits: Limits,
-    /// Whether all letters are listed, so that segments stall if there are too many: members of older builds need that.
+    /// Whether all dead letters are listed, so that segments stall if there are too many: members of older builds need
+    /// that.
     is_listed: bool,
 }
 
-/// The result of a try that did not handle the first letter.
+/// The result of a try that did not handle the first dead letter.
 struct Tried<'f> {
     lease: SequenceLease,
     position: Position,
@@ -35,7 +38,7 @@ struct Tried<'f> {
     unable: bool,
 }
 
-impl LetterMove {
+impl DeadLetterMove {
     /// Returns the segment whose claim is its lease; `None` for a loan.
     #[must_use]
     pub fn segment(&self) -> Option<SegmentId> {
@@ -58,7 +61,7 @@ impl LetterMove {
         }
     }
 
-    /// Returns whether it removes the first letter of this sequence.
+    /// Returns whether it removes the first dead letter of this sequence.
     #[must_use]
     pub fn is_done_in(&self, sequence: &SequenceKey) -> bool {
         matches!(self, Self::Done { sequence: done, .. } if done == sequence)
@@ -78,31 +81,31 @@ impl LetterMove {
 }
 
 impl State {
-    pub(super) fn letter(
+    pub(super) fn dead_letter(
         &mut self,
         index: LogIndex,
         node: NodeId,
         id: ProcessorId,
-        letter: &LetterMove,
+        dead_letter: &DeadLetterMove,
     ) -> Result<(), RefusalReason> {
         let now = self.recorded;
         let bounds = Bounds { limits: self.limits, is_listed: self.level < FeatureLevel::BOUNDS };
         let processor = self.processors.get_mut(&id).ok_or(RefusalReason::Fenced)?;
         self.storage.copies.contexts.insert(id, processor.definition.context);
         let changed = core::mem::replace(&mut processor.changed, index);
-        match letter {
-            LetterMove::SetAside { segment, epoch, sequence, position, kind, failure } => {
+        match dead_letter {
+            DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure } => {
                 let record = processor.held_by(node, *segment, *epoch, Some(sequence))?;
                 if record.token.wants(sequence.hash(), *position) {
-                    // If no letter is queued before it, it is skipped at once, whether or not there is room.
+                    // If no dead letter is queued before it, it is skipped at once, whether or not there is room.
                     if processor.skips(failure) && !processor.set_aside.contains_key(sequence) {
                         self.skip(id, sequence, *position, SkippedBy::Policy);
                         return Ok(());
                     }
                     let replaying = processor.replays(record, sequence, *position);
                     let (kind, attempts) = (kind.as_str().into(), failure.attempt);
-                    let letter = Letter { position: *position, kind, attempts, replaying, edited: None };
-                    let is_new = processor.enqueue(&bounds, sequence, letter, now)?;
+                    let dead_letter = DeadLetter { position: *position, kind, attempts, replaying, edited: None };
+                    let is_new = processor.enqueue(&bounds, sequence, dead_letter, now)?;
                     let set_aside = processor.set_aside.get_mut(sequence).expect("it was queued just now");
                     if is_new && set_aside.first().position == *position {
                         set_aside.fail(node, failure, now, bounds.limits.cause_bytes_max);
@@ -112,22 +115,23 @@ impl State {
                 }
                 Ok(())
             }
-            LetterMove::Queue { segment, epoch, sequence, position, kind } => {
+            DeadLetterMove::Queue { segment, epoch, sequence, position, kind } => {
                 let record = processor.held_by(node, *segment, *epoch, Some(sequence))?;
                 if record.token.wants(sequence.hash(), *position) {
                     let replaying = processor.replays(record, sequence, *position);
                     let (kind, position) = (kind.as_str().into(), *position);
-                    let letter = Letter { position, kind, attempts: 0, replaying, edited: None };
-                    // A change makes coordinators read all sequences again; they need only first letters.
-                    let is_behind = processor.set_aside.get(sequence).is_some_and(|it| it.letters.to_list().is_none());
-                    processor.enqueue(&bounds, sequence, letter, now)?;
+                    let dead_letter = DeadLetter { position, kind, attempts: 0, replaying, edited: None };
+                    // A change makes coordinators read all sequences again; they need only first dead letters.
+                    let is_behind =
+                        processor.set_aside.get(sequence).is_some_and(|it| it.dead_letters.to_list().is_none());
+                    processor.enqueue(&bounds, sequence, dead_letter, now)?;
                     if is_behind && self.level >= FeatureLevel::MANY_SEQUENCES {
                         processor.changed = changed;
                     }
                 }
                 Ok(())
             }
-            LetterMove::Skipped { segment, epoch, sequence, position } => {
+            DeadLetterMove::Skipped { segment, epoch, sequence, position } => {
                 let record = processor.held_by(node, *segment, *epoch, Some(sequence))?;
                 // The token passes it in this same entry, so that it is counted once however often it is reported.
                 if record.token.wants(sequence.hash(), *position) {
@@ -135,7 +139,7 @@ impl State {
                 }
                 Ok(())
             }
-            LetterMove::Done { lease, sequence, position, skipped } => {
+            DeadLetterMove::Done { lease, sequence, position, skipped } => {
                 processor.may_change(node, *lease, sequence, *position)?;
                 processor.pop(sequence, now);
                 if *skipped {
@@ -143,33 +147,33 @@ impl State {
                 }
                 Ok(())
             }
-            LetterMove::Failed { lease, sequence, position, failure } => {
+            DeadLetterMove::Failed { lease, sequence, position, failure } => {
                 let revision = processor.set_aside.get(sequence).ok_or(RefusalReason::Fenced)?.revision;
                 let tried = Tried { lease: *lease, position: *position, revision, failure, unable: false };
                 self.tried(index, node, id, sequence, &tried)
             }
-            LetterMove::Tried { lease, sequence, position, revision, failure, unable } => {
+            DeadLetterMove::Tried { lease, sequence, position, revision, failure, unable } => {
                 let (revision, unable) = (*revision, *unable);
                 let tried = Tried { lease: *lease, position: *position, revision, failure, unable };
                 self.tried(index, node, id, sequence, &tried)
             }
-            LetterMove::Stall { segment, epoch, position, failure, unable } => {
+            DeadLetterMove::Stall { segment, epoch, position, failure, unable } => {
                 processor.held_by(node, *segment, *epoch, None)?;
                 self.stall(id, *segment, *position, failure, *unable);
                 Ok(())
             }
-            LetterMove::Resume { segment, epoch, position } => {
+            DeadLetterMove::Resume { segment, epoch, position } => {
                 processor.held_by(node, *segment, *epoch, None)?;
                 let record = processor.segments.get_mut(segment).expect("its claim was checked just now");
                 record.stalled.take_if(|stall| stall.position == *position);
                 Ok(())
             }
-            LetterMove::Renew { .. } => Ok(()),
-            LetterMove::Return { lease, sequence } => self.returned(index, node, id, *lease, sequence),
-            LetterMove::List { lease, sequence, from, to, found } => {
-                let part = processor.held_letters(node, *lease, sequence)?.letters.to_list();
+            DeadLetterMove::Renew { .. } => Ok(()),
+            DeadLetterMove::Return { lease, sequence } => self.returned(index, node, id, *lease, sequence),
+            DeadLetterMove::List { lease, sequence, from, to, found } => {
+                let part = processor.held_dead_letters(node, *lease, sequence)?.dead_letters.to_list();
                 part.filter(|part| part.from == *from && from < to).ok_or(RefusalReason::Fenced)?;
-                processor.change_sequence(sequence, |set_aside| set_aside.letters.list(*to, found));
+                processor.change_sequence(sequence, |set_aside| set_aside.dead_letters.list(*to, found));
                 Ok(())
             }
         }
@@ -205,12 +209,12 @@ impl State {
             processor.recalled.remove(sequence);
             return Ok(());
         }
-        processor.held_letters(node, lease, sequence)?.loan = None;
+        processor.held_dead_letters(node, lease, sequence)?.loan = None;
         self.lend(index, id, sequence);
         Ok(())
     }
 
-    /// Applies a try that did not handle the first letter.
+    /// Applies a try that did not handle the first dead letter.
     fn tried(
         &mut self,
         index: LogIndex,
@@ -282,9 +286,15 @@ impl State {
 
     /// Moves the claim of a blocked segment to another capable node: after the owner's attempts, or at once if the
     /// handler cannot be called on this node; then to a node on which this was not found recently. This is applied
-    /// last, because the tokens and letters of the same command depend on the claim that ends here.
-    pub(super) fn pass_on_stalled(&mut self, index: LogIndex, node: NodeId, id: ProcessorId, letter: &LetterMove) {
-        let LetterMove::Stall { segment, epoch, position, failure, unable } = letter else { return };
+    /// last, because the tokens and dead letters of the same command depend on the claim that ends here.
+    pub(super) fn pass_on_stalled(
+        &mut self,
+        index: LogIndex,
+        node: NodeId,
+        id: ProcessorId,
+        dead_letter: &DeadLetterMove,
+    ) {
+        let DeadLetterMove::Stall { segment, epoch, position, failure, unable } = dead_letter else { return };
         let (now, limits, mut others) = (self.recorded, self.limits, self.others(id, *segment));
         let full = self.full_nodes();
         let name = self.processors.get(&id).map_or("", |processor| processor.definition.name.as_str());
@@ -323,14 +333,14 @@ impl State {
         }
     }
 
-    /// Retries, skips or drops the letters before `spared` for an operator. A borrower keeps its loan: to fence it
+    /// Retries, skips or drops the dead letters before `spared` for an operator. A borrower keeps its loan: to fence it
     /// would take a new claim, which cancels the handlers of other sequences.
-    pub(super) fn change_letters(
+    pub(super) fn change_dead_letters(
         &mut self,
         index: LogIndex,
         id: ProcessorId,
         selection: &Selection,
-        change: LetterChange,
+        change: DeadLetterChange,
         spared: Position,
     ) -> Outcome {
         let now = self.recorded;
@@ -343,7 +353,8 @@ impl State {
         }
         let selected = || processor.set_aside.iter().filter(|(key, set_aside)| selection.includes(key, set_aside));
         // Which event would be skipped is known once it is listed.
-        let is_ready = |set_aside: &SetAside| change != LetterChange::Skip || set_aside.letters.to_list().is_none();
+        let is_ready =
+            |set_aside: &SetAside| change != DeadLetterChange::Skip || set_aside.dead_letters.to_list().is_none();
         let meant = selected().filter(|(_, set_aside)| is_ready(set_aside) && set_aside.first().position < spared);
         let meant: Vec<SequenceKey> = meant.map(|(key, _)| key.clone()).collect();
         if let Selection::Sequence(component, name) = selection
@@ -371,17 +382,20 @@ impl State {
             let Some(processor) = self.processors.get_mut(&id) else { break };
             let Some(set_aside) = processor.set_aside.get(sequence) else { continue };
             let (loan, from) = (set_aside.loan, set_aside.first().position);
-            let until = set_aside.letters.last().filter(|_| change == LetterChange::Drop).unwrap_or(from).next();
+            let until =
+                set_aside.dead_letters.last().filter(|_| change == DeadLetterChange::Drop).unwrap_or(from).next();
             match change {
-                LetterChange::Retry => {}
-                LetterChange::Skip => {
+                DeadLetterChange::Retry => {}
+                DeadLetterChange::Skip => {
                     processor.pop(sequence, now);
                     processor.skipped += 1;
                 }
-                LetterChange::Drop => {
-                    let before = processor.letters;
-                    processor.remove_letters(sequence, now, |letters| *letters = letters.split_off(spared));
-                    processor.skipped += before - processor.letters;
+                DeadLetterChange::Drop => {
+                    let before = processor.dead_letters;
+                    processor.remove_dead_letters(sequence, now, |dead_letters| {
+                        *dead_letters = dead_letters.split_off(spared)
+                    });
+                    processor.skipped += before - processor.dead_letters;
                 }
             }
             if let Some(set_aside) = processor.set_aside.get_mut(sequence) {
@@ -390,7 +404,7 @@ impl State {
                 processor.recalled.insert(sequence.clone(), loan);
             }
             let part = Segment::of_hash(sequence.hash());
-            if change == LetterChange::Retry {
+            if change == DeadLetterChange::Retry {
                 self.pardon(id, part);
             } else {
                 self.expect_skipped(id, Span { from, until: until.min(spared), part });
@@ -421,7 +435,7 @@ impl Processor {
         if admits && holds { Ok(record) } else { Err(RefusalReason::Fenced) }
     }
 
-    /// Returns the sequence, if `node` may change its first letter under this lease, and that is the event at
+    /// Returns the sequence, if `node` may change its first dead letter under this lease, and that is the event at
     /// `position`.
     pub(super) fn may_change(
         &mut self,
@@ -430,12 +444,12 @@ impl Processor {
         sequence: &SequenceKey,
         position: Position,
     ) -> Result<&mut SetAside, RefusalReason> {
-        let set_aside = self.held_letters(node, lease, sequence)?;
+        let set_aside = self.held_dead_letters(node, lease, sequence)?;
         if set_aside.first().position == position { Ok(set_aside) } else { Err(RefusalReason::Fenced) }
     }
 
     /// Returns the sequence, if `node` has this lease on it.
-    fn held_letters(
+    fn held_dead_letters(
         &mut self,
         node: NodeId,
         lease: SequenceLease,
@@ -455,20 +469,23 @@ impl Processor {
         }
     }
 
-    /// Returns the letter after the one at `position`, if `node` may still try it under this lease.
+    /// Returns the dead letter after the one at `position`, if `node` may still try it under this lease.
     #[must_use]
-    pub fn next_letter(
+    pub fn next_dead_letter(
         &self,
         node: NodeId,
         lease: SequenceLease,
         sequence: &SequenceKey,
         position: Position,
-    ) -> Option<Letter> {
+    ) -> Option<DeadLetter> {
         if !self.has_lease(node, lease, sequence) || self.is_outdated(lease, sequence) {
             return None;
         }
-        let letter = self.set_aside.get(sequence)?.letters.at_or_after(position.next())?;
-        Some(Letter { replaying: letter.replaying || self.was_committed(sequence.hash(), letter.position), ..letter })
+        let dead_letter = self.set_aside.get(sequence)?.dead_letters.at_or_after(position.next())?;
+        Some(DeadLetter {
+            replaying: dead_letter.replaying || self.was_committed(sequence.hash(), dead_letter.position),
+            ..dead_letter
+        })
     }
 
     /// Returns whether the epoch that handlers received under this lease is not the present one of the sequence's
@@ -483,32 +500,33 @@ impl Processor {
         failure.last && self.definition.on_error == OnError::Skip
     }
 
-    /// Queues a letter behind those of its sequence, within the limits. Returns whether it was not reported before.
+    /// Queues a dead letter behind those of its sequence, within the limits. Returns whether it was not reported
+    /// before.
     fn enqueue(
         &mut self,
         bounds: &Bounds,
         sequence: &SequenceKey,
-        letter: Letter,
+        dead_letter: DeadLetter,
         now: Timestamp,
     ) -> Result<bool, RefusalReason> {
         let (limits, all) = (&bounds.limits, u64::from(bounds.limits.all_letters_max));
         let full = |limit, max| Err(RefusalReason::Limit(LimitReached::new(limit, max)));
         let Some(set_aside) = self.set_aside.get(sequence) else {
-            if bounds.is_listed && self.letters >= all {
+            if bounds.is_listed && self.dead_letters >= all {
                 return full(LimitName::AllLetters, limits.all_letters_max);
             }
             if self.set_aside.len() >= limits.sequences_max as usize {
                 return full(LimitName::Sequences, limits.sequences_max);
             }
             self.set_aside.insert(sequence.clone(), SetAside::new(now));
-            self.change_sequence(sequence, |set_aside| set_aside.letters.push(letter));
+            self.change_sequence(sequence, |set_aside| set_aside.dead_letters.push(dead_letter));
             return Ok(true);
         };
-        if set_aside.letters.last() >= Some(letter.position) {
+        if set_aside.dead_letters.last() >= Some(dead_letter.position) {
             return Ok(false); // reported before
         }
         let (has_all, has_most) =
-            (self.letters - self.unlisted >= all, set_aside.letters.listed() >= limits.letters_max as usize);
+            (self.dead_letters - self.unlisted >= all, set_aside.dead_letters.listed() >= limits.letters_max as usize);
         if bounds.is_listed && has_all {
             return full(LimitName::AllLetters, limits.all_letters_max);
         }
@@ -516,22 +534,27 @@ impl Processor {
             let full = LimitReached::new(LimitName::Letters, limits.letters_max);
             return Err(RefusalReason::Limit(LimitReached { sequence: Some(sequence.name.clone()), ..full }));
         }
-        let is_listed = !has_all && !has_most && !set_aside.letters.ends_unlisted();
+        let is_listed = !has_all && !has_most && !set_aside.dead_letters.ends_unlisted();
         self.change_sequence(sequence, |set_aside| match is_listed {
-            true => set_aside.letters.push(letter),
-            false => set_aside.letters.push_unlisted(letter.position, letter.replaying),
+            true => set_aside.dead_letters.push(dead_letter),
+            false => set_aside.dead_letters.push_unlisted(dead_letter.position, dead_letter.replaying),
         });
         Ok(true)
     }
 
-    /// Removes the first letter, which is done: the next one is tried at once, by the node that tried this one.
+    /// Removes the first dead letter, which is done: the next one is tried at once, by the node that tried this one.
     pub(super) fn pop(&mut self, sequence: &SequenceKey, now: Timestamp) {
-        self.remove_letters(sequence, now, Letters::pop);
+        self.remove_dead_letters(sequence, now, DeadLetterQueue::pop);
     }
 
-    fn remove_letters(&mut self, sequence: &SequenceKey, now: Timestamp, remove: impl FnOnce(&mut Letters)) {
+    fn remove_dead_letters(
+        &mut self,
+        sequence: &SequenceKey,
+        now: Timestamp,
+        remove: impl FnOnce(&mut DeadLetterQueue),
+    ) {
         self.change_sequence(sequence, |set_aside| {
-            remove(&mut set_aside.letters);
+            remove(&mut set_aside.dead_letters);
             set_aside.cause.clear();
             set_aside.attempts.clear();
             set_aside.waits_for = WaitsFor::NextTry;
@@ -539,46 +562,47 @@ impl Processor {
         });
     }
 
-    /// Changes a sequence, counts its letters again, and removes it if it has none.
+    /// Changes a sequence, counts its dead letters again, and removes it if it has none.
     fn change_sequence<R>(&mut self, sequence: &SequenceKey, change: impl FnOnce(&mut SetAside) -> R) {
         let Some(set_aside) = self.set_aside.get_mut(sequence) else { return };
-        let count = |letters: &Letters| (letters.len() as u64, letters.unlisted());
-        let before = count(&set_aside.letters);
+        let count = |dead_letters: &DeadLetterQueue| (dead_letters.len() as u64, dead_letters.unlisted());
+        let before = count(&set_aside.dead_letters);
         change(set_aside);
-        let after = count(&set_aside.letters);
-        self.letters = self.letters - before.0 + after.0;
+        let after = count(&set_aside.dead_letters);
+        self.dead_letters = self.dead_letters - before.0 + after.0;
         self.unlisted = self.unlisted - before.1 + after.1;
-        if set_aside.letters.is_empty() {
+        if set_aside.dead_letters.is_empty() {
             self.set_aside.remove(sequence);
         }
     }
 
-    /// Counts the letters of all sequences.
-    pub(super) fn count_letters(&mut self) {
-        self.letters = self.set_aside.values().map(|set_aside| set_aside.letters.len() as u64).sum();
-        self.unlisted = self.set_aside.values().map(|set_aside| set_aside.letters.unlisted()).sum();
+    /// Counts the dead letters of all sequences.
+    pub(super) fn count_dead_letters(&mut self) {
+        self.dead_letters = self.set_aside.values().map(|set_aside| set_aside.dead_letters.len() as u64).sum();
+        self.unlisted = self.set_aside.values().map(|set_aside| set_aside.dead_letters.unlisted()).sum();
     }
 }
 
 impl SetAside {
-    /// Records a failure of the first letter.
+    /// Records a failure of the first dead letter.
     fn fail(&mut self, node: NodeId, failure: &Failure, now: Timestamp, cause_bytes_max: u32) {
-        self.letters.set_attempts(failure.attempt);
+        self.dead_letters.set_attempts(failure.attempt);
         self.add_attempt(node, failure, now, cause_bytes_max);
         (self.recorded, self.wait_ms, self.random) = (now, failure.wait_ms, failure.random);
         self.waits_for = if failure.last { WaitsFor::Operator } else { WaitsFor::NextTry };
     }
 
-    /// Records that the handler could not be called: this is no attempt, and the letter is tried again after a wait.
+    /// Records that the handler could not be called: this is no attempt, and the dead letter is tried again after a
+    /// wait.
     fn wait(&mut self, failure: &Failure, now: Timestamp) {
         (self.recorded, self.wait_ms, self.random) = (now, failure.wait_ms, failure.random);
         self.revision = self.revision.wrapping_add(1);
     }
 
-    /// Returns a sequence without letters.
+    /// Returns a sequence without dead letters.
     pub(crate) fn new(now: Timestamp) -> Self {
         Self {
-            letters: Letters::default(),
+            dead_letters: DeadLetterQueue::default(),
             cause: String::new(),
             attempts: Vec::new(),
             recorded: now,
@@ -593,7 +617,7 @@ impl SetAside {
     /// Schedules a try now, with attempts counted from 1 again.
     pub(super) fn restart_schedule(&mut self, now: Timestamp) {
         self.revision = self.revision.wrapping_add(1);
-        self.letters.set_attempts(0);
+        self.dead_letters.set_attempts(0);
         self.waits_for = WaitsFor::NextTry;
         (self.recorded, self.wait_ms, self.random) = (now, 0, 0);
     }

@@ -3,9 +3,9 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
+    dead_letter::{DeadLetterEdit, Payload, SequenceKey},
     event::DataKind,
     id::{ComponentId, Position},
-    letter::{LetterEdit, Payload, SequenceKey},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, value::RawValue};
@@ -36,7 +36,7 @@ pub(super) struct Fields {
 /// # Errors
 ///
 /// The sequence is missing, or there is not exactly one of `data`, `data_base64` and `original`.
-pub(super) fn read(fields: Map<String, Value>) -> Result<LetterEdit, ApiError> {
+pub(super) fn read(fields: Map<String, Value>) -> Result<DeadLetterEdit, ApiError> {
     let Fields { sequence, component, position, data, data_base64, original } = rest(fields)?;
     let payload = match (data, data_base64, original) {
         (Some(json), None, false) => Some(Payload { kind: DataKind::Json, data: json.into_bytes() }),
@@ -53,12 +53,12 @@ pub(super) fn read(fields: Map<String, Value>) -> Result<LetterEdit, ApiError> {
         }
     };
     let sequence = SequenceKey { component: ComponentId(component.unwrap_or(0)), name: sequence };
-    Ok(LetterEdit { sequence, position: position.map(Position), payload })
+    Ok(DeadLetterEdit { sequence, position: position.map(Position), payload })
 }
 
 /// Writes an edit.
-pub(super) fn write(edit: &LetterEdit) -> Map<String, Value> {
-    let LetterEdit { sequence, position, payload } = edit;
+pub(super) fn write(edit: &DeadLetterEdit) -> Map<String, Value> {
+    let DeadLetterEdit { sequence, position, payload } = edit;
     let of = |kind| payload.as_ref().filter(|payload| payload.kind == kind).map(|payload| payload.data.as_slice());
     value(Fields {
         sequence: sequence.name.clone(),
@@ -102,7 +102,7 @@ mod tests {
     use crate::api::{AnyRequest, Change, Verb, What};
     use crate::wire::Call;
 
-    fn parse(body: &str) -> Result<LetterEdit, ApiError> {
+    fn parse(body: &str) -> Result<DeadLetterEdit, ApiError> {
         let call = Call { path: vec!["p".into()], body: body.into(), ..Call::default() };
         match call.to_request(Verb::Edit)? {
             AnyRequest::Change(Change { what: What::Edit(_, edit), .. }) => Ok(edit),

@@ -3,9 +3,9 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
     conceal::is_same,
+    dead_letter::{Payload, SequenceKey, SetAside, WaitsFor},
     event::DataKind,
     id::{ComponentId, NodeId},
-    letter::{Payload, SequenceKey, SetAside, WaitsFor},
     processor::Processor,
     sequence::Sequencing,
     time::Timestamp,
@@ -22,9 +22,9 @@ use crate::{
     },
 };
 
-/// The most letters of a sequence that an answer has, the first ones.
+/// The most dead letters of a sequence that an answer has, the first ones.
 const LISTED_MAX: usize = 1_024;
-/// The most letters of all sequences that an answer has, beside the first one of each.
+/// The most dead letters of all sequences that an answer has, beside the first one of each.
 const ALL_LISTED_MAX: usize = 16_384;
 
 /// Lists them by sequence: all, or those of one sequence in each component.
@@ -49,7 +49,7 @@ pub fn of_processor(
     let sequencing = &processor.definition.sequencing;
     let component =
         |id: ComponentId| Some(ComponentName { name: sequencing.component_name(id)?.to_owned(), number: id.0 });
-    let letters = wanted.map(|(key, aside)| DeadLetter {
+    let dead_letters = wanted.map(|(key, aside)| DeadLetter {
         sequence: key.name.clone(),
         unnamed: key.name.is_empty().then(|| unnamed(sequencing.of_component(key.component))),
         component: component(key.component),
@@ -58,19 +58,19 @@ pub fn of_processor(
             WaitsFor::Operator => "dead",
         }
         .to_owned(),
-        count: aside.letters.len() as u64,
+        count: aside.dead_letters.len() as u64,
         letters: aside
-            .letters
+            .dead_letters
             .to_list()
             .map(|_| aside.first())
             .into_iter()
-            .chain(aside.letters.iter())
+            .chain(aside.dead_letters.iter())
             .take(listed_max)
-            .map(|letter| Letter {
-                position: letter.position.0,
-                kind: letter.kind.as_ref().into(),
-                attempts: letter.attempts,
-                edited: letter.edited.as_deref().map(edited),
+            .map(|dead_letter| Letter {
+                position: dead_letter.position.0,
+                kind: dead_letter.kind.as_ref().into(),
+                attempts: dead_letter.attempts,
+                edited: dead_letter.edited.as_deref().map(edited),
             })
             .collect(),
         cause: aside.cause.clone(),
@@ -79,7 +79,7 @@ pub fn of_processor(
         lent_to: aside.loan.map(|loan| name_of(loan.node)),
         segment: processor.segment_of(key.hash()).map(|(id, _)| id.0),
     });
-    letters.collect()
+    dead_letters.collect()
 }
 
 fn attempts(aside: &SetAside, name_of: impl Fn(NodeId) -> String) -> Vec<Attempt> {

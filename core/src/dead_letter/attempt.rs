@@ -1,4 +1,4 @@
-//! The latest attempts at the first letter of a sequence: when and where each failed, and why.
+//! The latest attempts at the first dead letter of a sequence: when and where each failed, and why.
 
 use alloc::{string::String, vec::Vec};
 use core::mem;
@@ -36,7 +36,7 @@ impl Attempt {
 }
 
 impl SetAside {
-    /// Returns the latest attempts at the first letter with their causes, oldest first.
+    /// Returns the latest attempts at the first dead letter with their causes, oldest first.
     #[must_use]
     pub fn attempts(&self) -> Vec<(&Attempt, &str)> {
         let mut cause = self.cause.as_str();
@@ -63,7 +63,7 @@ impl SetAside {
         self.attempts.iter_mut().filter_map(|attempt| attempt.cause.as_mut()).chain([&mut self.cause])
     }
 
-    /// Sets the reason why the first letter waits.
+    /// Sets the reason why the first dead letter waits.
     pub(crate) fn set_cause(&mut self, cause: String) {
         let before = mem::replace(&mut self.cause, cause);
         if let Some(last) = self.attempts.last_mut().filter(|last| last.cause.is_none() && before != self.cause) {
