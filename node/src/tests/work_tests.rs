@@ -1,6 +1,7 @@
 //! Handlers in a worker, which is connected to a node over a wire that can be cut.
 
 mod batch_tests;
+mod proxy;
 
 use std::{
     sync::{
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use evener_server::internal::runners::remote::CONNECT_WAIT;
 
+use self::proxy::{EVENT_BYTES, Proxy, Wire, carry};
 use super::{Node, sequence};
 use crate::{
     HasPool, ResetAt, ResetRequest,
@@ -37,33 +39,10 @@ use crate::{
 /// How often a test looks again for what it waits for.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Less than what a worker gets with an event, and more than with anything else.
-const EVENT_BYTES: usize = 100;
-
-/// What happens to the bytes of a connection.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Wire {
-    Open,
-    /// The node gets nothing more, and still sends.
-    Held,
-    /// The node has lost the worker, and the worker does not notice.
-    Severed,
-    Closed,
-}
-
 /// A node with a port, and one connection of a worker after the other to it.
 struct Served {
     node: Node,
     folder: TempDir,
-}
-
-/// A port that passes connections on to a node.
-struct Proxy {
-    url: String,
-    /// The state of each connection.
-    wires: Arc<Mutex<Vec<watch::Sender<Wire>>>>,
-    /// The number of bytes that workers got.
-    passed: Arc<AtomicUsize>,
 }
 
 impl Served {
@@ -121,57 +100,6 @@ impl Served {
             }
             sleep(PAUSE).await;
         }
-    }
-}
-
-async fn carry(worker: TcpStream, node: TcpStream, mut state: watch::Receiver<Wire>, passed: Arc<AtomicUsize>) {
-    let ((mut from_worker, mut to_worker), (mut from_node, mut to_node)) = (worker.into_split(), node.into_split());
-    let mut is_open = state.clone();
-    let answers = async move {
-        let mut bytes = [0; 4096];
-        while let Ok(count @ 1..) = from_worker.read(&mut bytes).await {
-            let is_open = is_open.wait_for(|wire| *wire == Wire::Open).await.is_ok();
-            if !is_open || to_node.write_all(&bytes[..count]).await.is_err() {
-                return;
-            }
-        }
-    };
-    let tasks = async {
-        let mut bytes = [0; 4096];
-        while let Ok(count @ 1..) = from_node.read(&mut bytes).await {
-            if to_worker.write_all(&bytes[..count]).await.is_err() {
-                return;
-            }
-            passed.fetch_add(count, SeqCst);
-        }
-    };
-    tokio::select! {
-        () = answers => return,
-        () = tasks => return,
-        _ = state.wait_for(|wire| matches!(wire, Wire::Severed | Wire::Closed)) => {}
-    }
-    drop(from_node);
-    let _ = state.wait_for(|wire| *wire == Wire::Closed).await;
-}
-
-impl Proxy {
-    /// Changes the present connections.
-    fn set(&self, wire: Wire) {
-        self.wires.lock().iter().for_each(|known| {
-            known.send_replace(wire);
-        });
-    }
-
-    fn work(&self, processor: Processor) -> (JoinHandle<Result<(), ApiError>>, CancellationToken) {
-        let (cluster, stop) = (Node::connect(&self.url).unwrap(), CancellationToken::new());
-        let until = stop.clone();
-        (
-            tokio::spawn(async move {
-                let worked = cluster.work_with_shutdown(processor, until.cancelled()).await;
-                worked.map_err(|error| error.cause().downcast_ref::<ApiError>().unwrap().clone())
-            }),
-            stop,
-        )
     }
 }
 
