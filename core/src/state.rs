@@ -47,45 +47,25 @@ use crate::{
 use serde::{Deserialize, Serialize};
 
 mod access;
-mod added;
-mod advance;
-mod blame;
 mod bounds;
 mod contexts;
-mod databases;
-mod dead_letters;
-mod delivery_status;
-mod drain;
-mod drained_nodes;
-mod edit;
-mod emit;
 mod forget;
-mod loans;
-mod marks;
 mod membership;
-mod operate;
-mod operation;
-mod past;
-mod permits;
-mod programs;
+mod operations;
+mod processors;
 mod read_version;
-mod reset;
-mod reshape;
 mod restore;
-mod skips;
+mod segments;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod timeline;
-mod timer_owners;
 mod timers;
-mod versions;
-mod workers;
 
 pub use crate::subject::{ChangeKind, Subject};
-pub use delivery_status::{DeliveryStatus, Routed, WaitStatus};
-pub use operation::Operation;
-pub use permits::Scope;
+pub use access::permits::Scope;
+pub use operations::operation::Operation;
+pub use processors::delivery_status::{DeliveryStatus, Routed, WaitStatus};
 
 /// The replicated state, which is the same on every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

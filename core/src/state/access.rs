@@ -1,5 +1,7 @@
 //! The rules of tokens, invitations and the keys of members.
 
+pub(super) mod permits;
+
 use alloc::collections::VecDeque;
 
 use super::State;

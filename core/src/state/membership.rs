@@ -1,5 +1,7 @@
 //! Members and their sessions: which nodes are members, which are active, and the effect on claims and loans.
 
+mod drained_nodes;
+
 use alloc::{format, vec::Vec};
 
 use super::{State, exists, invalid, not_found};

@@ -1,5 +1,7 @@
 //! Applies the [effects](Effect) of appends on timers. No outcome depends on a payload, which an erasure may blank.
 
+mod timer_owners;
+
 use alloc::string::String;
 use core::ops::Bound;
 

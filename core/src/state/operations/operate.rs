@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use uuid::Uuid;
 
-use super::{Goal, IssuedIds, Operation, State, exists, invalid, marks::UNBOUNDED, not_found, processor_not_found};
+use super::marks::UNBOUNDED;
 use crate::{
     canonical::Canonical,
     claim::{Claim, Cooldown, CooldownCause, Motion, Pin},
@@ -19,13 +19,14 @@ use crate::{
     scale::Scale,
     segment::Segment,
     shared_map::SharedMap,
+    state::{Goal, IssuedIds, Operation, State, exists, invalid, not_found, processor_not_found},
     token::Token,
     version::{Role, split},
 };
 
 impl State {
     /// Applies a change once, however often it is proposed.
-    pub(super) fn operate(&mut self, index: LogIndex, operate: &Operate, preview: Preview) -> Outcome {
+    pub(in crate::state) fn operate(&mut self, index: LogIndex, operate: &Operate, preview: Preview) -> Outcome {
         if let Some(outcome) = self.repeated(operate.operation, &operate.change) {
             return outcome;
         }

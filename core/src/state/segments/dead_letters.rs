@@ -4,7 +4,6 @@ mod change;
 
 use alloc::{boxed::Box, string::String, vec::Vec};
 
-use super::State;
 use crate::{
     claim::{Claim, Cooldown, CooldownCause},
     command::{DeadLetterMove, RefusalReason, SequenceLease},
@@ -17,6 +16,7 @@ use crate::{
     processor::{OnError, Processor, SegmentRecord, Stall},
     reason::LimitReached,
     skips::SkippedBy,
+    state::State,
     time::Timestamp,
     timeline::MoveCause,
 };
@@ -492,7 +492,7 @@ impl Processor {
     }
 
     /// Counts the dead letters of all sequences.
-    pub(super) fn count_dead_letters(&mut self) {
+    pub(in crate::state) fn count_dead_letters(&mut self) {
         self.dead_letters = self.set_aside.values().map(|set_aside| set_aside.dead_letters.len() as u64).sum();
         self.unlisted = self.set_aside.values().map(|set_aside| set_aside.dead_letters.unlisted()).sum();
     }
@@ -530,7 +530,7 @@ impl SetAside {
     }
 
     /// Schedules a try now, with attempts counted from 1 again.
-    pub(super) fn restart_schedule(&mut self, now: Timestamp) {
+    pub(in crate::state) fn restart_schedule(&mut self, now: Timestamp) {
         self.revision = self.revision.wrapping_add(1);
         self.dead_letters.set_attempts(0);
         self.waits_for = WaitsFor::NextTry;

@@ -10,7 +10,6 @@
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::{State, invalid, not_found, processor_not_found};
 use crate::{
     claim::Claim,
     command::{Outcome, RefusalReason},
@@ -18,6 +17,7 @@ use crate::{
     limits::{LimitName, Limits},
     processor::{Processor, Reshape, SegmentRecord},
     reason::{Invalid, LimitReached, NotFound},
+    state::{State, invalid, not_found, processor_not_found},
     timeline::Happening,
     token::Error,
 };
@@ -27,7 +27,7 @@ const BEHIND_EVENTS: u64 = 1_024;
 
 impl State {
     /// Marks a segment to be split: the named one, else the best candidate.
-    pub(super) fn split(&mut self, index: LogIndex, name: &str, segment: Option<SegmentId>) -> Outcome {
+    pub(in crate::state) fn split(&mut self, index: LogIndex, name: &str, segment: Option<SegmentId>) -> Outcome {
         let (limits, level) = (self.limits, self.level);
         let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
             return processor_not_found(name);
@@ -58,7 +58,7 @@ impl State {
     }
 
     /// Marks a segment and its sibling to be merged: the named one, else the best candidate.
-    pub(super) fn merge(&mut self, index: LogIndex, name: &str, segment: Option<SegmentId>) -> Outcome {
+    pub(in crate::state) fn merge(&mut self, index: LogIndex, name: &str, segment: Option<SegmentId>) -> Outcome {
         let limits = self.limits;
         let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
             return processor_not_found(name);
@@ -100,7 +100,7 @@ impl State {
 
     /// Splits and merges the marked segments that have no owner any more. `node`, which has just handed one over, owns
     /// the result if it may.
-    pub(super) fn reshape(&mut self, index: LogIndex, id: ProcessorId, node: Option<NodeId>) {
+    pub(in crate::state) fn reshape(&mut self, index: LogIndex, id: ProcessorId, node: Option<NodeId>) {
         let Some(processor) = self.processors.get(&id) else { return };
         let owner = node.filter(|node| self.can_run(*node, processor));
         let free = |record: &&SegmentRecord| record.reshape.is_some() && record.claim.owner.is_none();

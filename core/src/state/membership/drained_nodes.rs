@@ -1,13 +1,13 @@
 //! Nodes that an operator has drained. Such a node stays a member, hands over its segments, returns its loans, and is
 //! given no others. Pins to it stay, and apply again once it is undrained.
 
-use super::{State, invalid, not_found};
 use crate::{
     claim::Motion,
     command::Outcome,
     id::{LogIndex, NodeId},
     reason::{Invalid, NotFound},
     session::Session,
+    state::{State, invalid, not_found},
 };
 
 impl State {
@@ -32,7 +32,7 @@ impl State {
     }
 
     /// Drains a member, or undrains it.
-    pub(super) fn set_drained(&mut self, index: LogIndex, node: NodeId, is_drained: bool) -> Outcome {
+    pub(in crate::state) fn set_drained(&mut self, index: LogIndex, node: NodeId, is_drained: bool) -> Outcome {
         if !self.members.contains_key(&node) {
             return not_found(NotFound::Member(node));
         } else if self.drained.contains(&node) == is_drained {

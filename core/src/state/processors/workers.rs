@@ -4,7 +4,6 @@
 use alloc::boxed::Box;
 use core::time::Duration;
 
-use super::{State, advance::Held, not_found, processor_not_found};
 use crate::{
     command::{Announcement, DeadLetterMove, Outcome, RefusalReason, WorkerChange},
     dead_letter::Failure,
@@ -12,6 +11,7 @@ use crate::{
     id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
     processor::{Processor, Stall},
     reason::NotFound,
+    state::{State, not_found, processor_not_found, segments::advance::Held},
 };
 
 /// The wait before an abandoned attempt is repeated if there is no room to set its sequence aside.
@@ -86,7 +86,7 @@ impl State {
         }
     }
 
-    pub(super) fn change_workers(&mut self, index: LogIndex, change: &WorkerChange) -> Outcome {
+    pub(in crate::state) fn change_workers(&mut self, index: LogIndex, change: &WorkerChange) -> Outcome {
         match change {
             WorkerChange::Receipts(id, receipts) => self.add_receipts(*id, receipts),
             WorkerChange::Repair(id, repair) => self.repair(index, *id, repair),
@@ -141,7 +141,7 @@ impl State {
     /// this: the next attempt may overlap with the abandoned one, and a database can tell them apart only by epoch.
     /// This is applied last, because the tokens and dead letters of the same command depend on the epoch that ends
     /// here.
-    pub(super) fn renew_abandoned(
+    pub(in crate::state) fn renew_abandoned(
         &mut self,
         index: LogIndex,
         id: ProcessorId,
@@ -164,7 +164,7 @@ impl State {
     }
 
     /// Records which workers of a processor a node has.
-    pub(super) fn announce(
+    pub(in crate::state) fn announce(
         &mut self,
         index: LogIndex,
         (node, session): (NodeId, SessionId),

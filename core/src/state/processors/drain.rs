@@ -3,13 +3,13 @@
 
 use alloc::{borrow::Cow, vec::Vec};
 
-use super::State;
 use crate::{
     claim::Claim,
     command::{Outcome, RefusalReason},
     id::{FeatureLevel, LogIndex, NodeId, ProcessorId},
     processor::{Handler, Processor},
     replay::{PENDING_RESETS_MAX, PendingResets, Reset, ResetTo, Surveyed},
+    state::State,
     version::Role,
 };
 
@@ -57,7 +57,7 @@ impl State {
 
     /// Records the result of a survey. Any survey under a later epoch than the resets is valid, even if its node has
     /// lost the claim since: nothing is committed after the first fence.
-    pub(super) fn surveyed(&mut self, index: LogIndex, surveyed: &Surveyed) -> Outcome {
+    pub(in crate::state) fn surveyed(&mut self, index: LogIndex, surveyed: &Surveyed) -> Outcome {
         let id = surveyed.processor;
         let Some(pending) = self.resets.get_mut(&id).filter(|pending| pending.epoch < surveyed.epoch) else {
             return Outcome::Refused(RefusalReason::Outdated);

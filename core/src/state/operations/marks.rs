@@ -15,7 +15,6 @@
 
 use alloc::vec::Vec;
 
-use super::State;
 use crate::{
     canonical::Canonical,
     command::{Change, DeadLetterChange, Mark, Selection},
@@ -24,6 +23,7 @@ use crate::{
     id::Position,
     processor::Processor,
     replay::ResetTo,
+    state::State,
     version::split,
 };
 
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// Returns whether a change would now do something else than its dry run has shown.
-    pub(super) fn is_outdated(&mut self, change: &Change, mark: Mark) -> bool {
+    pub(in crate::state) fn is_outdated(&mut self, change: &Change, mark: Mark) -> bool {
         // The verdict must be the same once the causes are blanked.
         if let Change::DeadLetters(name, selection @ Selection::Caused(text), _) = change {
             let all = self.processor(name).into_iter().flat_map(|processor| selected(processor, selection));

@@ -3,7 +3,6 @@
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::{ops::Bound, time::Duration};
 
-use super::{State, invalid, not_found, processor_not_found};
 use crate::{
     command::Outcome,
     dead_letter::{DeadLetter, DeadLetterQueue, SequenceKey, SetAside, WaitsFor},
@@ -13,6 +12,7 @@ use crate::{
     replay::{Committed, Replay, ReplayPhase},
     segment::Segment,
     skips::Passed,
+    state::{State, invalid, not_found, processor_not_found},
     time::Timestamp,
     version::{Promote, Promotion, Role, full_name, split},
 };
@@ -73,12 +73,12 @@ impl State {
     }
 
     /// Returns whether names denote versions: members of older builds do not know them.
-    pub(super) fn has_versions(&self) -> bool {
+    pub(in crate::state) fn has_versions(&self) -> bool {
         self.level >= FeatureLevel::VERSIONS
     }
 
     /// Returns the version that a plain name means.
-    pub(super) fn in_place(&self, base: &str) -> Option<ProcessorId> {
+    pub(in crate::state) fn in_place(&self, base: &str) -> Option<ProcessorId> {
         let is_in_place =
             |id: &ProcessorId| self.processors.get(id).is_some_and(|processor| processor.role.is_in_place());
         let plain = self.names.get(base).copied().filter(is_in_place);
@@ -86,14 +86,14 @@ impl State {
     }
 
     /// Returns the versions of a processor with their numbers.
-    pub(super) fn versions<'s>(&'s self, base: &'s str) -> impl Iterator<Item = (u32, ProcessorId)> + 's {
+    pub(in crate::state) fn versions<'s>(&'s self, base: &'s str) -> impl Iterator<Item = (u32, ProcessorId)> + 's {
         let from = (Bound::Included(base), Bound::Unbounded);
         let named = self.names.range::<str, _>(from).take_while(move |(name, _)| name.starts_with(base));
         named.filter_map(move |(name, id)| (split(name).0 == base).then_some((split(name).1, *id)))
     }
 
     /// Begins to replace the version in place by another one; the version in place itself cancels that.
-    pub(super) fn promote(&mut self, index: LogIndex, name: &str, promote: Promote) -> Outcome {
+    pub(in crate::state) fn promote(&mut self, index: LogIndex, name: &str, promote: Promote) -> Outcome {
         let (base, number) = split(name);
         let version = promote.version.or((base != name).then_some(number));
         let Some(present) = self.in_place(base).and_then(|id| self.processors.get(&id)) else {
@@ -133,7 +133,7 @@ impl State {
     }
 
     /// Cancels the promotions of versions of a processor; returns whether there were any.
-    pub(super) fn cancel_promotions(&mut self, index: LogIndex, base: &str) -> bool {
+    pub(in crate::state) fn cancel_promotions(&mut self, index: LogIndex, base: &str) -> bool {
         let versions: Vec<ProcessorId> = self.versions(base).map(|(_, id)| id).collect();
         let cancelled = versions.iter().filter(|id| self.promotions.remove(id).is_some()).count() > 0;
         versions.into_iter().for_each(|id| self.keep_present(index, id));
@@ -151,7 +151,7 @@ impl State {
     /// Continues promotions: once a version has caught up, the present one is released; once no node owns a segment of
     /// that, it is replaced. Events that the present one sets aside until then are waited for, unless they may be left.
     /// So are the [regressions](Self::regressions) of the other one.
-    pub(super) fn continue_promotions(&mut self, index: LogIndex) {
+    pub(in crate::state) fn continue_promotions(&mut self, index: LogIndex) {
         let wanted: Vec<ProcessorId> = self.promotions.keys().copied().collect();
         for id in wanted {
             let Some(present) = self.processors.get(&id).and_then(|next| self.present_version(next)) else {

@@ -5,7 +5,6 @@
 
 use alloc::{format, string::String};
 
-use super::State;
 use crate::{
     dead_letter::{SequenceKey, SetAside},
     erasure::{compaction::DROPPED_TYPE, loss::LOST_SOURCE},
@@ -14,6 +13,7 @@ use crate::{
     processor::{Processor, SegmentRecord, Stall},
     segment::Segment,
     skips::{Passed, SkippedBy},
+    state::State,
     version::{Added, AddedPhase, Role},
 };
 

@@ -1,6 +1,5 @@
 //! Keeps the [`Skips`] of each processor.
 
-use super::State;
 use crate::{
     criteria::Criteria,
     dead_letter::SequenceKey,
@@ -9,24 +8,25 @@ use crate::{
     replay::Span,
     segment::Segment,
     skips::{SkippedBy, Skips},
+    state::State,
 };
 
 impl State {
     /// Begins the record of a new processor.
-    pub(super) fn begin_skips(&mut self, id: ProcessorId, start: Position) {
+    pub(in crate::state) fn begin_skips(&mut self, id: ProcessorId, start: Position) {
         if self.level >= FeatureLevel::PROCESSES {
             self.skips.insert(id, Skips { start, ..Skips::default() });
         }
     }
 
     /// Begins the records of the processors that earlier releases have run.
-    pub(super) fn begin_all_skips(&mut self) {
+    pub(in crate::state) fn begin_all_skips(&mut self) {
         let skips = |it: &Processor| (it.id, Skips { known_from: it.high().unwrap_or_default(), ..Skips::default() });
         self.skips = self.processors.values().map(skips).collect();
     }
 
     /// Records that a processor may have passed the events so far without selecting them.
-    pub(super) fn on_criteria_changed(&mut self, id: ProcessorId, before: &Criteria) {
+    pub(in crate::state) fn on_criteria_changed(&mut self, id: ProcessorId, before: &Criteria) {
         let head = self.head_of(id);
         let (Some(processor), Some(skips)) = (self.processors.get(&id), self.skips.get_mut(&id)) else { return };
         let high = processor.high().unwrap_or_default();
@@ -40,7 +40,13 @@ impl State {
     }
 
     /// Counts and records the skip of one event.
-    pub(super) fn skip(&mut self, id: ProcessorId, sequence: &SequenceKey, position: Position, by: SkippedBy) {
+    pub(in crate::state) fn skip(
+        &mut self,
+        id: ProcessorId,
+        sequence: &SequenceKey,
+        position: Position,
+        by: SkippedBy,
+    ) {
         let span = Span { from: position, until: position.next(), part: Segment::of_hash(sequence.hash()) };
         self.processors.get_mut(&id).into_iter().for_each(|processor| processor.skipped += 1);
         self.skips.entry(id).and_modify(|skips| skips.add(span, by));

@@ -1,11 +1,11 @@
 //! A processor never replaces the timer of another one. All versions of a processor count as one.
 
-use super::State;
 use crate::{
     command::{Emit, Handled},
     hash,
     id::{ContextId, FeatureLevel, LogIndex, ProcessorId},
     processor::Processor,
+    state::State,
     timer::Effect,
     version::split,
 };
@@ -39,7 +39,7 @@ impl State {
     /// Returns whether a handler would replace the timer of another processor, which has set it since the attempt. The
     /// claim then gets a new epoch, so that its owner discards what it has not stored, and attempts the event again. A
     /// dead letter is attempted again anyway.
-    pub(super) fn loses_timer_key<E>(&mut self, index: LogIndex, context: ContextId, emit: &Emit<E>) -> bool {
+    pub(in crate::state) fn loses_timer_key<E>(&mut self, index: LogIndex, context: ContextId, emit: &Emit<E>) -> bool {
         if !keys_set(emit).any(|key| self.other_timer_owner(emit.processor, context, key).is_some()) {
             return false;
         }
@@ -55,7 +55,7 @@ impl State {
     }
 
     /// Records the owner of the timers that a handler has just set.
-    pub(super) fn own_timers<E>(&mut self, context: ContextId, emit: &Emit<E>) {
+    pub(in crate::state) fn own_timers<E>(&mut self, context: ContextId, emit: &Emit<E>) {
         let processor = self.processors.get(&emit.processor).filter(|_| self.level >= FeatureLevel::SAFE_DEFAULTS);
         let Some(processor) = processor else { return };
         for timer in keys_set(emit).filter_map(|key| self.timers.get(context, key)) {

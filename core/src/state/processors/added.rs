@@ -3,7 +3,6 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-use super::{State, not_found};
 use crate::{
     command::Outcome,
     id::{FeatureLevel, LogIndex, ProcessorId},
@@ -11,6 +10,7 @@ use crate::{
     reason::NotFound,
     replay::{Committed, Replay, ReplayPhase},
     segment::Positions,
+    state::{State, not_found},
     version::{Added, AddedPhase, Role, split},
 };
 
@@ -54,7 +54,7 @@ impl State {
     }
 
     /// Records where a version is that is not in place: later events are replays for it.
-    pub(super) fn begin_added(&mut self, id: ProcessorId) {
+    pub(in crate::state) fn begin_added(&mut self, id: ProcessorId) {
         let processor = self.processors.get(&id).filter(|it| !it.role.is_in_place());
         if let Some(processor) = processor.filter(|_| self.level >= FeatureLevel::RECEIPTS) {
             self.added.insert(id, Added { from: processor.positions(), ..Added::default() });
@@ -82,7 +82,7 @@ impl State {
     }
 
     /// Begins the requested replays. Each passes over all other events, so the processor must be done with those.
-    pub(super) fn continue_added(&mut self, index: LogIndex) {
+    pub(in crate::state) fn continue_added(&mut self, index: LogIndex) {
         let is_ready = |processor: &&Processor| {
             processor.role == Role::Present
                 && processor.dead_letters == 0

@@ -1,11 +1,11 @@
 //! Events that handlers emit are stored, and the event that was handled is done. P4 and P5 depend on these rules.
 
-use super::State;
 use crate::{
     append::{Append, Appended},
     command::{Emit, Handled, Outcome, RefusalReason},
     event::EventContent,
     id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    state::State,
 };
 
 impl State {
@@ -51,7 +51,12 @@ impl State {
 
     /// Stores what a handler emitted for one event and marks this event as done: both, or neither. A repetition stores
     /// nothing.
-    pub(super) fn emit(&mut self, index: LogIndex, context: ContextId, emit: &Emit<impl EventContent>) -> Outcome {
+    pub(in crate::state) fn emit(
+        &mut self,
+        index: LogIndex,
+        context: ContextId,
+        emit: &Emit<impl EventContent>,
+    ) -> Outcome {
         let outcome = match self.is_due(emit) {
             Ok(true) if self.loses_timer_key(index, context, emit) => return Outcome::Refused(RefusalReason::Fenced),
             Ok(true) => self.append(index, context, &emit.append),

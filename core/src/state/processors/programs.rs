@@ -3,12 +3,12 @@
 //! it. So no event is passed by a node whose program does not know its type yet, and none waits for a handler that no
 //! program has any more.
 
-use super::State;
 use crate::{
     canonical::Canonical,
     criteria::Criteria,
     id::FeatureLevel,
     processor::{Definition, Handler},
+    state::State,
 };
 
 /// Set in the numbers of programs, which are announced together with the number of the handlers' version.
@@ -16,7 +16,7 @@ const PROGRAM: u32 = 1 << 31;
 
 impl State {
     /// Returns whether the members have announced different programs for a processor.
-    pub(super) fn has_several_programs(&self, name: &str) -> bool {
+    pub(in crate::state) fn has_several_programs(&self, name: &str) -> bool {
         let mut all = self.programs.values().filter_map(|programs| programs.get(name));
         let first = all.next();
         all.any(|other| Some(other) != first)

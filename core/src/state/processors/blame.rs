@@ -3,7 +3,6 @@
 
 use alloc::vec::Vec;
 
-use super::{State, not_found};
 use crate::{
     blame::{ANNOUNCED_MAX, Crash, Hung, Trouble, Troubles},
     claim::Motion,
@@ -14,6 +13,7 @@ use crate::{
     reason::NotFound,
     segment::Segment,
     skips::SkippedBy,
+    state::{State, not_found},
     timeline::NodeOrWorker,
 };
 
@@ -96,7 +96,7 @@ impl State {
     }
 
     /// Forgets the conclusions of a session that ends, and watches the events that it may have had in flight.
-    pub(super) fn end_troubles(&mut self, index: LogIndex, node: NodeId) {
+    pub(in crate::state) fn end_troubles(&mut self, index: LogIndex, node: NodeId) {
         self.troubles.values_mut().for_each(|troubles| drop(troubles.set(node, Trouble::default())));
         if self.level < FeatureLevel::BLAME {
             return;
@@ -120,7 +120,7 @@ impl State {
 
     /// Cancels the hung calls that an accepted change would wait for, even if it is repeated. A release also lets the
     /// refused events of its segment run again. Returns whether a call was cancelled.
-    pub(super) fn end_waits(&mut self, index: LogIndex, change: &Change) -> bool {
+    pub(in crate::state) fn end_waits(&mut self, index: LogIndex, change: &Change) -> bool {
         let (name, only) = match change {
             Change::Drain(node, true) => {
                 let ids: Vec<ProcessorId> = self.troubles.keys().copied().collect();
@@ -148,7 +148,7 @@ impl State {
 
     /// Cancels the selected hung calls of a processor, by giving their claims new epochs. Returns whether there were
     /// any.
-    pub(super) fn cancel_hung(
+    pub(in crate::state) fn cancel_hung(
         &mut self,
         index: LogIndex,
         id: ProcessorId,
@@ -182,7 +182,7 @@ impl State {
     }
 
     /// Cancels the hung call of an event, and has its segment skip the event. Returns whether there was such a call.
-    pub(super) fn skip_hung(
+    pub(in crate::state) fn skip_hung(
         &mut self,
         index: LogIndex,
         id: ProcessorId,
@@ -199,13 +199,13 @@ impl State {
     }
 
     /// Returns who has skipped an event whose worker reports it as skipped.
-    pub(super) fn skipped_by(&self, id: ProcessorId, hash: u64, position: Position) -> SkippedBy {
+    pub(in crate::state) fn skipped_by(&self, id: ProcessorId, hash: u64, position: Position) -> SkippedBy {
         let is_ordered = self.troubles.get(&id).is_some_and(|troubles| troubles.suspects.is_skipped(hash, position));
         if is_ordered { SkippedBy::Operator } else { SkippedBy::Handler }
     }
 
     /// Lets the refused events in `part` run once more.
-    pub(super) fn pardon(&mut self, id: ProcessorId, part: Segment) {
+    pub(in crate::state) fn pardon(&mut self, id: ProcessorId, part: Segment) {
         self.troubles.get_mut(&id).into_iter().for_each(|troubles| troubles.suspects.pardon(part));
     }
 }

@@ -2,13 +2,13 @@
 
 use alloc::{string::String, vec::Vec};
 
-use super::State;
 use crate::{
     criteria::Criteria,
     id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
     past::{DELETED_PROCESSORS_MAX, FORMER_CRITERIA_MAX, FirstDeadLetters, Former, Past, Reached},
     processor::Processor,
     segment::{Positions, Segment},
+    state::State,
     version::{AddedPhase, split},
 };
 
@@ -99,7 +99,7 @@ impl State {
     }
 
     /// Records the criteria that a version had until now.
-    pub(super) fn remember_criteria(&mut self, id: ProcessorId, criteria: Criteria) {
+    pub(in crate::state) fn remember_criteria(&mut self, id: ProcessorId, criteria: Criteria) {
         let Some(processor) = self.processors.get(&id) else { return };
         let of_added = self.added.get(&id).map(|added| match added.phase {
             AddedPhase::Delivered(..) => (added.range().start, added.from.clone()),
@@ -159,7 +159,7 @@ impl State {
     }
 
     /// Records a processor that is about to be deleted. One that is created again handles all its events as new.
-    pub(super) fn remember_deleted(&mut self, index: LogIndex, id: ProcessorId, name: &str) {
+    pub(in crate::state) fn remember_deleted(&mut self, index: LogIndex, id: ProcessorId, name: &str) {
         self.past.get_mut(name).into_iter().for_each(|past| _ = past.replayed_until.remove(&id));
         if self.versions(name).count() > 1 {
             return;

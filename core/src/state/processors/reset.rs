@@ -2,7 +2,6 @@
 
 use alloc::{borrow::Cow, collections::BTreeMap, string::String};
 
-use super::{Goal, IssuedIds, State, invalid, processor_not_found};
 use crate::{
     command::{Outcome, RefusalReason},
     dead_letter::{DeadLetterQueue, SequenceKey, SetAside},
@@ -10,6 +9,7 @@ use crate::{
     processor::{Handler, Processor},
     reason::Invalid,
     replay::{Committed, HookDone, Replay, ReplayPhase, Reset, ResetTo, Span},
+    state::{Goal, IssuedIds, State, invalid, processor_not_found},
     time::Timestamp,
 };
 
@@ -19,7 +19,7 @@ type Dropped = BTreeMap<SequenceKey, DeadLetterQueue>;
 impl State {
     /// Resets a processor, once its running handlers have ended if the level allows that. Returns how many positions
     /// are passed again, or are skipped, as far as the log knows now.
-    pub(super) fn reset(
+    pub(in crate::state) fn reset(
         &mut self,
         index: LogIndex,
         name: &str,
@@ -73,7 +73,7 @@ impl State {
     }
 
     /// Records that a hook of a replay has run: once, and only of the latest reset.
-    pub(super) fn hook_done(&mut self, index: LogIndex, done: &HookDone) -> Outcome {
+    pub(in crate::state) fn hook_done(&mut self, index: LogIndex, done: &HookDone) -> Outcome {
         if !self.is_active(done.node, done.session) {
             return Outcome::Refused(RefusalReason::Fenced);
         }
@@ -102,7 +102,7 @@ impl State {
     }
 
     /// Ends a running replay once no segment has a replayed event left.
-    pub(super) fn finish_replay(&mut self, index: LogIndex, id: ProcessorId) {
+    pub(in crate::state) fn finish_replay(&mut self, index: LogIndex, id: ProcessorId) {
         let hooks =
             self.processors.get(&id).is_some_and(|it| it.has_hooks(self.level) && self.replayed_added(it).is_none());
         let Some(processor) = self.processors.get_mut(&id) else { return };
@@ -133,7 +133,7 @@ impl State {
 impl Processor {
     /// Moves its tokens and begins the replay. `committed` is the result of the survey. Returns how many positions are
     /// passed again, or are skipped; `None` if there is no replay to end, and then nothing changes.
-    pub(super) fn reset(
+    pub(in crate::state) fn reset(
         &mut self,
         reset: &Reset,
         committed: &Committed,

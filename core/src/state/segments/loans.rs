@@ -2,16 +2,16 @@
 
 use alloc::vec::Vec;
 
-use super::State;
 use crate::{
     dead_letter::{Loan, SequenceKey, WaitsFor},
     id::{LogIndex, NodeId, ProcessorId, SegmentId},
+    state::State,
 };
 
 impl State {
     /// Ends a loan whose holder has not reported a result, and may still be handling the dead letter. The claim of the
     /// segment is renewed, so that a database refuses that holder once another node has written under the new epoch.
-    pub(super) fn take_back(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
+    pub(in crate::state) fn take_back(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
         let Some(processor) = self.processors.get_mut(&id) else { return };
         let loan = processor.set_aside.get_mut(sequence).and_then(|set_aside| set_aside.loan.take());
         if loan.or(processor.recalled.remove(sequence)).is_none() {
@@ -25,7 +25,7 @@ impl State {
 
     /// Decides whether, and to which node, the next try of a sequence is lent: after `own_attempts` attempts to another
     /// capable node, a different one each time if there are several.
-    pub(super) fn lend(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
+    pub(in crate::state) fn lend(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
         let own_attempts = self.limits.own_attempts;
         let segment = self.processors.get(&id).and_then(|p| p.segment_of(sequence.hash())).map(|(id, _)| *id);
         let others = segment.map_or_else(Vec::new, |segment| self.others(id, segment));
@@ -58,7 +58,7 @@ impl State {
     }
 
     /// Returns the nodes that may be given work of this processor, without the segment's owner, in order.
-    pub(super) fn others(&self, id: ProcessorId, segment: SegmentId) -> Vec<NodeId> {
+    pub(in crate::state) fn others(&self, id: ProcessorId, segment: SegmentId) -> Vec<NodeId> {
         let Some(processor) = self.processors.get(&id) else { return Vec::new() };
         let owner = processor.segments.get(&segment).and_then(|record| record.claim.owner);
         let nodes = self.sessions.keys().copied();

@@ -5,7 +5,6 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Goal, State, exists};
 use crate::{
     canonical::Canonical,
     command::{Change, DeadLetterChange, Outcome, Selection},
@@ -13,6 +12,7 @@ use crate::{
     id::{LogIndex, NodeId},
     principal::Principal,
     reason::Existing,
+    state::{Goal, State, exists},
     subject::{ChangeKind, Subject},
     time::Timestamp,
     version::full_name,

@@ -1,6 +1,5 @@
 //! The databases of processors: their receipts, and the repair of those that are behind.
 
-use super::State;
 use crate::{
     checkpoint::{Expected, Receipts, Repair},
     command::{Outcome, RefusalReason},
@@ -8,6 +7,7 @@ use crate::{
     processor::SegmentRecord,
     replay::{ReplayPhase, ResetTo, Span},
     skips::SkippedBy,
+    state::State,
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
@@ -46,14 +46,14 @@ impl State {
     }
 
     /// Records that an operator has skipped events, so that no repair delivers them.
-    pub(super) fn expect_skipped(&mut self, id: ProcessorId, span: Span) {
+    pub(in crate::state) fn expect_skipped(&mut self, id: ProcessorId, span: Span) {
         self.databases.get_mut(&id).into_iter().for_each(|expected| expected.skip(span));
         self.skips.entry(id).and_modify(|skips| skips.add(span, SkippedBy::Operator));
     }
 
     /// Moves the tokens back to the events that the database lacks. As in a reset, all claims are renewed, and the
     /// dead letters from there on are dropped: their events must follow the missing ones.
-    pub(super) fn repair(&mut self, index: LogIndex, id: ProcessorId, repair: &Repair) -> Outcome {
+    pub(in crate::state) fn repair(&mut self, index: LogIndex, id: ProcessorId, repair: &Repair) -> Outcome {
         let (Some(processor), Some(expected)) = (self.processors.get_mut(&id), self.databases.get_mut(&id)) else {
             return OUTDATED;
         };

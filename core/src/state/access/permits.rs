@@ -2,12 +2,12 @@
 
 use core::ops::Bound;
 
-use super::State;
 use crate::{
     access::{Grant, Role},
     context,
     id::ContextId,
     processor::Processor,
+    state::State,
     version::split,
 };
 

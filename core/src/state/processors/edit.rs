@@ -2,7 +2,6 @@
 
 use alloc::sync::Arc;
 
-use super::{State, invalid, not_found, processor_not_found};
 use crate::{
     command::{Change, Outcome, RefusalReason, Selection},
     dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Payload, SequenceKey},
@@ -11,12 +10,13 @@ use crate::{
     limits::{LimitExceeded, LimitName, Limits, Measured},
     processor::{DefinitionEdit, Handler, Kept, Processor},
     reason::{Invalid, NotFound},
+    state::{State, invalid, not_found, processor_not_found},
 };
 
 impl State {
     /// Edits the definition of a processor. Its workers are replaced by their nodes once they have finished what they
     /// handle, so no claim changes and no event is handled again.
-    pub(super) fn edit(&mut self, index: LogIndex, name: &str, edit: &DefinitionEdit) -> Outcome {
+    pub(in crate::state) fn edit(&mut self, index: LogIndex, name: &str, edit: &DefinitionEdit) -> Outcome {
         let limits = self.limits;
         self.id_of(name).into_iter().for_each(|id| self.keep_declared(id));
         let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
@@ -45,7 +45,13 @@ impl State {
     }
 
     /// Edits the named parts of a definition. Its node has found that the others can be kept.
-    pub(super) fn edit_keeping(&mut self, index: LogIndex, name: &str, edit: &DefinitionEdit, kept: Kept) -> Outcome {
+    pub(in crate::state) fn edit_keeping(
+        &mut self,
+        index: LogIndex,
+        name: &str,
+        edit: &DefinitionEdit,
+        kept: Kept,
+    ) -> Outcome {
         match self.processor(name).map(|processor| kept.complete(edit, &processor.definition)) {
             None => processor_not_found(name),
             Some(Err(_)) => Outcome::Refused(RefusalReason::Outdated),
@@ -64,7 +70,7 @@ impl State {
         }
     }
 
-    pub(super) fn set_limits(&mut self, index: LogIndex, limits: Limits) -> Outcome {
+    pub(in crate::state) fn set_limits(&mut self, index: LogIndex, limits: Limits) -> Outcome {
         if let Err(unfit) = limits.check_at(self.level) {
             return Outcome::Refused(unfit.into());
         }
@@ -75,7 +81,7 @@ impl State {
 
     /// Edits the payload of a dead letter. If it is the one that fails, it is tried now, with a new count of attempts:
     /// a try that runs with the previous payload is counted only if it succeeds.
-    pub(super) fn edit_dead_letter(&mut self, index: LogIndex, name: &str, edit: &DeadLetterEdit) -> Outcome {
+    pub(in crate::state) fn edit_dead_letter(&mut self, index: LogIndex, name: &str, edit: &DeadLetterEdit) -> Outcome {
         let (now, max) = (self.recorded, self.limits.edited_bytes_max);
         let DeadLetterEdit { sequence, position, payload } = edit;
         let Some(id) = self.id_of(name) else { return processor_not_found(name) };
@@ -128,7 +134,7 @@ impl State {
 
 impl Processor {
     /// Returns the sequence that is meant. The component 0 means the only one that has set aside such a sequence.
-    pub(super) fn only_set_aside(&self, wanted: &SequenceKey) -> Option<SequenceKey> {
+    pub(in crate::state) fn only_set_aside(&self, wanted: &SequenceKey) -> Option<SequenceKey> {
         let named = Selection::Sequence(wanted.component, wanted.name.clone());
         let mut all = self.set_aside.iter().filter(|(key, set_aside)| named.includes(key, set_aside));
         let (key, _) = all.next()?;

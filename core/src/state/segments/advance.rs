@@ -2,20 +2,20 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-use super::State;
 use crate::{
     command::{Advance, DeadLetterMove, HandOver, Outcome, Progress, RefusalReason, Stale},
     id::{LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::Processor,
     reason::NotFound,
+    state::State,
 };
 
 /// Positions that tokens may not pass, because a dead letter there was refused.
-pub(super) type Held = BTreeMap<SegmentId, Position>;
+pub(in crate::state) type Held = BTreeMap<SegmentId, Position>;
 
 impl State {
     /// Applies the progress of one node. Each item succeeds or fails on its own.
-    pub(super) fn advance(&mut self, index: LogIndex, advance: &Advance) -> Outcome {
+    pub(in crate::state) fn advance(&mut self, index: LogIndex, advance: &Advance) -> Outcome {
         if !self.is_active(advance.node, advance.session) {
             return Outcome::Refused(RefusalReason::Fenced);
         }
@@ -62,7 +62,7 @@ impl State {
     }
 
     /// Hands a claim over to another owner, with its final token, in one entry.
-    pub(super) fn hand_over(&mut self, index: LogIndex, hand_over: &HandOver) -> Outcome {
+    pub(in crate::state) fn hand_over(&mut self, index: LogIndex, hand_over: &HandOver) -> Outcome {
         let HandOver { node, session, processor: id, segment, epoch, next, to, dead_letters } = hand_over;
         let admitted = self.is_active(*node, *session)
             && self
@@ -137,12 +137,12 @@ impl State {
     }
 
     /// Returns the position of the next event for a processor.
-    pub(super) fn head_of(&self, id: ProcessorId) -> Position {
+    pub(in crate::state) fn head_of(&self, id: ProcessorId) -> Position {
         self.processors.get(&id).map_or(Position(0), |processor| self.head(processor.definition.context))
     }
 
     /// Returns whether this session of the node is its present one.
-    pub(super) fn is_active(&self, node: NodeId, session: SessionId) -> bool {
+    pub(in crate::state) fn is_active(&self, node: NodeId, session: SessionId) -> bool {
         self.sessions.get(&node).is_some_and(|live| live.session == session)
     }
 }
