@@ -37,10 +37,12 @@ use std::{
 
 use evener_core::{
     balance::Loads,
-    id::{ClusterId, LogIndex, NodeId, SessionId, Term},
-    interest::Interest,
+    common::{
+        id::{ClusterId, LogIndex, NodeId, SessionId, Term},
+        time::Timestamp,
+    },
+    delivery::interest::Interest,
     state::State,
-    time::Timestamp,
 };
 use evener_store::{Disk, EventReader, Identity, Journal};
 use parking_lot::{MappedRwLockReadGuard, Mutex};
@@ -398,7 +400,7 @@ impl Cluster {
     /// Describes why this node, which has started and has no leader yet, does not vote, and what to do about it.
     #[must_use]
     pub fn withheld_vote(&self) -> Option<String> {
-        use evener_core::election::guard::Objection::{Behind, LacksCommitted, Unanswered, Unheard};
+        use evener_core::membership::election::guard::Objection::{Behind, LacksCommitted, Unanswered, Unheard};
         let raft_status = self.consensus.status();
         let name = |node: &NodeId| raft_status.raft_members.get(node).map_or(self.name_of(*node), |it| it.name.clone());
         let names = |nodes: BTreeSet<NodeId>| nodes.iter().map(name).collect::<Vec<_>>().join(", ");

@@ -4,8 +4,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
     command::RefusalReason,
-    id::{ClusterId, FeatureLevel},
-    limits::Limits,
+    common::{
+        id::{ClusterId, FeatureLevel},
+        limits::Limits,
+    },
 };
 use evener_store::index::{FILTER_BYTES_MAX, PART_EVENTS};
 use uuid::Uuid;
@@ -90,11 +92,11 @@ pub struct Storage {
     /// A hash of where the node runs, which tells it from a node on a snapshot of its disk.
     pub place: u32,
     /// When the data directory was created, if the file system records that.
-    pub created: Option<evener_core::time::Timestamp>,
+    pub created: Option<evener_core::common::time::Timestamp>,
     /// How long a compaction waits for a member that is not ready.
     pub compaction_wait: Duration,
     /// Returns the id by which emitted events name an event of a context.
-    pub cause_id: fn(evener_core::id::ContextId, &evener_core::event::Event) -> Uuid,
+    pub cause_id: fn(evener_core::common::id::ContextId, &evener_core::events::event::Event) -> Uuid,
 }
 
 impl Default for Storage {

@@ -3,9 +3,9 @@
 use std::{error::Error as _, time::Duration};
 
 use evener_core::{
-    append::{OnlyStubs, Refusal},
     command::RefusalReason,
-    id::NodeId,
+    common::id::NodeId,
+    events::append::{OnlyStubs, Refusal},
 };
 use evener_store::{archive::Unavailable, events::ReadError};
 
@@ -115,7 +115,7 @@ impl Error {
     }
 
     /// Returns the error of a request that came before the log, at this level, was upgraded to this build.
-    pub(crate) fn not_upgraded(level: evener_core::id::FeatureLevel) -> Self {
+    pub(crate) fn not_upgraded(level: evener_core::common::id::FeatureLevel) -> Self {
         let why = format!(
             "this node's log is still at feature level {level}, so nothing was changed; start a majority of the voters \
              with this build, or let this node catch up"

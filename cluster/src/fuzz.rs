@@ -4,12 +4,13 @@ use std::{io::Cursor, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use evener_core::{
-    canonical::samples::outcomes,
-    command::Admit,
-    fuzz::Decoder,
-    id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId},
-    member::Member,
-    time::Timestamp,
+    command::{Admit, canonical::samples::outcomes},
+    common::{
+        fuzz::Decoder,
+        id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId},
+        time::Timestamp,
+    },
+    membership::member::Member,
 };
 use evener_store::{codec, fuzz::commands, payload::EncodedCommand};
 use serde::{Serialize, de::DeserializeOwned};

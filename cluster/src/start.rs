@@ -8,11 +8,11 @@ use std::{
 };
 
 use evener_core::{
-    election::{
+    common::id::{ClusterId, Incarnation, NodeId},
+    membership::election::{
         ElectionStatus,
         guard::{Held, VoteGuard},
     },
-    id::{ClusterId, Incarnation, NodeId},
 };
 use evener_store::{
     ChunkDisk, Disk, EventReader, Identity, Journal, JournalSettings, OpenError, Recovered, archive::Archive,

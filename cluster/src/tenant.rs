@@ -1,8 +1,8 @@
-//! The tenant for which a task works, and its shares of bounded resources: see [`evener_core::fairness`].
+//! The tenant for which a task works, and its shares of bounded resources: see [`evener_core::common::fairness`].
 
 use std::sync::Arc;
 
-use evener_core::fairness::{Grant, Tenant, Usage};
+use evener_core::common::fairness::{Grant, Tenant, Usage};
 use parking_lot::Mutex;
 use tokio::task::futures::TaskLocalFuture;
 

@@ -1,6 +1,6 @@
 //! Unique ids that a process generates, all derived from the random id that it was started with.
 
-use evener_core::hash::xxh64;
+use evener_core::common::hash::xxh64;
 use uuid::{Builder, Uuid};
 
 /// The purpose of an id. Ids for different purposes differ.

@@ -4,11 +4,11 @@
 //! database keeps the highest epoch it has seen for each segment of a processor, by id *and* mask, and refuses an event
 //! if a segment that shares hashes with the event's segment (their ids agree in all bits set in both masks)
 //! has a higher one. The database knows nothing else. So every handler of an event of the segment receives the claim's
-//! epoch, including the holder of a [loan](crate::dead_letter::Loan) out of the segment, and the epoch grows whenever
-//! *any* lease in the segment is taken from a node that may still be handling events under it: with every change of
-//! owner, with every loan that is taken back, and with every split and merge, which give each new segment an epoch
-//! above all previous ones. Thus the holder of a lease has a higher epoch than all previous holders, and a delayed
-//! write is refused once a newer holder has written, whatever the segments were at the time.
+//! epoch, including the holder of a [loan](crate::processor::dead_letter::Loan) out of the segment, and the epoch grows
+//! whenever *any* lease in the segment is taken from a node that may still be handling events under it: with every
+//! change of owner, with every loan that is taken back, and with every split and merge, which give each new segment an
+//! epoch above all previous ones. Thus the holder of a lease has a higher epoch than all previous holders, and a
+//! delayed write is refused once a newer holder has written, whatever the segments were at the time.
 //!
 //! The id alone would not be enough: segment 1 is cut out of segment 0, and a former owner of segment 0 checks the row
 //! of segment 0 only. A check of each row of the user's data would not be enough either: rows that are inserted or
@@ -18,7 +18,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
+use crate::common::{
     id::{Epoch, LogIndex, NodeId},
     time::Timestamp,
 };

@@ -7,9 +7,11 @@
 use std::{fs, hint::black_box, time::Instant};
 
 use evener_core::{
-    append::{Request, Stamp},
-    event::{DataKind, Event},
-    id::Position,
+    common::id::Position,
+    events::{
+        append::{Request, Stamp},
+        event::{DataKind, Event},
+    },
 };
 use evener_store::{
     fields::{Fields, fields_of},

@@ -7,12 +7,16 @@ use std::{hint::black_box, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use evener_core::{
-    append::{Append, Appended},
     command::{Command, Entry, Outcome},
-    criteria::{Criteria, Criterion},
-    event::{DataKind, Event},
-    id::{ClusterId, ContextId, LogIndex, Position, Term},
-    time::Timestamp,
+    common::{
+        id::{ClusterId, ContextId, LogIndex, Position, Term},
+        time::Timestamp,
+    },
+    events::{
+        append::{Append, Appended},
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+    },
 };
 use evener_store::{
     ApplyResult, Disk, EventReader, FileDisk, Frame, FrameKind, Journal, JournalSettings,

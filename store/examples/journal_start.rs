@@ -5,7 +5,7 @@
 
 use std::{error::Error, fs, sync::Arc, sync::mpsc::channel, time::Instant};
 
-use evener_core::{
+use evener_core::common::{
     id::{ContextId, LogIndex, Position, Term},
     time::Timestamp,
 };

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use evener_core::{
+use evener_core::common::{
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
 };

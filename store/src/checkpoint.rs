@@ -8,10 +8,12 @@ use std::io;
 
 use bytes::Bytes;
 use evener_core::{
+    common::{
+        id::{ContextId, LogIndex, Position, Term},
+        time::Timestamp,
+    },
     erasure::Safeguards,
-    id::{ContextId, LogIndex, Position, Term},
     state::State,
-    time::Timestamp,
 };
 
 use crate::{

@@ -18,7 +18,7 @@
 
 use std::io;
 
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 
 use crate::{
     disk::{Disk, Op},

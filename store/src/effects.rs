@@ -4,13 +4,15 @@
 use std::cmp::Ordering;
 
 use evener_core::{
-    append::{History, Request},
-    criteria::{Criteria, Criterion},
-    event::Event,
-    id::{ContextId, LogIndex, Position, ProcessorId},
-    process::EmitOrigin,
+    common::id::{ContextId, LogIndex, Position, ProcessorId},
+    effects::process::EmitOrigin,
+    events::{
+        append::{History, Request},
+        criteria::{Criteria, Criterion},
+        event::Event,
+        timer::{Due, NewTimer, Pending, TimerChange, record},
+    },
     state::State,
-    timer::{Due, NewTimer, Pending, TimerChange, record},
 };
 use uuid::Uuid;
 

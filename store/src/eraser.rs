@@ -9,15 +9,17 @@ use std::{
 };
 
 use evener_core::{
-    criteria::{Criteria, Criterion},
+    common::id::{ContextId, LogIndex, Position, ProcessorId},
     erasure::{
         ChunkCopies, ChunkRecord, Copies, Rules, Storage, compaction::Compacted, loss::is_lost, reported_failure,
         snapshot_context, snapshot_of,
     },
-    event::EventContent,
-    id::{ContextId, LogIndex, Position, ProcessorId},
+    events::{
+        criteria::{Criteria, Criterion},
+        event::EventContent,
+        timer::record,
+    },
     state::State,
-    timer::record,
 };
 
 pub use self::survey::{

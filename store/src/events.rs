@@ -26,10 +26,14 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use evener_core::{
-    criteria::{Criteria, Matcher},
-    event::Event,
-    id::{ContextId, LogIndex, Position, Revision},
-    time::Timestamp,
+    common::{
+        id::{ContextId, LogIndex, Position, Revision},
+        time::Timestamp,
+    },
+    events::{
+        criteria::{Criteria, Matcher},
+        event::Event,
+    },
 };
 
 use self::{

@@ -20,11 +20,11 @@
 
 use bytes::Bytes;
 use evener_core::{
+    common::id::{ContextId, LogIndex, Term},
     erasure::{
         compaction::{BASELINE_END, COMPACTED, SEALING},
         loss::{LOST, LOST_END},
     },
-    id::{ContextId, LogIndex, Term},
 };
 
 /// Bytes before the payload.

@@ -4,10 +4,12 @@
 use bytes::Bytes;
 use evener_core::{
     command::{Command, Entry},
-    fuzz::Decoder,
-    id::{ClusterId, ContextId, Incarnation, LogIndex, NodeId, Position, Term},
+    common::{
+        fuzz::Decoder,
+        id::{ClusterId, ContextId, Incarnation, LogIndex, NodeId, Position, Term},
+        time::Timestamp,
+    },
     state::State,
-    time::Timestamp,
 };
 use uuid::Uuid;
 use xxhash_rust::xxh3::Xxh3;

@@ -13,11 +13,13 @@ use std::{
 };
 
 use evener_core::{
-    append::History,
-    criteria::Criterion,
+    common::id::{ContextId, Position, Revision},
     erasure::compaction::DROPPED_TYPE,
-    event::{Event, EventContent},
-    id::{ContextId, Position, Revision},
+    events::{
+        append::History,
+        criteria::Criterion,
+        event::{Event, EventContent},
+    },
 };
 use smallvec::SmallVec;
 use uuid::Uuid;
@@ -162,7 +164,7 @@ impl History for HistorySearch<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use evener_core::event::Event;
+    use evener_core::events::event::Event;
 
     use super::*;
     use crate::{

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use evener_core::id::{ClusterId, Incarnation, NodeId};
+use evener_core::common::id::{ClusterId, Incarnation, NodeId};
 use uuid::Uuid;
 
 use crate::{
@@ -107,7 +107,7 @@ impl Identity {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::id::LogIndex;
+    use evener_core::common::id::LogIndex;
 
     use super::*;
     use crate::disk::MemoryDisk;

@@ -17,12 +17,13 @@ use std::{
 };
 
 use evener_core::{
-    append::Appended,
     command::{Entry, Outcome},
+    common::{
+        id::{ContextId, LogIndex, Position, Revision},
+        time::Timestamp,
+    },
     erasure::compaction::Compaction,
-    event::EventContent,
-    id::{ContextId, LogIndex, Position, Revision},
-    time::Timestamp,
+    events::{append::Appended, event::EventContent},
 };
 use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
@@ -367,7 +368,7 @@ impl Index {
         self.in_part(wanted.context, start, |part| select::select(part, wanted, from, to, max))
     }
 
-    /// Returns the positions of the first `max` events that have this [cause](evener_core::causation::key).
+    /// Returns the positions of the first `max` events that have this [cause](evener_core::events::causation::key).
     pub(crate) fn effects(&self, context: ContextId, cause: &str, max: usize) -> io::Result<Vec<Position>> {
         let (mut from, head, mut found) =
             (self.first(context).max(self.start(context)), self.head(context), Vec::new());

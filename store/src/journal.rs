@@ -21,7 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::id::{LogIndex, Term};
+use evener_core::common::id::{LogIndex, Term};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::Xxh3;
 

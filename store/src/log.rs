@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use evener_core::id::{LogIndex, Term};
+use evener_core::common::id::{LogIndex, Term};
 
 use crate::{
     chunk::{CHUNK_HEADER_BYTES, is_full},

@@ -1,11 +1,11 @@
 //! Compares a copy of a chunk with the log that it is to become part of, and places it as
-//! [`evener_core::log_match`] decides.
+//! [`evener_core::membership::log_match`] decides.
 
 use std::io;
 
 use evener_core::{
-    id::LogIndex,
-    log_match::{Comparison, Placement},
+    common::id::LogIndex,
+    membership::log_match::{Comparison, Placement},
 };
 
 use crate::{

@@ -3,9 +3,9 @@
 //! An append rewrites the block that holds the frames before it, and a power cut may garble any sector of a write in
 //! flight. So an invalid frame near the end may be an old one, and nothing on this disk tells. The directory is marked
 //! before such a tail is cut off, and the mark stays until a leader has caught the node up. Meanwhile
-//! [`evener_core::election::guard`] restricts its votes.
+//! [`evener_core::membership::election::guard`] restricts its votes.
 
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 
 use crate::{
     disk::{Disk, Op},

@@ -16,11 +16,15 @@
 
 use bytes::Bytes;
 use evener_core::{
-    append::{Append, Condition, Expect, Request, Stamp},
     command::{Command, Entry},
-    event::{Event, EventContent},
-    id::{ContextId, LogIndex, Position, Revision},
-    time::Timestamp,
+    common::{
+        id::{ContextId, LogIndex, Position, Revision},
+        time::Timestamp,
+    },
+    events::{
+        append::{Append, Condition, Expect, Request, Stamp},
+        event::{Event, EventContent},
+    },
 };
 use prefetch_index::prefetch_index;
 use uuid::Uuid;

@@ -1,16 +1,18 @@
-//! Finds in the log what the [rules of processes](evener_core::process) ask about.
+//! Finds in the log what the [rules of processes](evener_core::effects::process) ask about.
 
 pub mod live;
 
 use std::{collections::BTreeSet, io};
 
 use evener_core::{
-    causation,
-    criteria::{Criteria, Criterion},
-    event::Event,
-    id::{ContextId, Position},
-    process::{self, AsOf, CHANGE_TIME_MAX, END_TYPE, EmitOrigin, LATE_EXTENSION, START_EXTENSION},
-    timer::{Schedule, record},
+    common::id::{ContextId, Position},
+    effects::process::{self, AsOf, CHANGE_TIME_MAX, END_TYPE, EmitOrigin, LATE_EXTENSION, START_EXTENSION},
+    events::{
+        causation,
+        criteria::{Criteria, Criterion},
+        event::Event,
+        timer::{Schedule, record},
+    },
 };
 use uuid::Uuid;
 

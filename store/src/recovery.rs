@@ -22,7 +22,7 @@ mod unconfirmed;
 
 use std::io;
 
-use evener_core::id::{ClusterId, LogIndex};
+use evener_core::common::id::{ClusterId, LogIndex};
 
 use crate::{
     apply_result::ApplyResult,

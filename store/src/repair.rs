@@ -4,7 +4,7 @@
 use std::io;
 
 use bytes::Bytes;
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 
 use crate::{
     chunk::{CHUNK_DIR, chunk_file},

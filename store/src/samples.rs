@@ -13,15 +13,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evener_core::{
-    append::{Append, Appended},
     command::{Command, Emit, Entry, Handled, Outcome},
-    criteria::{Criteria, Criterion},
+    common::{
+        id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Term},
+        time::Timestamp,
+    },
     erasure::{
         ChunkRecord, Copies, Erase, Erasure, Key, Object, Rules, Safeguards, Stage, Storage, StorageChange, Target,
     },
-    event::{DataKind, Event},
-    id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Term},
-    time::Timestamp,
+    events::{
+        append::{Append, Appended},
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+    },
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
 use uuid::Uuid;
@@ -128,7 +132,7 @@ impl Log {
                         (events, true, Outcome::Appended(Appended { first: head, next, repeated: false }))
                     }
                     SampleCommand::Refused(events) => {
-                        (events, false, Outcome::AppendRefused(evener_core::append::Refusal::Retry))
+                        (events, false, Outcome::AppendRefused(evener_core::events::append::Refusal::Retry))
                     }
                     SampleCommand::Repeated(events) => {
                         let first = Position(0);
@@ -346,8 +350,8 @@ pub(crate) fn storage() -> Storage {
 
 /// Returns timers in which every field is set.
 #[cfg(test)]
-pub(crate) fn timers() -> evener_core::timer::Timers {
-    use evener_core::timer::{Pending, Schedule, Timers};
+pub(crate) fn timers() -> evener_core::events::timer::Timers {
+    use evener_core::events::timer::{Pending, Schedule, Timers};
     let mut schedule = Schedule::default();
     schedule.set("a", Some(Pending { due: Timestamp(9), record: Position(1), entry: LogIndex(2) }));
     schedule.set("b", Some(Pending { due: Timestamp(8), record: Position(3), entry: LogIndex(4) }));

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 
 use crate::{
     chunk::{CHUNK_HEADER_BYTES, chunk_file, is_full},

@@ -3,8 +3,8 @@
 use std::io;
 
 use evener_core::{
+    common::id::{LogIndex, Term},
     erasure::compaction::{BASELINE_END, SEALING},
-    id::{LogIndex, Term},
 };
 
 use crate::{

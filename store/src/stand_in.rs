@@ -12,15 +12,19 @@ use std::{
 
 use bytes::Bytes;
 use evener_core::{
-    append::Append,
     command::Command,
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::{
         compaction::{BASELINE_END, SEALING},
         loss::{LOST, LOST_END, stub_id},
     },
-    event::{DataKind, Event},
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
+    events::{
+        append::Append,
+        event::{DataKind, Event},
+    },
 };
 use xxhash_rust::xxh3::Xxh3;
 

@@ -4,12 +4,14 @@
 use std::io;
 
 use evener_core::{
-    append::{Append, Expect, Refusal, Request, Stamp},
     command::Command,
-    criteria::Criteria,
-    event::Event,
-    id::{ContextId, Position},
-    timer::{Recurrence, TimerChange, record, revisions, transfer},
+    common::id::{ContextId, Position},
+    events::{
+        append::{Append, Expect, Refusal, Request, Stamp},
+        criteria::Criteria,
+        event::Event,
+        timer::{Recurrence, TimerChange, record, revisions, transfer},
+    },
 };
 use uuid::Uuid;
 
@@ -105,10 +107,12 @@ impl StoredTimer {
 #[cfg(test)]
 mod tests {
     use evener_core::{
-        append::{Condition, Expected},
-        event::DataKind,
-        time::Timestamp,
-        timer::{Due, NewTimer},
+        common::time::Timestamp,
+        events::{
+            append::{Condition, Expected},
+            event::DataKind,
+            timer::{Due, NewTimer},
+        },
     };
 
     use super::*;

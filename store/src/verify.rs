@@ -7,8 +7,8 @@
 use std::io;
 
 use evener_core::{
+    common::id::{ContextId, LogIndex, Position, Term},
     erasure::compaction::Compacted,
-    id::{ContextId, LogIndex, Position, Term},
 };
 use xxhash_rust::xxh3::Xxh3;
 

@@ -2,7 +2,7 @@
 //! to a decoder and checks the result. It is not guided by coverage (`tests/guided` is), so the samples
 //! cover every form that a decoder accepts, and the mutations target lengths, varints and JSON.
 
-use evener_core::fuzz::Decoder;
+use evener_core::common::fuzz::Decoder;
 
 pub mod mutate;
 pub mod run;

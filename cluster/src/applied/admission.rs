@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use evener_core::{
-    id::{ClusterId, FeatureLevel, Incarnation, NodeId},
-    removal::Removal,
+    common::id::{ClusterId, FeatureLevel, Incarnation, NodeId},
+    membership::removal::Removal,
     state::State,
 };
 

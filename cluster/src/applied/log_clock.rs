@@ -12,10 +12,12 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    clocks::{self, CLOCK_OFF_MAX, LOG_AHEAD_MAX},
+    common::{
+        id::{LogIndex, Term},
+        time::Timestamp,
+    },
     erasure::retention::Ages,
-    id::{LogIndex, Term},
-    time::Timestamp,
+    membership::clocks::{self, CLOCK_OFF_MAX, LOG_AHEAD_MAX},
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -179,7 +181,7 @@ impl Clock for LogClock {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::{command::Entry, id::ContextId};
+    use evener_core::{command::Entry, common::id::ContextId};
 
     use super::*;
     use crate::net::sim_wire::SimClock;

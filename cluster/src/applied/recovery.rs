@@ -12,10 +12,12 @@ use std::{
 
 use evener_core::{
     command::{Change, Command, Entry, Operate, Outcome},
+    common::{
+        id::{ClusterId, ContextId, LogIndex, NodeId},
+        time::Timestamp,
+    },
     erasure::{StorageChange, loss::LossChange},
-    event::EventContent,
-    id::{ClusterId, ContextId, LogIndex, NodeId},
-    time::Timestamp,
+    events::event::EventContent,
 };
 use evener_store::{
     ApplyResult, Checkpoint, Disk, Identity, Journal, OpenError, Recovered,
@@ -419,11 +421,13 @@ const SETTLE_WAIT: Duration = Duration::from_secs(10);
 #[cfg(test)]
 mod tests {
     use evener_core::{
-        append::{Append, Request, Stamp},
         command::{Admit, Bootstrap},
-        context,
-        event::Event,
-        id::{FeatureLevel, Position, Term},
+        common::id::{FeatureLevel, Position, Term},
+        events::{
+            append::{Append, Request, Stamp},
+            context,
+            event::Event,
+        },
     };
     use evener_store::disk::MemoryDisk;
     use uuid::Uuid;

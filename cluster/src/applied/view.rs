@@ -5,12 +5,11 @@ use std::io;
 
 use bytes::Bytes;
 use evener_core::{
-    append::Appended,
     command::{Entry, Outcome},
+    common::id::{ContextId, LogIndex, Position, Term},
     erasure::compaction::Step,
-    event::EventContent,
-    id::{ContextId, LogIndex, Position, Term},
-    log_match::Digests,
+    events::{append::Appended, event::EventContent},
+    membership::log_match::Digests,
     state::State,
 };
 use evener_store::{ApplyResult, Checkpoint, baseline::Baseline, codec};

@@ -1,13 +1,12 @@
-//! Wakes the processors and tails that an applied entry concerns: see [`evener_core::interest`].
+//! Wakes the processors and tails that an applied entry concerns: see [`evener_core::delivery::interest`].
 
 use std::sync::Arc;
 
 use evener_core::{
-    append::Appended,
     command::{Command, Entry, Outcome},
-    event::EventContent,
-    id::{LogIndex, Position},
-    interest::{Interest, Interests, WatcherId},
+    common::id::{LogIndex, Position},
+    delivery::interest::{Interest, Interests, WatcherId},
+    events::{append::Appended, event::EventContent},
     state::State,
 };
 use evener_store::index::Index;

@@ -8,8 +8,8 @@
 use std::io;
 
 use evener_core::{
-    id::{LogIndex, NodeId},
-    log_match::diverged_by,
+    common::id::{LogIndex, NodeId},
+    membership::log_match::diverged_by,
 };
 use evener_store::{FrameKind, Journal, checkpoint};
 

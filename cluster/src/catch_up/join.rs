@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, io, time::Duration};
 use bytes::Bytes;
 use evener_core::{
     command::{Admit, Bootstrap, Command, Outcome, RefusalReason},
-    id::{ClusterId, Incarnation, NodeId},
-    member::Member,
+    common::id::{ClusterId, Incarnation, NodeId},
+    membership::member::Member,
 };
 use evener_store::{
     Disk, Identity, Journal,
@@ -214,7 +214,7 @@ fn check_name(name: &str) -> Result<(), StartError> {
             "a node's name may have at most {NODE_NAME_BYTES_MAX} bytes, but this one has {}; choose another",
             name.len()
         )
-    } else if let Err(error) = evener_core::name::check(name) {
+    } else if let Err(error) = evener_core::common::name::check(name) {
         format!("the node's name {name:?} {error}; choose another")
     } else {
         return Ok(());

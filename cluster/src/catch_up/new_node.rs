@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 
-use evener_core::{id::LogIndex, log_match::Placement};
+use evener_core::{common::id::LogIndex, membership::log_match::Placement};
 use evener_store::{Disk, derived, log_match, repair};
 use tokio::time::{Instant, sleep};
 

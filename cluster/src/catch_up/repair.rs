@@ -5,7 +5,10 @@ mod to_baseline;
 
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
-use evener_core::{election::guard::Held, id::LogIndex, id::Term, log_match::Placement};
+use evener_core::{
+    common::id::{LogIndex, Term},
+    membership::{election::guard::Held, log_match::Placement},
+};
 use evener_store::{
     Damage, Disk, Identity, JournalSettings, OpenError,
     chunk::chunk_file,

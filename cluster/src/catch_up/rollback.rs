@@ -3,15 +3,15 @@
 //! Each heartbeat says how many entries its sender has both synced and seen committed, and the term
 //! of its vote. Neither ever decreases, whatever leaders follow, and each member remembers the most that it was told.
 //! So a node asks every member once after its start, and reports nothing to a member before that has answered. How many
-//! answers it needs to vote is the rule of [`evener_core::election::guard`]. If no member has been running since the
-//! copy was made, only a leader can detect the loss, see `raft::acknowledged`.
+//! answers it needs to vote is the rule of [`evener_core::membership::election::guard`]. If no member has been running
+//! since the copy was made, only a leader can detect the loss, see `raft::acknowledged`.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    election::guard::Held,
-    id::{Incarnation, NodeId},
+    common::id::{Incarnation, NodeId},
+    membership::election::guard::Held,
 };
 use evener_store::{Disk, Journal, rejoin::Rejoin};
 use futures::future::join_all;

@@ -6,15 +6,21 @@ use std::{
 };
 
 use evener_core::{
-    append::{self, Appended, Checked, Refusal, Request, Stamp},
-    command::{Outcome, RefusalReason},
-    context,
-    event::EventContent,
-    id::{ContextId, LogIndex, Position},
-    idempotency::key_tag,
-    limits::Limits,
-    read_version::ReadVersion,
-    reason::{Invalid, NotFound},
+    command::{
+        Outcome, RefusalReason,
+        reason::{Invalid, NotFound},
+    },
+    common::{
+        id::{ContextId, LogIndex, Position},
+        limits::Limits,
+    },
+    events::{
+        append::{self, Appended, Checked, Refusal, Request, Stamp},
+        context,
+        event::EventContent,
+        idempotency::key_tag,
+        read_version::ReadVersion,
+    },
 };
 use evener_store::{
     events::PAGE_PROBES_MAX,

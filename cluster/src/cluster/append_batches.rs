@@ -6,10 +6,12 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use evener_core::{
-    append::{Append, Appended, Checked, Request},
     command::{Command, Outcome},
-    event::EventContent,
-    id::{ContextId, LogIndex},
+    common::id::{ContextId, LogIndex},
+    events::{
+        append::{Append, Appended, Checked, Request},
+        event::EventContent,
+    },
 };
 use futures::future::{self, BoxFuture, Either, FutureExt};
 use tokio::time::{Instant, timeout};

@@ -3,9 +3,11 @@
 use std::{collections::BTreeMap, io};
 
 use evener_core::{
+    common::{
+        id::{FeatureLevel, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::compaction::Step,
-    id::{FeatureLevel, LogIndex, Position},
-    time::Timestamp,
 };
 use evener_store::{
     ChunkInfo, Damage,

@@ -1,12 +1,16 @@
 //! Events that handlers emitted: each command is checked against the history applied here, then proposed to the log.
 
 use evener_core::{
-    append::{self, Append, Checked, History, Refusal, Request},
     command::{Command, Emit, Outcome, commands_of},
-    event::Event,
-    id::{ContextId, LogIndex},
-    limits::Limits,
-    timer::TimerChange,
+    common::{
+        id::{ContextId, LogIndex},
+        limits::Limits,
+    },
+    events::{
+        append::{self, Append, Checked, History, Refusal, Request},
+        event::Event,
+        timer::TimerChange,
+    },
 };
 use evener_store::history::{HistorySearch, SHORT_CHECK_PROBES_MAX};
 use futures::future::try_join_all;

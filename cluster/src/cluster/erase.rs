@@ -5,13 +5,12 @@ use std::time::Duration;
 pub use evener_core::erasure::requests::Selector;
 use evener_core::{
     command::{Command, Outcome},
-    conceal::is_concealed,
-    context,
+    common::id::{ContextId, Position},
     erasure::{
         Erase, RULES_MAX, StorageChange, Target,
         requests::{ERASURES_PENDING_MAX, Mark},
     },
-    id::{ContextId, Position},
+    events::{conceal::is_concealed, context},
 };
 use evener_store::{
     EventReader,

@@ -3,8 +3,8 @@
 use std::{io, time::Duration};
 
 use evener_core::{
+    common::id::LogIndex,
     erasure::ownership::{Examination, ObjectId, OwnershipChange, Unrecorded},
-    id::LogIndex,
 };
 use evener_store::{ChunkInfo, chunk::is_full};
 use tokio::time::sleep;

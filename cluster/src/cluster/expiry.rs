@@ -3,14 +3,15 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    criteria::Criteria,
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::{
         retention::{Hold, lateness_max},
         snapshot_context, snapshot_tag,
     },
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
-    timer::record,
+    events::{criteria::Criteria, timer::record},
 };
 use evener_store::{
     events::Query,

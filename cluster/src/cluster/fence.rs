@@ -12,12 +12,11 @@ use std::io;
 
 use bytes::Bytes;
 use evener_core::{
+    common::{hash::xxh64, id::Term},
     erasure::{
         StorageChange,
         ownership::{Dispute, Fence, Markers, ObjectId, OwnershipChange, Site, Unrecorded},
     },
-    hash::xxh64,
-    id::Term,
 };
 
 use super::{Cluster, storage::request};

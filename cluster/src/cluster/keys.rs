@@ -1,13 +1,15 @@
-//! The part of appends in [idempotency keys](evener_core::idempotency).
+//! The part of appends in [idempotency keys](evener_core::events::idempotency).
 
 use evener_core::{
-    append::{Append, Checked, Condition, Request, Stamp},
     command::Command,
-    event::EventContent,
-    id::{ContextId, FeatureLevel, LogIndex, Position},
-    idempotency::{KeySpace, key_tag},
-    timer::{Effect, Guard, TimerChange},
-    tracking::Tracking,
+    common::id::{ContextId, FeatureLevel, LogIndex, Position},
+    events::{
+        append::{Append, Checked, Condition, Request, Stamp},
+        event::EventContent,
+        idempotency::{KeySpace, key_tag},
+        timer::{Effect, Guard, TimerChange},
+        tracking::Tracking,
+    },
 };
 use tokio::time::Instant;
 

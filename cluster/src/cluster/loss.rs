@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, io, ops::Bound, time::Duration};
 
 use evener_core::{
+    common::id::{ContextId, LogIndex},
     erasure::{
         ChunkCopies, ChunkRecord, Object, StorageChange,
         loss::LossChange,
         ownership::{Examination, ObjectId, OwnershipChange},
     },
-    id::{ContextId, LogIndex},
 };
 use evener_store::{
     archive::Unavailable,

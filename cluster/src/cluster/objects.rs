@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, io, mem, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
+    common::id::LogIndex,
     erasure::{
         Object, StorageChange,
         ownership::{ObjectId, OwnershipChange, Unrecorded},
     },
-    id::LogIndex,
 };
 use evener_store::{chunk::chunk_file_bytes_max, chunk_disk::Packed, repair, verify};
 use tokio::time::timeout;

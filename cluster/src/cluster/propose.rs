@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use evener_core::{
-    append::Refusal,
     command::{Command, Outcome},
-    id::{ContextId, FeatureLevel, LogIndex},
+    common::id::{ContextId, FeatureLevel, LogIndex},
+    events::append::Refusal,
 };
 
 use super::Cluster;

@@ -2,11 +2,11 @@
 
 use evener_core::{
     command::{Command, Outcome},
+    common::id::{ContextId, LogIndex},
     erasure::{
         StorageChange,
         compaction::{CompactionChange, SEALING},
     },
-    id::{ContextId, LogIndex},
 };
 
 use super::Cluster;

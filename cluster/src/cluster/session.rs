@@ -5,9 +5,11 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use evener_core::{
     balance::{self, BalanceView, Loads},
     command::{Assign, Command, Entry},
-    id::{ContextId, NodeId, SessionId},
+    common::{
+        id::{ContextId, NodeId, SessionId},
+        time::{Moment, Timestamp},
+    },
     state::State,
-    time::{Moment, Timestamp},
 };
 use evener_store::codec;
 use tokio::time::Instant;

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration
 
 use evener_core::{
     command::{Command, Outcome},
-    election::is_quorum,
-    id::NodeId,
+    common::id::NodeId,
+    membership::election::is_quorum,
 };
 use evener_store::Identity;
 use futures::future::join_all;

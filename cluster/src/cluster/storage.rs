@@ -12,11 +12,11 @@ use std::{
 
 use bytes::Bytes;
 use evener_core::{
+    common::id::{ContextId, LogIndex, Position, Term},
     erasure::{
         ChunkRecord, Object, StorageChange,
         ownership::{Dispute, ObjectId, OwnershipChange},
     },
-    id::{ContextId, LogIndex, Position, Term},
 };
 use evener_store::{
     archive::{Archive, Bucket, Reply},

@@ -35,11 +35,12 @@ mod upgrades;
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use evener_core::{
-    append::Request,
     command::Command,
-    event::Event,
-    id::{ContextId, Position},
-    time::Timestamp,
+    common::{
+        id::{ContextId, Position},
+        time::Timestamp,
+    },
+    events::{append::Request, event::Event},
 };
 use evener_store::{
     Disk,

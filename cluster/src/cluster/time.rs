@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use evener_core::{
-    clocks,
+    common::{id::NodeId, time::Timestamp},
     erasure::{
         StorageChange,
         retention::{RetentionChange, TimeResets},
     },
-    id::NodeId,
-    time::Timestamp,
+    membership::clocks,
 };
 use tokio::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Setting and cancelling timers, in the steps that [`evener_core::timer`] describes.
+//! Setting and cancelling timers, in the steps that [`evener_core::events::timer`] describes.
 
 mod again;
 mod cancel;
@@ -13,13 +13,17 @@ mod renewal;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use evener_core::{
-    append::{Append, Appended, Checked, Refusal, Request, Stamp},
     command::{Command, Outcome, commands_of},
+    common::{
+        id::{ContextId, FeatureLevel, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::compaction::DROPPED_TYPE,
-    id::{ContextId, FeatureLevel, LogIndex, Position},
-    time::Timestamp,
-    timer::{self, Effect, Guard, NewTimer, Record, TimerChange},
-    tracking::Tracking,
+    events::{
+        append::{Append, Appended, Checked, Refusal, Request, Stamp},
+        timer::{self, Effect, Guard, NewTimer, Record, TimerChange},
+        tracking::Tracking,
+    },
 };
 use evener_store::{payload::EncodedCommand, timer::to_record};
 use futures::future::try_join_all;

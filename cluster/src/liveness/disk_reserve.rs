@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use evener_core::id::NodeId;
+use evener_core::common::id::NodeId;
 use evener_store::disk::Space;
 
 use crate::raft::RaftStatus;

@@ -30,11 +30,11 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use evener_core::{
-    clocks,
-    election::guard::Held,
-    id::{LogIndex, NodeId, Term},
-    log_match::Digest,
-    time::Timestamp,
+    common::{
+        id::{LogIndex, NodeId, Term},
+        time::Timestamp,
+    },
+    membership::{clocks, election::guard::Held, log_match::Digest},
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -2,15 +2,17 @@
 //!
 //! The replicated state has the members of the cluster; the Raft group follows it, one step at a time. A member is
 //! added to the group at once as a learner, and may vote when it has caught up. The number of voters stays odd, so
-//! learners are promoted in pairs: see [`evener_core::voters`].
+//! learners are promoted in pairs: see [`evener_core::membership::voters`].
 
 use std::collections::BTreeMap;
 
 use evener_core::{
-    id::{LogIndex, NodeId},
-    member::Member,
+    common::id::{LogIndex, NodeId},
+    membership::{
+        member::Member,
+        voters::{Eligible, Rank, choose, odd},
+    },
     state::State,
-    voters::{Eligible, Rank, choose, odd},
 };
 
 use crate::raft::{RaftMember, RaftStatus};
@@ -172,7 +174,7 @@ pub(crate) fn raft_member(member: &Member) -> RaftMember {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::session::Session;
+    use evener_core::membership::session::Session;
 
     use super::*;
     use crate::raft::Role;

@@ -11,8 +11,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    id::{NodeId, SessionId, Term},
-    session::Session,
+    common::id::{NodeId, SessionId, Term},
+    membership::session::Session,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

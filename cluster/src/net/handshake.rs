@@ -28,9 +28,9 @@ mod authenticator;
 use std::{io, time::Duration};
 
 use evener_core::{
-    id::{ClusterId, FeatureLevel, Incarnation, NodeId},
-    principal::Principal,
-    upgrade,
+    access::principal::Principal,
+    common::id::{ClusterId, FeatureLevel, Incarnation, NodeId},
+    state::upgrade,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -9,7 +9,7 @@ pub mod tcp;
 
 use std::{io, time::Duration};
 
-use evener_core::time::Timestamp;
+use evener_core::common::time::Timestamp;
 pub use futures::future::BoxFuture;
 use tokio::{
     io::{AsyncRead, AsyncWrite},

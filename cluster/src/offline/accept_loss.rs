@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use evener_core::id::{LogIndex, Position};
+use evener_core::common::id::{LogIndex, Position};
 use evener_store::{
     Disk, Frame, Identity, Journal, JournalSettings, OpenError,
     chunk::{CHUNK_HEADER_BYTES, chunk_file},

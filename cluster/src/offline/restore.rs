@@ -16,13 +16,15 @@ use std::{
 };
 
 use evener_core::{
-    append::Appended,
     command::{Change, Command, Entry, Operate, Outcome},
+    common::{
+        id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, Position, SegmentId, Term},
+        time::Timestamp,
+    },
     erasure::{StorageChange, retention::RetentionChange},
-    id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, Position, SegmentId, Term},
+    events::append::Appended,
     processor::{Handler, Processor},
     state::State,
-    time::Timestamp,
 };
 use evener_store::{
     ApplyResult, Disk, Done, Frame, FrameKind, Identity, Journal, JournalSettings, OpenError,

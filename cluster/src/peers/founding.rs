@@ -9,8 +9,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    id::{ClusterId, Incarnation, NodeId},
-    member::Member,
+    common::id::{ClusterId, Incarnation, NodeId},
+    membership::member::Member,
 };
 use evener_store::{
     Identity,

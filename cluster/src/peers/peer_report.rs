@@ -11,8 +11,8 @@
 
 use bytes::{Buf, Bytes};
 use evener_core::{
-    election::{ElectionStatus, guard::Held},
-    id::{ClusterId, NodeId, Term},
+    common::id::{ClusterId, NodeId, Term},
+    membership::election::{ElectionStatus, guard::Held},
 };
 use evener_store::codec::{decode_message, encode_message};
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ impl PeerReport {
 
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn sample() -> Self {
-        use evener_core::id::LogIndex;
+        use evener_core::common::id::LogIndex;
         let election_status = ElectionStatus {
             end: Some((Term(5), LogIndex(6))),
             committed: Some(LogIndex(7)),

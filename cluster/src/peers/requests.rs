@@ -3,8 +3,8 @@
 
 use evener_core::{
     command::Admit,
-    id::{ClusterId, LogIndex, NodeId},
-    member::Member,
+    common::id::{ClusterId, LogIndex, NodeId},
+    membership::member::Member,
 };
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,7 @@ use std::{
     task::Poll,
 };
 
-use evener_core::id::ContextId;
+use evener_core::common::id::ContextId;
 
 use super::proposal::Proposal;
 
@@ -66,7 +66,7 @@ mod tests {
 
     use evener_core::{
         command::Command,
-        id::{NodeId, SessionId},
+        common::id::{NodeId, SessionId},
     };
 
     use super::*;

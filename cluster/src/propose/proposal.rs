@@ -7,10 +7,12 @@ use std::sync::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use evener_core::{
-    append::{Request, Stamp},
     command::{Command, Outcome},
-    event::EventContent,
-    id::{ContextId, LogIndex, NodeId},
+    common::id::{ContextId, LogIndex, NodeId},
+    events::{
+        append::{Request, Stamp},
+        event::EventContent,
+    },
 };
 use evener_store::payload::EncodedCommand;
 use tokio::{runtime::Handle, sync::oneshot};

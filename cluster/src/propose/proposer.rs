@@ -9,10 +9,12 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    fairness::Tenant,
-    id::{FeatureLevel, NodeId},
-    spacing::Spacing,
-    upgrade,
+    common::{
+        fairness::Tenant,
+        id::{FeatureLevel, NodeId},
+        spacing::Spacing,
+    },
+    state::upgrade,
 };
 use evener_store::{
     Journal,

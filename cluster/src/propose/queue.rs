@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use evener_core::id::{ContextId, NodeId};
+use evener_core::common::id::{ContextId, NodeId};
 
 use super::proposal::{Proposal, ProposalResult};
 
@@ -106,7 +106,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::{command::Command, id::FeatureLevel};
+    use evener_core::{command::Command, common::id::FeatureLevel};
 
     use super::*;
     use crate::propose::proposal::Group;

@@ -11,10 +11,14 @@ use std::{
 };
 
 use evener_core::{
-    append::{self, Appended, Request},
-    event::{Event, EventContent},
-    id::{ContextId, LogIndex},
-    limits::Limits,
+    common::{
+        id::{ContextId, LogIndex},
+        limits::Limits,
+    },
+    events::{
+        append::{self, Appended, Request},
+        event::{Event, EventContent},
+    },
 };
 use evener_store::payload::UncheckedAppends;
 use futures::channel::oneshot;

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use evener_core::fairness::Tenant;
+use evener_core::common::fairness::Tenant;
 use parking_lot::Mutex;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},

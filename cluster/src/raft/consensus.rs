@@ -10,8 +10,8 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     command::Outcome,
-    election::ElectionStatus,
-    id::{LogIndex, NodeId, Term},
+    common::id::{LogIndex, NodeId, Term},
+    membership::election::ElectionStatus,
 };
 use evener_store::journal::Journal;
 use futures::{Stream, StreamExt, future::join_all};

@@ -1,7 +1,7 @@
 //! The decoders of Raft's messages, for fuzz tests. The first byte chooses the type.
 
 use bytes::Bytes;
-use evener_core::fuzz::Decoder;
+use evener_core::common::fuzz::Decoder;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use super::{

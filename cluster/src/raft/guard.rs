@@ -4,11 +4,11 @@
 use std::{io, sync::Arc, time::Duration};
 
 use evener_core::{
-    election::{
+    common::id::{LogIndex, NodeId, Term},
+    membership::election::{
         LogEnd,
         guard::{Objection, VoteGuard},
     },
-    id::{LogIndex, NodeId, Term},
 };
 use evener_store::lost_tail::LostTail;
 use openraft::raft::VoteRequest;

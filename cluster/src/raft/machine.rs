@@ -12,8 +12,8 @@ use std::{collections::VecDeque, io, sync::Arc};
 use bytes::Bytes;
 use evener_core::{
     command::{Entry, Outcome},
+    common::id::{LogIndex, Term},
     erasure::compaction::COMPACTED,
-    id::{LogIndex, Term},
 };
 use evener_store::{ApplyResult, Checkpoint, codec::EncodedEvent, payload};
 use futures::{Stream, TryStreamExt};

@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::id::{LogIndex, NodeId, Term};
+use evener_core::common::id::{LogIndex, NodeId, Term};
 use futures::{Stream, StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use openraft::{
     OptionalSend, RaftNetworkFactory,

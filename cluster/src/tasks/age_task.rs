@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use evener_core::{
-    clocks::AGREEMENT_MS_MAX,
+    common::id::LogIndex,
     erasure::{
         StorageChange,
         retention::{Mark, RetentionChange, measure_interval},
     },
-    id::LogIndex,
+    membership::clocks::AGREEMENT_MS_MAX,
 };
 use tokio::time::{Instant, sleep_until};
 

@@ -5,8 +5,8 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
+    common::id::LogIndex,
     erasure::{Stage, StorageChange},
-    id::LogIndex,
 };
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_core::clocks;
+use evener_core::membership::clocks;
 use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::{Cluster, time::OFFSET_HEARTBEATS};

@@ -4,11 +4,11 @@
 use std::{io, time::Duration};
 
 use evener_core::{
+    common::id::{ContextId, LogIndex, Position},
     erasure::{
         StorageChange,
         compaction::{BASELINE_END, BASELINE_PART, BaselineLocation, CompactionChange, Floor, Floors, SEALING, Step},
     },
-    id::{ContextId, LogIndex, Position},
     state::State,
 };
 use evener_store::{

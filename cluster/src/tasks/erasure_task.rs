@@ -3,10 +3,9 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    append::Request,
+    common::id::{ContextId, LogIndex},
     erasure::{ChunkCopies, Stage, Storage, StorageChange, loss::LossChange},
-    event::Event,
-    id::{ContextId, LogIndex},
+    events::{append::Request, event::Event},
     state::State,
 };
 use evener_store::eraser::{Managers, Survey, may_concern};

@@ -4,11 +4,11 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
+    common::id::{LogIndex, Term},
     erasure::{
         StorageChange,
         ownership::{Dispute, Markers, ObjectId, OwnershipChange},
     },
-    id::{LogIndex, Term},
 };
 use tokio::time::Instant;
 

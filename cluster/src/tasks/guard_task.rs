@@ -1,9 +1,9 @@
-//! Asks the other members what this node's [guard](evener_core::election::guard) needs to know, and lifts the guard
-//! once the node is caught up. Stops the node if an answer shows that its directory is an older copy.
+//! Asks the other members what this node's [guard](evener_core::membership::election::guard) needs to know, and lifts
+//! the guard once the node is caught up. Stops the node if an answer shows that its directory is an older copy.
 
 use std::collections::BTreeSet;
 
-use evener_core::{election::guard::Held, id::NodeId};
+use evener_core::{common::id::NodeId, membership::election::guard::Held};
 use evener_store::lost_tail::LostTail;
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     command::Command,
-    id::{NodeId, SessionId, Term},
-    upgrade,
+    common::id::{NodeId, SessionId, Term},
+    state::upgrade,
 };
 use tokio::time::{Instant, sleep};
 

@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
     backoff::doubled,
+    common::id::LogIndex,
     erasure::{
         StorageChange,
         loss::LossChange,
         ownership::{ObjectId, OwnershipChange},
     },
-    id::LogIndex,
 };
 use evener_store::{archive::Unavailable, chunk::chunk_file_bytes_max, disk::Form, verify};
 use tokio::time::Instant;

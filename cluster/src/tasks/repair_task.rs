@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 use evener_store::{ChunkInfo, Damage, Frame, chunk::chunk_file, disk::Form, log_match, repair::copy_file};
 use tokio::{sync::Notify, time::timeout};
 

@@ -3,8 +3,8 @@
 use std::{io, time::Duration};
 
 use evener_core::{
+    common::id::{ContextId, LogIndex},
     erasure::{Erase, Stage, StorageChange, Target, live::LiveChange, retention::RetentionChange},
-    id::{ContextId, LogIndex},
 };
 use evener_store::process::live::search;
 

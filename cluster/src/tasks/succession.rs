@@ -1,11 +1,12 @@
-//! Replaces a leader that has exited or does not answer, by the rule of [`evener_core::election::succession`].
+//! Replaces a leader that has exited or does not answer, by the rule of
+//! [`evener_core::membership::election::succession`].
 
 use evener_core::{
-    election::{
+    common::id::{NodeId, Term},
+    membership::election::{
         is_quorum,
         succession::{Step, Succession, Survey},
     },
-    id::{NodeId, Term},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, timeout, timeout_at};

@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, io, sync::atomic::Ordering::Relaxed};
 
 use evener_core::{
+    common::id::LogIndex,
     erasure::{ChunkRecord, Object, Stage, Storage, StorageChange, ownership::ObjectId},
-    id::LogIndex,
 };
 use evener_store::{ChunkInfo, disk::Form, recovery::remove_unfinished, verify::verify_checkpoints};
 

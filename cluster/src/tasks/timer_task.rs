@@ -7,11 +7,15 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    append::{Append, Checked, Refusal, Request},
-    event::Event,
-    id::{ContextId, LogIndex},
-    time::Timestamp,
-    timer::{Effect, FiringRank, dropped::Dropped, renames::Renames},
+    common::{
+        id::{ContextId, LogIndex},
+        time::Timestamp,
+    },
+    events::{
+        append::{Append, Checked, Refusal, Request},
+        event::Event,
+        timer::{Effect, FiringRank, dropped::Dropped, renames::Renames},
+    },
 };
 use evener_store::{EventReader, codec::DecodeError, events::ReadError, timer::from_record};
 use futures::{StreamExt, stream};
@@ -275,7 +279,7 @@ fn unreached(append: &Append, earlier: &[Append]) -> Option<Dropped> {
 }
 
 const fn last_rank(time: Timestamp) -> FiringRank {
-    (time, evener_core::id::Position(u64::MAX))
+    (time, evener_core::common::id::Position(u64::MAX))
 }
 
 /// Returns the append of each timer in turn, or of as many of the first ones as fit into a page.

@@ -5,7 +5,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{context, name, version};
+use crate::{common::name, events::context, processor::version};
 
 /// The most contexts that one token names.
 const TOKEN_CONTEXTS_MAX: usize = 64;

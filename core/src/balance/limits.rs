@@ -10,8 +10,8 @@ use super::{BalanceView, Candidate, going, place::Board, targets::Demand};
 use crate::{
     claim::{Claim, Motion},
     command::Move,
-    id::{FeatureLevel, NodeId, ProcessorId, SegmentId},
-    session::Session,
+    common::id::{FeatureLevel, NodeId, ProcessorId, SegmentId},
+    membership::session::Session,
     state::State,
 };
 

@@ -17,10 +17,12 @@ use super::{
 use crate::{
     backoff::doubled,
     claim::Motion,
-    id::{NodeId, Position, ProcessorId, SegmentId},
+    common::{
+        id::{NodeId, Position, ProcessorId, SegmentId},
+        time::Moment,
+    },
     processor::{Processor, SegmentRecord},
     state::State,
-    time::Moment,
 };
 
 /// How often the leader compares the nodes.

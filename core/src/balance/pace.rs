@@ -4,7 +4,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
-use crate::{
+use crate::common::{
     id::{NodeId, Position, ProcessorId, SegmentId},
     time::Moment,
 };

@@ -4,7 +4,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use core::fmt;
 
 use super::{BalanceView, ProcessorClaims, plan};
-use crate::{
+use crate::common::{
     id::{NodeId, ProcessorId, SegmentId},
     time::Timestamp,
 };

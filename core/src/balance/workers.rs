@@ -12,10 +12,12 @@ use super::{
     targets::{Demand, targets},
 };
 use crate::{
-    id::{NodeId, ProcessorId},
+    common::{
+        id::{NodeId, ProcessorId},
+        time::Timestamp,
+    },
     processor::Processor,
     state::State,
-    time::Timestamp,
 };
 
 /// The precision of a node's weight while limits are fitted, which multiplies weights further.

@@ -6,16 +6,20 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    criteria::Criteria,
-    dead_letter::{DeadLetterEdit, SequenceKey, SetAside},
-    id::{ComponentId, NodeId, Position, SegmentId, Term},
-    limits::{LimitExceeded, Limits, Measured},
-    principal::Principal,
-    processor::{Definition, DefinitionEdit, Kept},
-    replay::ResetTo,
-    scale::Scale,
-    time::Timestamp,
-    version::Promote,
+    access::principal::Principal,
+    common::{
+        id::{ComponentId, NodeId, Position, SegmentId, Term},
+        limits::{LimitExceeded, Limits, Measured},
+        time::Timestamp,
+    },
+    events::criteria::Criteria,
+    processor::{
+        Definition, DefinitionEdit, Kept,
+        dead_letter::{DeadLetterEdit, SequenceKey, SetAside},
+        replay::ResetTo,
+        scale::Scale,
+        version::Promote,
+    },
 };
 
 /// An operator's change, with an id by which its outcome can be queried.

@@ -1,11 +1,11 @@
-//! What nodes report of the databases of processors. The rules are in [`checkpoint`](crate::checkpoint).
+//! What nodes report of the databases of processors. The rules are in [`checkpoint`](crate::effects::checkpoint).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    id::{Epoch, Position},
+    common::id::{Epoch, Position},
     segment::{Positions, Segment},
 };
 
@@ -21,7 +21,8 @@ pub struct Receipts {
 /// Makes the log agree with a database that is behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repair {
-    /// The [fence](crate::checkpoint::Expected::fence) of the comparison. Any reset or repair since makes it outdated.
+    /// The [fence](crate::effects::checkpoint::Expected::fence) of the comparison. Any reset or repair since makes it
+    /// outdated.
     pub fence: Epoch,
     /// The rows that are behind.
     pub rows: Positions,

@@ -20,11 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use super::SequenceLease;
 use crate::{
-    append::Append,
-    dead_letter::SequenceKey,
-    event::Event,
-    id::{Epoch, NodeId, Position, ProcessorId, SegmentId, SessionId},
-    timer::TimerChange,
+    common::id::{Epoch, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    events::{append::Append, event::Event, timer::TimerChange},
+    processor::dead_letter::SequenceKey,
 };
 
 /// Bytes of an emission without its events and the name of its sequence.

@@ -2,9 +2,11 @@
 
 use super::{Change, Command, Operate};
 use crate::{
-    append::Append,
-    id::FeatureLevel,
-    timer::{Effect, Record},
+    common::id::FeatureLevel,
+    events::{
+        append::Append,
+        timer::{Effect, Record},
+    },
 };
 
 impl Command {

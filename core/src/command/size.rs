@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{DeadLetterMove, Progress};
-use crate::dead_letter::{LISTED_BYTES_MAX, dead_letter_bytes};
+use crate::processor::dead_letter::{LISTED_BYTES_MAX, dead_letter_bytes};
 
 /// Bytes of a dead letter's numbers, tags and lengths.
 const DEAD_LETTER_HEAD_BYTES: usize = 128;

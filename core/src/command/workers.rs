@@ -8,9 +8,11 @@ use uuid::Uuid;
 
 use super::{Receipts, Repair};
 use crate::{
-    blame::{Crash, Trouble},
-    declaration::{Policy, Types},
-    id::{ContextId, NodeId, ProcessorId, SessionId},
+    common::id::{ContextId, NodeId, ProcessorId, SessionId},
+    processor::{
+        blame::{Crash, Trouble},
+        declaration::{Policy, Types},
+    },
 };
 
 /// The deadlines that a processor can have, and by how much a handler can extend one at a time.

@@ -10,9 +10,9 @@ use core::mem;
 use super::Room;
 use crate::{
     command::{DeadLetterMove, Emission, Handled},
-    dead_letter::SequenceKey,
-    id::{Epoch, Position, SegmentId},
-    worker::Emitted,
+    common::id::{Epoch, Position, SegmentId},
+    processor::dead_letter::SequenceKey,
+    segment_worker::Emitted,
 };
 
 /// Emitted events that the log has not stored yet. Most segments have none, and there may be very many segments.

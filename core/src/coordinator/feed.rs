@@ -4,11 +4,10 @@ use alloc::vec::Vec;
 
 use super::{Bounds, Coordinator, Effect, ProcessorView, owned_segment::OwnedSegment};
 use crate::{
-    dead_letter::truncate,
-    id::Position,
+    common::{id::Position, time::Moment},
+    processor::dead_letter::truncate,
     segment::{Segment, SegmentSet},
-    time::Moment,
-    worker::{EventNames, Work},
+    segment_worker::{EventNames, Work},
 };
 
 /// The least number of events that are read if the rate of the processor is limited.

@@ -9,9 +9,11 @@ use super::Effect;
 use crate::{
     backoff::doubled,
     command::Command,
-    id::{Epoch, Generation, NodeId, Position, ProcessorId, SegmentId, SessionId},
-    replay::{Committed, HookDone, ReplayPhase},
-    time::Moment,
+    common::{
+        id::{Epoch, Generation, NodeId, Position, ProcessorId, SegmentId, SessionId},
+        time::Moment,
+    },
+    processor::replay::{Committed, HookDone, ReplayPhase},
 };
 
 /// The longest wait before a failed hook is run again.

@@ -6,9 +6,9 @@ use alloc::vec::Vec;
 use super::{Bounds, Effect, ProcessorView, WorkerId, outbox::Outbox};
 use crate::{
     command::{DeadLetterMove, SequenceLease},
-    dead_letter::SequenceKey,
-    time::Moment,
-    worker::{Report, SetAsideSequences},
+    common::time::Moment,
+    processor::dead_letter::SequenceKey,
+    segment_worker::{Report, SetAsideSequences},
 };
 
 /// The segment worker for dead letters lent to this node.

@@ -6,10 +6,12 @@ use core::time::Duration;
 use super::{hook::Hook, processor_view::ProcessorView};
 use crate::{
     command::{Emission, Progress, Stale},
-    id::{Epoch, LogIndex, NodeId, Position, SegmentId},
+    common::{
+        id::{Epoch, LogIndex, NodeId, Position, SegmentId},
+        time::Moment,
+    },
     segment::SegmentSet,
-    time::Moment,
-    worker::{Report, SetAsideSequences, Settings, Work},
+    segment_worker::{Report, SetAsideSequences, Settings, Work},
 };
 
 /// The bounds of one coordinator, each with its reason.

@@ -50,10 +50,12 @@ use self::{
 use crate::{
     claim::Motion,
     command::{RefusalReason, Stale},
-    dead_letter::SequenceKey,
-    id::{Position, ProcessorId, SegmentId},
-    time::Moment,
-    worker::{EventNames, Report, SetAsideSequence, SetAsideSequences},
+    common::{
+        id::{Position, ProcessorId, SegmentId},
+        time::Moment,
+    },
+    processor::dead_letter::SequenceKey,
+    segment_worker::{EventNames, Report, SetAsideSequence, SetAsideSequences},
 };
 
 /// See the [module](self).

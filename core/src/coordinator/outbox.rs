@@ -22,12 +22,13 @@ use core::{mem, time::Duration};
 use super::{Room, emissions::Emissions};
 use crate::{
     backoff::doubled,
-    command::{DeadLetterMove, Emission},
-    dead_letter::SequenceKey,
-    id::{Epoch, Position, SegmentId},
-    reason::LimitReached,
-    time::Moment,
-    worker::Report,
+    command::{DeadLetterMove, Emission, reason::LimitReached},
+    common::{
+        id::{Epoch, Position, SegmentId},
+        time::Moment,
+    },
+    processor::dead_letter::SequenceKey,
+    segment_worker::Report,
 };
 
 /// The longest wait before refused dead letters are sent again.

@@ -7,14 +7,14 @@ use core::time::Duration;
 
 use crate::{
     claim::Motion,
-    command::{DeadLetterMove, Emission},
-    dead_letter::{Failure, SequenceKey},
-    id::{Epoch, Position, SegmentId},
-    reason::LimitReached,
-    segment::Segment,
-    time::Moment,
-    token::Token,
-    worker::{EventNames, Report, SetAsideSequences, Work},
+    command::{DeadLetterMove, Emission, reason::LimitReached},
+    common::{
+        id::{Epoch, Position, SegmentId},
+        time::Moment,
+    },
+    processor::dead_letter::{Failure, SequenceKey},
+    segment::{Segment, token::Token},
+    segment_worker::{EventNames, Report, SetAsideSequences, Work},
 };
 
 /// One of the node's segments.

@@ -7,16 +7,19 @@ use super::{Bounds, Hook};
 use crate::{
     claim::Motion,
     command::SequenceLease,
-    dead_letter::{DeadLetterQueue, Loan, SequenceKey, WaitsFor},
-    id::{Epoch, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId},
-    processor::{Definition, Processor, SegmentRecord},
-    replay::{Committed, PendingResets, ReplayPhase},
-    segment::Segment,
+    common::{
+        id::{Epoch, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId},
+        time::{Moment, Timestamp},
+    },
+    processor::{
+        Definition, Processor, SegmentRecord,
+        dead_letter::{DeadLetterQueue, Loan, SequenceKey, WaitsFor},
+        replay::{Committed, PendingResets, ReplayPhase},
+        version::Role,
+    },
+    segment::{Segment, token::Token},
+    segment_worker::{Settings, Stalled},
     state::State,
-    time::{Moment, Timestamp},
-    token::Token,
-    version::Role,
-    worker::{Settings, Stalled},
 };
 
 /// The replicated state of a processor, as seen from one node.

@@ -25,8 +25,10 @@ use proptest::{collection, option, prelude::*};
 use self::test_cluster::{BATCH, Faults, NODES, Step, TestCluster};
 use crate::{
     command::{Change, DeadLetterChange},
-    id::{FeatureLevel, NodeId, Position, SegmentId},
-    limits::Limits,
+    common::{
+        id::{FeatureLevel, NodeId, Position, SegmentId},
+        limits::Limits,
+    },
     processor::{OnError, SegmentRecord},
 };
 
@@ -409,7 +411,7 @@ fn p5_a_sequence_stays_set_aside_if_the_answer_about_its_refused_dead_letters_is
     let limits = Limits { sequences_max: 1, ..Limits::DEFAULT };
     let mut cluster = TestCluster::new(3, OnError::SetAside, limits, faults);
     ["s5", "s1"].into_iter().for_each(|sequence| cluster.append(sequence));
-    let (_, record) = cluster.processor().segment_of(crate::hash::sequence(b"s1")).unwrap();
+    let (_, record) = cluster.processor().segment_of(crate::common::hash::sequence(b"s1")).unwrap();
     let owner = record.claim.owner.unwrap();
     let has_sent = |cluster: &TestCluster| {
         let sent = cluster.nodes[&owner].progress.as_ref();
@@ -453,7 +455,7 @@ fn p6_a_segment_whose_handler_cannot_be_called_moves_to_another_node() {
     let faults = Faults { unable: [(0, 4)].into(), ..Faults::default() };
     let mut cluster = TestCluster::new(3, OnError::SetAside, Limits::DEFAULT, faults);
     (0..4).for_each(|_| cluster.append("s0"));
-    let hash = crate::hash::sequence(b"s0");
+    let hash = crate::common::hash::sequence(b"s0");
     let owner = cluster.processor().segment_of(hash).and_then(|(_, record)| record.claim.owner);
     assert!(cluster.settle(cluster.now + 600_000));
     assert_all_handled_in_order(&cluster, false);
@@ -567,7 +569,7 @@ fn p5_reports_of_an_earlier_worker_settle_nothing_of_its_successor() {
     let mut cluster = scenario(&[(2, 1)]);
     cluster.append("s5");
     assert!(cluster.settle(cluster.now + 60_000), "the idle worker did not stop");
-    let (_, record) = cluster.processor().segment_of(crate::hash::sequence(b"s5")).unwrap();
+    let (_, record) = cluster.processor().segment_of(crate::common::hash::sequence(b"s5")).unwrap();
     let owner = record.claim.owner.unwrap();
     cluster.append("s0"); // of another segment
     cluster.run_until(|cluster| cluster.nodes[&owner].progress.is_some());

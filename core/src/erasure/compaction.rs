@@ -17,9 +17,11 @@ use core::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    dead_letter::Payload,
-    id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
-    time::Timestamp,
+    common::{
+        id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
+        time::Timestamp,
+    },
+    processor::dead_letter::Payload,
 };
 
 /// The context of an entry that ends its chunk. No name has this number, or the next three below it.

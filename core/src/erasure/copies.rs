@@ -13,10 +13,11 @@ use uuid::Uuid;
 
 use super::{ChunkRecord, Spans};
 use crate::{
-    criteria::Criteria,
-    event::EventContent,
-    hash::xxh64,
-    id::{ContextId, LogIndex, Position, ProcessorId},
+    common::{
+        hash::xxh64,
+        id::{ContextId, LogIndex, Position, ProcessorId},
+    },
+    events::{criteria::Criteria, event::EventContent},
 };
 
 /// The types of the events in the context `system` that quote a cause.

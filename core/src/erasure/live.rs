@@ -1,4 +1,4 @@
-//! The [processes](crate::process) that retention spares.
+//! The [processes](crate::effects::process) that retention spares.
 //!
 //! Before events expire, the leader searches them for the records of live processes, and the [rules](super::Rules) get
 //! an exception for each one's stream. Once a process has ended, the next expiry removes its exception. So the state
@@ -13,7 +13,7 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
+use crate::common::{
     id::{ContextId, LogIndex, Position, ProcessorId},
     shared_map::SharedMap,
 };

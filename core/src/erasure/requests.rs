@@ -23,7 +23,7 @@ pub use self::{
     snapshot::TakenAt,
 };
 use super::{Erasure, Target};
-use crate::{
+use crate::common::{
     hash::Hasher,
     id::{ContextId, LogIndex, Position},
     time::Timestamp,

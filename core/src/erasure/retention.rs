@@ -20,7 +20,7 @@ pub use self::{
     ages::{Ages, Mark},
     time_resets::{TimeReset, TimeResets},
 };
-use crate::{
+use crate::common::{
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
 };

@@ -7,12 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     backoff::Backoff,
-    criteria::Criteria,
-    hash,
-    id::{ContextId, Position},
-    name,
-    sequence::{Sequencing, component},
-    version,
+    common::{
+        hash,
+        id::{ContextId, Position},
+        name,
+    },
+    events::criteria::Criteria,
+    processor::{
+        sequence::{Sequencing, component},
+        version,
+    },
 };
 
 /// The most events of one request to a webhook.

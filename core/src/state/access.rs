@@ -11,8 +11,10 @@ use crate::{
         REVOCATIONS_MAX, Sha256, TOKEN_NAME_BYTES_MAX, TOKENS_MAX,
     },
     command::{Outcome, RefusalReason},
-    id::{Incarnation, LogIndex, NodeId},
-    name,
+    common::{
+        id::{Incarnation, LogIndex, NodeId},
+        name,
+    },
 };
 
 impl State {

@@ -4,10 +4,12 @@ use alloc::string::String;
 
 use crate::{
     command::{Admit, Begin, Change, Operate, Selection},
-    limits::{LimitExceeded, LimitName, Limits, Measured},
-    processor::{Definition, Handler},
-    sequence::{SequencedBy, Sequencing},
-    session::processors_in,
+    common::limits::{LimitExceeded, LimitName, Limits, Measured},
+    membership::session::processors_in,
+    processor::{
+        Definition, Handler,
+        sequence::{SequencedBy, Sequencing},
+    },
 };
 
 /// Versions of one embedded processor that a process can run at the same time.

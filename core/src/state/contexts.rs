@@ -5,13 +5,19 @@ use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 use super::{Context, State, invalid, not_found};
 use crate::{
     access::{AccessToken, Sha256},
-    command::{Outcome, RefusalReason},
-    context::{self, FIXED},
-    id::{ContextId, FeatureLevel, LogIndex, Position},
-    limits::LimitName,
-    merge::Source,
-    reason::{Invalid, LimitReached, NotFound},
-    tail::Tail,
+    command::{
+        Outcome, RefusalReason,
+        reason::{Invalid, LimitReached, NotFound},
+    },
+    common::{
+        id::{ContextId, FeatureLevel, LogIndex, Position},
+        limits::LimitName,
+    },
+    events::{
+        context::{self, FIXED},
+        merge::Source,
+        tail::Tail,
+    },
 };
 
 /// The most ranges of other contexts that a merged context has. Each source that is removed and added again has one

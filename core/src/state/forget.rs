@@ -4,9 +4,11 @@ use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::State;
 use crate::{
-    dead_letter::{DeadLetterQueue, SequenceKey, SetAside},
-    id::{ContextId, LogIndex, Position},
-    processor::Processor,
+    common::id::{ContextId, LogIndex, Position},
+    processor::{
+        Processor,
+        dead_letter::{DeadLetterQueue, SequenceKey, SetAside},
+    },
 };
 
 impl State {

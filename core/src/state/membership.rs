@@ -7,14 +7,20 @@ use alloc::{format, vec::Vec};
 use super::{State, exists, invalid, not_found};
 use crate::{
     claim::Motion,
-    command::{Admit, Assign, Begin, Outcome, RefusalReason},
-    id::{FeatureLevel, LogIndex, NodeId, SessionId},
-    limits::LimitName,
-    member::Member,
-    reason::{Existing, Invalid, LimitReached, NotFound},
-    removal::{REMOVALS_MAX, Removal},
-    session::{Session, processors_in, zone_in},
-    timeline::{MemberChange, MoveCause},
+    command::{
+        Admit, Assign, Begin, Outcome, RefusalReason,
+        reason::{Existing, Invalid, LimitReached, NotFound},
+    },
+    common::{
+        id::{FeatureLevel, LogIndex, NodeId, SessionId},
+        limits::LimitName,
+    },
+    membership::{
+        member::Member,
+        removal::{REMOVALS_MAX, Removal},
+        session::{Session, processors_in, zone_in},
+    },
+    status::timeline::{MemberChange, MoveCause},
 };
 
 /// The greatest weight of a node relative to another's: a greater one would leave the others nothing to do.

@@ -4,11 +4,10 @@ use alloc::vec::Vec;
 
 use super::{State, exists};
 use crate::{
-    checkpoint::Restored,
-    command::Outcome,
-    id::{ClusterId, Epoch, FeatureLevel, LogIndex, NodeId},
-    reason::Existing,
-    timeline::{Happening, Timeline},
+    command::{Outcome, reason::Existing},
+    common::id::{ClusterId, Epoch, FeatureLevel, LogIndex, NodeId},
+    effects::checkpoint::Restored,
+    status::timeline::{Happening, Timeline},
 };
 
 /// The epochs that a cluster may issue per millisecond, on average, and still be fenced by a later restore.

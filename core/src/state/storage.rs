@@ -11,13 +11,17 @@ use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::{State, invalid, not_found, processor_not_found};
 use crate::{
-    command::{Outcome, RefusalReason},
-    context,
+    command::{
+        Outcome, RefusalReason,
+        reason::{Invalid, NotFound},
+    },
+    common::{
+        id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
+        limits::{LimitExceeded, LimitName, Measured},
+    },
     erasure::{ChunkRecord, Erase, Erasure, Stage, StorageChange, Target},
-    id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
-    limits::{LimitExceeded, LimitName, Measured},
+    events::context,
     processor::Processor,
-    reason::{Invalid, NotFound},
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);

@@ -38,14 +38,18 @@ use crate::{
     command::{
         Admit, Begin, Bootstrap, Change, Command, DeadLetterMove, Entry, HandOver, Operate, Outcome, SequenceLease,
     },
-    criteria::Criteria,
-    id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId},
-    limits::Limits,
-    processor::{Definition, Handler, OnError, Processor, Start},
-    replay::{ResetTo, Surveyed},
-    sequence::Sequencing,
-    session::RUNS_PROGRAMS,
-    time::Timestamp,
+    common::{
+        id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId},
+        limits::Limits,
+        time::Timestamp,
+    },
+    events::criteria::Criteria,
+    membership::session::RUNS_PROGRAMS,
+    processor::{
+        Definition, Handler, OnError, Processor, Start,
+        replay::{ResetTo, Surveyed},
+        sequence::Sequencing,
+    },
 };
 
 /// A state with its log: applies a command at the next index, a millisecond later.

@@ -1,15 +1,17 @@
-//! Keeps the [`Timeline`](crate::timeline::Timeline). Below feature level 22 it stays empty, because a member may have
-//! applied those entries with a build that has none.
+//! Keeps the [`Timeline`](crate::status::timeline::Timeline). Below feature level 22 it stays empty, because a member
+//! may have applied those entries with a build that has none.
 
 use alloc::{collections::BTreeSet, string::String};
 
 use super::State;
 use crate::{
     claim::CooldownCause,
-    command::Outcome,
-    id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId, Term},
-    subject::{ChangeKind, Subject},
-    timeline::{At, Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Route},
+    command::{
+        Outcome,
+        subject::{ChangeKind, Subject},
+    },
+    common::id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId, Term},
+    status::timeline::{At, Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Route},
 };
 
 impl State {

@@ -7,18 +7,21 @@ use core::ops::Bound;
 
 use super::{Context, State};
 use crate::{
-    append::{self, Append, Appended, Refusal},
-    command::{Outcome, RefusalReason},
-    context,
+    command::{Outcome, RefusalReason, reason::LimitReached},
+    common::{
+        id::{ContextId, FeatureLevel, LogIndex, Position},
+        limits::{LimitExceeded, LimitName, Measured},
+        time::Timestamp,
+    },
     erasure::{Erase, Erasure, Target},
-    event::{Event, EventContent},
-    id::{ContextId, FeatureLevel, LogIndex, Position},
-    limits::{LimitExceeded, LimitName, Measured},
-    reason::LimitReached,
-    time::Timestamp,
-    timer::{
-        Effect, Guard, Pending, Record, Seen, TIMERS_MAX, TIMERS_RESERVE, clock, record,
-        renames::{RENAMES_MAX, Rename},
+    events::{
+        append::{self, Append, Appended, Refusal},
+        context,
+        event::{Event, EventContent},
+        timer::{
+            Effect, Guard, Pending, Record, Seen, TIMERS_MAX, TIMERS_RESERVE, clock, record,
+            renames::{RENAMES_MAX, Rename},
+        },
     },
 };
 
@@ -215,11 +218,11 @@ impl State {
         outcome
     }
 
-    /// Returns whether any timer was [transferred](crate::timer::transfer) from another log.
+    /// Returns whether any timer was [transferred](crate::events::timer::transfer) from another log.
     #[must_use]
     pub fn has_transferred_timers(&self) -> bool {
         let records = self.contexts.get(&ContextId::TIMERS);
-        records.is_some_and(|it| it.tracked.position(crate::timer::transfer::TRACKED).is_some())
+        records.is_some_and(|it| it.tracked.position(crate::events::timer::transfer::TRACKED).is_some())
     }
 
     /// Forgets the timers and the renames of a deleted context.

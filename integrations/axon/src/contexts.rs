@@ -55,7 +55,7 @@ impl ContextAdminService for Service {
         let (session, name) = (Session::unchecked(&request), request.into_inner().name);
         let unknown = || coded(Code::NotFound, "AXONIQ-1302", format_args!("Unknown Context: {name}"));
         // This waits for a context that another node has just created.
-        let _ = session.caller().find_context(evener_core::context::of(&name)).await;
+        let _ = session.caller().find_context(evener_core::events::context::of(&name)).await;
         names(&session).await?.take(&name).map(overview).map(Response::new).ok_or_else(unknown)
     }
 
@@ -88,7 +88,7 @@ impl ContextAdminService for Service {
 async fn names(session: &Session) -> Result<BTreeSet<String>, Status> {
     let all = session.caller().get(ask::Contexts).await.map_err(|error| status(&error))?;
     let own = all.into_iter().filter(|it| it.merges.is_empty()).map(|it| it.name);
-    Ok(own.filter(|name| evener_core::context::of(name) != ContextId::SYSTEM).collect())
+    Ok(own.filter(|name| evener_core::events::context::of(name) != ContextId::SYSTEM).collect())
 }
 
 fn overview(name: String) -> ContextOverview {

@@ -15,7 +15,10 @@ use evener::{
     event::Stored,
     stores::{Copied, EventStore},
 };
-use evener_core::{append::Condition, limits::Limits, tracking::Tracking};
+use evener_core::{
+    common::limits::Limits,
+    events::{append::Condition, tracking::Tracking},
+};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::{
@@ -158,7 +161,7 @@ impl Migration {
     }
 
     fn context(&self) -> ContextId {
-        evener_core::context::of(&self.into.clone().unwrap_or_else(|| self.source.context()))
+        evener_core::events::context::of(&self.into.clone().unwrap_or_else(|| self.source.context()))
     }
 }
 

@@ -56,7 +56,7 @@ impl Session {
         let name = name.map_or(DEFAULT_CONTEXT.into(), |name| String::from_utf8_lossy(name.as_bytes()));
         let overruns = request.extensions().get::<Overruns>().cloned().unwrap_or_default();
         let refusals = request.extensions().get::<Refusals>().cloned().unwrap_or_default();
-        Self { overruns, refusals, caller, context: evener_core::context::of(&name), context_name: name.into() }
+        Self { overruns, refusals, caller, context: evener_core::events::context::of(&name), context_name: name.into() }
     }
 
     pub(crate) fn caller(&self) -> &Caller {

@@ -1,6 +1,6 @@
 //! The decoders of what brokers send, for fuzz tests. librdkafka and lapin decode the protocols.
 
-use evener_core::fuzz::Decoder;
+use evener_core::common::fuzz::Decoder;
 
 use crate::{
     amqp::frames::{Frames, HEADER},

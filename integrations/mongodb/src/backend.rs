@@ -13,9 +13,8 @@ use evener::{
     },
 };
 use evener_core::{
-    id::{NodeId, Position},
-    processor::Definition,
-    version::split,
+    common::id::{NodeId, Position},
+    processor::{Definition, version::split},
 };
 use mongodb::{
     bson::{Timestamp, doc},

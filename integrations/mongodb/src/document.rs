@@ -2,9 +2,11 @@
 
 use evener::event::Stored;
 use evener_core::{
-    event::{DataKind, Event, EventContent},
-    id::{ContextId, Position, Revision},
-    time::Timestamp,
+    common::{
+        id::{ContextId, Position, Revision},
+        time::Timestamp,
+    },
+    events::event::{DataKind, Event, EventContent},
 };
 use mongodb::bson::{self, Binary, DateTime, Document, doc, spec::BinarySubtype};
 use serde::Deserialize;

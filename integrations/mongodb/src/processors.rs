@@ -7,9 +7,8 @@ use std::{io, time::Duration};
 
 use evener::integration::database::{CRITERIA_KEPT, Changes, Header, ProgramRow, Version, VersionChanges, VersionRow};
 use evener_core::{
-    id::{Epoch, LogIndex, NodeId, Position},
-    processor::Definition,
-    version::split,
+    common::id::{Epoch, LogIndex, NodeId, Position},
+    processor::{Definition, version::split},
 };
 use mongodb::{
     bson::{Bson, DateTime, Document, doc},

@@ -33,10 +33,14 @@ use std::{borrow::Cow, convert::identity};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    append,
-    event::{DataKind, Event, EventContent, GivenId},
-    id::{Position, Revision},
-    time::Timestamp,
+    common::{
+        id::{Position, Revision},
+        time::Timestamp,
+    },
+    events::{
+        append,
+        event::{DataKind, Event, EventContent, GivenId},
+    },
 };
 use serde_json::value::RawValue;
 use sha1::{Digest as _, Sha1};

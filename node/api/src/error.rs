@@ -7,12 +7,15 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 
 use evener_core::{
     access::AccessRefusal,
-    append::{OnlyStubs, Refusal},
-    command::RefusalReason,
-    event::Event,
-    id::Position,
-    limits::LimitExceeded,
-    reason::{Existing, Invalid, NotFound},
+    command::{
+        RefusalReason,
+        reason::{Existing, Invalid, NotFound},
+    },
+    common::{id::Position, limits::LimitExceeded},
+    events::{
+        append::{OnlyStubs, Refusal},
+        event::Event,
+    },
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -332,7 +335,7 @@ impl From<RefusalReason> for ApiError {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::{append::Expected, id::Revision};
+    use evener_core::{common::id::Revision, events::append::Expected};
     use serde_json::json;
 
     use super::*;

@@ -24,11 +24,15 @@ pub use crate::{aggregate, codes, error, event, handler, status};
 #[doc(hidden)]
 pub use crate::{client, cloudevent, text::masking, trace, wire};
 pub use evener_core::{
-    criteria::{Criteria, Criterion},
-    dead_letter::DeadLetterEdit,
-    event::Event as RawEvent,
-    id::{ContextId, Epoch, Position, Revision, SegmentId},
-    processor::{DefinitionEdit, OnError},
-    sequence::{SequencedBy, Sequencing},
+    common::id::{ContextId, Epoch, Position, Revision, SegmentId},
+    events::{
+        criteria::{Criteria, Criterion},
+        event::Event as RawEvent,
+    },
+    processor::{
+        DefinitionEdit, OnError,
+        dead_letter::DeadLetterEdit,
+        sequence::{SequencedBy, Sequencing},
+    },
 };
 pub use evener_derive::Event;

@@ -1,7 +1,8 @@
-//! The attribute with which a writer says that the type of an event has [other names](evener_core::timer::renames). It
-//! is a string or an array of strings. A node records the names for its timers, and no store keeps the attribute.
+//! The attribute with which a writer says that the type of an event has [other
+//! names](evener_core::events::timer::renames). It is a string or an array of strings. A node records the names for its
+//! timers, and no store keeps the attribute.
 
-use evener_core::{
+use evener_core::events::{
     event::{Event, EventContent},
     timer::renames::Rename,
 };

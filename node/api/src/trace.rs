@@ -5,9 +5,11 @@
 use std::sync::OnceLock;
 
 use evener_core::{
-    append::{self, Appended, Request},
-    event::Event,
-    limits::Limits,
+    common::limits::Limits,
+    events::{
+        append::{self, Appended, Request},
+        event::Event,
+    },
 };
 use tracing::{Span, field::Empty};
 

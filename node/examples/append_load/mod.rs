@@ -10,9 +10,11 @@ use evener::{
     },
 };
 use evener_core::{
-    criteria::{Criteria, Criterion},
-    event::DataKind,
-    id::Position,
+    common::id::Position,
+    events::{
+        criteria::{Criteria, Criterion},
+        event::DataKind,
+    },
 };
 use futures::future::try_join_all;
 use uuid::Uuid;

@@ -28,9 +28,8 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::{RETRY_TIME, Service};
 use evener_core::{
-    append::Appended,
-    criteria::Criteria,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{append::Appended, criteria::Criteria},
 };
 
 use crate::{

@@ -3,7 +3,7 @@
 
 use axum::http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use evener_api::internal::{AnyRequest, ReadEvents, TABLE, Verb};
-use evener_core::{fuzz::Decoder, id::Position, time::Timestamp};
+use evener_core::common::{fuzz::Decoder, id::Position, time::Timestamp};
 
 use crate::{
     api::Change,

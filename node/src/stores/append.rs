@@ -1,15 +1,17 @@
 //! Appends, and the rules by which a store accepts or refuses them.
 
-pub use evener_core::append::{
+pub use evener_core::events::append::{
     Appended, Checked, Condition, Expect, Expected, History, OnlyStubs, Refusal, Request, Stamp, check,
     check_with_stubs, within,
 };
 use evener_core::{
-    append as core,
-    event::{Event, EventContent},
-    id::{Position, Revision},
-    tail::Tail,
-    tracking::Tracking,
+    common::id::{Position, Revision},
+    events::{
+        append as core,
+        event::{Event, EventContent},
+        tail::Tail,
+        tracking::Tracking,
+    },
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

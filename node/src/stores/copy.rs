@@ -5,10 +5,12 @@ pub(crate) mod timers;
 
 use evener_api::internal::{check_history, continue_history};
 use evener_core::{
-    append::{Appended, Request},
-    id::{ContextId, Position},
-    process,
-    tracking::Tracking,
+    common::id::{ContextId, Position},
+    effects::process,
+    events::{
+        append::{Appended, Request},
+        tracking::Tracking,
+    },
 };
 
 use self::erasures::Erasures;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use evener_core::{
-    append::{self, Appended},
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::append::{self, Appended},
 };
 use futures::future::BoxFuture;
 

@@ -9,7 +9,10 @@ use std::{
 };
 
 use evener_api::internal::{continue_history, extend_history};
-use evener_core::{append::Request, hash::xxh64, id::Position, tracking::Tracking};
+use evener_core::{
+    common::{hash::xxh64, id::Position},
+    events::{append::Request, tracking::Tracking},
+};
 use futures::{
     FutureExt,
     future::{pending, select_all, try_join_all},

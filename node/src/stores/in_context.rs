@@ -1,8 +1,8 @@
 //! A store whose requests are all about one context of another store.
 
 use evener_core::{
-    append::{self, Appended},
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::append::{self, Appended},
 };
 use futures::future::BoxFuture;
 
@@ -24,7 +24,7 @@ pub struct InContext<S> {
 impl<S: EventStore> InContext<S> {
     /// Returns the context with this name. It must exist.
     pub fn new(store: S, context: &str) -> Self {
-        Self { store, context: evener_core::context::of(context) }
+        Self { store, context: evener_core::events::context::of(context) }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Questions about the events of any store, answered by reading them.
 
 use evener_core::{
-    append::{Condition, Refusal, Request},
-    id::{ContextId, Revision},
+    common::id::{ContextId, Revision},
+    events::append::{Condition, Refusal, Request},
 };
 use evener_server::internal::given_ids;
 

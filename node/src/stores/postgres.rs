@@ -17,8 +17,8 @@ mod url;
 use std::{fmt, sync::Arc, time::Duration};
 
 use evener_core::{
-    append::{self as appends, Appended},
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::append::{self as appends, Appended},
 };
 use futures::future::BoxFuture;
 use sqlx::{Connection, Executor, PgConnection, PgPool, postgres::PgSslMode};

@@ -13,9 +13,11 @@ mod numbers;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use evener_core::{
-    append::{Appended, Condition, Expected, Refusal, Request},
-    criteria::Criteria,
-    id::{ContextId, Position, Revision},
+    common::id::{ContextId, Position, Revision},
+    events::{
+        append::{Appended, Condition, Expected, Refusal, Request},
+        criteria::Criteria,
+    },
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -86,7 +86,7 @@ async fn a_processor_that_moves_to_another_context_emits_for_all_events_but_copi
         sleep(5 * SECOND).await;
         node.processor("p").delete().await.unwrap();
         let mut moved = definition.clone();
-        moved.context = evener_core::context::of(name);
+        moved.context = evener_core::events::context::of(name);
         create(&node, moved, Some("shared")).await;
         sleep(5 * SECOND).await;
         assert_eq!(streams(&node, "shared").await, ["now", "later"].repeat(effects), "on {name}");
@@ -138,7 +138,7 @@ async fn an_acknowledged_timer_fires_whatever_ids_its_request_has() {
     let request = async |id: &str, key: &str| {
         let timer = Timer::after(key, SECOND, key, Out).into_change().unwrap();
         let (request, events) = (UUID.parse().unwrap(), vec![named("in", "s", id)]);
-        let append = evener_core::append::Request { request, events, ..Default::default() };
+        let append = evener_core::events::append::Request { request, events, ..Default::default() };
         node.get(TimedAppend { append, timers: vec![timer] }).await
     };
     node.timer(Timer::after("c", SECOND, "c", Out)).timer(Timer::cancel("c")).await.unwrap();

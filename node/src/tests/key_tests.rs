@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::decision_request_ids;
 use evener_cluster::sim_wire::{Settings, SimClock, SimNet};
-use evener_core::{append::Request, time::Timestamp, timer::TimerChange};
+use evener_core::{
+    common::time::Timestamp,
+    events::{append::Request, timer::TimerChange},
+};
 use evener_store::{
     archive::{Bucket, MemoryBucket},
     disk::{DiskImage, MemoryDisk},

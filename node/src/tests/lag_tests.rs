@@ -2,7 +2,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use evener_core::hash;
+use evener_core::common::hash;
 use tokio::time::sleep;
 
 use super::{Node, ProcessorHandle};

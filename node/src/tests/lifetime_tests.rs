@@ -11,9 +11,9 @@ use std::{
 use evener_cluster::sim_wire::{Settings, SimClock, SimNet};
 use evener_core::{
     command::{Change, Command, Operate, WorkerChange},
-    context,
+    common::time::Timestamp,
+    events::context,
     processor::Definition,
-    time::Timestamp,
 };
 use evener_store::disk::{DiskImage, MemoryDisk};
 use serde::{Deserialize, Serialize};
@@ -189,7 +189,7 @@ async fn a_lagging_process_ignores_superseded_timers_and_so_does_its_copy() {
 
     let (copy, log) = (start().await, node.read(Criteria::ANY).await.unwrap().events);
     let events = Vec::from_iter(log.into_iter().map(|it| it.event));
-    EventStore::append(&copy, evener_core::append::Request { events, ..Default::default() }).await.unwrap();
+    EventStore::append(&copy, evener_core::events::append::Request { events, ..Default::default() }).await.unwrap();
     sleep(90 * SECOND).await;
     for node in [node, copy] {
         for (sequence, count) in [("kept", 3), ("replaced", 3), ("cancelled", 1), ("ended", 1), ("late", 1)] {
@@ -272,7 +272,7 @@ async fn a_timer_that_does_not_fire_is_listed_with_its_reason() {
     request.limit = Some(1);
     for reason in ["erased", "id-exists", "revision", "condition"] {
         let page = node.get(request.clone()).await.unwrap();
-        let key = if reason == "erased" { evener_core::conceal::concealed(reason) } else { reason.into() };
+        let key = if reason == "erased" { evener_core::events::conceal::concealed(reason) } else { reason.into() };
         assert_eq!((&*page.timers[0].key, &*page.timers[0].reason), (&*key, reason));
         request.before = page.next;
     }

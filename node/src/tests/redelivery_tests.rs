@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU32, Ordering::SeqCst},
 };
 
-use evener_core::{context, process::END_TYPE};
+use evener_core::{effects::process::END_TYPE, events::context};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_core::append::Appended;
+use evener_core::events::append::Appended;
 use tokio::time::{sleep, timeout};
 
 use crate::{

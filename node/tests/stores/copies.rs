@@ -181,7 +181,7 @@ async fn another_selection_under_the_same_name_omits_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_sequence_knows_the_positions_of_sources_in_an_old_store_without_events() {
     let (old, new) = (ephemeral().await, ephemeral().await);
-    let at = |position| Some(evener_core::tracking::Tracking { source: "queue".into(), position });
+    let at = |position| Some(evener_core::events::tracking::Tracking { source: "queue".into(), position });
     EventStore::append(&old, Request { tracking: at(10), ..Request::default() }).await.unwrap();
     new.context("new").create().await.unwrap();
     let both = SequenceStore::new(old, new);

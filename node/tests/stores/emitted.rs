@@ -20,7 +20,7 @@ fn order(id: &str) -> RawEvent {
 fn older_invoice(context: &str, of: &str, position: u64) -> RawEvent {
     let given = match context {
         "default" => format!("billing/1/0/{position}/0"),
-        _ => format!("billing/1/0/{}/{position}/{}/0", evener_core::context::of(context), order(of).id),
+        _ => format!("billing/1/0/{}/{position}/{}/0", evener_core::events::context::of(context), order(of).id),
     };
     let source = "/evener/processors/billing".to_owned();
     RawEvent { id: derived_id(&source, &given), source, stream: Some(of.into()), ..event(&given, "invoice") }

@@ -10,7 +10,7 @@ use evener::{
         append::{Appended, Condition, Expect, Expected, Request},
     },
 };
-use evener_core::tracking::Tracking;
+use evener_core::events::tracking::Tracking;
 use sqlx::{PgPool, Postgres as Database, Transaction};
 use tokio::{task::JoinHandle, time::interval};
 

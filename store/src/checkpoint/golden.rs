@@ -7,35 +7,38 @@ use std::{
 };
 
 use evener_core::{
-    access::{Access, AccessToken, Authority, Grant, Invitation, Role},
-    append::Append,
+    access::{Access, AccessToken, Authority, Grant, Invitation, Role, principal::Principal},
     backoff::Backoff,
-    canonical::samples::outcomes,
-    checkpoint::Restored,
     command::{
         Admit, Advance, Assign, Begin, Bootstrap, Change, Command, DeadLetterMove, Entry, Move, Operate, Outcome,
-        Progress, RefusalReason, SequenceLease, TokenMove,
+        Progress, RefusalReason, SequenceLease, TokenMove, canonical::samples::outcomes, reason::LimitReached,
     },
-    criteria::{Criteria, Criterion},
-    dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Failure, Loan, Payload, SequenceKey},
-    event::{DataKind, Event},
-    hash,
-    id::{
-        ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, NodeId, ProcessorId, SegmentId, SessionId,
+    common::{
+        hash,
+        id::{
+            ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, NodeId, ProcessorId, SegmentId,
+            SessionId,
+        },
+        limits::{LimitName, Limits},
     },
-    incident::Incident,
-    limits::{LimitName, Limits},
-    principal::Principal,
-    processor::{Definition, Handler, OnError, Start},
-    reason::LimitReached,
-    replay::{Committed, PendingResets, Reset, ResetTo, Span},
-    scale::Scale,
-    segment::Segment,
-    sequence::Sequencing,
+    effects::checkpoint::Restored,
+    events::{
+        append::Append,
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+        tracking::Tracking,
+    },
+    processor::{
+        Definition, Handler, OnError, Start,
+        dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Failure, Loan, Payload, SequenceKey},
+        incident::Incident,
+        replay::{Committed, PendingResets, Reset, ResetTo, Span},
+        scale::Scale,
+        sequence::Sequencing,
+        version::Promotion,
+    },
+    segment::{Segment, token::Item},
     state::{ChangeKind, Goal, Operation, State, Subject},
-    token::Item,
-    tracking::Tracking,
-    version::Promotion,
 };
 use uuid::Uuid;
 

@@ -6,9 +6,9 @@
 use std::{collections::BTreeSet, io, ops::Range};
 
 use evener_core::{
+    common::id::{ContextId, LogIndex, Position},
     erasure::{ChunkCopies, Key, Rules, Storage, failure_criteria, reported_failure},
-    event::EventContent,
-    id::{ContextId, LogIndex, Position},
+    events::event::EventContent,
 };
 
 use super::{Eraser, Survey, survey::Selection};

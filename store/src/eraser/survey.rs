@@ -15,11 +15,13 @@ use std::{
 };
 
 use evener_core::{
-    context,
-    criteria::Criteria,
+    common::id::{ContextId, LogIndex, Position},
     erasure::{ChunkCopies, Erasure, Key, Spans, Storage, Target, snapshot_context, snapshot_tag},
-    event::{Event, EventContent},
-    id::{ContextId, LogIndex, Position},
+    events::{
+        context,
+        criteria::Criteria,
+        event::{Event, EventContent},
+    },
 };
 
 pub use self::{

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::{
+use evener_core::common::{
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
 };

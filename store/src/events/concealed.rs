@@ -1,6 +1,6 @@
-//! The tags and keys that erasures [conceal](evener_core::conceal).
+//! The tags and keys that erasures [conceal](evener_core::events::conceal).
 
-use evener_core::id::{ContextId, Position};
+use evener_core::common::id::{ContextId, Position};
 
 use super::{EventReader, ReadError};
 use crate::{codec::borrow_event, index::Names};

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use evener_core::{
-    criteria::Criteria,
+    common::id::{ContextId, Position, Revision},
     erasure::compaction::DROPPED_TYPE,
-    event::Event,
-    id::{ContextId, Position, Revision},
+    events::{criteria::Criteria, event::Event},
 };
 use uuid::Uuid;
 

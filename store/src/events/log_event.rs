@@ -8,11 +8,13 @@ use std::{
 };
 
 use evener_core::{
-    event::{DataKind, Event},
-    id::{ContextId, LogIndex, Position},
-    sequence::Sequencing,
-    time::Timestamp,
-    worker::EventNames,
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
+    events::event::{DataKind, Event},
+    processor::sequence::Sequencing,
+    segment_worker::EventNames,
 };
 
 use super::Stored;

@@ -4,7 +4,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use evener_core::id::{ContextId, LogIndex};
+use evener_core::common::id::{ContextId, LogIndex};
 
 use crate::{
     frame::FrameLocation,
@@ -110,8 +110,8 @@ mod tests {
     use std::sync::Arc;
 
     use evener_core::{
-        event::{DataKind, Event},
-        id::{ClusterId, ContextId, Position},
+        common::id::{ClusterId, ContextId, Position},
+        events::event::{DataKind, Event},
     };
 
     use super::*;

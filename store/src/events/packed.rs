@@ -9,7 +9,7 @@
 use std::{fmt, io, iter};
 
 use bytes::Bytes;
-use evener_core::{
+use evener_core::common::{
     id::{ContextId, Position, Revision},
     time::Timestamp,
 };
@@ -210,7 +210,7 @@ impl Packer {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::event::Event;
+    use evener_core::events::event::Event;
     use proptest::{collection::vec, option, prelude::*};
 
     use super::*;

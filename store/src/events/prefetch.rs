@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 
-use evener_core::id::ContextId;
+use evener_core::common::id::ContextId;
 
 use super::{
     EventReader, FETCH_GAP_MAX,
@@ -52,9 +52,11 @@ pub(super) mod tests {
     use std::{collections::HashMap, io, ops::Range, sync::Arc};
 
     use evener_core::{
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event},
-        id::{ClusterId, Position},
+        common::id::{ClusterId, Position},
+        events::{
+            criteria::{Criteria, Criterion},
+            event::{DataKind, Event},
+        },
     };
     use parking_lot::Mutex;
 

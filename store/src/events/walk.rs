@@ -2,7 +2,7 @@
 
 use std::io;
 
-use evener_core::id::{ContextId, LogIndex, Position};
+use evener_core::common::id::{ContextId, LogIndex, Position};
 
 use super::{EventReader, LogEvent, Query, ReadError, Stored};
 use crate::index::{EventLocation, Wanted};
@@ -39,8 +39,8 @@ impl EventReader {
         Ok(None)
     }
 
-    /// Returns the positions of the first `max` events that have this [cause](evener_core::causation::key). The context
-    /// must not be a merged one.
+    /// Returns the positions of the first `max` events that have this [cause](evener_core::events::causation::key). The
+    /// context must not be a merged one.
     pub fn effects(&self, context: ContextId, cause: &str, max: usize) -> io::Result<Vec<Position>> {
         self.index.effects(context, cause, max)
     }

@@ -18,7 +18,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use evener_core::id::{ContextId, Position};
+use evener_core::common::id::{ContextId, Position};
 
 use super::{
     file::FileRange,
@@ -190,7 +190,7 @@ pub(super) fn merged(mut lists: Vec<Entries<'_>>) -> impl Iterator<Item = io::Re
 
 #[cfg(test)]
 mod tests {
-    use evener_core::id::{ClusterId, LogIndex, Term};
+    use evener_core::common::id::{ClusterId, LogIndex, Term};
 
     use super::*;
     use crate::{

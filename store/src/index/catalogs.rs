@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, io, mem, sync::Arc, sync::atomic::Ordering::Relaxed};
 
 use evener_core::{
+    common::id::{ContextId, Position},
     erasure::compaction::{Floors, first_position},
-    event::EventContent,
-    id::{ContextId, Position},
+    events::event::EventContent,
 };
 
 use super::{

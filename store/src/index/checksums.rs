@@ -3,7 +3,7 @@
 
 use std::io;
 
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 
 use super::{
     CompletePart, Index,

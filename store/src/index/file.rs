@@ -22,7 +22,7 @@ use std::{
     },
 };
 
-use evener_core::{
+use evener_core::common::{
     id::{ClusterId, ContextId, LogIndex, Position, Term},
     time::Timestamp,
 };

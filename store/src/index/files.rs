@@ -12,8 +12,8 @@ use std::{
 };
 
 use evener_core::{
+    common::id::{ClusterId, ContextId, LogIndex, Position},
     erasure::compaction::{Compaction, Floors, first_position},
-    id::{ClusterId, ContextId, LogIndex, Position},
 };
 
 use super::{

@@ -6,8 +6,8 @@
 use std::{io, mem, sync::Arc};
 
 use evener_core::{
+    common::id::{ClusterId, ContextId, LogIndex, Position},
     erasure::compaction::{Compaction, Floor, first_position},
-    id::{ClusterId, ContextId, LogIndex, Position},
     state::State,
 };
 

@@ -3,15 +3,17 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use evener_core::{
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::{
         Rules,
         loss::{LOST_SOURCE, is_lost},
         retention::TimeResets,
         snapshot_context,
     },
-    event::EventContent,
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
+    events::event::EventContent,
 };
 use parking_lot::RwLock;
 

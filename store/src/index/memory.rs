@@ -3,10 +3,14 @@
 use std::{collections::BTreeMap, hash::BuildHasher, io, sync::Arc};
 
 use evener_core::{
-    causation,
-    event::{Event, EventContent},
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
+    events::{
+        causation,
+        event::{Event, EventContent},
+    },
 };
 use hashbrown::DefaultHashBuilder;
 use parking_lot::Mutex;

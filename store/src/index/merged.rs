@@ -8,8 +8,8 @@ use std::{
 };
 
 use evener_core::{
-    id::{ContextId, LogIndex, Position},
-    merge::{self, Source},
+    common::id::{ContextId, LogIndex, Position},
+    events::merge::{self, Source},
 };
 
 use super::{EventLocation, Index};

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use evener_core::conceal::hash_in;
+use evener_core::events::conceal::hash_in;
 use sha2::{Digest, Sha256};
 
 /// An *alias* stands for a name of which only the key is known. It is this byte and the key, 7 bits in each byte.
@@ -30,7 +30,7 @@ pub(super) enum NameKind {
     Tag,
     /// An event type.
     Type,
-    /// The [cause](evener_core::causation::key) of an event. The files of version 0.3.0 and earlier have none.
+    /// The [cause](evener_core::events::causation::key) of an event. The files of version 0.3.0 and earlier have none.
     Cause,
 }
 

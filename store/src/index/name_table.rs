@@ -6,7 +6,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use evener_core::conceal::{concealed, is_concealed};
+use evener_core::events::conceal::{concealed, is_concealed};
 use hashbrown::DefaultHashBuilder;
 use parking_lot::Mutex;
 use prefetch_index::prefetch_index;

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use evener_core::id::Position;
+use evener_core::common::id::Position;
 
 use super::{
     id_key::WantedId,
@@ -20,8 +20,8 @@ pub(super) trait Part {
     fn head(&self) -> Position;
     /// Returns the events with a name.
     fn postings(&self, name: &Name<'_>) -> io::Result<PostingsList<'_>>;
-    /// Returns the events with the other form of a tag, [concealed](evener_core::conceal) or not, if it lists them
-    /// apart.
+    /// Returns the events with the other form of a tag, [concealed](evener_core::events::conceal) or not, if it lists
+    /// them apart.
     fn postings_of_other_form(&self, _tag: &Name<'_>) -> Option<PostingsList<'_>> {
         None
     }

@@ -7,8 +7,8 @@
 use std::io;
 
 use evener_core::{
-    criteria::{Criteria, Criterion},
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::criteria::{Criteria, Criterion},
 };
 
 use super::{

@@ -1,10 +1,12 @@
 mod listing;
 
 use evener_core::{
-    append::History,
-    criteria::{Criteria, Criterion},
-    event::Event,
-    id::{ClusterId, ContextId, Position, Revision},
+    common::id::{ClusterId, ContextId, Position, Revision},
+    events::{
+        append::History,
+        criteria::{Criteria, Criterion},
+        event::Event,
+    },
 };
 use proptest::prelude::*;
 use uuid::Uuid;

@@ -7,8 +7,8 @@ use std::{
 };
 
 use evener_core::{
+    common::id::{ContextId, LogIndex, Position},
     erasure::compaction::{Floors, first_position},
-    id::{ContextId, LogIndex, Position},
 };
 
 use super::{

@@ -3,9 +3,8 @@
 use std::io;
 
 use evener_core::{
-    criteria::Criterion,
-    event::Event,
-    id::{ContextId, Position, Revision},
+    common::id::{ContextId, Position, Revision},
+    events::{criteria::Criterion, event::Event},
 };
 use smallvec::SmallVec;
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 
 use std::{io, ops::Range};
 
-use evener_core::{erasure::compaction::BASELINE_END, id::LogIndex};
+use evener_core::{common::id::LogIndex, erasure::compaction::BASELINE_END};
 
 use super::Journal;
 use crate::{

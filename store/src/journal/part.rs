@@ -2,7 +2,7 @@
 
 use std::io;
 
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 
 use super::Journal;
 use crate::{chunk::chunk_file, log::Phase};

@@ -4,12 +4,12 @@ use std::io;
 
 use evener_core::{
     command::{Change, Command, DeadLetterMove, Operate},
-    dead_letter::DeadLetterEdit,
+    common::id::{Position, ProcessorId},
     erasure::{
         StorageChange, blank_edit,
         compaction::{CompactionChange, Quote, Quoted},
     },
-    id::{Position, ProcessorId},
+    processor::dead_letter::DeadLetterEdit,
 };
 
 use super::{Payload, kinds::put_command};

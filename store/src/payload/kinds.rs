@@ -52,14 +52,11 @@
 
 use evener_core::{
     access::AccessChange,
-    append::Append,
     command::{Change, Command, DeadLetterMove, Emit, Handled, Selection, WorkerChange},
+    common::id::{FeatureLevel, NodeId, ProcessorId, SessionId},
     erasure::{self, StorageChange, Target},
-    event::Event,
-    id::{FeatureLevel, NodeId, ProcessorId, SessionId},
-    processor::Handler,
-    sequence::Sequencing,
-    timer::Effect,
+    events::{append::Append, event::Event, timer::Effect},
+    processor::{Handler, sequence::Sequencing},
 };
 
 use super::{

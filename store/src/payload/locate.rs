@@ -57,7 +57,10 @@ pub(crate) fn locate_event(
 
 #[cfg(test)]
 mod tests {
-    use evener_core::{append::Condition, command::Command, tracking::Tracking};
+    use evener_core::{
+        command::Command,
+        events::{append::Condition, tracking::Tracking},
+    };
     use proptest::prelude::*;
 
     use super::*;

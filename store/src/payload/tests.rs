@@ -4,28 +4,34 @@ mod readable;
 use std::fmt::Write;
 
 use evener_core::{
-    append::Expected,
+    access::principal::Principal,
     backoff::Backoff,
     command::{
         Admit, Advance, Assign, Begin, Bootstrap, Change, DeadLetterChange, DeadLetterMove, Emit, HandOver, Handled,
         Move, Operate, Progress, Selection, SequenceLease, TokenMove,
     },
-    criteria::{Criteria, Criterion},
-    dead_letter::{self, DeadLetterEdit, Failure, SequenceKey},
-    event::DataKind,
-    id::{
-        ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, LogIndex, NodeId, ProcessorId, SegmentId,
-        SessionId, Term,
+    common::{
+        id::{
+            ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, LogIndex, NodeId, ProcessorId,
+            SegmentId, SessionId, Term,
+        },
+        limits::Limits,
     },
-    limits::Limits,
-    principal::Principal,
-    processor::{Definition, DefinitionEdit, Handler, OnError, Start},
-    replay::{HookDone, ReplayPhase, ResetTo},
-    scale::Scale,
-    sequence::{Component, SequencedBy, Sequencing},
+    events::{
+        append::Expected,
+        criteria::{Criteria, Criterion},
+        event::DataKind,
+        tracking::Tracking,
+    },
+    processor::{
+        Definition, DefinitionEdit, Handler, OnError, Start,
+        dead_letter::{self, DeadLetterEdit, Failure, SequenceKey},
+        replay::{HookDone, ReplayPhase, ResetTo},
+        scale::Scale,
+        sequence::{Component, SequencedBy, Sequencing},
+        version::Promote,
+    },
     state::State,
-    tracking::Tracking,
-    version::Promote,
 };
 use proptest::{collection::vec, option, prelude::*};
 

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use evener_core::{
-    append::{Append, Request},
-    event::EventContent,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{
+        append::{Append, Request},
+        event::EventContent,
+    },
 };
 
 use super::{EncodedCommand, KIND_APPEND, REQUEST, put_append, take_append};
@@ -70,7 +72,7 @@ impl UncheckedAppends {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::append::Stamp;
+    use evener_core::events::append::Stamp;
     use proptest::prelude::*;
 
     use super::*;

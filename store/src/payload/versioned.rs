@@ -16,20 +16,18 @@
 //! | | 4 | the preview, which makes the command `Previewed`, encoded by [`codec`](crate::codec) |
 
 use evener_core::{
+    access::principal::Principal,
     backoff::Backoff,
     command::{Admit, Bootstrap, Change, Command, DeadLetterChange, Operate, Preview, Selection},
-    criteria::Criteria,
-    dead_letter::DeadLetterEdit,
-    id::{ClusterId, ContextId, LogIndex, NodeId, Position, SegmentId, Term},
-    limits::Limits,
-    principal::Principal,
-    processor::{Definition, DefinitionEdit, Handler, Kept, OnError, Start},
-    replay::ResetTo,
-    scale::Scale,
-    sequence::Sequencing,
-    timer::Effect,
-    tracking::Tracking,
-    version::Promote,
+    common::{
+        id::{ClusterId, ContextId, LogIndex, NodeId, Position, SegmentId, Term},
+        limits::Limits,
+    },
+    events::{criteria::Criteria, timer::Effect, tracking::Tracking},
+    processor::{
+        Definition, DefinitionEdit, Handler, Kept, OnError, Start, dead_letter::DeadLetterEdit, replay::ResetTo,
+        scale::Scale, sequence::Sequencing, version::Promote,
+    },
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -3,12 +3,10 @@
 use std::{collections::BTreeSet, ops::Range};
 
 use evener_core::{
-    causation,
-    criteria::Criteria,
+    common::id::{ContextId, LogIndex, Position},
+    effects::process::{END_TYPE, EmitOrigin},
     erasure::live::{Found, LiveProcesses, Searched},
-    event::Event,
-    id::{ContextId, LogIndex, Position},
-    process::{END_TYPE, EmitOrigin},
+    events::{causation, criteria::Criteria, event::Event},
 };
 use uuid::Uuid;
 

@@ -1,19 +1,23 @@
 //! What feature level 22 adds to commands and to the state.
 
 use evener_core::{
-    blame::{Call, Crash, Hung, Trouble, Troubles},
-    command::{Announcement, Change, Command, Operate, Outcome, RefusalReason, WorkerChange},
-    criteria::Criteria,
-    id::{
-        ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Term,
+    access::principal::Principal,
+    command::{Announcement, Change, Command, Operate, Outcome, RefusalReason, WorkerChange, reason::Invalid},
+    common::{
+        id::{
+            ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId,
+            Term,
+        },
+        time::Timestamp,
     },
-    past::{FirstDeadLetters, Former, Past, Reached},
-    principal::Principal,
-    reason::Invalid,
+    events::criteria::Criteria,
+    processor::{
+        blame::{Call, Crash, Hung, Trouble, Troubles},
+        past::{FirstDeadLetters, Former, Past, Reached},
+    },
     segment::Segment,
     state::{ChangeKind, Goal, Operation, State, Subject},
-    time::Timestamp,
-    timeline::{Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Route, Timeline},
+    status::timeline::{Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Route, Timeline},
 };
 use uuid::Uuid;
 

@@ -1,13 +1,15 @@
 //! Samples of [`Compaction`], with every field and every change.
 
 use evener_core::{
-    dead_letter::Payload,
+    common::{
+        id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
+        time::Timestamp,
+    },
     erasure::compaction::{
         BaselineLocation, Compacted, Compaction, CompactionChange, Floor, Floors, Quote, Quoted, Step,
     },
-    event::DataKind,
-    id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
-    time::Timestamp,
+    events::event::DataKind,
+    processor::dead_letter::Payload,
 };
 
 fn floors(position: u64) -> Floors {

@@ -1,11 +1,11 @@
 //! Samples of the ownership of the archive.
 
 use evener_core::{
+    common::id::{ContextId, LogIndex, NodeId, Term},
     erasure::{
         ChunkCopies,
         ownership::{Examination, Fence, ObjectId, Ownership, OwnershipChange, Unrecorded},
     },
-    id::{ContextId, LogIndex, NodeId, Term},
 };
 
 use super::chunk_record;

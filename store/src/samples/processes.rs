@@ -1,8 +1,11 @@
 //! What feature level 21 adds to commands and to the state.
 
 use evener_core::{
-    append::Append,
     command::{Command, WorkerChange},
+    common::{
+        id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
+        time::Timestamp,
+    },
     erasure::{
         StorageChange, Target,
         live::{Found, LiveChange, LiveProcesses, Searched},
@@ -10,13 +13,16 @@ use evener_core::{
         ownership::Examination,
         requests::{Selector, TimerEvents},
     },
-    id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
-    replay::Span,
+    events::{
+        append::Append,
+        timer::{Effect, Seen},
+    },
+    processor::{
+        replay::Span,
+        skips::{SkippedBy, Skips},
+    },
     segment::Segment,
-    skips::{SkippedBy, Skips},
     state::State,
-    time::Timestamp,
-    timer::{Effect, Seen},
 };
 use uuid::Uuid;
 

@@ -1,16 +1,18 @@
 //! Receipts, declarations and added events.
 
 use evener_core::{
-    checkpoint::{Expected, Receipts, Repair, Retried},
     command::WorkerChange,
-    criteria::Criteria,
-    declaration::{Declared, Policy},
-    id::{Epoch, Generation, Position, ProcessorId},
-    processor::OnError,
-    replay::Span,
+    common::id::{Epoch, Generation, Position, ProcessorId},
+    effects::checkpoint::{Expected, Receipts, Repair, Retried},
+    events::criteria::Criteria,
+    processor::{
+        OnError,
+        declaration::{Declared, Policy},
+        replay::Span,
+        version::{Added, AddedPhase},
+    },
     segment::{Positions, Segment},
     state::State,
-    version::{Added, AddedPhase},
 };
 
 const PART: Segment = Segment { id: 1, mask: 3 };

@@ -1,12 +1,14 @@
 //! Samples of erasure requests: their bounds and their audit.
 
 use evener_core::{
+    common::{
+        id::{ClusterId, ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::{
         Erase, StorageChange, Target,
         requests::{ErasurePlan, Mark, MarkOrigin, Requests, RequestsChange, Selector},
     },
-    id::{ClusterId, ContextId, LogIndex, Position},
-    time::Timestamp,
 };
 use uuid::Uuid;
 

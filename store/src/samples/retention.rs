@@ -1,9 +1,11 @@
 //! The state and the changes of retention, with every field and variant.
 
 use evener_core::{
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::retention::{Ages, Confirmation, Mark, Reader, Retention, RetentionChange, TimeReset, TimeResets},
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
 };
 
 const CONTEXT: ContextId = ContextId(3);

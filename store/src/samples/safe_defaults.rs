@@ -1,17 +1,21 @@
 //! What feature level 23 adds to commands and to the state.
 
 use evener_core::{
-    append::Append,
     command::{Change, Command, Mark, Operate, Preview},
-    criteria::Criteria,
-    id::{ContextId, FeatureLevel, LogIndex, Position},
+    common::{
+        id::{ContextId, FeatureLevel, LogIndex, Position},
+        time::Timestamp,
+    },
+    events::{
+        append::Append,
+        criteria::Criteria,
+        timer::{
+            Effect, Guard, Record,
+            renames::{Rename, Renames},
+        },
+    },
     processor::{DefinitionEdit, Kept},
     state::State,
-    time::Timestamp,
-    timer::{
-        Effect, Guard, Record,
-        renames::{Rename, Renames},
-    },
 };
 
 fn rename() -> Rename {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::{
+use evener_core::common::{
     id::{ContextId, LogIndex, Position, Term},
     time::Timestamp,
 };

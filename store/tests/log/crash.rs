@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use crate::common::{ManualScheduler, Rng};
 use bytes::Bytes;
 use evener_core::{
+    common::id::{LogIndex, Position, Term},
     erasure::compaction::SEALING,
-    id::{LogIndex, Position, Term},
 };
 use evener_store::{
     ApplyResult, Checkpoint, Done, Frame, Journal, JournalSettings, OpenError, Recovered,

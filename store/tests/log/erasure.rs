@@ -8,12 +8,16 @@ use std::{
 
 use bytes::Bytes;
 use evener_core::{
-    append::Append,
     command::{Command, Entry},
+    common::{
+        id::{ContextId, LogIndex, Position, Term},
+        time::Timestamp,
+    },
     erasure::{Key, Storage},
-    event::{DataKind, Event},
-    id::{ContextId, LogIndex, Position, Term},
-    time::Timestamp,
+    events::{
+        append::Append,
+        event::{DataKind, Event},
+    },
 };
 use evener_store::{
     ApplyResult, ChunkDisk, Damage, Disk, EventReader, Frame, FrameKind, Journal, JournalSettings,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::common::ManualScheduler;
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 use evener_store::{
     Frame, Journal, JournalSettings,
     chunk::{CHUNK_HEADER_BYTES, chunk_file},

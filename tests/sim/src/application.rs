@@ -6,9 +6,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_cluster::Cluster;
 use evener_core::{
     command::{Change, DeadLetterChange, Selection},
-    context,
-    id::{ContextId, Position},
-    sequence::Sequencing,
+    common::id::{ContextId, Position},
+    events::context,
+    processor::sequence::Sequencing,
 };
 use futures::future::join_all;
 use tokio::time::sleep;

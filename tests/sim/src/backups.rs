@@ -15,8 +15,8 @@ use evener_cluster::{
 };
 use evener_core::{
     command::Change,
-    context,
-    id::{ClusterId, ContextId, Incarnation, Position},
+    common::id::{ClusterId, ContextId, Incarnation, Position},
+    events::context,
 };
 use evener_store::{
     Disk,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener::handler::Delivery;
-use evener_core::hash::xxh64;
+use evener_core::common::hash::xxh64;
 
 /// One in this many events fails, one to three times. That is too rare to count as a flood of failures.
 const FAILS_ONE_IN: u64 = 75;

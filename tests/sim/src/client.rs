@@ -5,10 +5,12 @@ use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{Class, Cluster, Error};
 use evener_core::{
-    append::{Appended, Condition, Expect, Expected, Refusal, Request},
-    criteria::{Criteria, Criterion},
-    event::{DataKind, Event},
-    id::{ContextId, Position, Revision},
+    common::id::{ContextId, Position, Revision},
+    events::{
+        append::{Appended, Condition, Expect, Expected, Refusal, Request},
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+    },
 };
 use evener_store::events::Query;
 use parking_lot::Mutex;

@@ -4,15 +4,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_cluster::{Cluster, Error};
 use evener_core::{
-    append::Request,
     command::Change,
-    context,
+    common::id::{ContextId, Position, Revision},
     erasure::{
         StorageChange,
         compaction::{CompactionChange, Step},
     },
-    event::Event,
-    id::{ContextId, Position, Revision},
+    events::{append::Request, context, event::Event},
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};

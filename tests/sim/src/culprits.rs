@@ -1,5 +1,5 @@
-//! The oracle of [blame](evener_core::blame). At the end of a run, a processor gets two events a second while an event
-//! ends its process, one node fails at every call, or all nodes do. One more event always fails.
+//! The oracle of [blame](evener_core::processor::blame). At the end of a run, a processor gets two events a second
+//! while an event ends its process, one node fails at every call, or all nodes do. One more event always fails.
 //!
 //! The verdict must name the culprit, no good sequence may stay dead, no healthy node may be ejected, and after the
 //! repair every event must be handled in order. In half of these runs, nodes are also killed or lose their power.
@@ -16,15 +16,11 @@ use evener::{
     internal::actors::Embedded,
 };
 use evener_core::{
-    append::Request,
     backoff::Backoff,
     command::{Change, DeadLetterChange, Selection},
-    context,
-    dead_letter::WaitsFor,
-    event::Event,
-    hash,
-    id::NodeId,
-    processor::{Definition, OnError, Processor},
+    common::{hash, id::NodeId},
+    events::{append::Request, context, event::Event},
+    processor::{Definition, OnError, Processor, dead_letter::WaitsFor},
     state::State,
 };
 use futures::future::BoxFuture;
@@ -202,7 +198,8 @@ impl Trial<'_> {
         }
         self.book.lock().fault = None;
         if self.kind == FaultKind::CrashingEvent {
-            let segment = evener_core::id::SegmentId((hash::sequence(key_of(CRASHING).as_bytes()) % SEGMENTS) as u32);
+            let segment =
+                evener_core::common::id::SegmentId((hash::sequence(key_of(CRASHING).as_bytes()) % SEGMENTS) as u32);
             let change =
                 if self.on_error == OnError::Stop { Change::Release(NAME.into(), segment) } else { retry(CRASHING) };
             operators::propose(self.context, rng, change, u64::MAX).await;

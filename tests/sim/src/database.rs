@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener::internal::checkpoint::{AnyTransaction, Cause, ClaimRule, CommitError, Store, Tables};
 use evener_core::{
-    checkpoint::{Changes, Record, Row, Save},
-    id::Position,
+    common::id::Position,
+    effects::checkpoint::{Changes, Record, Row, Save},
     segment::Segment,
 };
 use futures::future::BoxFuture;

@@ -17,11 +17,10 @@ use evener::internal::backup::in_bucket;
 use evener_cluster::{Cluster, Error, Selector};
 use evener_core::{
     command::{Change, DeadLetterChange, Selection},
-    context,
-    dead_letter::DeadLetterEdit,
+    common::id::{FeatureLevel, Position},
     erasure::{COMPLETED_KEPT, Erase, Stage, StorageChange, Target, snapshot_tag},
-    event::Event,
-    id::{FeatureLevel, Position},
+    events::{context, event::Event},
+    processor::dead_letter::DeadLetterEdit,
 };
 use evener_store::archive::{BucketFault, MemoryBucket};
 use parking_lot::Mutex;

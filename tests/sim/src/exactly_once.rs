@@ -7,7 +7,7 @@ use evener::{
     handler::{Delivery, Emit, Error, FromDelivery, Processor, Raw, Result},
     internal::{actors::Embedded, checkpoint::Store},
 };
-use evener_core::{context, processor::Definition};
+use evener_core::{events::context, processor::Definition};
 use tokio::time::sleep;
 
 use super::{

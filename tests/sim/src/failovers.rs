@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use evener::internal::checkpoint::LogView;
 use evener_core::{
-    checkpoint::{Receipts, Shortfall, compare},
     command::Change,
-    replay::ResetTo,
+    effects::checkpoint::{Receipts, Shortfall, compare},
+    processor::replay::ResetTo,
     segment::Segment,
 };
 use tokio::time::sleep;

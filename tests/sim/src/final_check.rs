@@ -3,10 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    id::{ContextId, Position},
-    processor::{Definition, OnError},
+    common::id::{ContextId, Position},
+    processor::{Definition, OnError, version::Role},
     state::State,
-    version::Role,
 };
 use evener_store::Disk;
 use xxhash_rust::xxh3::xxh3_64;

@@ -10,10 +10,9 @@ use evener::{
 };
 use evener_core::{
     backoff::Backoff,
-    criteria::Criteria,
-    id::{ContextId, Epoch, NodeId, SegmentId},
-    processor::{Definition, Handler, OnError, Start},
-    sequence::Sequencing,
+    common::id::{ContextId, Epoch, NodeId, SegmentId},
+    events::criteria::Criteria,
+    processor::{Definition, Handler, OnError, Start, sequence::Sequencing},
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

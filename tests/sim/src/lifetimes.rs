@@ -8,14 +8,13 @@ use evener::{
 };
 use evener_cluster::Cluster;
 use evener_core::{
-    append::Request,
     command::Change,
-    context,
+    effects::process::END_TYPE,
     erasure::{
         StorageChange,
         compaction::{CompactionChange, Step},
     },
-    process::END_TYPE,
+    events::{append::Request, context},
     processor::Definition,
     state::State,
 };

@@ -6,12 +6,14 @@ use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{Cluster, Error, Loss, Selector, verify::verify_directory};
 use evener_core::{
-    append::Request,
     command::{Change, Command, Operate},
-    context,
+    common::id::{ContextId, FeatureLevel, LogIndex},
     erasure::{Erase, Stage, StorageChange},
-    event::{DataKind, Event},
-    id::{ContextId, FeatureLevel, LogIndex},
+    events::{
+        append::Request,
+        context,
+        event::{DataKind, Event},
+    },
 };
 use evener_store::{
     Disk,

@@ -22,7 +22,7 @@ use evener_cluster::{
     sim_wire::{SimClock, SimHost, SimNet},
     transport::{BoxFuture, BoxedStream, Listener, Transport},
 };
-use evener_core::{
+use evener_core::common::{
     id::{FeatureLevel, NodeId},
     time::Timestamp,
 };

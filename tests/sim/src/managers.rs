@@ -10,11 +10,9 @@ use evener::{
 };
 use evener_cluster::Cluster;
 use evener_core::{
-    append::Request,
     command::{Change, Command, Outcome, WorkerChange},
-    context,
-    processor::Definition,
-    version::Promote,
+    events::{append::Request, context},
+    processor::{Definition, version::Promote},
 };
 use evener_store::index::{Listed, Listing};
 use serde::{Deserialize, Serialize};

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use evener_core::{
     command::{Change, Command, DeadLetterChange, Operate, Outcome, Preview, Selection},
-    id::{FeatureLevel, NodeId, Position, SegmentId},
-    processor::{DefinitionEdit, Processor},
-    replay::ResetTo,
-    scale::Scale,
+    common::id::{FeatureLevel, NodeId, Position, SegmentId},
+    processor::{
+        DefinitionEdit, Processor,
+        replay::ResetTo,
+        scale::Scale,
+        version::{Promote, split},
+    },
     state::State,
-    version::{Promote, split},
 };
 use tokio::time::sleep;
 

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use evener_core::id::FeatureLevel;
+use evener_core::common::id::FeatureLevel;
 
 use super::{case::Case, fault_kind::FaultKind, sim_rng::SimRng};
 

@@ -6,7 +6,7 @@ use evener::{
     handler::{Delivery, Runner, Verdict},
     internal::actors::Embedded,
 };
-use evener_core::{context, processor::Definition};
+use evener_core::{events::context, processor::Definition};
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use uuid::Uuid;

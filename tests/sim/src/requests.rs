@@ -10,11 +10,13 @@ use evener::{
     internal::actors::Embedded,
 };
 use evener_core::{
-    append::{Condition, Request},
     command::Change,
-    context,
-    id::{FeatureLevel, Position},
-    timer::TimerChange,
+    common::id::{FeatureLevel, Position},
+    events::{
+        append::{Condition, Request},
+        context,
+        timer::TimerChange,
+    },
 };
 use tokio::time::{sleep, timeout};
 

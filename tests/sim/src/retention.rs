@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use evener_cluster::{Cluster, Error};
 use evener_core::{
-    append::Request,
-    clocks::LOG_AHEAD_MAX,
     command::Change,
-    context,
+    common::id::Position,
     erasure::{
         StorageChange,
         retention::{Confirmation, RetentionChange},
     },
-    event::{DataKind, Event},
-    id::Position,
+    events::{
+        append::Request,
+        context,
+        event::{DataKind, Event},
+    },
+    membership::clocks::LOG_AHEAD_MAX,
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use evener_cluster::{Cluster, Config};
 use evener_core::{
     command::{Change, Command, Operate},
-    id::ContextId,
+    common::id::ContextId,
 };
 use tokio::{
     runtime::{Builder, RngSeed},

@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, time::Duration};
 
 use evener::engine::{Ask, ask};
 use evener_core::{
-    balance, clocks,
+    balance,
+    common::id::{FeatureLevel, LogIndex, Position, ProcessorId},
     erasure::Stage,
-    id::{FeatureLevel, LogIndex, Position, ProcessorId},
-    processor::Processor,
+    membership::clocks,
+    processor::{Processor, version::Role},
     state::State,
-    version::Role,
 };
 use evener_store::{Disk, chunk::CHUNK_DIR, payload::decode_entry};
 use tokio::{

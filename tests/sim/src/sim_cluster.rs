@@ -6,7 +6,7 @@ use evener_cluster::{
     Cluster, Config, Status,
     sim_wire::{Settings, SimNet},
 };
-use evener_core::session::IN_ZONE;
+use evener_core::membership::session::IN_ZONE;
 use evener_store::{Damage, Disk, OpenError, lost_tail::LostTail, recovery::examine};
 use parking_lot::Mutex;
 use tokio::time::sleep;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_core::hash::xxh64;
+use evener_core::common::hash::xxh64;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use uuid::Uuid;
 

@@ -4,14 +4,16 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use evener_cluster::{Class, Cluster, Error, Selector};
 use evener_core::{
-    append::{Condition, Request},
     command::Change,
-    context,
-    criteria::Criteria,
+    common::id::{ContextId, Position},
     erasure::{Erase, Stage, StorageChange},
-    event::{DataKind, Event},
-    id::{ContextId, Position},
-    timer::{Due, NewTimer, Schedule, TimerChange},
+    events::{
+        append::{Condition, Request},
+        context,
+        criteria::Criteria,
+        event::{DataKind, Event},
+        timer::{Due, NewTimer, Schedule, TimerChange},
+    },
 };
 use futures::future::join_all;
 use parking_lot::Mutex;

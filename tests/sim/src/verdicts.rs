@@ -13,7 +13,7 @@ use evener_cluster::Cluster;
 use evener_core::{
     backoff::Backoff,
     command::{Change, Command, Operate},
-    id::{Epoch, Generation, NodeId, Position, ProcessorId},
+    common::id::{Epoch, Generation, NodeId, Position, ProcessorId},
     processor::Definition,
     state::State,
 };

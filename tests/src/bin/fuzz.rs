@@ -22,7 +22,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use evener_core::fuzz::Decoder;
+use evener_core::common::fuzz::Decoder;
 use evener_tests::fuzz::{
     decoder, decoders,
     mutate::Mutator,

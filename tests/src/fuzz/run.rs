@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use evener_core::fuzz::Decoder;
+use evener_core::common::fuzz::Decoder;
 
 /// The memory that a decoder may use per byte of input: a parsed JSON value is that much larger than its text.
 pub const BYTES_PER_INPUT_BYTE: usize = 96;

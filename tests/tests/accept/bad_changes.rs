@@ -5,7 +5,7 @@ mod case;
 use std::path::PathBuf;
 
 use evener::engine::OperationState;
-use evener_core::hash;
+use evener_core::common::hash;
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
 use futures::future::join_all;
 use serde_json::{Value, json};

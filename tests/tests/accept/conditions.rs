@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use evener::{Node, client::Client, codes, engine::Consistency};
 use evener_core::{
-    append::{Condition, Request},
-    criteria::{Criteria, Criterion},
-    event::Event,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{
+        append::{Condition, Request},
+        criteria::{Criteria, Criterion},
+        event::Event,
+    },
 };
 use evener_tests::test_cluster::TestCluster;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};

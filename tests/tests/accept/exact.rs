@@ -11,7 +11,7 @@ mod ledger;
 use std::{collections::BTreeMap, fmt::Write, ops::Range, path::Path, time::Duration};
 
 use evener::engine::Processor;
-use evener_core::{hash, segment::Segment};
+use evener_core::{common::hash, segment::Segment};
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, now_us, pause};
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use evener::{
     RawEvent,
     stores::{EventStore, PostgresStore},
 };
-use evener_core::append::Request;
+use evener_core::events::append::Request;
 use evener_tests::postgres::Postgres;
 use sqlx::{Executor, PgPool, postgres::PgPoolOptions};
 use uuid::Uuid;

@@ -8,7 +8,7 @@ use std::{
 
 use evener_core::{
     command::{Change, Command, Entry, Operate},
-    id::{ContextId, LogIndex},
+    common::id::{ContextId, LogIndex},
 };
 use evener_store::{FileDisk, Frame, FrameKind, Journal, JournalSettings, chunk::chunk_first, payload::encode_entry};
 use evener_tests::test_cluster::{TestCluster, copy_folder, pause};

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 use evener_store::{Journal, JournalSettings, chunk::chunk_file, disk::FileDisk, lost_tail::LostTail};
 
 /// A mount point, unmounted at the end.

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use evener_core::conceal::concealed;
+use evener_core::events::conceal::concealed;
 use evener_tests::test_cluster::{TestCluster, copy_folder};
 use serde_json::Value;
 

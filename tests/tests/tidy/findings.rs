@@ -5,9 +5,9 @@ use std::cmp::Reverse;
 
 use evener::settings::TABLE;
 use evener_core::{
-    blame::HUNG_AFTER,
-    clocks::{CLOCK_OFF_MAX, LOG_AHEAD_MAX},
-    health::{BRIDGE_GRACE, Code},
+    membership::clocks::{CLOCK_OFF_MAX, LOG_AHEAD_MAX},
+    processor::blame::HUNG_AFTER,
+    status::health::{BRIDGE_GRACE, Code},
 };
 
 /// Each finding with its page below `docs/` and its condition, in which a setting or a constant in braces stands for

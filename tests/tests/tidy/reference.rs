@@ -4,7 +4,7 @@ use std::fs;
 
 use clap::{Arg, Command};
 use evener::{codes, settings::TABLE};
-use evener_core::limits::Limits;
+use evener_core::common::limits::Limits;
 
 use crate::{deploy, findings, top};
 
@@ -154,7 +154,7 @@ fn settings() -> String {
 }
 
 fn limits() -> String {
-    let source = fs::read_to_string(top().join("core/src/limits.rs")).unwrap();
+    let source = fs::read_to_string(top().join("core/src/common/limits.rs")).unwrap();
     let rows = Limits::DEFAULT.rows().map(|(limit, default, least, most)| {
         let (before, _) = source.split_once(&format!(" {} = ", limit.name())).unwrap();
         let mut about: Vec<_> = before.lines().rev().skip(1).map_while(|it| it.trim().strip_prefix("/// ")).collect();

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evener_core::{
-    election::guard::Held,
-    id::{LogIndex, Term},
+    common::id::{LogIndex, Term},
+    membership::election::guard::Held,
 };
 use evener_store::{OpenError, baseline, codec::decode_message, log_match, lost_tail::LostTail, repair};
 use futures::future::join_all;

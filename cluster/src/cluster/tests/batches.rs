@@ -1,9 +1,9 @@
 //! Short appends that are checked and proposed together keep the promises of all appends.
 
 use evener_core::{
-    append::{Appended, Condition, Refusal},
     command::{Change, Operate},
-    limits::Limits,
+    common::limits::Limits,
+    events::append::{Appended, Condition, Refusal},
 };
 use uuid::Builder;
 

@@ -115,7 +115,7 @@ async fn a_start_with_another_clusters_checkpoint_replays_the_log() {
 async fn p1_a_position_without_events_is_replicated_sealed_and_recovered() {
     let mut cluster = TestCluster::bootstrapped(78, 3).await;
     for position in 1..200 {
-        let tracking = Some(evener_core::tracking::Tracking { source: "queue".into(), position });
+        let tracking = Some(evener_core::events::tracking::Tracking { source: "queue".into(), position });
         cluster.nodes[&(1 + position % 3)].append(&Request { tracking, ..Request::default() }).await.unwrap();
         if position % 50 == 0 {
             cluster.append(1, position.into()).await.unwrap();

@@ -1,8 +1,8 @@
 //! Clocks that stop or are wrong.
 
 use evener_core::{
-    id::SessionId,
-    timer::{Due, NewTimer, TimerChange},
+    common::id::SessionId,
+    events::timer::{Due, NewTimer, TimerChange},
 };
 
 use super::*;

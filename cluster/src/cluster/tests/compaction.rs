@@ -7,14 +7,16 @@ mod with_erasures;
 mod with_timers;
 
 use evener_core::{
-    append::{Condition, Expect, Expected},
     command::{Change, Operate, Outcome},
-    criteria::Criteria,
+    common::id::{Incarnation, Revision},
     erasure::{
         Erase, Stage, StorageChange,
         compaction::{CompactionChange, DROPPED_TYPE, Floor, SEALING, Step},
     },
-    id::{Incarnation, Revision},
+    events::{
+        append::{Condition, Expect, Expected},
+        criteria::Criteria,
+    },
 };
 use evener_store::{
     ChunkDisk, Stored,
@@ -320,7 +322,7 @@ async fn no_baseline_is_written_while_an_older_member_could_not_read_it() {
     let mixed = |config: &mut Config| {
         local(config);
         if config.name == "n1" {
-            config.level = evener_core::id::FeatureLevel::PREVIOUS;
+            config.level = evener_core::common::id::FeatureLevel::PREVIOUS;
         }
     };
     let mut cluster = TestCluster::dropping(61, 3, mixed).await;

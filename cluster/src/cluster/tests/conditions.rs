@@ -1,6 +1,6 @@
 //! P10: conditions that search far back have a budget, and the longest ones delay only each other.
 
-use evener_core::{
+use evener_core::events::{
     append::Condition,
     criteria::{Criteria, Criterion},
 };

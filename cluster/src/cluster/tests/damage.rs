@@ -1,6 +1,6 @@
 //! P8: damage that no copy of a sealed chunk repairs: in the open chunk, in the other files, and on a majority.
 
-use evener_core::criteria::{Criteria, Criterion};
+use evener_core::events::criteria::{Criteria, Criterion};
 use evener_store::{ChunkInfo, chunk::chunk_file, disk::Op, events::Query};
 
 use super::*;

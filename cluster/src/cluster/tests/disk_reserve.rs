@@ -134,7 +134,7 @@ fn is_full(error: &StartError) -> bool {
 async fn a_pending_timer_does_not_keep_a_full_disk_from_being_freed() {
     use evener_core::{
         erasure::{Erase, StorageChange},
-        timer::{Due, NewTimer, TimerChange},
+        events::timer::{Due, NewTimer, TimerChange},
     };
 
     let cluster = TestCluster::bootstrapped(39, 3).await;

@@ -1,6 +1,6 @@
 //! P1, P2: a log is never continued with another history, and a committed entry is never overwritten.
 
-use evener_core::{append::Append, command::Entry};
+use evener_core::{command::Entry, events::append::Append};
 use evener_store::{chunk::chunk_file, disk::Op, payload::encode_entry, recovery::adopt_chunks};
 
 use super::*;

@@ -1,10 +1,12 @@
 //! Which commands may enter the log, and how an undecodable entry is applied.
 
 use evener_core::{
-    append::{Append, Condition, Refusal},
     command::{Change, Operate, Outcome, RefusalReason},
-    criteria::{Criteria, Criterion},
-    id::FeatureLevel,
+    common::id::FeatureLevel,
+    events::{
+        append::{Append, Condition, Refusal},
+        criteria::{Criteria, Criterion},
+    },
 };
 use evener_store::{
     codec,

@@ -7,9 +7,11 @@ use crate::{
     transport::{SystemClock, TcpTransport},
 };
 use evener_core::{
-    append::{Expect, Expected, Request},
-    event::Event,
-    id::{ContextId, LogIndex, NodeId, Position, Revision},
+    common::id::{ContextId, LogIndex, NodeId, Position, Revision},
+    events::{
+        append::{Expect, Expected, Request},
+        event::Event,
+    },
     state::State,
 };
 use evener_store::disk::MemoryDisk;

@@ -1,12 +1,12 @@
 //! No clock deletes data (P9), and the log's time can be reset.
 
 use evener_core::{
+    common::id::FeatureLevel,
     erasure::{
         StorageChange,
         retention::{Confirmation, Hold, RetentionChange},
     },
-    id::FeatureLevel,
-    timer::{Due, NewTimer, TimerChange},
+    events::timer::{Due, NewTimer, TimerChange},
 };
 
 use super::*;

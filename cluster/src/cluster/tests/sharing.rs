@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use evener_core::{
     command::{Change, Operate},
-    context,
-    criteria::Criteria,
-    fairness::Tenant,
-    interest::Interest,
+    common::fairness::Tenant,
+    delivery::interest::Interest,
+    events::{context, criteria::Criteria},
 };
 use futures::{FutureExt, future::try_join_all};
 use tokio::sync::Notify;

@@ -8,9 +8,11 @@ use crate::{
     transport::{BoxFuture, BoxedStream, Listener, Transport},
 };
 use evener_core::{
-    append::{Appended, Request},
-    event::Event,
-    time::Timestamp,
+    common::time::Timestamp,
+    events::{
+        append::{Appended, Request},
+        event::Event,
+    },
 };
 use evener_store::disk::{DiskImage, FaultyDisk, Scheduler};
 use tokio::time::{Instant, sleep, timeout};

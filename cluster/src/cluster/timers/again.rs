@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    append::Appended,
-    causation::{self, CAUSATION},
-    criteria::Criteria,
-    event::Event,
-    id::{ContextId, FeatureLevel, Position},
-    process::CHANGE_TIME_MAX,
-    time::Timestamp,
-    timer::{Due, Effect, NewTimer, Seen, TimerChange, record},
+    common::{
+        id::{ContextId, FeatureLevel, Position},
+        time::Timestamp,
+    },
+    effects::process::CHANGE_TIME_MAX,
+    events::{
+        append::Appended,
+        causation::{self, CAUSATION},
+        criteria::Criteria,
+        event::Event,
+        timer::{Due, Effect, NewTimer, Seen, TimerChange, record},
+    },
 };
 use evener_store::{
     EventReader, Stored,
@@ -26,7 +30,7 @@ impl Cluster {
     /// are in the order of the log, and `by_client` says that they are not those of a handler.
     ///
     /// If the pending timer fires meanwhile, its occurrence is not appended again: a client's timer gives it the same
-    /// id, and a handler's gets a [`Continuing`](evener_core::timer::Record::Continuing) record.
+    /// id, and a handler's gets a [`Continuing`](evener_core::events::timer::Record::Continuing) record.
     pub(in crate::cluster) async fn keep_schedules(
         &self,
         context: ContextId,

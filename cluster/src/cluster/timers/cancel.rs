@@ -4,10 +4,12 @@
 //! stored only together with the end of the very timer that was read, which may fire first.
 
 use evener_core::{
-    append::{Append, Checked, Request, Stamp},
     command::{Command, Outcome, RefusalReason},
-    id::ContextId,
-    timer::{self, Effect, Guard, Seen, TimerChange},
+    common::id::ContextId,
+    events::{
+        append::{Append, Checked, Request, Stamp},
+        timer::{self, Effect, Guard, Seen, TimerChange},
+    },
 };
 use evener_store::timer::to_record;
 use tokio::time::{Instant, timeout_at};

@@ -1,13 +1,16 @@
-//! The time of timers, which no single wrong clock can move, and [no implausible step](evener_core::timer::clock).
+//! The time of timers, which no single wrong clock can move, and [no implausible
+//! step](evener_core::events::timer::clock).
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use evener_core::{
-    append::Append,
-    clocks::{self, Bounds},
     command::Command,
-    time::Timestamp,
-    timer::{Due, Effect, TimerChange, clock},
+    common::time::Timestamp,
+    events::{
+        append::Append,
+        timer::{Due, Effect, TimerChange, clock},
+    },
+    membership::clocks::{self, Bounds},
 };
 use tokio::time::{Instant, sleep};
 

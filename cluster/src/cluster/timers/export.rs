@@ -1,19 +1,23 @@
-//! Reports the timers of a context for a [transfer](evener_core::timer::transfer).
+//! Reports the timers of a context for a [transfer](evener_core::events::timer::transfer).
 
 use std::{ops::Range, time::Duration};
 
 use evener_core::{
-    append::Request,
-    conceal::concealed,
-    criteria::Criteria,
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::Rules,
-    event::Event,
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
-    timer::{
-        Due, NewTimer, Schedule, record,
-        renames::Renames,
-        transfer::{self, Anchors, Status, Transferred},
+    events::{
+        append::Request,
+        conceal::concealed,
+        criteria::Criteria,
+        event::Event,
+        timer::{
+            Due, NewTimer, Schedule, record,
+            renames::Renames,
+            transfer::{self, Anchors, Status, Transferred},
+        },
     },
 };
 use evener_store::{

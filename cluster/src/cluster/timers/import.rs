@@ -1,4 +1,4 @@
-//! Sets and cancels the timers of a [transfer](evener_core::timer::transfer).
+//! Sets and cancels the timers of a [transfer](evener_core::events::timer::transfer).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,17 +7,21 @@ use std::{
 };
 
 use evener_core::{
-    append::{Append, Expected, Refusal},
     command::Outcome,
-    conceal::{concealed, is_concealed},
-    id::{ContextId, LogIndex, Position, Revision},
-    process::EmitOrigin,
-    time::Timestamp,
-    timer::{
-        self, Effect, Guard, NewTimer, Record, Schedule, Seen, TimerChange, record,
-        transfer::{self, Action, Anchors, Holder, Known, Status, Transferred},
+    common::{
+        id::{ContextId, LogIndex, Position, Revision},
+        time::Timestamp,
     },
-    tracking::Tracking,
+    effects::process::EmitOrigin,
+    events::{
+        append::{Append, Expected, Refusal},
+        conceal::{concealed, is_concealed},
+        timer::{
+            self, Effect, Guard, NewTimer, Record, Schedule, Seen, TimerChange, record,
+            transfer::{self, Action, Anchors, Holder, Known, Status, Transferred},
+        },
+        tracking::Tracking,
+    },
 };
 use evener_store::{
     EventReader,

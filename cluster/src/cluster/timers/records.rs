@@ -3,12 +3,14 @@
 use std::{ops::Bound, sync::Arc};
 
 use evener_core::{
-    append::Append,
-    event::Event,
-    id::{ContextId, LogIndex},
-    timer::{
-        Effect, Pending, Seen,
-        dropped::{self, Dropped},
+    common::id::{ContextId, LogIndex},
+    events::{
+        append::Append,
+        event::Event,
+        timer::{
+            Effect, Pending, Seen,
+            dropped::{self, Dropped},
+        },
     },
 };
 use evener_store::{

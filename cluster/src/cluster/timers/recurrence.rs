@@ -5,9 +5,11 @@ use croner::{
     parser::{CronParser, FixedTimeRule, Seconds, Year},
 };
 use evener_core::{
-    event::Event,
-    time::Timestamp,
-    timer::{CRON_BYTES_MAX, DUE_MAX, Due, INTERVAL_MIN, Recurrence, occurrence_id},
+    common::time::Timestamp,
+    events::{
+        event::Event,
+        timer::{CRON_BYTES_MAX, DUE_MAX, Due, INTERVAL_MIN, Recurrence, occurrence_id},
+    },
 };
 use jiff::tz::TimeZone;
 use uuid::Uuid;

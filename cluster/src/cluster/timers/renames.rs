@@ -1,14 +1,16 @@
-//! Recording [renamed types](evener_core::timer::renames).
+//! Recording [renamed types](evener_core::events::timer::renames).
 
 use std::collections::BTreeSet;
 
 use evener_core::{
-    append::Append,
     command::Outcome,
-    id::{ContextId, FeatureLevel},
-    timer::{
-        Effect,
-        renames::{Rename, Renames},
+    common::id::{ContextId, FeatureLevel},
+    events::{
+        append::Append,
+        timer::{
+            Effect,
+            renames::{Rename, Renames},
+        },
     },
 };
 

@@ -4,14 +4,16 @@
 use std::{collections::BTreeSet, ops::Bound};
 
 use evener_core::{
-    append::{Append, Checked, Refusal, Request},
-    context,
-    criteria::Criteria,
+    common::id::{ContextId, LogIndex, Position},
     erasure::Erase,
-    event::Event,
-    id::{ContextId, LogIndex, Position},
-    timer::{Effect, Pending, Schedule, dropped::Dropped, record},
-    tracking::Tracking,
+    events::{
+        append::{Append, Checked, Refusal, Request},
+        context,
+        criteria::Criteria,
+        event::Event,
+        timer::{Effect, Pending, Schedule, dropped::Dropped, record},
+        tracking::Tracking,
+    },
 };
 use evener_store::{
     events::ReadError,

@@ -4,7 +4,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use evener_core::id::{FeatureLevel, Incarnation};
+use evener_core::common::id::{FeatureLevel, Incarnation};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use proptest::prelude::*;

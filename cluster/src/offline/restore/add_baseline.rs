@@ -7,11 +7,11 @@ use std::{io, sync::Arc};
 
 use evener_core::{
     command::Command,
+    common::id::{ContextId, LogIndex},
     erasure::{
         StorageChange,
         compaction::{BASELINE_END, BASELINE_PART, COMPACTED, CompactionChange, Floor, Floors, SEALING},
     },
-    id::{ContextId, LogIndex},
 };
 use evener_store::{
     ChunkDisk, Disk, Identity, JournalSettings,

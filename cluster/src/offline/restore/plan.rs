@@ -7,9 +7,9 @@ use std::{
 
 use evener_core::{
     command::Entry,
+    common::id::{ContextId, LogIndex},
     erasure::Target,
-    event::EventContent,
-    id::{ContextId, LogIndex},
+    events::event::EventContent,
     state::State,
 };
 use evener_store::{

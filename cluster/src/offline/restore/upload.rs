@@ -6,11 +6,11 @@ use std::{collections::BTreeSet, io, time::Duration};
 use bytes::Bytes;
 use evener_core::{
     command::Command,
+    common::id::{FeatureLevel, LogIndex},
     erasure::{
         ChunkRecord, Object, StorageChange,
         ownership::{ObjectId, OwnershipChange},
     },
-    id::{FeatureLevel, LogIndex},
     state::State,
 };
 use evener_store::{

@@ -7,10 +7,12 @@ use proptest::{collection, prelude::*};
 use super::*;
 use crate::{
     command::SequenceLease,
+    common::{
+        id::{ComponentId, Epoch, SegmentId},
+        limits::LimitName,
+    },
     coordinator::Bounds,
-    dead_letter::Failure,
-    id::{ComponentId, Epoch, SegmentId},
-    limits::LimitName,
+    processor::dead_letter::Failure,
 };
 
 const SEGMENT: SegmentId = SegmentId(0);
@@ -324,7 +326,7 @@ fn p5_a_renewal_waits_for_emitted_events_but_no_failure_overtakes_it() {
         DeadLetterMove::SetAside { segment: SEGMENT, epoch: EPOCH, sequence, position, kind: "t".into(), failure };
     let dead_letters = vec![DeadLetterMove::Renew { segment: SEGMENT, epoch: EPOCH }, aside];
     for (emitted_at, letters_max, expected) in [(4, 9, 0), (6, 9, 2), (6, 1, 0)] {
-        let emitted = vec![crate::worker::Emitted {
+        let emitted = vec![crate::segment_worker::Emitted {
             position: Position(emitted_at),
             dead_letter: None,
             output: Vec::new().into(),

@@ -15,11 +15,8 @@ use super::{
 };
 use crate::{
     command::{Change, Outcome},
-    id::Position,
-    limits::Limits,
-    processor::OnError,
-    replay::ResetTo,
-    sequence::Sequencing,
+    common::{id::Position, limits::Limits},
+    processor::{OnError, replay::ResetTo, sequence::Sequencing},
 };
 
 /// A random step: one of the others, or a reset.

@@ -13,11 +13,15 @@ use super::{
 };
 use crate::{
     command::{Change, Outcome},
-    id::{ComponentId, SegmentId},
-    limits::Limits,
-    processor::{Handler, OnError},
-    replay::ResetTo,
-    sequence::{Component, Sequencing},
+    common::{
+        id::{ComponentId, SegmentId},
+        limits::Limits,
+    },
+    processor::{
+        Handler, OnError,
+        replay::ResetTo,
+        sequence::{Component, Sequencing},
+    },
 };
 
 /// Returns the policy of three components: two by stream, and one in which half of the streams are one sequence.

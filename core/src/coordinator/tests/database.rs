@@ -9,9 +9,8 @@ use std::{
 
 use crate::{
     command::SequenceLease,
-    dead_letter::SequenceKey,
-    id::{Epoch, NodeId, SegmentId},
-    processor::Processor,
+    common::id::{Epoch, NodeId, SegmentId},
+    processor::{Processor, dead_letter::SequenceKey},
     segment::Segment,
 };
 

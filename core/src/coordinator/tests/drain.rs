@@ -13,10 +13,8 @@ use super::{
 };
 use crate::{
     command::{Change, DeadLetterChange},
-    id::Position,
-    limits::Limits,
-    processor::OnError,
-    replay::ResetTo,
+    common::{id::Position, limits::Limits},
+    processor::{OnError, replay::ResetTo},
 };
 
 /// A step that is no fault; `None` is a reset.

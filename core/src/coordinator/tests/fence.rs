@@ -8,9 +8,11 @@ use super::{
     test_cluster::{Faults, NODES, TestCluster},
 };
 use crate::{
-    hash,
-    id::{NodeId, SegmentId},
-    limits::Limits,
+    common::{
+        hash,
+        id::{NodeId, SegmentId},
+        limits::Limits,
+    },
     processor::OnError,
     segment::Segment,
 };

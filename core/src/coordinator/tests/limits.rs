@@ -6,9 +6,11 @@ use super::{
 };
 use crate::{
     command::{Change, DeadLetterMove},
+    common::{
+        id::FeatureLevel,
+        limits::{LimitName, Limits},
+    },
     coordinator::{Halt, STALLED},
-    id::FeatureLevel,
-    limits::{LimitName, Limits},
     processor::OnError,
 };
 

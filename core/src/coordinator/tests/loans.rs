@@ -10,11 +10,15 @@ use super::{
 };
 use crate::{
     command::{Change, DeadLetterChange, Outcome, Selection},
-    dead_letter::{DeadLetterEdit, Loan},
-    id::{Epoch, FeatureLevel, NodeId, SegmentId},
-    limits::Limits,
-    processor::OnError,
-    replay::ResetTo,
+    common::{
+        id::{Epoch, FeatureLevel, NodeId, SegmentId},
+        limits::Limits,
+    },
+    processor::{
+        OnError,
+        dead_letter::{DeadLetterEdit, Loan},
+        replay::ResetTo,
+    },
 };
 
 /// The first failure is the owner's, the next try is lent.

@@ -9,10 +9,11 @@ use super::{
     test_cluster::{Faults, TestCluster},
 };
 use crate::{
-    dead_letter::DeadLetter,
-    id::{NodeId, Position, SegmentId},
-    limits::Limits,
-    processor::OnError,
+    common::{
+        id::{NodeId, Position, SegmentId},
+        limits::Limits,
+    },
+    processor::{OnError, dead_letter::DeadLetter},
 };
 
 /// Takes only these steps until none is left; returns how often progress was processed.

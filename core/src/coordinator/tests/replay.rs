@@ -14,11 +14,11 @@ use super::{
 };
 use crate::{
     command::{Change, Outcome},
-    dead_letter::SequenceKey,
-    hash,
-    id::{ComponentId, Epoch, FeatureLevel, Position},
-    processor::OnError,
-    replay::ResetTo,
+    common::{
+        hash,
+        id::{ComponentId, Epoch, FeatureLevel, Position},
+    },
+    processor::{OnError, dead_letter::SequenceKey, replay::ResetTo},
 };
 
 /// One reset.

@@ -10,8 +10,10 @@ use super::{
 };
 use crate::{
     command::{Change, Outcome},
-    id::{NodeId, Position, SegmentId},
-    limits::Limits,
+    common::{
+        id::{NodeId, Position, SegmentId},
+        limits::Limits,
+    },
     processor::{DefinitionEdit, OnError},
 };
 
@@ -129,7 +131,7 @@ fn p6_a_half_to_be_merged_is_handled_while_the_handler_of_the_other_runs() {
     let names: Vec<_> = (0..40).map(|nth| std::format!("s{nth}")).collect();
     let in_segment = |cluster: &TestCluster, segment: u32| -> Vec<String> {
         let segment = cluster.processor().segments[&SegmentId(segment)].segment;
-        names.iter().filter(|name| segment.holds(crate::hash::sequence(name.as_bytes()))).cloned().collect()
+        names.iter().filter(|name| segment.holds(crate::common::hash::sequence(name.as_bytes()))).cloned().collect()
     };
     cluster.settle(cluster.now + 60_000);
     let owner = |cluster: &TestCluster, segment: u32| cluster.processor().segments[&SegmentId(segment)].claim.owner;

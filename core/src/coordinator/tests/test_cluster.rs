@@ -26,28 +26,26 @@ use self::{
 };
 use super::database::Database;
 use crate::{
-    append::Append,
     backoff::Backoff,
-    checkpoint::Checkpoint,
     command::{
         Admit, Assign, Begin, Bootstrap, Change, Command, DeadLetterChange, Emission, Entry, HandOver, Operate,
         Outcome, Progress, Selection, SequenceLease,
     },
-    coordinator::{Bounds, Coordinator, Effect, Hook, Input, ProcessorView, WorkerId},
-    criteria::Criteria,
-    dead_letter::SequenceKey,
-    event::Event,
-    id::{
-        ClusterId, ComponentId, ContextId, Epoch, FeatureLevel, Incarnation, LogIndex, NodeId, Position, ProcessorId,
-        SegmentId, SessionId,
+    common::{
+        id::{
+            ClusterId, ComponentId, ContextId, Epoch, FeatureLevel, Incarnation, LogIndex, NodeId, Position,
+            ProcessorId, SegmentId, SessionId,
+        },
+        limits::Limits,
+        time::{Moment, Timestamp},
     },
-    limits::Limits,
-    processor::{Definition, Handler, OnError, Processor, Start},
+    coordinator::{Bounds, Coordinator, Effect, Hook, Input, ProcessorView, WorkerId},
+    effects::checkpoint::Checkpoint,
+    events::{append::Append, criteria::Criteria, event::Event},
+    processor::{Definition, Handler, OnError, Processor, Start, dead_letter::SequenceKey, sequence::Sequencing},
     segment::{Segment, SegmentSet},
-    sequence::Sequencing,
+    segment_worker::{self, Worker, tests::TestEvent},
     state::State,
-    time::{Moment, Timestamp},
-    worker::{self, Worker, tests::TestEvent},
 };
 
 pub(super) const BACKOFF: Backoff = Backoff { first_ms: 1_000, max_ms: 8_000, attempts: 6 };
@@ -133,7 +131,7 @@ struct TestWorker {
     checkpoint: Option<Checkpoint>,
     claim: Option<SequenceLease>,
     mask: u32,
-    mail: VecDeque<worker::Input<TestEvent>>,
+    mail: VecDeque<segment_worker::Input<TestEvent>>,
     run: Option<Run>,
     tries: VecDeque<Tried>,
     /// The sequences for whose dead letters the log is read, with the first and the last position.
@@ -461,12 +459,14 @@ impl TestCluster {
                     let test_worker = TestWorker { machine, checkpoint, claim, mask, mail, run, tries, lists, wake };
                     node.workers.insert(worker, test_worker);
                 }
-                Effect::Feed(worker, works) => node.send_to_worker(worker, worker::Input::Feed(works)),
+                Effect::Feed(worker, works) => node.send_to_worker(worker, segment_worker::Input::Feed(works)),
                 Effect::UpdateSetAside(worker, settled, sequences) => {
-                    node.send_to_worker(worker, worker::Input::SetAside { settled, sequences });
+                    node.send_to_worker(worker, segment_worker::Input::SetAside { settled, sequences });
                 }
-                Effect::SetPaused(worker, paused) => node.send_to_worker(worker, worker::Input::SetPaused(paused)),
-                Effect::Drain(worker) => node.send_to_worker(worker, worker::Input::Drain),
+                Effect::SetPaused(worker, paused) => {
+                    node.send_to_worker(worker, segment_worker::Input::SetPaused(paused))
+                }
+                Effect::Drain(worker) => node.send_to_worker(worker, segment_worker::Input::Drain),
                 // The worker may have failed, with the message about that still in flight.
                 Effect::Stop(worker) => stopped.extend(node.workers.remove(&worker)),
                 Effect::RequestTick => node.wants_tick = true,
@@ -510,7 +510,7 @@ impl TestCluster {
             }
             for test_worker in node.workers.values_mut() {
                 if test_worker.wake.take_if(|wake| *wake <= now).is_some() {
-                    test_worker.mail.push_back(worker::Input::Woken);
+                    test_worker.mail.push_back(segment_worker::Input::Woken);
                 }
             }
         }
@@ -548,7 +548,7 @@ impl TestCluster {
 }
 
 impl Node {
-    fn send_to_worker(&mut self, worker: WorkerId, input: worker::Input<TestEvent>) {
+    fn send_to_worker(&mut self, worker: WorkerId, input: segment_worker::Input<TestEvent>) {
         if let Some(test_worker) = self.workers.get_mut(&worker) {
             test_worker.mail.push_back(input);
         }
@@ -557,7 +557,7 @@ impl Node {
 
 /// Returns what each node can run.
 fn capabilities() -> BTreeMap<String, Vec<u32>> {
-    ["p", crate::session::RUNS_PROGRAMS].map(|name| (name.into(), vec![1])).into()
+    ["p", crate::membership::session::RUNS_PROGRAMS].map(|name| (name.into(), vec![1])).into()
 }
 
 fn admit(node: u64) -> Admit {

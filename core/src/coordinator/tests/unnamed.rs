@@ -4,7 +4,10 @@ use super::{
     Disturbance, assert_settled, disturb,
     test_cluster::{Faults, NODES, Step, TestCluster},
 };
-use crate::{id::FeatureLevel, limits::Limits, processor::OnError};
+use crate::{
+    common::{id::FeatureLevel, limits::Limits},
+    processor::OnError,
+};
 
 /// Returns whether the cluster can have a processor whose sequences only connected workers can name. No other
 /// processor gets events without names, and an edit cannot change who names them.

@@ -9,7 +9,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{
+use crate::common::{
     id::{ClusterId, LogIndex, Position},
     time::Timestamp,
 };
@@ -106,9 +106,9 @@ impl fmt::Display for Mark {
 mod tests {
     use super::*;
     use crate::{
+        common::id::ContextId,
         erasure::requests::Selector,
-        event::{Event, EventContent},
-        id::ContextId,
+        events::event::{Event, EventContent},
     };
 
     const GOLDEN: &str = "a-2-0-1-14-9-5-2-0000000000000007";

@@ -4,7 +4,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
+use crate::common::{
     id::{ContextId, LogIndex, Position},
     time::Timestamp,
 };

@@ -1,17 +1,13 @@
-//! Which stubs have their tags and keys [concealed](crate::conceal).
+//! Which stubs have their tags and keys [concealed](crate::events::conceal).
 //!
 //! An expiry removes the rules that it makes redundant, but must not bring tags back. So the rules of concealment are
 //! kept apart, under a number that no context has, and only an operator's erasure by time removes them.
 
 use super::{Key, Rules};
 use crate::{
-    append::Condition,
-    conceal::concealed,
-    context,
+    common::id::{ContextId, LogIndex},
     erasure::{Erasure, Target, requests::Selector, snapshot_context},
-    event::EventContent,
-    id::{ContextId, LogIndex},
-    timer::record,
+    events::{append::Condition, conceal::concealed, context, event::EventContent, timer::record},
 };
 
 /// The number under which the rules of all contexts are kept.
@@ -106,9 +102,9 @@ mod tests {
 
     use super::*;
     use crate::{
+        common::time::Timestamp,
         erasure::{Erase, Stage},
-        event::Event,
-        time::Timestamp,
+        events::event::Event,
     };
 
     fn erase(rules: &mut Rules, entry: u64, target: Target) {

@@ -4,11 +4,10 @@ use core::ops::Bound;
 
 use crate::{
     access::{Grant, Role},
-    context,
-    id::ContextId,
-    processor::Processor,
+    common::id::ContextId,
+    events::context,
+    processor::{Processor, version::split},
     state::State,
-    version::split,
 };
 
 /// What a request is about.

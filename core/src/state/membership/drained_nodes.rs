@@ -3,10 +3,12 @@
 
 use crate::{
     claim::Motion,
-    command::Outcome,
-    id::{LogIndex, NodeId},
-    reason::{Invalid, NotFound},
-    session::Session,
+    command::{
+        Outcome,
+        reason::{Invalid, NotFound},
+    },
+    common::id::{LogIndex, NodeId},
+    membership::session::Session,
     state::{State, invalid, not_found},
 };
 

@@ -16,15 +16,15 @@
 use alloc::vec::Vec;
 
 use crate::{
-    canonical::Canonical,
-    command::{Change, DeadLetterChange, Mark, Selection},
-    dead_letter::{DeadLetterEdit, DeadLetterQueue, SequenceKey, SetAside},
-    hash::xxh64,
-    id::Position,
-    processor::Processor,
-    replay::ResetTo,
+    command::{Change, DeadLetterChange, Mark, Selection, canonical::Canonical},
+    common::{hash::xxh64, id::Position},
+    processor::{
+        Processor,
+        dead_letter::{DeadLetterEdit, DeadLetterQueue, SequenceKey, SetAside},
+        replay::ResetTo,
+        version::split,
+    },
     state::State,
-    version::split,
 };
 
 /// The `until` of a change that spares nothing.

@@ -7,21 +7,26 @@ use uuid::Uuid;
 
 use super::marks::UNBOUNDED;
 use crate::{
-    canonical::Canonical,
     claim::{Claim, Cooldown, CooldownCause, Motion, Pin},
-    command::{Change, Operate, Outcome, Preview, RefusalReason},
-    declaration::Policy,
-    id::{Epoch, FeatureLevel, Generation, LogIndex, Position, ProcessorId, SegmentId},
-    limits::LimitName,
-    processor::{Definition, Handler, Processor, SegmentRecord, Start},
-    reason::{Existing, Invalid, LimitReached, NotFound},
-    replay::Span,
-    scale::Scale,
-    segment::Segment,
-    shared_map::SharedMap,
+    command::{
+        Change, Operate, Outcome, Preview, RefusalReason,
+        canonical::Canonical,
+        reason::{Existing, Invalid, LimitReached, NotFound},
+    },
+    common::{
+        id::{Epoch, FeatureLevel, Generation, LogIndex, Position, ProcessorId, SegmentId},
+        limits::LimitName,
+        shared_map::SharedMap,
+    },
+    processor::{
+        Definition, Handler, Processor, SegmentRecord, Start,
+        declaration::Policy,
+        replay::Span,
+        scale::Scale,
+        version::{Role, split},
+    },
+    segment::{Segment, token::Token},
     state::{Goal, IssuedIds, Operation, State, exists, invalid, not_found, processor_not_found},
-    token::Token,
-    version::{Role, split},
 };
 
 impl State {
@@ -484,7 +489,7 @@ fn fresh(
     id: ProcessorId,
     definition: &Definition,
     start: Position,
-    created: crate::time::Timestamp,
+    created: crate::common::time::Timestamp,
     changed: LogIndex,
 ) -> Processor {
     // Each component has segments of its own.

@@ -6,16 +6,22 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    canonical::Canonical,
-    command::{Change, DeadLetterChange, Outcome, Selection},
-    dead_letter::{DeadLetterEdit, SequenceKey},
-    id::{LogIndex, NodeId},
-    principal::Principal,
-    reason::Existing,
+    access::principal::Principal,
+    command::{
+        Change, DeadLetterChange, Outcome, Selection,
+        canonical::Canonical,
+        reason::Existing,
+        subject::{ChangeKind, Subject},
+    },
+    common::{
+        id::{LogIndex, NodeId},
+        time::Timestamp,
+    },
+    processor::{
+        dead_letter::{DeadLetterEdit, SequenceKey},
+        version::full_name,
+    },
     state::{Goal, State, exists},
-    subject::{ChangeKind, Subject},
-    time::Timestamp,
-    version::full_name,
 };
 
 /// An operator's change and its outcome.

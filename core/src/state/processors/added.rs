@@ -4,14 +4,15 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 
 use crate::{
-    command::Outcome,
-    id::{FeatureLevel, LogIndex, ProcessorId},
-    processor::Processor,
-    reason::NotFound,
-    replay::{Committed, Replay, ReplayPhase},
+    command::{Outcome, reason::NotFound},
+    common::id::{FeatureLevel, LogIndex, ProcessorId},
+    processor::{
+        Processor,
+        replay::{Committed, Replay, ReplayPhase},
+        version::{Added, AddedPhase, Role, split},
+    },
     segment::Positions,
     state::{State, not_found},
-    version::{Added, AddedPhase, Role, split},
 };
 
 impl State {

@@ -1,20 +1,21 @@
 //! Applies what nodes conclude about failures, and what operators do about hung calls and refused events. The rules are
-//! explained in [`blame`](crate::blame).
+//! explained in [`blame`](crate::processor::blame).
 
 use alloc::vec::Vec;
 
 use crate::{
-    blame::{ANNOUNCED_MAX, Crash, Hung, Trouble, Troubles},
     claim::Motion,
-    command::{Change, Outcome, RefusalReason},
-    dead_letter::WaitsFor,
-    id::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
-    processor::{Handler, Processor},
-    reason::NotFound,
+    command::{Change, Outcome, RefusalReason, reason::NotFound},
+    common::id::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    processor::{
+        Handler, Processor,
+        blame::{ANNOUNCED_MAX, Crash, Hung, Trouble, Troubles},
+        dead_letter::WaitsFor,
+        skips::SkippedBy,
+    },
     segment::Segment,
-    skips::SkippedBy,
     state::{State, not_found},
-    timeline::NodeOrWorker,
+    status::timeline::NodeOrWorker,
 };
 
 impl State {

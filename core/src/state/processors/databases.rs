@@ -1,12 +1,14 @@
 //! The databases of processors: their receipts, and the repair of those that are behind.
 
 use crate::{
-    checkpoint::{Expected, Receipts, Repair},
     command::{Outcome, RefusalReason},
-    id::{FeatureLevel, LogIndex, Position, ProcessorId},
-    processor::SegmentRecord,
-    replay::{ReplayPhase, ResetTo, Span},
-    skips::SkippedBy,
+    common::id::{FeatureLevel, LogIndex, Position, ProcessorId},
+    effects::checkpoint::{Expected, Receipts, Repair},
+    processor::{
+        SegmentRecord,
+        replay::{ReplayPhase, ResetTo, Span},
+        skips::SkippedBy,
+    },
     state::State,
 };
 

@@ -6,15 +6,17 @@
 use alloc::{format, string::String};
 
 use crate::{
-    dead_letter::{SequenceKey, SetAside},
+    common::id::{ComponentId, Position},
     erasure::{compaction::DROPPED_TYPE, loss::LOST_SOURCE},
-    event::Event,
-    id::{ComponentId, Position},
-    processor::{Processor, SegmentRecord, Stall},
+    events::event::Event,
+    processor::{
+        Processor, SegmentRecord, Stall,
+        dead_letter::{SequenceKey, SetAside},
+        skips::{Passed, SkippedBy},
+        version::{Added, AddedPhase, Role},
+    },
     segment::Segment,
-    skips::{Passed, SkippedBy},
     state::State,
-    version::{Added, AddedPhase, Role},
 };
 
 /// An event as one component of a processor gets it.

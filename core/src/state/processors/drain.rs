@@ -1,16 +1,18 @@
 //! Pending resets: they take effect once running handlers have ended and the user's database is surveyed, as
-//! [`replay`](crate::replay) describes.
+//! [`replay`](crate::processor::replay) describes.
 
 use alloc::{borrow::Cow, vec::Vec};
 
 use crate::{
     claim::Claim,
     command::{Outcome, RefusalReason},
-    id::{FeatureLevel, LogIndex, NodeId, ProcessorId},
-    processor::{Handler, Processor},
-    replay::{PENDING_RESETS_MAX, PendingResets, Reset, ResetTo, Surveyed},
+    common::id::{FeatureLevel, LogIndex, NodeId, ProcessorId},
+    processor::{
+        Handler, Processor,
+        replay::{PENDING_RESETS_MAX, PendingResets, Reset, ResetTo, Surveyed},
+        version::Role,
+    },
     state::State,
-    version::Role,
 };
 
 impl State {

@@ -3,13 +3,19 @@
 use alloc::sync::Arc;
 
 use crate::{
-    command::{Change, Outcome, RefusalReason, Selection},
-    dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Payload, SequenceKey},
+    command::{
+        Change, Outcome, RefusalReason, Selection,
+        reason::{Invalid, NotFound},
+    },
+    common::{
+        id::LogIndex,
+        limits::{LimitExceeded, LimitName, Limits, Measured},
+    },
     erasure::blank_edit,
-    id::LogIndex,
-    limits::{LimitExceeded, LimitName, Limits, Measured},
-    processor::{DefinitionEdit, Handler, Kept, Processor},
-    reason::{Invalid, NotFound},
+    processor::{
+        DefinitionEdit, Handler, Kept, Processor,
+        dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Payload, SequenceKey},
+    },
     state::{State, invalid, not_found, processor_not_found},
 };
 

@@ -3,13 +3,15 @@
 use alloc::{string::String, vec::Vec};
 
 use crate::{
-    criteria::Criteria,
-    id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
-    past::{DELETED_PROCESSORS_MAX, FORMER_CRITERIA_MAX, FirstDeadLetters, Former, Past, Reached},
-    processor::Processor,
+    common::id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    events::criteria::Criteria,
+    processor::{
+        Processor,
+        past::{DELETED_PROCESSORS_MAX, FORMER_CRITERIA_MAX, FirstDeadLetters, Former, Past, Reached},
+        version::{AddedPhase, split},
+    },
     segment::{Positions, Segment},
     state::State,
-    version::{AddedPhase, split},
 };
 
 impl State {

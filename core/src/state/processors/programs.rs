@@ -4,9 +4,9 @@
 //! program has any more.
 
 use crate::{
-    canonical::Canonical,
-    criteria::Criteria,
-    id::FeatureLevel,
+    command::canonical::Canonical,
+    common::id::FeatureLevel,
+    events::criteria::Criteria,
     processor::{Definition, Handler},
     state::State,
 };

@@ -3,14 +3,17 @@
 use alloc::{borrow::Cow, collections::BTreeMap, string::String};
 
 use crate::{
-    command::{Outcome, RefusalReason},
-    dead_letter::{DeadLetterQueue, SequenceKey, SetAside},
-    id::{FeatureLevel, LogIndex, Position, ProcessorId},
-    processor::{Handler, Processor},
-    reason::Invalid,
-    replay::{Committed, HookDone, Replay, ReplayPhase, Reset, ResetTo, Span},
+    command::{Outcome, RefusalReason, reason::Invalid},
+    common::{
+        id::{FeatureLevel, LogIndex, Position, ProcessorId},
+        time::Timestamp,
+    },
+    processor::{
+        Handler, Processor,
+        dead_letter::{DeadLetterQueue, SequenceKey, SetAside},
+        replay::{Committed, HookDone, Replay, ReplayPhase, Reset, ResetTo, Span},
+    },
     state::{Goal, IssuedIds, State, invalid, processor_not_found},
-    time::Timestamp,
 };
 
 /// Dead letters that a reset dropped.
@@ -244,8 +247,8 @@ impl Processor {
     }
 
     /// Returns whether it catches up after a promotion, not a reset, and has inherited dead letters that are not
-    /// listed. Its [database](crate::checkpoint) has no records of those that it has handled, so they must not be set
-    /// aside again.
+    /// listed. Its [database](crate::effects::checkpoint) has no records of those that it has handled, so they must not
+    /// be set aside again.
     fn inherits_unlisted(&self, dropped: &Dropped) -> bool {
         self.replay.as_ref().is_some_and(|replay| replay.phase == ReplayPhase::Ended)
             && dropped.values().any(|dead_letters| dead_letters.once_unlisted().next().is_some())

@@ -1,13 +1,15 @@
 //! Keeps the [`Skips`] of each processor.
 
 use crate::{
-    criteria::Criteria,
-    dead_letter::SequenceKey,
-    id::{FeatureLevel, Position, ProcessorId},
-    processor::Processor,
-    replay::Span,
+    common::id::{FeatureLevel, Position, ProcessorId},
+    events::criteria::Criteria,
+    processor::{
+        Processor,
+        dead_letter::SequenceKey,
+        replay::Span,
+        skips::{SkippedBy, Skips},
+    },
     segment::Segment,
-    skips::{SkippedBy, Skips},
     state::State,
 };
 

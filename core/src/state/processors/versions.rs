@@ -1,20 +1,27 @@
-//! Versions of processors: which one a name means, and promotions, as [`version`](crate::version) describes them.
+//! Versions of processors: which one a name means, and promotions, as [`version`](crate::processor::version) describes
+//! them.
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::{ops::Bound, time::Duration};
 
 use crate::{
-    command::Outcome,
-    dead_letter::{DeadLetter, DeadLetterQueue, SequenceKey, SetAside, WaitsFor},
-    id::{FeatureLevel, LogIndex, Position, ProcessorId},
-    processor::Processor,
-    reason::{Invalid, NotFound},
-    replay::{Committed, Replay, ReplayPhase},
+    command::{
+        Outcome,
+        reason::{Invalid, NotFound},
+    },
+    common::{
+        id::{FeatureLevel, LogIndex, Position, ProcessorId},
+        time::Timestamp,
+    },
+    processor::{
+        Processor,
+        dead_letter::{DeadLetter, DeadLetterQueue, SequenceKey, SetAside, WaitsFor},
+        replay::{Committed, Replay, ReplayPhase},
+        skips::Passed,
+        version::{Promote, Promotion, Role, full_name, split},
+    },
     segment::Segment,
-    skips::Passed,
     state::{State, invalid, not_found, processor_not_found},
-    time::Timestamp,
-    version::{Promote, Promotion, Role, full_name, split},
 };
 
 /// How long ago the present version may have been where the next one is, for that to have caught up: while events are

@@ -5,12 +5,13 @@ use alloc::boxed::Box;
 use core::time::Duration;
 
 use crate::{
-    command::{Announcement, DeadLetterMove, Outcome, RefusalReason, WorkerChange},
-    dead_letter::Failure,
-    declaration::{Declared, NamedBy, Policy},
-    id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
-    processor::{Processor, Stall},
-    reason::NotFound,
+    command::{Announcement, DeadLetterMove, Outcome, RefusalReason, WorkerChange, reason::NotFound},
+    common::id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
+    processor::{
+        Processor, Stall,
+        dead_letter::Failure,
+        declaration::{Declared, NamedBy, Policy},
+    },
     state::{State, not_found, processor_not_found, segments::advance::Held},
 };
 

@@ -3,10 +3,9 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 
 use crate::{
-    command::{Advance, DeadLetterMove, HandOver, Outcome, Progress, RefusalReason, Stale},
-    id::{LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    command::{Advance, DeadLetterMove, HandOver, Outcome, Progress, RefusalReason, Stale, reason::NotFound},
+    common::id::{LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::Processor,
-    reason::NotFound,
     state::State,
 };
 

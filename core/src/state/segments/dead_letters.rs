@@ -6,19 +6,22 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 
 use crate::{
     claim::{Claim, Cooldown, CooldownCause},
-    command::{DeadLetterMove, RefusalReason, SequenceLease},
-    dead_letter::{
-        DeadLetter, DeadLetterQueue, Failure, Loan, NO_HANDLER_WAIT, SequenceKey, SetAside, WaitsFor, truncate,
+    command::{DeadLetterMove, RefusalReason, SequenceLease, reason::LimitReached},
+    common::{
+        id::{Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
+        limits::{LimitName, Limits},
+        time::Timestamp,
     },
-    id::{Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
-    incident::Incident,
-    limits::{LimitName, Limits},
-    processor::{OnError, Processor, SegmentRecord, Stall},
-    reason::LimitReached,
-    skips::SkippedBy,
+    processor::{
+        OnError, Processor, SegmentRecord, Stall,
+        dead_letter::{
+            DeadLetter, DeadLetterQueue, Failure, Loan, NO_HANDLER_WAIT, SequenceKey, SetAside, WaitsFor, truncate,
+        },
+        incident::Incident,
+        skips::SkippedBy,
+    },
     state::State,
-    time::Timestamp,
-    timeline::MoveCause,
+    status::timeline::MoveCause,
 };
 
 /// The bounds of what is set aside.

@@ -1,10 +1,12 @@
 //! Events that handlers emit are stored, and the event that was handled is done. P4 and P5 depend on these rules.
 
 use crate::{
-    append::{Append, Appended},
     command::{Emit, Handled, Outcome, RefusalReason},
-    event::EventContent,
-    id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    common::id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    events::{
+        append::{Append, Appended},
+        event::EventContent,
+    },
     state::State,
 };
 

@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 
 use crate::{
-    dead_letter::{Loan, SequenceKey, WaitsFor},
-    id::{LogIndex, NodeId, ProcessorId, SegmentId},
+    common::id::{LogIndex, NodeId, ProcessorId, SegmentId},
+    processor::dead_letter::{Loan, SequenceKey, WaitsFor},
     state::State,
 };
 

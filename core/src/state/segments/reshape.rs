@@ -12,14 +12,18 @@ use core::cmp::Reverse;
 
 use crate::{
     claim::Claim,
-    command::{Outcome, RefusalReason},
-    id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId},
-    limits::{LimitName, Limits},
+    command::{
+        Outcome, RefusalReason,
+        reason::{Invalid, LimitReached, NotFound},
+    },
+    common::{
+        id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId},
+        limits::{LimitName, Limits},
+    },
     processor::{Processor, Reshape, SegmentRecord},
-    reason::{Invalid, LimitReached, NotFound},
+    segment::token::Error,
     state::{State, invalid, not_found, processor_not_found},
-    timeline::Happening,
-    token::Error,
+    status::timeline::Happening,
 };
 
 /// Segments that are behind by less are handling the latest events.

@@ -5,11 +5,10 @@ use core::{mem, time::Duration};
 
 use super::OUTDATED;
 use crate::{
-    command::Outcome,
-    dead_letter::{DeadLetterQueue, Payload},
+    command::{Outcome, reason::Invalid},
+    common::id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
     erasure::compaction::{BaselineLocation, CompactionChange, Floor, Floors, Quote, Quoted, Step, first_position},
-    id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
-    reason::Invalid,
+    processor::dead_letter::{DeadLetterQueue, Payload},
     state::{State, invalid},
 };
 

@@ -5,16 +5,15 @@ use alloc::{sync::Arc, vec::Vec};
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    context,
+    common::id::{ContextId, FeatureLevel, LogIndex},
+    effects::process::manager_of,
     erasure::{
         Erase, Erasure, Target,
         live::{Found, LiveChange, LiveProcesses, SPARED_PROCESSES_MAX, Searched},
     },
-    id::{ContextId, FeatureLevel, LogIndex},
-    process::manager_of,
-    processor::{Handler, Processor},
+    events::context,
+    processor::{Handler, Processor, version::split},
     state::State,
-    version::split,
 };
 
 impl State {
@@ -156,7 +155,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::{erasure::StorageChange, event::Event, state::Context, time::Timestamp};
+    use crate::{common::time::Timestamp, erasure::StorageChange, events::event::Event, state::Context};
 
     const OWN: ContextId = ContextId::DEFAULT;
 

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
+    common::id::{LogIndex, NodeId},
     erasure::{Stage, compaction::Step, loss::LossChange, ownership::ObjectId},
-    id::{LogIndex, NodeId},
     state::State,
 };
 

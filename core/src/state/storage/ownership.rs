@@ -6,13 +6,15 @@ use core::mem;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
+    common::{
+        id::{FeatureLevel, LogIndex},
+        time::Timestamp,
+    },
     erasure::{
         ChunkCopies,
         ownership::{DELETED_KEPT, Examination, FENCES_KEPT, ObjectId, Ownership, OwnershipChange, Unrecorded},
     },
-    id::{FeatureLevel, LogIndex},
     state::State,
-    time::Timestamp,
 };
 
 impl State {

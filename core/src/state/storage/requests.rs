@@ -4,11 +4,11 @@ use uuid::Uuid;
 
 use crate::{
     command::Outcome,
+    common::id::{ContextId, FeatureLevel, LogIndex},
     erasure::{
         COMPLETED_KEPT, Erasure, Stage, Target,
         requests::{ERASURES_PENDING_MAX, ErasurePlan, RequestsChange},
     },
-    id::{ContextId, FeatureLevel, LogIndex},
     state::State,
 };
 

@@ -6,11 +6,13 @@ use core::time::Duration;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::retention::{Mark, READERS_MAX, Reader, RetentionChange, TimeReset, TimeResets},
-    id::{ContextId, LogIndex, Position},
-    merge::Source,
+    events::merge::Source,
     state::State,
-    time::Timestamp,
 };
 
 impl State {

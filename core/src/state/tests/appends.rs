@@ -7,13 +7,17 @@ use uuid::Uuid;
 
 use super::Log;
 use crate::{
-    append::{Append, Appended, Checked, Condition, Expect, Expected, Refusal, Request, check},
     command::{Command, Outcome},
-    criteria::{Criteria, Criterion},
-    event::Event,
-    id::{ContextId, FeatureLevel, Position, Revision},
-    limits::Limits,
-    naive::NaiveHistory,
+    common::{
+        id::{ContextId, FeatureLevel, Position, Revision},
+        limits::Limits,
+    },
+    events::{
+        append::{Append, Appended, Checked, Condition, Expect, Expected, Refusal, Request, check},
+        criteria::{Criteria, Criterion},
+        event::Event,
+        naive::NaiveHistory,
+    },
 };
 
 fn event(id: u8, content: u8) -> Event {

@@ -4,16 +4,18 @@ use std::string::ToString;
 
 use super::*;
 use crate::{
-    append::{Checked, Condition, Expect, Expected, Refusal, Request, check},
-    command::{DeadLetterChange, RefusalReason, Selection},
-    criteria::Criterion,
-    event::Event,
-    id::{ComponentId, Position, SegmentId},
-    limits::LimitName,
-    naive::NaiveHistory,
-    reason::Invalid,
-    replay::ResetTo,
-    sequence::Component,
+    command::{DeadLetterChange, RefusalReason, Selection, reason::Invalid},
+    common::{
+        id::{ComponentId, Position, SegmentId},
+        limits::LimitName,
+    },
+    events::{
+        append::{Checked, Condition, Expect, Expected, Refusal, Request, check},
+        criteria::Criterion,
+        event::Event,
+        naive::NaiveHistory,
+    },
+    processor::{replay::ResetTo, sequence::Component},
 };
 
 const LIMITS: Limits = Limits {
@@ -120,7 +122,7 @@ fn p3_events_stored_under_a_bare_uuid_are_recognized() {
     let checked = |event: Event| check(&history, &Limits::DEFAULT, &append(event));
     let repeated = |first: u64| {
         let (first, next) = (Position(first), Position(first + 1));
-        Checked::Answered(crate::append::Appended { first, next, repeated: true })
+        Checked::Answered(crate::events::append::Appended { first, next, repeated: true })
     };
     assert_eq!(checked(given(1, "s", &id(1))), repeated(0));
     assert_eq!(checked(given(2, "s", &id(2).to_uppercase())), repeated(1), "older versions did not keep the case");
@@ -137,13 +139,14 @@ fn p3_events_stored_under_a_bare_uuid_are_recognized() {
 
     // Both arrived at the same time, one of them through a member that ran an older build a moment ago.
     let mut log = Log::of(1);
-    let command = |event: Event| Command::Append(crate::append::Append { events: vec![event], ..Default::default() });
+    let command =
+        |event: Event| Command::Append(crate::events::append::Append { events: vec![event], ..Default::default() });
     assert!(matches!(log.apply(command(stored(1))), Outcome::Appended(_)));
     assert_eq!(log.apply(command(given(1, "s", &id(1)))), Outcome::AppendRefused(Refusal::Retry));
-    log.state.level = crate::id::FeatureLevel::MANY_SEQUENCES;
+    log.state.level = crate::common::id::FeatureLevel::MANY_SEQUENCES;
     assert!(matches!(log.apply(command(stored(2))), Outcome::Appended(_)));
     let again = log.apply(command(given(2, "s", &id(2))));
-    assert!(matches!(again, Outcome::Appended(crate::append::Appended { repeated: true, .. })), "{again:?}");
+    assert!(matches!(again, Outcome::Appended(crate::events::append::Appended { repeated: true, .. })), "{again:?}");
 }
 
 #[test]
@@ -257,11 +260,14 @@ fn p10_every_limit_of_a_change_is_refused_by_its_name() {
         ("name_bytes_max", create(Definition { sequencing: Sequencing::Extension(name()), ..usual() })),
         (
             "name_bytes_max",
-            create(Definition { sequencing: by(vec![crate::sequence::SequencedBy::Payload(name())]), ..usual() }),
+            create(Definition {
+                sequencing: by(vec![crate::processor::sequence::SequencedBy::Payload(name())]),
+                ..usual()
+            }),
         ),
         (
             "conditions_max",
-            create(Definition { sequencing: by(vec![crate::sequence::SequencedBy::Key; 3]), ..usual() }),
+            create(Definition { sequencing: by(vec![crate::processor::sequence::SequencedBy::Key; 3]), ..usual() }),
         ),
         ("conditions_max", components(vec![String::new(); 3])),
         ("name_bytes_max", components(vec![name()])),

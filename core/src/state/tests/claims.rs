@@ -6,21 +6,21 @@ use proptest::prelude::*;
 
 use super::{Log, OnError};
 use crate::{
-    checkpoint::{Checkpoint, ClaimError, Row, SourceLog},
     claim::Motion,
     command::{
         Advance, Assign, Change, Command, Emit, HandOver, Handled, Move, Outcome, Progress, RefusalReason, TokenMove,
     },
-    event::Event,
-    id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
+    common::id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
+    effects::checkpoint::{Checkpoint, ClaimError, Row, SourceLog},
+    events::event::Event,
 };
 
 pub(super) fn events(log: &mut Log, n: u64) {
     for _ in 0..n {
         let id = uuid::Uuid::from_u128(u128::from(log.index) << 32);
         let event = Event { id, kind: "t".into(), ..Event::default() };
-        let checked_to = log.state.head(crate::id::ContextId::DEFAULT);
-        let append = crate::append::Append { checked_to, events: vec![event], ..Default::default() };
+        let checked_to = log.state.head(crate::common::id::ContextId::DEFAULT);
+        let append = crate::events::append::Append { checked_to, events: vec![event], ..Default::default() };
         assert!(matches!(log.apply(Command::Append(append)), Outcome::Appended(_)));
     }
 }
@@ -132,10 +132,10 @@ fn p4_an_owner_that_regains_its_claim_emits_nothing_under_the_old_epoch() {
         let (position, after, next) = (Position(0), Position(0), Position(1));
         let handled = Handled::InOrder { segment: SegmentId(0), epoch, position, after, next };
         let event = Event { id: uuid::Uuid::from_u128(1), kind: "emitted".into(), ..Event::default() };
-        let append = crate::append::Append { checked_to: head, events: vec![event], ..Default::default() };
+        let append = crate::events::append::Append { checked_to: head, events: vec![event], ..Default::default() };
         Command::Emit(Emit { node: NodeId(1), session, processor, handled, append })
     };
-    let head_and_token = |log: &Log| (log.state.head(crate::id::ContextId::DEFAULT), token(log, 0));
+    let head_and_token = |log: &Log| (log.state.head(crate::common::id::ContextId::DEFAULT), token(log, 0));
     assert_eq!(log.apply(emit(old)), Outcome::Refused(RefusalReason::Fenced));
     assert_eq!(head_and_token(&log), (head, Position(0)));
     log.apply(emit(epoch(&log, 0)));
@@ -150,7 +150,8 @@ fn p5_only_a_past_emission_is_stripped_and_the_rest_never_skips_its_event() {
         let (after, position) = (Position(after), Position(position));
         let handled = Handled::InOrder { segment: SegmentId(0), epoch, position, after, next: position.next() };
         let event = Event { id: uuid::Uuid::from_u128(1), kind: "emitted".into(), ..Event::default() };
-        let append = crate::append::Append { checked_to: Position(10), events: vec![event], ..Default::default() };
+        let append =
+            crate::events::append::Append { checked_to: Position(10), events: vec![event], ..Default::default() };
         Emit { node: NodeId(1), session, processor, handled, append }
     };
     let strip = |log: &Log, mut emit: Emit| log.state.strip_if_past(&mut emit).then_some(emit);
@@ -182,7 +183,7 @@ fn p4_an_owner_that_regains_its_claim_moves_nothing_under_the_old_epoch() {
 fn p4_a_former_owner_does_not_claim_the_rows_of_a_later_epoch() {
     let (log, old) = regained_claim();
     let (segment, latest) = (log.processor().segments[&SegmentId(0)].segment, epoch(&log, 0));
-    let cluster = crate::id::ClusterId::default();
+    let cluster = crate::common::id::ClusterId::default();
     let claim = |epoch, written| {
         let rows = [Row { part: segment, epoch: written, next: Position(3), cluster }];
         Checkpoint::new(segment, epoch)

@@ -6,13 +6,16 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    append::{Append, Appended, Request, Stamp},
-    command::RefusalReason,
-    context,
-    event::Event,
-    id::Position,
-    limits::LimitName,
-    reason::{Invalid, NotFound},
+    command::{
+        RefusalReason,
+        reason::{Invalid, NotFound},
+    },
+    common::{id::Position, limits::LimitName},
+    events::{
+        append::{Append, Appended, Request, Stamp},
+        context,
+        event::Event,
+    },
     state::contexts::MERGED_RANGES_MAX,
 };
 

@@ -4,10 +4,10 @@ use std::{vec, vec::Vec};
 
 use super::{Log, OnError, dead_letters};
 use crate::{
-    checkpoint::{Doubt, RETRIED_MAX, Receipts, Record, Row, SKIPPED_MAX, Shortfall, SourceLog, compare},
     command::{Command, Outcome, RefusalReason, TokenMove, WorkerChange},
-    id::{Epoch, Position},
-    replay::{ResetTo, Span},
+    common::id::{Epoch, Position},
+    effects::checkpoint::{Doubt, RETRIED_MAX, Receipts, Record, Row, SKIPPED_MAX, Shortfall, SourceLog, compare},
+    processor::replay::{ResetTo, Span},
     segment::Segment,
 };
 

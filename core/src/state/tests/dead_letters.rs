@@ -4,16 +4,17 @@ use std::{format, vec, vec::Vec};
 
 use super::{Log, OnError, names};
 use crate::{
-    append::Append,
     command::{
         Advance, Assign, Change, Command, DeadLetterChange, DeadLetterMove, Move, Outcome, Progress, RefusalReason,
         Selection, SequenceLease, TokenMove,
     },
-    dead_letter::{Failure, Loan, SequenceKey, WaitsFor},
-    event::Event,
-    hash,
-    id::{ComponentId, ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, SegmentId},
-    limits::LimitName,
+    common::{
+        hash,
+        id::{ComponentId, ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, SegmentId},
+        limits::LimitName,
+    },
+    events::{append::Append, event::Event},
+    processor::dead_letter::{Failure, Loan, SequenceKey, WaitsFor},
 };
 
 pub(super) fn key(name: &str) -> SequenceKey {

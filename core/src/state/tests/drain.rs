@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     command::{Change, Command, Outcome, RefusalReason},
-    id::{Epoch, FeatureLevel, Position},
-    replay::{Committed, PENDING_RESETS_MAX, ReplayPhase, ResetTo, SURVEY_SPANS_MAX, Span},
+    common::id::{Epoch, FeatureLevel, Position},
+    processor::replay::{Committed, PENDING_RESETS_MAX, ReplayPhase, ResetTo, SURVEY_SPANS_MAX, Span},
     segment::Segment,
 };
 

@@ -11,10 +11,12 @@ use super::{
 use crate::{
     balance::plan,
     claim::Motion,
-    command::{Assign, Change, Command, DeadLetterMove, HandOver, Outcome, SequenceLease},
+    command::{
+        Assign, Change, Command, DeadLetterMove, HandOver, Outcome, SequenceLease,
+        reason::{Invalid, NotFound},
+    },
+    common::id::{ClusterId, LogIndex, NodeId, SegmentId},
     coordinator::ProcessorView,
-    id::{ClusterId, LogIndex, NodeId, SegmentId},
-    reason::{Invalid, NotFound},
     state::{Goal, invalid, not_found},
 };
 

@@ -7,15 +7,23 @@ use super::{
     dead_letters::{key, place, send, set_aside, set_up},
 };
 use crate::{
-    command::{Change, DeadLetterMove, Outcome, RefusalReason, SequenceLease, TokenMove},
-    criteria::{Criteria, Criterion},
-    dead_letter::{DeadLetterEdit, Failure, Payload, WaitsFor},
-    event::DataKind,
-    id::{FeatureLevel, Position},
-    limits::{LimitExceeded, LimitName, Limits, Measured},
-    processor::{DefinitionEdit, Handler},
-    reason::{Invalid, NotFound},
-    replay::ResetTo,
+    command::{
+        Change, DeadLetterMove, Outcome, RefusalReason, SequenceLease, TokenMove,
+        reason::{Invalid, NotFound},
+    },
+    common::{
+        id::{FeatureLevel, Position},
+        limits::{LimitExceeded, LimitName, Limits, Measured},
+    },
+    events::{
+        criteria::{Criteria, Criterion},
+        event::DataKind,
+    },
+    processor::{
+        DefinitionEdit, Handler,
+        dead_letter::{DeadLetterEdit, Failure, Payload, WaitsFor},
+        replay::ResetTo,
+    },
 };
 
 fn payload(bytes: usize) -> Option<Payload> {
@@ -223,7 +231,7 @@ fn a_replay_does_not_count_as_the_delivery_of_events_that_an_edit_has_added() {
         log.drain();
         pass_all(&mut log);
         select(&mut log, &["a"]);
-        let event = crate::event::Event { kind: "b".into(), ..Default::default() };
+        let event = crate::events::event::Event { kind: "b".into(), ..Default::default() };
         let former = log.state.formerly_selected(log.processor());
         assert_eq!(former.iter().any(|it| it.contains(0, Position(1), &event)), as_new);
     }

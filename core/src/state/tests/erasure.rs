@@ -11,15 +11,17 @@ use super::{
     dead_letters::{send, set_aside, set_up},
 };
 use crate::{
-    append::Append,
     command::{Change, Command, DeadLetterChange, DeadLetterMove, Outcome, RefusalReason, Selection},
-    dead_letter::DeadLetterEdit,
+    common::id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
     erasure::{
         COMPLETED_KEPT, ChunkRecord, Erase, Object, Rules, Stage, StorageChange, Target, blank_edit,
         requests::RequestsChange,
     },
-    event::{DataKind, Event},
-    id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
+    events::{
+        append::Append,
+        event::{DataKind, Event},
+    },
+    processor::dead_letter::DeadLetterEdit,
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);

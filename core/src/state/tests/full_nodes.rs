@@ -9,8 +9,8 @@ use super::{
 use crate::{
     balance::plan,
     command::{Change, Command, DeadLetterMove},
-    id::{FeatureLevel, NodeId, Position, SegmentId},
-    session::TAKES_SEGMENTS,
+    common::id::{FeatureLevel, NodeId, Position, SegmentId},
+    membership::session::TAKES_SEGMENTS,
 };
 
 /// Begins a session of a member's process that takes at most so many segments.

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     command::{Change, Command, DeadLetterChange, DeadLetterMove, Outcome, RefusalReason, Selection, SequenceLease},
-    dead_letter::Loan,
-    id::{Epoch, FeatureLevel, NodeId, Position},
+    common::id::{Epoch, FeatureLevel, NodeId, Position},
+    processor::dead_letter::Loan,
 };
 
 /// Returns a log in which node 1 owns everything; the first event of `s0` is lent, the second is queued behind it.

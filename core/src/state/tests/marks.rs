@@ -5,8 +5,8 @@ use std::{string::ToString, vec};
 use super::{dead_letters::*, *};
 use crate::{
     command::{DeadLetterChange, Mark, Preview, RefusalReason, Selection},
-    dead_letter::DeadLetterEdit,
-    id::Position,
+    common::id::Position,
+    processor::dead_letter::DeadLetterEdit,
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
@@ -85,10 +85,10 @@ fn golden_marks() {
         dead_letters(DeadLetterChange::Drop),
         edit,
         Change::Delete("p".into()),
-        Change::SkipEvent("p".into(), crate::id::SegmentId(0), Position(0)),
-        Change::Promote("p".into(), crate::version::Promote::default()),
+        Change::SkipEvent("p".into(), crate::common::id::SegmentId(0), Position(0)),
+        Change::Promote("p".into(), crate::processor::version::Promote::default()),
         Change::Leave(NodeId(2)),
     ];
     let marks = changes.map(|change| log.state.mark(&change).unwrap().to_string()).join(" ");
-    assert_eq!(crate::hash::xxh64(marks.as_bytes(), 0), 7_701_473_004_519_346_582, "{marks}");
+    assert_eq!(crate::common::hash::xxh64(marks.as_bytes(), 0), 7_701_473_004_519_346_582, "{marks}");
 }

@@ -5,12 +5,10 @@ use uuid::Uuid;
 use super::*;
 use crate::{
     claim::Motion,
-    command::{Assign, Move, RefusalReason},
-    id::{FeatureLevel, Incarnation, SegmentId, Term},
+    command::{Assign, Move, RefusalReason, reason::Invalid},
+    common::id::{FeatureLevel, Incarnation, SegmentId, Term},
+    membership::{removal::REMOVALS_MAX, session::RUNS_PROGRAMS},
     processor::{Definition, Handler},
-    reason::Invalid,
-    removal::REMOVALS_MAX,
-    session::RUNS_PROGRAMS,
     state::Goal,
 };
 

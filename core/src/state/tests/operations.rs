@@ -4,11 +4,9 @@ use uuid::Uuid;
 
 use super::*;
 use crate::{
-    canonical::samples,
-    command::RefusalReason,
-    id::SegmentId,
-    principal::Principal,
-    reason::Existing,
+    access::principal::Principal,
+    command::{RefusalReason, canonical::samples, reason::Existing},
+    common::id::SegmentId,
     state::{ChangeKind, Subject},
 };
 

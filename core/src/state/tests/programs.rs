@@ -7,8 +7,8 @@ use proptest::{collection::vec, prelude::*};
 use super::{Log, OnError, begin};
 use crate::{
     command::{Begin, Change, Command},
-    criteria::{Criteria, Criterion},
-    id::NodeId,
+    common::id::NodeId,
+    events::criteria::{Criteria, Criterion},
     processor::Definition,
 };
 

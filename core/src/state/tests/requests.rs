@@ -4,13 +4,12 @@ use super::*;
 use crate::{
     access::{AccessChange, AccessToken, Grant, Role},
     command::RefusalReason,
-    context,
+    common::id::Position,
     erasure::{
         COMPLETED_KEPT, Erase, Erasure, Safeguards, Stage, StorageChange, Target,
         requests::{ERASURES_PENDING_MAX, ErasurePlan, Mark, RequestsChange, Selector},
     },
-    id::Position,
-    tail::Tail,
+    events::{context, tail::Tail},
 };
 
 const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);

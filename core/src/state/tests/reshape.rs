@@ -4,9 +4,8 @@ use std::vec::Vec;
 
 use super::{Log, OnError, dead_letters::set_up};
 use crate::{
-    command::{Change, Outcome, RefusalReason},
-    id::{Position, SegmentId},
-    reason::Invalid,
+    command::{Change, Outcome, RefusalReason, reason::Invalid},
+    common::id::{Position, SegmentId},
 };
 
 fn split(segment: impl Into<Option<u32>>) -> Change {

@@ -2,10 +2,10 @@
 
 use super::{claims::events, *};
 use crate::{
-    checkpoint::{Checkpoint, ClaimError, Record, Row, SourceLog},
     command::{Assign, Move},
-    id::{Epoch, Position, SegmentId},
-    replay::ResetTo,
+    common::id::{Epoch, Position, SegmentId},
+    effects::checkpoint::{Checkpoint, ClaimError, Record, Row, SourceLog},
+    processor::replay::ResetTo,
     segment::Segment,
 };
 

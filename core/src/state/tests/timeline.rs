@@ -9,11 +9,11 @@ use super::{
 };
 use crate::{
     balance::plan,
-    blame::Trouble,
     claim::Motion,
     command::{Assign, Change, Command, DeadLetterMove, HandOver, Outcome, WorkerChange},
-    id::{FeatureLevel, NodeId, Position, SegmentId, Term},
-    timeline::{Happening, Timeline},
+    common::id::{FeatureLevel, NodeId, Position, SegmentId, Term},
+    processor::blame::Trouble,
+    status::timeline::{Happening, Timeline},
 };
 
 /// Returns two nodes with two segments each, whose start is long past.

@@ -4,15 +4,16 @@ use std::string::ToString;
 
 use super::*;
 use crate::{
-    append::Append,
-    command::{Emit, Handled, RefusalReason},
-    context,
+    command::{Emit, Handled, RefusalReason, reason::Invalid},
+    common::id::{Position, SegmentId},
     erasure::{StorageChange, live::LiveChange},
-    event::Event,
-    id::{Position, SegmentId},
-    reason::Invalid,
+    events::{
+        append::Append,
+        context,
+        event::Event,
+        timer::{Effect, Guard, Record, Seen},
+    },
     state::invalid,
-    timer::{Effect, Guard, Record, Seen},
 };
 
 const OWN: ContextId = ContextId::DEFAULT;
@@ -42,7 +43,7 @@ fn set(log: &mut Log, name: &str, due: u64, record: fn(Position, LogIndex) -> Re
     log.apply(Command::Emit(Emit { node: NodeId(1), session: log.session(1).unwrap(), processor, handled, append }))
 }
 
-fn epoch_of(log: &Log, name: &str) -> crate::id::Epoch {
+fn epoch_of(log: &Log, name: &str) -> crate::common::id::Epoch {
     log.state.processor(name).unwrap().segments[&SegmentId(0)].claim.epoch
 }
 

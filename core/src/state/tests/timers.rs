@@ -4,14 +4,16 @@ use core::ops::Bound;
 
 use super::*;
 use crate::{
-    append::{Append, Condition, Refusal},
     command::RefusalReason,
+    common::id::Position,
     erasure::{Erase, StorageChange, Target},
-    event::Event,
-    id::Position,
-    timer::{
-        Effect, Guard, Pending, Record, Seen, record,
-        renames::{RENAMES_MAX, Rename},
+    events::{
+        append::{Append, Condition, Refusal},
+        event::Event,
+        timer::{
+            Effect, Guard, Pending, Record, Seen, record,
+            renames::{RENAMES_MAX, Rename},
+        },
     },
 };
 
@@ -140,7 +142,7 @@ fn p10_timers_max_refuses_new_keys_but_no_replacement() {
 
 #[test]
 fn timers_are_listed_from_any_key_or_place() {
-    let mut schedule = crate::timer::Schedule::default();
+    let mut schedule = crate::events::timer::Schedule::default();
     let timer = |nth: u64| Pending { due: Timestamp(1_000 - nth), record: Position(nth), entry: LogIndex(1) };
     (0..500).for_each(|nth| schedule.set(&std::format!("{:04}", 2 * nth), Some(timer(nth))));
     for nth in 0..1_000_u64 {
@@ -153,7 +155,7 @@ fn timers_are_listed_from_any_key_or_place() {
 
 #[test]
 fn p10_no_context_takes_the_last_room_for_timers() {
-    let mut timers = crate::timer::Timers::default();
+    let mut timers = crate::events::timer::Timers::default();
     let counts = [7, 8, 9].map(ContextId).map(|context| {
         while timers.has_room(context, ["new"].into_iter(), (200, 48)) {
             let record = Position(timers.count() as u64);
@@ -197,12 +199,14 @@ fn a_processor_from_before_the_upgrade_is_presumed_to_have_processes_until_its_p
 fn p10_only_the_latest_deleted_processors_are_remembered() {
     let mut log = Log::with_timer();
     log.state.level = FeatureLevel::BLAME;
-    for nth in 0..=crate::past::DELETED_PROCESSORS_MAX {
+    for nth in 0..=crate::processor::past::DELETED_PROCESSORS_MAX {
         let name = alloc::format!("p{nth}");
         log.change(Change::Create(Definition { name: name.clone(), ..definition(OnError::SetAside) }.into()));
         assert_eq!(log.change(Change::Delete(name)), Outcome::Changed(1));
     }
-    assert!(log.state.past.len() == crate::past::DELETED_PROCESSORS_MAX && !log.state.past.contains_key("p0"));
+    assert!(
+        log.state.past.len() == crate::processor::past::DELETED_PROCESSORS_MAX && !log.state.past.contains_key("p0")
+    );
 }
 
 fn rename(log: &mut Log, former: &str) -> Outcome {

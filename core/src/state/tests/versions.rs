@@ -11,14 +11,18 @@ use super::{
 use crate::{
     command::{
         Advance, Assign, Change, Command, DeadLetterMove, HandOver, Move, Outcome, Progress, RefusalReason, TokenMove,
+        reason::{Existing, Invalid, NotFound},
     },
-    hash,
-    id::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
-    processor::{Definition, Handler, Start},
-    reason::{Existing, Invalid, NotFound},
-    replay::ResetTo,
-    sequence::Sequencing,
-    version::{Promote, Role, full_name, split},
+    common::{
+        hash,
+        id::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
+    },
+    processor::{
+        Definition, Handler, Start,
+        replay::ResetTo,
+        sequence::Sequencing,
+        version::{Promote, Role, full_name, split},
+    },
 };
 
 fn of_version(version: u32, start: Start) -> Definition {
@@ -369,7 +373,7 @@ fn a_promotion_waits_for_a_pending_reset_of_the_present_version() {
     let mut log = set_up(OnError::SetAside, 8);
     create(&mut log, 2);
     assign(&mut log);
-    log.change(Change::Reset("p".into(), crate::replay::ResetTo::Head, None));
+    log.change(Change::Reset("p".into(), crate::processor::replay::ResetTo::Head, None));
     promote(&mut log, None);
     assert_eq!(meant(&log, "p"), Some(("p".into(), Role::Present)));
 }

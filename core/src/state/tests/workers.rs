@@ -15,9 +15,8 @@ use crate::{
         Announcement, Change, Command, DeadLetterMove, Entry, Operate, Outcome, RefusalReason, SequenceLease,
         WorkerChange,
     },
-    dead_letter::Failure,
-    id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, SessionId},
-    processor::{Definition, DefinitionEdit, Handler},
+    common::id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, SessionId},
+    processor::{Definition, DefinitionEdit, Handler, dead_letter::Failure},
 };
 
 #[test]

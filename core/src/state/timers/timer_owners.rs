@@ -2,12 +2,13 @@
 
 use crate::{
     command::{Emit, Handled},
-    hash,
-    id::{ContextId, FeatureLevel, LogIndex, ProcessorId},
-    processor::Processor,
+    common::{
+        hash,
+        id::{ContextId, FeatureLevel, LogIndex, ProcessorId},
+    },
+    events::timer::Effect,
+    processor::{Processor, version::split},
     state::State,
-    timer::Effect,
-    version::split,
 };
 
 /// Returns what stands for a processor's name in [`State::timer_owners`].

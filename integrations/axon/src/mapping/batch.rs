@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use evener::{ContextId, Position, Revision, codes, error::ApiError};
-use evener_core::append::{Appended, Expect, Expected, Request};
+use evener_core::events::append::{Appended, Expect, Expected, Request};
 use uuid::Uuid;
 
 use super::event::{Mapped, make_unique};

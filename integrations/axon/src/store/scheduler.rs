@@ -2,9 +2,11 @@
 
 use evener::engine::TimedAppend;
 use evener_core::{
-    append,
-    time::Timestamp,
-    timer::{Due, NewTimer, TimerChange},
+    common::time::Timestamp,
+    events::{
+        append,
+        timer::{Due, NewTimer, TimerChange},
+    },
 };
 use tonic::{Request, Response, Status};
 use uuid::Uuid;

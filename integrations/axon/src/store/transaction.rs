@@ -2,8 +2,8 @@
 
 use evener::{Criteria, engine::Role, protocol::Reserved};
 use evener_core::{
-    append::{Appended, Condition},
-    limits::{LimitExceeded, LimitName, Limits, Measured},
+    common::limits::{LimitExceeded, LimitName, Limits, Measured},
+    events::append::{Appended, Condition},
 };
 use prost::Message;
 use tonic::{Status, Streaming};

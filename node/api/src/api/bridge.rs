@@ -1,6 +1,6 @@
 //! The requests and replies by which bridges to brokers appear in the status and the verdict.
 
-use evener_core::id::ContextId;
+use evener_core::common::id::ContextId;
 use serde::{Deserialize, Serialize};
 
 /// What a running bridge reports of itself, every few seconds.
@@ -38,7 +38,7 @@ impl ReportBridge {
     #[doc(hidden)]
     #[must_use]
     pub fn context_id(&self) -> ContextId {
-        self.context.as_deref().map_or(ContextId::DEFAULT, evener_core::context::of)
+        self.context.as_deref().map_or(ContextId::DEFAULT, evener_core::events::context::of)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use evener_core::{erasure::compaction::DROPPED_TYPE, event::EventContent, id::Position};
+use evener_core::{common::id::Position, erasure::compaction::DROPPED_TYPE, events::event::EventContent};
 use serde::{Deserialize, Serialize};
 
 use super::{Page, Read, TimeRange};

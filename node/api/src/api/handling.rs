@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_core::{context, id::ContextId};
+use evener_core::{common::id::ContextId, events::context};
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use serde_json::Value;
 

@@ -8,9 +8,11 @@
 use std::{fmt, str::FromStr};
 
 use evener_core::{
+    common::{
+        hash::xxh64,
+        id::{ContextId, Position},
+    },
     erasure::compaction::DROPPED_TYPE,
-    hash::xxh64,
-    id::{ContextId, Position},
 };
 
 use super::{Consistency, Page, Read};
@@ -171,7 +173,7 @@ impl FromStr for History {
 mod tests {
     use std::future::ready;
 
-    use evener_core::{event::Event, time::Timestamp};
+    use evener_core::{common::time::Timestamp, events::event::Event};
 
     use super::*;
     use crate::event::Stored;

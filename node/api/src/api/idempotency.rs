@@ -6,15 +6,17 @@
 //! then match any.
 //!
 //! A decision that only changes timers is found by its request id. It first cancels a timer whose key consists of those
-//! tags, so that the record of that cancellation keeps them. See also [`evener_core::idempotency`].
+//! tags, so that the record of that cancellation keeps them. See also [`evener_core::events::idempotency`].
 
 use std::collections::BTreeSet;
 
 use evener_core::{
-    criteria::{Criteria, Criterion},
+    effects::process::EmitOrigin,
     erasure::compaction::DROPPED_TYPE,
-    idempotency::KEY_TAG,
-    process::EmitOrigin,
+    events::{
+        criteria::{Criteria, Criterion},
+        idempotency::KEY_TAG,
+    },
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -1,8 +1,8 @@
 //! The replies of a node. The field names are part of the contract.
 
 use evener_core::{
-    context,
-    id::{ComponentId, ContextId, Position},
+    common::id::{ComponentId, ContextId, Position},
+    events::context,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use evener_core::{
+    access::principal::Principal,
     command::Mark,
-    criteria::Criteria,
-    declaration::Policy,
-    id::{ContextId, Position},
-    principal::Principal,
-    processor::{DefinitionEdit, Kept},
-    time::Timestamp,
+    common::{
+        id::{ContextId, Position},
+        time::Timestamp,
+    },
+    events::criteria::Criteria,
+    processor::{DefinitionEdit, Kept, declaration::Policy},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

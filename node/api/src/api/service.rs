@@ -1,8 +1,8 @@
 //! The one form in which requests travel through handles, clients, the gate and the engine.
 
 use evener_core::{
-    append::{self, Appended},
-    limits::Limits,
+    common::limits::Limits,
+    events::append::{self, Appended},
 };
 use futures::future::BoxFuture;
 

@@ -2,7 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use evener_core::{event::EventContent, id::Position, processor::Definition, rfc3339, time::Timestamp};
+use evener_core::{
+    common::{id::Position, rfc3339, time::Timestamp},
+    events::event::EventContent,
+    processor::Definition,
+};
 
 use super::{Consistency, Page, Read};
 use crate::{

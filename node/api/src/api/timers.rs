@@ -1,11 +1,13 @@
 //! The requests and replies of timers.
 
 use evener_core::{
-    append::{self, Appended},
-    context,
-    event::Event,
-    id::{ContextId, Position},
-    timer::{Due, TIMER_KEY_BYTES_MAX, TimerChange},
+    common::id::{ContextId, Position},
+    events::{
+        append::{self, Appended},
+        context,
+        event::Event,
+        timer::{Due, TIMER_KEY_BYTES_MAX, TimerChange},
+    },
 };
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use serde_json::value::RawValue;

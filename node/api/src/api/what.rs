@@ -3,9 +3,8 @@
 
 use evener_core::{
     command::Selection,
-    dead_letter::DeadLetterEdit,
-    id::{Position, SegmentId},
-    processor::DefinitionEdit,
+    common::id::{Position, SegmentId},
+    processor::{DefinitionEdit, dead_letter::DeadLetterEdit},
     state::ChangeKind,
 };
 

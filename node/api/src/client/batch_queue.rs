@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::append::Appended;
+use evener_core::events::append::Appended;
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
     time::{Instant, timeout_at},

@@ -1,7 +1,7 @@
 //! The calls of a client over gRPC, and what their failures mean for a request.
 
 use bytes::Bytes;
-use evener_core::append::Appended;
+use evener_core::events::append::Appended;
 use tokio::time::{Instant, error::Elapsed, timeout, timeout_at};
 
 use super::{

@@ -4,7 +4,10 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use evener_core::{append::Appended, id::Position, read_version::ReadVersion};
+use evener_core::{
+    common::id::Position,
+    events::{append::Appended, read_version::ReadVersion},
+};
 use futures::{FutureExt, StreamExt, channel::mpsc};
 use http_body_util::{Full, StreamBody};
 use hyper::{

@@ -31,9 +31,11 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    append::{self, Appended},
-    id::{ContextId, Position},
-    read_version::ReadVersion,
+    common::id::{ContextId, Position},
+    events::{
+        append::{self, Appended},
+        read_version::ReadVersion,
+    },
 };
 use futures::future::try_join_all;
 use hyper::{Method, Response, StatusCode, body::Incoming};

@@ -13,11 +13,10 @@ use std::{
 
 use evener_core::{
     backoff::doubled,
+    common::id::{Epoch, Generation, Position, SegmentId},
     coordinator::Hook,
-    id::{Epoch, Generation, Position, SegmentId},
-    process::AsOf,
-    replay::ReplayPhase,
-    sequence::Sequencing,
+    effects::process::AsOf,
+    processor::{replay::ReplayPhase, sequence::Sequencing},
 };
 use futures::{FutureExt, SinkExt, channel::mpsc};
 use hyper::{Uri, header::AUTHORIZATION};

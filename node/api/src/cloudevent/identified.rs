@@ -1,6 +1,6 @@
 //! An event with the id that it is stored under, without a change of the event.
 
-use evener_core::{
+use evener_core::events::{
     append::Request,
     event::{DataKind, Event, EventContent, GivenId},
 };
@@ -85,9 +85,11 @@ impl EventContent for Identified<'_> {
 #[cfg(test)]
 mod tests {
     use evener_core::{
-        append::{Condition, Expect, Expected, Stamp},
-        id::ContextId,
-        tracking::Tracking,
+        common::id::ContextId,
+        events::{
+            append::{Condition, Expect, Expected, Stamp},
+            tracking::Tracking,
+        },
     };
     use evener_store::payload::EncodedCommand;
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use evener_core::event::{DataKind, Event};
+use evener_core::events::event::{DataKind, Event};
 use serde::{
     Deserializer,
     de::{self, Deserialize, MapAccess, Visitor},
@@ -75,7 +75,9 @@ pub(super) fn number(raw: &RawValue) -> Option<u64> {
 /// Returns whether a time is written exactly as a log writes it.
 fn is_log_time(raw: &RawValue) -> bool {
     let text = raw.get().trim_matches('"');
-    text.len() == "2026-01-01T00:00:00.000Z".len() && text.ends_with('Z') && evener_core::rfc3339::check(text).is_ok()
+    text.len() == "2026-01-01T00:00:00.000Z".len()
+        && text.ends_with('Z')
+        && evener_core::common::rfc3339::check(text).is_ok()
 }
 
 /// Whether an event must have an `id` and a `source`.

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use evener_core::{
-    event::{DataKind, EventContent},
-    id::ContextId,
-    rfc3339,
+    common::{id::ContextId, rfc3339},
+    events::event::{DataKind, EventContent},
 };
 
 use super::{DATA_DEPTH_MAX, Error, read::NAMES, strings};

@@ -7,8 +7,8 @@
 use std::{mem::take, net::Ipv6Addr};
 
 use evener_core::{
-    event::{DataKind, Event},
-    rfc3339,
+    common::rfc3339,
+    events::event::{DataKind, Event},
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 

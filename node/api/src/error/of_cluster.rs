@@ -1,6 +1,6 @@
 //! The errors of the cluster, as callers get them.
 
-use evener_core::append::Refusal;
+use evener_core::events::append::Refusal;
 
 use super::ApiError;
 use crate::codes;

@@ -1,8 +1,8 @@
 //! The handler parameter by which each event takes effect exactly once in a database of the program.
 //!
 //! Handlers receive a [`Checkpoint`], an open transaction. `SegmentCheckpoint` opens it, passes it to the handlers
-//! and commits it together with the progress of the segment, by the rules of [`evener_core::checkpoint`]. A [`Store`]
-//! is a database with the tables that these rules need; `sql` has those that `sqlx` supports.
+//! and commits it together with the progress of the segment, by the rules of [`evener_core::effects::checkpoint`]. A
+//! [`Store`] is a database with the tables that these rules need; `sql` has those that `sqlx` supports.
 
 mod failure;
 mod guard;

@@ -4,10 +4,9 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use evener_core::{
     command::SequenceLease,
-    dead_letter::SequenceKey,
-    id::{NodeId, Position},
-    processor::Processor,
-    worker::{Fault, FaultKind, TRY_DEAD_LETTERS_MAX},
+    common::id::{NodeId, Position},
+    processor::{Processor, dead_letter::SequenceKey},
+    segment_worker::{Fault, FaultKind, TRY_DEAD_LETTERS_MAX},
 };
 use tokio::time::Instant;
 

@@ -14,9 +14,9 @@ use std::{
 };
 
 use evener_core::{
-    blame::{Attempted, PlaceId, Sign},
     command::DEADLINES,
-    id::Position,
+    common::id::Position,
+    processor::blame::{Attempted, PlaceId, Sign},
 };
 use parking_lot::Mutex;
 use tokio::{

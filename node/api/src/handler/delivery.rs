@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    event::Event as RawEvent,
-    id::{Epoch, Generation, SegmentId},
-    replay::ReplayPhase,
+    common::id::{Epoch, Generation, SegmentId},
+    events::event::Event as RawEvent,
+    processor::replay::ReplayPhase,
 };
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -235,7 +235,7 @@ pub trait Runner: Send + Sync + 'static {
     }
 
     /// Returns the name of the sequence of an event, if the processor's policy is a function of this program
-    /// ([`Sequencing::Function`](evener_core::sequence::Sequencing::Function)). `None` is the empty name.
+    /// ([`Sequencing::Function`](evener_core::processor::sequence::Sequencing::Function)). `None` is the empty name.
     fn sequence(&self, _event: &LogEvent) -> Option<String> {
         None
     }

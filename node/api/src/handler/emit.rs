@@ -5,7 +5,11 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use evener_core::{command::Output, event::Event as RawEvent, id::Position, timer::TimerChange};
+use evener_core::{
+    command::Output,
+    common::id::Position,
+    events::{event::Event as RawEvent, timer::TimerChange},
+};
 use parking_lot::Mutex;
 use uuid::Uuid;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evener_core::{
+use evener_core::common::{
     id::{Epoch, Position, Revision, SegmentId},
     time::Timestamp,
 };

@@ -9,10 +9,8 @@ use std::{
 };
 
 use evener_core::{
-    criteria::{Criteria, Criterion},
-    dead_letter::truncate,
-    replay::ReplayPhase,
-    sequence::PAYLOAD_NAME_BYTES_MAX,
+    events::criteria::{Criteria, Criterion},
+    processor::{dead_letter::truncate, replay::ReplayPhase, sequence::PAYLOAD_NAME_BYTES_MAX},
 };
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::Instant;

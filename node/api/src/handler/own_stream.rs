@@ -9,7 +9,9 @@ use std::{
     sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
 };
 
-use evener_core::{id::LogIndex, process::AsOf, sequence::Sequencing, worker::EventNames};
+use evener_core::{
+    common::id::LogIndex, effects::process::AsOf, processor::sequence::Sequencing, segment_worker::EventNames,
+};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -11,8 +11,8 @@ use std::{
 };
 
 use evener_core::{
-    id::SegmentId,
-    replay::{Committed, ReplayPhase},
+    common::id::SegmentId,
+    processor::replay::{Committed, ReplayPhase},
 };
 use futures::FutureExt;
 use tokio::{task::JoinHandle, time::timeout};

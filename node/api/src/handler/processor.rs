@@ -10,12 +10,9 @@ use std::{fmt, sync::Arc, time::Duration};
 use evener_core::{
     backoff::Backoff,
     command::DEADLINES,
-    context,
-    criteria::Criteria,
-    id::ContextId,
-    processor::{self, Definition, OnError},
-    sequence::Sequencing,
-    version,
+    common::id::ContextId,
+    events::{context, criteria::Criteria},
+    processor::{self, Definition, OnError, sequence::Sequencing, version},
 };
 use futures::{FutureExt, future::BoxFuture};
 
@@ -520,7 +517,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// Sets the context whose events it handles: by default `default`. The node creates the context when it starts, if
     /// it does not exist.
     pub fn context(mut self, name: &str) -> Self {
-        self.definition.context = evener_core::context::of(name);
+        self.definition.context = evener_core::events::context::of(name);
         self.contexts = vec![(name.into(), Vec::new())];
         self
     }

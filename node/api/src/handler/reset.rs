@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use evener_core::{
+    common::id::{Generation, Position},
     coordinator::Hook,
-    id::{Generation, Position},
-    replay::ReplayPhase,
+    processor::replay::ReplayPhase,
 };
 use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;

@@ -13,10 +13,10 @@ use std::{
 };
 
 use evener_core::{
-    checkpoint::{conflict_wait, next_shared},
-    id::Position,
+    common::id::Position,
+    effects::checkpoint::{conflict_wait, next_shared},
     processor::OnError,
-    worker::{Fault, FaultKind, Work},
+    segment_worker::{Fault, FaultKind, Work},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{
@@ -39,7 +39,7 @@ const ROW_GROWTH: usize = 4;
 const LEASE_CHECK: Duration = Duration::from_millis(1);
 
 /// Events to be appended, each with the position of the event that was handled.
-pub type Emitted = evener_core::worker::EmittedFor;
+pub type Emitted = evener_core::segment_worker::EmittedFor;
 
 /// What a run needs of the node or program that handles the events.
 pub trait Host: Send + Sync + 'static {
@@ -90,7 +90,7 @@ pub trait Host: Send + Sync + 'static {
         std::future::ready(verdict)
     }
 
-    /// Reviews the verdict of a handler that has emitted something, which may [loop](evener_core::feedback).
+    /// Reviews the verdict of a handler that has emitted something, which may [loop](evener_core::effects::feedback).
     fn after_emit(&self, _event: &LogEvent, verdict: Verdict) -> impl Future<Output = Verdict> + Send {
         std::future::ready(verdict)
     }

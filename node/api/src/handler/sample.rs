@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use evener_core::{
-    event::Event,
-    id::{Epoch, Position, SegmentId},
-    time::Timestamp,
+    common::{
+        id::{Epoch, Position, SegmentId},
+        time::Timestamp,
+    },
+    events::event::Event,
 };
 
 use super::Delivery;

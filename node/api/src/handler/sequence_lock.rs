@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{blame::HUNG_AFTER, hash};
+use evener_core::{common::hash, processor::blame::HUNG_AFTER};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, futures::OwnedNotified},

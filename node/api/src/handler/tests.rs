@@ -7,10 +7,14 @@ use std::sync::{
 
 use evener_cluster::transport::SystemClock;
 use evener_core::{
-    criteria::{Criteria, Criterion},
-    event::DataKind,
-    id::{Epoch, SegmentId},
-    time::Timestamp,
+    common::{
+        id::{Epoch, SegmentId},
+        time::Timestamp,
+    },
+    events::{
+        criteria::{Criteria, Criterion},
+        event::DataKind,
+    },
 };
 use uuid::Uuid;
 

@@ -3,12 +3,16 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use evener_core::{
-    append::{Condition, Expect, Expected},
-    criteria::Criteria,
-    event::Event as RawEvent,
-    id::{Position, Revision},
-    time::Timestamp,
-    timer::{Due, NewTimer, Recurrence, TimerChange},
+    common::{
+        id::{Position, Revision},
+        time::Timestamp,
+    },
+    events::{
+        append::{Condition, Expect, Expected},
+        criteria::Criteria,
+        event::Event as RawEvent,
+        timer::{Due, NewTimer, Recurrence, TimerChange},
+    },
 };
 use uuid::Uuid;
 

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{
+use evener_core::common::{
     id::{Epoch, SegmentId},
     time::Timestamp,
 };

@@ -4,12 +4,16 @@ use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     backoff::Backoff,
-    context,
-    criteria::{Criteria, Criterion},
-    id::ContextId,
-    processor::{self, Definition, Handler, OnError},
-    sequence::{Sequencing, component},
-    version,
+    common::id::ContextId,
+    events::{
+        context,
+        criteria::{Criteria, Criterion},
+    },
+    processor::{
+        self, Definition, Handler, OnError,
+        sequence::{Sequencing, component},
+        version,
+    },
 };
 use serde::{Deserialize, Serialize};
 
@@ -366,7 +370,7 @@ fn wrong(message: &str) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::time::Timestamp;
+    use evener_core::common::time::Timestamp;
 
     use super::*;
 

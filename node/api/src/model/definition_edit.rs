@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    criteria::{Criteria, Criterion},
+    events::criteria::{Criteria, Criterion},
     processor::{DefinitionEdit, Kept, OnError},
 };
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! The request to promote a version of a processor: what `POST /processors/NAME/promote` takes.
 
 use evener_core::{
+    processor::version::{Promote, full_name, split},
     state::State,
-    version::{Promote, full_name, split},
 };
 use serde::{Deserialize, Serialize};
 

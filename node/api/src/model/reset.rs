@@ -2,12 +2,13 @@
 
 use evener_core::{
     command::Change,
-    id::{Position, ProcessorId},
-    replay::ResetTo,
-    rfc3339,
+    common::{
+        id::{Position, ProcessorId},
+        rfc3339,
+        time::Timestamp,
+    },
+    processor::{replay::ResetTo, version::Role},
     state::State,
-    time::Timestamp,
-    version::Role,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

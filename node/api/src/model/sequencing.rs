@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    id::ComponentId,
-    sequence::{SequencedBy, Sequencing},
+    common::id::ComponentId,
+    processor::sequence::{SequencedBy, Sequencing},
 };
 use serde::{Deserialize, Serialize};
 

@@ -16,11 +16,13 @@
 //! | data | what was derived |
 
 use evener_core::{
-    context,
-    criteria::{Criteria, Criterion},
+    common::id::{ContextId, Position, Revision},
     erasure::requests::TakenAt,
-    event::{DataKind, Event},
-    id::{ContextId, Position, Revision},
+    events::{
+        context,
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+    },
 };
 use serde::de::DeserializeOwned;
 

@@ -1,9 +1,8 @@
 //! Where a new processor starts, and the request to create one.
 
 use evener_core::{
-    id::Position,
+    common::{id::Position, time::Timestamp},
     processor::{self, Definition},
-    time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
 

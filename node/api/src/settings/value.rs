@@ -271,7 +271,7 @@ pub enum LogFormat {
     Json,
 }
 
-impl Value for evener_core::health::Code {
+impl Value for evener_core::status::health::Code {
     const KIND: &'static str = "CODE";
     const RETIRED: &'static [&'static str] = &["backup-refused"];
 

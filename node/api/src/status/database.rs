@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use evener_core::{
-    checkpoint::{CommitBound, Contention, Receipts, Suspects},
-    id::{Epoch, Position, SegmentId},
-    time::Moment,
+    common::{
+        id::{Epoch, Position, SegmentId},
+        time::Moment,
+    },
+    effects::checkpoint::{CommitBound, Contention, Receipts, Suspects},
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -4,8 +4,10 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 
 use evener_core::{
-    hash::xxh64,
-    id::{Generation, ProcessorId},
+    common::{
+        hash::xxh64,
+        id::{Generation, ProcessorId},
+    },
     state::State,
 };
 use tokio::sync::Notify;

@@ -3,16 +3,22 @@
 
 use evener_core::{
     access::{AccessRefusal, INVITATIONS_MAX, TOKEN_NAME_BYTES_MAX, TOKENS_MAX},
-    append::{Expected, Refusal},
-    blame::HUNG_AFTER,
-    command::RefusalReason,
+    command::{
+        RefusalReason,
+        reason::{Existing, Invalid, LimitReached, NotFound},
+    },
+    common::{
+        id::Position,
+        limits::{EventPart, InvalidLimits, LimitExceeded, LimitName, Measured},
+        time::Timestamp,
+    },
     coordinator::Halt,
-    id::Position,
-    limits::{EventPart, InvalidLimits, LimitExceeded, LimitName, Measured},
-    reason::{Existing, Invalid, LimitReached, NotFound},
-    sequence::{Component, SequencedBy, Sequencing},
+    events::append::{Expected, Refusal},
+    processor::{
+        blame::HUNG_AFTER,
+        sequence::{Component, SequencedBy, Sequencing},
+    },
     state::{ChangeKind, Subject},
-    time::Timestamp,
 };
 
 /// Returns why something was refused, as a sentence without a full stop.

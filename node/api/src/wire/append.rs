@@ -1,11 +1,13 @@
 //! An append in JSON.
 
 use evener_core::{
-    append::{Condition, Expect, Expected, Request},
-    context,
-    event::Event,
-    id::{ContextId, Revision},
-    tracking::Tracking,
+    common::id::{ContextId, Revision},
+    events::{
+        append::{Condition, Expect, Expected, Request},
+        context,
+        event::Event,
+        tracking::Tracking,
+    },
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

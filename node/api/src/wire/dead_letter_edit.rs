@@ -3,9 +3,9 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    dead_letter::{DeadLetterEdit, Payload, SequenceKey},
-    event::DataKind,
-    id::{ComponentId, Position},
+    common::id::{ComponentId, Position},
+    events::event::DataKind,
+    processor::dead_letter::{DeadLetterEdit, Payload, SequenceKey},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, value::RawValue};

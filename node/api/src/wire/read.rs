@@ -1,10 +1,14 @@
 //! The selection of events to read, as a query and as a body.
 
 use evener_core::{
-    context,
-    criteria::{Criteria, Criterion},
-    id::{ContextId, Position},
-    time::Timestamp,
+    common::{
+        id::{ContextId, Position},
+        time::Timestamp,
+    },
+    events::{
+        context,
+        criteria::{Criteria, Criterion},
+    },
 };
 use serde::{Deserialize, Serialize};
 

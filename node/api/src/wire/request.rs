@@ -1,6 +1,6 @@
 //! The requests of all verbs over HTTP.
 
-use evener_core::{context, id::ContextId};
+use evener_core::{common::id::ContextId, events::context};
 use serde_json::Value;
 
 use super::{

@@ -2,9 +2,8 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    context,
-    event::DataKind,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{context, event::DataKind},
 };
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
@@ -97,7 +96,7 @@ fn with_data(mut fields: serde_json::Value, shape: &str, kind: DataKind, data: &
 
 #[cfg(test)]
 mod tests {
-    use evener_core::id::Revision;
+    use evener_core::common::id::Revision;
 
     use super::*;
 

@@ -1,14 +1,18 @@
 //! Tests that the server reads what the client writes.
 
 use evener_core::{
-    append::{self, Condition, Expect, Expected},
     command::Selection,
-    criteria::{Criteria, Criterion},
-    dead_letter::{DeadLetterEdit, Payload},
-    event::DataKind,
-    id::{ComponentId, ContextId, Position, Revision, SegmentId},
-    processor::{DefinitionEdit, Handler, OnError},
-    tracking::Tracking,
+    common::id::{ComponentId, ContextId, Position, Revision, SegmentId},
+    events::{
+        append::{self, Condition, Expect, Expected},
+        criteria::{Criteria, Criterion},
+        event::DataKind,
+        tracking::Tracking,
+    },
+    processor::{
+        DefinitionEdit, Handler, OnError,
+        dead_letter::{DeadLetterEdit, Payload},
+    },
 };
 use uuid::Uuid;
 
@@ -140,7 +144,7 @@ fn samples() -> Vec<AnyRequest> {
         AnyRequest::SaveSnapshot(ask::SaveSnapshot(snapshot(DataKind::Json, br#"{"cents": 1.10}"#))),
         AnyRequest::SaveSnapshot(ask::SaveSnapshot(snapshot(DataKind::Binary, &[0, 255]))),
         AnyRequest::Tracked(ask::Tracked(Default::default(), name())),
-        AnyRequest::Tracked(ask::Tracked(evener_core::id::ContextId::SYSTEM, name())),
+        AnyRequest::Tracked(ask::Tracked(evener_core::common::id::ContextId::SYSTEM, name())),
         AnyRequest::Operation(ask::Operation(Uuid::from_u128(3))),
         AnyRequest::Backup(BackupRequest::default().into()),
         AnyRequest::Backup(

@@ -1,5 +1,5 @@
-//! The line that an export has for each [transferred](evener_core::timer::transfer) timer. Users keep exports, so
-//! every later version must read it.
+//! The line that an export has for each [transferred](evener_core::events::timer::transfer) timer. Users keep exports,
+//! so every later version must read it.
 //!
 //! ```text
 //! {"evener_timer_v1":{"record":ID,"as_of":ENTRY,"pending":TIMER,"matches":[ID],"ends":[[ID,REVISION]]}}
@@ -9,8 +9,8 @@
 //! `TIMER` is an item of `timers` in `POST /timers`.
 
 use evener_core::{
-    id::{LogIndex, Revision},
-    timer::{
+    common::id::{LogIndex, Revision},
+    events::timer::{
         Due, TimerChange,
         transfer::{Anchors, Status, Transferred},
     },

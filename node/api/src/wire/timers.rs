@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use evener_core::{
-    append::Condition,
-    time::Timestamp,
-    timer::{Due, NewTimer, Recurrence, TimerChange},
+    common::time::Timestamp,
+    events::{
+        append::Condition,
+        timer::{Due, NewTimer, Recurrence, TimerChange},
+    },
 };
 use schemars::{Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
@@ -43,7 +45,7 @@ struct Body<'a> {
     #[serde(default)]
     expect: Vec<Expectation>,
     #[schemars(with = "Option<crate::model::schema::Tracking>")]
-    tracking: Option<evener_core::tracking::Tracking>,
+    tracking: Option<evener_core::events::tracking::Tracking>,
     /// Stores the attributes of all events that would be refused as likely mistakes as extensions.
     #[serde(default)]
     verbatim: bool,
@@ -163,13 +165,13 @@ impl TimerBody {
 
 /// Returns an event as a CloudEvent.
 #[must_use]
-pub fn event_json(event: &evener_core::event::Event) -> Box<RawValue> {
+pub fn event_json(event: &evener_core::events::event::Event) -> Box<RawValue> {
     RawValue::from_string(cloudevent::to_json(event)).expect("a checked event is written as valid JSON")
 }
 
 /// Returns an expected revision as an append has it.
 #[must_use]
-pub fn expect_json(expect: &evener_core::append::Expect) -> serde_json::Value {
+pub fn expect_json(expect: &evener_core::events::append::Expect) -> serde_json::Value {
     super::fields::plain(&Expectation::from(expect))
 }
 

@@ -16,7 +16,7 @@ use evener::{
     internal::reset::{ResetAt, ResetRequest},
     prelude::{Emit, Event, Processor},
 };
-use evener_core::append;
+use evener_core::events::append;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

@@ -13,10 +13,9 @@ use evener::{
 };
 use evener_core::{
     backoff::Backoff,
-    criteria::Criteria,
-    id::ContextId,
-    processor::{Definition, Handler, OnError, Start},
-    sequence::Sequencing,
+    common::id::ContextId,
+    events::criteria::Criteria,
+    processor::{Definition, Handler, OnError, Start, sequence::Sequencing},
 };
 use tokio::task::JoinSet;
 

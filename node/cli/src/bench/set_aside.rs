@@ -9,7 +9,7 @@ use evener::{
     handler::encode,
     prelude::{Error, Event, Processor},
 };
-use evener_core::append;
+use evener_core::events::append;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

@@ -16,7 +16,7 @@ use evener::{
     handler::encode,
     prelude::{Claim, Event, Processor, Result as HandlerResult, State},
 };
-use evener_core::append;
+use evener_core::events::append;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle, time::timeout};

@@ -11,11 +11,15 @@ use evener::{
     engine::{Consistency, ListTimers, Read, TimedAppend},
 };
 use evener_core::{
-    append::{Condition, Request},
-    event::DataKind,
-    id::{ContextId, Position},
-    time::Timestamp,
-    timer::{Due, NewTimer, TimerChange},
+    common::{
+        id::{ContextId, Position},
+        time::Timestamp,
+    },
+    events::{
+        append::{Condition, Request},
+        event::DataKind,
+        timer::{Due, NewTimer, TimerChange},
+    },
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;

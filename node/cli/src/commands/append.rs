@@ -3,11 +3,13 @@
 use std::{io::Read as _, path::PathBuf};
 
 use evener_core::{
-    append::{Condition, Expect, Expected, Request},
-    context,
-    criteria::{Criteria, Criterion},
-    event::{DataKind, Event},
-    id::{ContextId, Position, Revision},
+    common::id::{ContextId, Position, Revision},
+    events::{
+        append::{Condition, Expect, Expected, Request},
+        context,
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+    },
 };
 use uuid::Uuid;
 

@@ -10,10 +10,14 @@ use std::{
 use clap::Args;
 use evener_core::{
     command::Mark,
-    context,
-    criteria::{Criteria, Criterion},
-    id::{ContextId, Position},
-    time::Timestamp,
+    common::{
+        id::{ContextId, Position},
+        time::Timestamp,
+    },
+    events::{
+        context,
+        criteria::{Criteria, Criterion},
+    },
 };
 use uuid::Uuid;
 

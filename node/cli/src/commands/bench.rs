@@ -6,7 +6,7 @@ mod timers;
 
 use std::{path::PathBuf, time::Duration};
 
-use evener_core::limits::Limits;
+use evener_core::common::limits::Limits;
 
 use super::{
     args::measured_time,

@@ -34,11 +34,13 @@ use std::{
 };
 
 use evener_core::{
-    append::{Appended, Request},
-    context,
-    event::Event,
-    id::{ContextId, Position},
-    process,
+    common::id::{ContextId, Position},
+    effects::process,
+    events::{
+        append::{Appended, Request},
+        context,
+        event::Event,
+    },
 };
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;

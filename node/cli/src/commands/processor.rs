@@ -11,7 +11,7 @@ mod reset;
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use evener_core::id::{Position, SegmentId};
+use evener_core::common::id::{Position, SegmentId};
 use serde_json::Value;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use evener_core::id::Position;
+use evener_core::common::id::Position;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

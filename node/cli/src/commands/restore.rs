@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use evener_core::{
-    context,
-    id::{ContextId, Position},
-    shell::quoted,
+    common::{
+        id::{ContextId, Position},
+        shell::quoted,
+    },
+    events::context,
 };
 
 use super::{

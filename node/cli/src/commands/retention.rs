@@ -4,7 +4,7 @@ use evener::{
     engine::{ConfirmExpiry, ConfirmedExpiry, ResetTime, Retain, Retention, TimeReset},
     error::ApiError,
 };
-use evener_core::clocks::LOG_AHEAD_MAX;
+use evener_core::membership::clocks::LOG_AHEAD_MAX;
 
 use super::{
     Server,

@@ -3,7 +3,7 @@
 use std::{io::Write, path::PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches};
-use evener_core::shell::quoted;
+use evener_core::common::shell::quoted;
 use sd_notify::NotifyState;
 
 use super::{block_on, telemetry};

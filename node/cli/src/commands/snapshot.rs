@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use evener_core::{
-    context,
-    event::DataKind,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{context, event::DataKind},
 };
 
 use super::{

@@ -32,7 +32,7 @@ fn every_valid_name_can_be_given_on_the_command_line() {
     let names =
         ["p", "...", ".p", "%2e", "a?b#c", "a=b", "=", "+", "@file", "help", "ü", "a:b", "~", "*", "$x", "\"", "'"];
     for name in names {
-        assert_eq!(evener_core::name::check(name), Ok(()));
+        assert_eq!(evener_core::common::name::check(name), Ok(()));
         let lines: [&[&str]; 5] = [
             &["processor", "show", name],
             &["processor", "claim", name, "--segment", "3", "--node", name],

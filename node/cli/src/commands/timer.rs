@@ -13,12 +13,13 @@ use evener::{
     internal::timers::context_of,
 };
 use evener_core::{
-    append::{Condition, Request},
-    criteria::{Criteria, Criterion},
-    event::{DataKind, Event},
-    id::Position,
-    time::Timestamp,
-    timer::{Due, NewTimer, Recurrence, TimerChange},
+    common::{id::Position, time::Timestamp},
+    events::{
+        append::{Condition, Request},
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+        timer::{Due, NewTimer, Recurrence, TimerChange},
+    },
 };
 use uuid::Uuid;
 

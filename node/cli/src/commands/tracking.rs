@@ -2,7 +2,7 @@
 
 use super::Server;
 use evener::{engine::ask, error::ApiError};
-use evener_core::{context, id::ContextId};
+use evener_core::{common::id::ContextId, events::context};
 
 /// Show how far a source has been processed, as recorded by appends
 #[derive(Debug, clap::Args)]

@@ -9,8 +9,8 @@ use std::{
 
 use clap::Subcommand;
 use evener_core::{
-    id::ContextId,
-    version::{full_name, split},
+    common::id::ContextId,
+    processor::version::{full_name, split},
 };
 use tokio::time::{Instant, timeout};
 

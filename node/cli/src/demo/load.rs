@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{
+use evener_core::events::{
     append,
     event::{DataKind, Event},
 };

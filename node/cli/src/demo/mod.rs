@@ -16,7 +16,12 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{backoff::Backoff, criteria::Criteria, id::ContextId, processor, sequence::Sequencing};
+use evener_core::{
+    backoff::Backoff,
+    common::id::ContextId,
+    events::criteria::Criteria,
+    processor::{self, sequence::Sequencing},
+};
 use tokio::time::{Instant, timeout};
 
 #[cfg(test)]

@@ -4,12 +4,14 @@ use std::future::IntoFuture;
 
 use evener_api::internal::NAMED_SOURCE;
 use evener_core::{
-    append::{Appended, Condition, Expect, Expected, Request},
-    criteria::Criteria,
-    id::{ContextId, Position, Revision},
-    read_version::ReadVersion,
-    timer::TimerChange,
-    tracking::Tracking,
+    common::id::{ContextId, Position, Revision},
+    events::{
+        append::{Appended, Condition, Expect, Expected, Request},
+        criteria::Criteria,
+        read_version::ReadVersion,
+        timer::TimerChange,
+        tracking::Tracking,
+    },
 };
 use futures::future::{self, BoxFuture, FutureExt};
 use tokio::time::Instant;
@@ -178,7 +180,7 @@ impl Append {
 
     /// Sets the context that the events are appended to: `default` if none is set.
     pub fn context(self, name: &str) -> Self {
-        self.in_context(evener_core::context::of(name))
+        self.in_context(evener_core::events::context::of(name))
     }
 
     /// Makes it the only decision with an idempotency key. Its timers must be added afterwards.

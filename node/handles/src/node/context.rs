@@ -1,6 +1,9 @@
 //! The handle on a context.
 
-use evener_core::{append::Appended, context, criteria::Criteria, id::Position};
+use evener_core::{
+    common::id::Position,
+    events::{append::Appended, context, criteria::Criteria},
+};
 
 use super::{
     Append, Loaded, Node, Reading, StreamSnapshots, Tail,

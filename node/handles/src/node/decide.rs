@@ -16,7 +16,10 @@ use std::{
 };
 
 use evener_api::internal::{inline, needs_fingerprint};
-use evener_core::{append::Appended, id::Position, read_version::ReadVersion};
+use evener_core::{
+    common::id::Position,
+    events::{append::Appended, read_version::ReadVersion},
+};
 use futures::future::join;
 
 use super::{Append, ContextHandle, Node, read::Confirmed};

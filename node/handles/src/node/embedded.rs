@@ -4,10 +4,12 @@ use std::{ops::Deref, path::Path, sync::Arc};
 
 use evener_api::internal::{Pending, RETRY_TIME};
 use evener_core::{
-    append::{Appended, Request},
-    id::Position,
-    interest::Interest,
-    read_version::ReadVersion,
+    common::id::Position,
+    delivery::interest::Interest,
+    events::{
+        append::{Appended, Request},
+        read_version::ReadVersion,
+    },
 };
 use evener_server::internal::{
     Applications,

@@ -11,12 +11,14 @@ use evener_api::internal::{
     needs_segments,
 };
 use evener_core::{
-    append::{Appended, Request as AppendRequest},
     backoff::Backoff,
-    context,
-    criteria::Criteria,
-    event::Event as RawEvent,
-    id::{ContextId, Epoch, Generation, Position, SegmentId},
+    common::id::{ContextId, Epoch, Generation, Position, SegmentId},
+    events::{
+        append::{Appended, Request as AppendRequest},
+        context,
+        criteria::Criteria,
+        event::Event as RawEvent,
+    },
     processor,
 };
 use parking_lot::Mutex;

@@ -4,9 +4,11 @@ use std::{future::Ready, sync::Arc};
 
 use evener_api::internal::Pending;
 use evener_core::{
-    append::{Appended, Request},
-    id::Position,
-    read_version::ReadVersion,
+    common::id::Position,
+    events::{
+        append::{Appended, Request},
+        read_version::ReadVersion,
+    },
 };
 use tokio::{sync::Notify, time::Instant};
 

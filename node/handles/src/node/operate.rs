@@ -4,10 +4,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use evener_core::{
     command::Selection,
-    dead_letter::DeadLetterEdit,
-    id::{ComponentId, Position, SegmentId},
-    processor::DefinitionEdit,
-    time::Timestamp,
+    common::{
+        id::{ComponentId, Position, SegmentId},
+        time::Timestamp,
+    },
+    processor::{DefinitionEdit, dead_letter::DeadLetterEdit},
 };
 
 use super::Node;

@@ -3,7 +3,11 @@
 use std::{any::Any, fmt, ops::Deref, sync::Arc, time::Duration};
 
 use evener_api::internal::{Loader, OwnStream, Service};
-use evener_core::{context, event::Event as RawEvent, id::Position, process::END_TYPE};
+use evener_core::{
+    common::id::Position,
+    effects::process::END_TYPE,
+    events::{context, event::Event as RawEvent},
+};
 use futures::future::BoxFuture;
 
 use super::{Node, decide::OfStream};

@@ -4,9 +4,8 @@ use std::{future::IntoFuture, time::SystemTime};
 
 use evener_api::internal::{PageSize, ReadEvents, continue_history};
 use evener_core::{
-    criteria::Criteria,
-    id::{ContextId, Position},
-    read_version::ReadVersion,
+    common::id::{ContextId, Position},
+    events::{criteria::Criteria, read_version::ReadVersion},
 };
 use futures::{
     FutureExt,
@@ -144,7 +143,7 @@ impl Reading {
 
     /// Sets the context to read: `default` if none is set.
     pub fn context(self, name: &str) -> Self {
-        self.in_context(evener_core::context::of(name))
+        self.in_context(evener_core::events::context::of(name))
     }
 
     /// Fails with [`HISTORY_CHANGED`](crate::codes::HISTORY_CHANGED) unless the store continues this history of an

@@ -2,8 +2,8 @@
 
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Retry, Service};
 use evener_core::{
-    append::{self, Appended},
-    limits::Limits,
+    common::limits::Limits,
+    events::append::{self, Appended},
 };
 use tokio::time::Instant;
 

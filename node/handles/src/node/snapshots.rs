@@ -1,10 +1,8 @@
 //! The handle on the snapshots of a stream.
 
 use evener_core::{
-    context,
-    criteria::Criteria,
-    event::DataKind,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{context, criteria::Criteria, event::DataKind},
 };
 use serde::Serialize;
 

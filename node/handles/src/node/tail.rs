@@ -8,7 +8,7 @@ use std::{
 };
 
 use evener_api::internal::ReadEvents;
-use evener_core::{criteria::Criteria, id::Position};
+use evener_core::{common::id::Position, events::criteria::Criteria};
 use futures::{FutureExt, Stream, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio::task::JoinError;
@@ -85,7 +85,7 @@ impl Tail {
 
     /// Sets the context to read: `default` if none is set.
     pub fn context(mut self, name: &str) -> Self {
-        self.cursor().request.read.context = evener_core::context::of(name);
+        self.cursor().request.read.context = evener_core::events::context::of(name);
         self
     }
 

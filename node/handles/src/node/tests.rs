@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 
 use evener_api::internal::{AnyReply, AnyRequest, Pending, RETRY_TIME, ReadEvents};
 use evener_core::{
-    append::{self, Appended, Expected},
     command::Selection,
-    id::SegmentId,
-    time::Timestamp,
+    common::{id::SegmentId, time::Timestamp},
+    events::append::{self, Appended, Expected},
 };
 use parking_lot::Mutex;
 

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::{RETRIES_POLL, ReadEvents, retried};
 use evener_core::{
-    append::Appended,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::append::Appended,
 };
 use tokio::{
     sync::Notify,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evener_api::internal::{AnyReply, AnyRequest, Pending, ReadEvents, Service, search_decision};
-use evener_core::append::{self, Appended};
+use evener_core::events::append::{self, Appended};
 use futures::future::{join_all, ok};
 
 use super::EventStore;

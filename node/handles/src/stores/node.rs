@@ -2,8 +2,8 @@
 
 use evener_api::internal::ReadEvents;
 use evener_core::{
-    append::{self, Appended},
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::append::{self, Appended},
 };
 use futures::future::BoxFuture;
 

@@ -6,10 +6,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_core::{
     balance::{Layout, Quotas},
     command::{Command, WorkerChange},
+    common::id::{NodeId, ProcessorId, SessionId},
     erasure::StorageChange,
-    id::{NodeId, ProcessorId, SessionId},
+    membership::session::Session,
     processor::{Handler, Processor},
-    session::Session,
     state::State,
 };
 use tokio::time::sleep;

@@ -6,8 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_core::{
     balance::{CHECK_EVERY, MOVES_MAX, PARTS, plan},
     command::{Assign, Command},
-    id::NodeId,
-    time::Moment,
+    common::{id::NodeId, time::Moment},
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{sync::OwnedSemaphorePermit, task::JoinSet};

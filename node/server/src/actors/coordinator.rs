@@ -6,13 +6,15 @@ use evener_api::internal::Blocker;
 use evener_core::{
     backoff::doubled,
     command::{Command, HandOver, Outcome},
+    common::{
+        id::{Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+        time::Moment,
+    },
     coordinator::{Coordinator, Effect, Halt, Hook, Input, PREPARING, ProcessorView, STALLED, SegmentStatus, WorkerId},
-    id::{Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::{Definition, Handler, Processor},
     segment::{Segment, SegmentSet},
+    segment_worker,
     state::State as Replicated,
-    time::Moment,
-    worker,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::{
@@ -81,7 +83,7 @@ pub(super) struct Arguments {
 pub(super) struct State {
     machine: Coordinator,
     arguments: Arguments,
-    workers: BTreeMap<WorkerId, ActorRef<worker::Input<Arc<LogEvent>>>>,
+    workers: BTreeMap<WorkerId, ActorRef<segment_worker::Input<Arc<LogEvent>>>>,
     /// The processor's last change that was seen, the session, whether the node was stopping or waited after a
     /// crash, and whether the processor had workers: the first one ends the back-offs.
     seen: Option<(LogIndex, SessionId, bool, bool)>,
@@ -347,12 +349,12 @@ impl State {
         match effect {
             Effect::Read { from, events_max, segments } => self.read(me.clone(), from, events_max, segments),
             Effect::Start(id, settings) => self.start(me, id, settings).await,
-            Effect::Feed(id, works) => self.cast(id, worker::Input::Feed(works)),
+            Effect::Feed(id, works) => self.cast(id, segment_worker::Input::Feed(works)),
             Effect::UpdateSetAside(id, settled, sequences) => {
-                self.cast(id, worker::Input::SetAside { settled, sequences })
+                self.cast(id, segment_worker::Input::SetAside { settled, sequences })
             }
-            Effect::SetPaused(id, paused) => self.cast(id, worker::Input::SetPaused(paused)),
-            Effect::Drain(id) => self.cast(id, worker::Input::Drain),
+            Effect::SetPaused(id, paused) => self.cast(id, segment_worker::Input::SetPaused(paused)),
+            Effect::Drain(id) => self.cast(id, segment_worker::Input::Drain),
             Effect::Stop(id) => {
                 if let Some(worker) = self.workers.remove(&id) {
                     // Immediately: its further messages are ignored, and its handler is cancelled.
@@ -386,7 +388,7 @@ impl State {
         }
     }
 
-    fn cast(&self, id: WorkerId, input: worker::Input<Arc<LogEvent>>) {
+    fn cast(&self, id: WorkerId, input: segment_worker::Input<Arc<LogEvent>>) {
         if let Some(worker) = self.workers.get(&id) {
             let _ = worker.cast(input);
         }
@@ -438,7 +440,7 @@ impl State {
         }
     }
 
-    async fn start(&mut self, me: &ActorRef<CoordinatorMessage>, id: WorkerId, settings: worker::Settings) {
+    async fn start(&mut self, me: &ActorRef<CoordinatorMessage>, id: WorkerId, settings: segment_worker::Settings) {
         let Some(definition) = &self.definition else { return };
         let (processor, id_in_log) = (self.arguments.name.clone(), self.arguments.id);
         let version = |state: &Replicated| state.processors.get(&id_in_log).map_or(1, |processor| processor.version);

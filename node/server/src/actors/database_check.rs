@@ -11,8 +11,8 @@ use std::{collections::VecDeque, future::pending, sync::Arc, time::Duration};
 
 use evener_api::internal::{Blocker, Checked, Found, SharedDatabase};
 use evener_core::{
+    common::id::{Epoch, ProcessorId, SegmentId},
     coordinator::{Input, ProcessorView},
-    id::{Epoch, ProcessorId, SegmentId},
     processor::Handler,
     segment::Segment,
 };

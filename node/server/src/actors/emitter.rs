@@ -14,16 +14,19 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::{DeadLetterHost, Emitted, Host, NextDeadLetter, OwnStream, OwnStreams, TimerSink, fault_of};
 use evener_core::{
-    append::{self, History, Request},
-    causation::PROCESSOR_SOURCE,
     command::{Output, SequenceLease},
-    dead_letter::SequenceKey,
-    event::Event,
-    id::{ContextId, Position, ProcessorId, SessionId},
-    limits::Limits,
-    unstored,
-    version::split,
-    worker::Fault,
+    common::{
+        id::{ContextId, Position, ProcessorId, SessionId},
+        limits::Limits,
+    },
+    delivery::unstored,
+    events::{
+        append::{self, History, Request},
+        causation::PROCESSOR_SOURCE,
+        event::Event,
+    },
+    processor::{dead_letter::SequenceKey, version::split},
+    segment_worker::Fault,
 };
 use evener_store::{
     events::ReadError,
@@ -58,13 +61,13 @@ pub(super) struct HandlingNode {
     pub first_mark: u64,
     /// The name of the component, if the processor has several.
     pub component: String,
-    pub component_id: evener_core::id::ComponentId,
+    pub component_id: evener_core::common::id::ComponentId,
     pub context: ContextId,
     pub runner: Arc<dyn Runner>,
     pub metrics: HandlerMetrics,
     pub tally: Arc<Tally>,
     /// The latest round of erasures before the calls.
-    pub round: evener_core::id::LogIndex,
+    pub round: evener_core::common::id::LogIndex,
     /// The session in which the events were assigned to this node.
     pub session: Option<SessionId>,
     /// Collects the events that fail in a run, which the segment worker's status may quote.
@@ -184,7 +187,7 @@ impl HandlingNode {
         let key = self.services.look(|state, _| {
             let sequencing = &state.processors.get(&self.processor_id)?.definition.sequencing;
             let policy = sequencing.of_component(self.component_id);
-            Some(quote(&evener_core::worker::EventNames::sequence(event, policy))).filter(|key| !key.is_empty())
+            Some(quote(&evener_core::segment_worker::EventNames::sequence(event, policy))).filter(|key| !key.is_empty())
         });
         let key = key.filter(|_| event.stub().is_none());
         let (at, position) = (tokio::time::Instant::now(), event.position);
@@ -328,7 +331,7 @@ pub(crate) fn cause_id(context: ContextId, handled: &Event) -> uuid::Uuid {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::time::Timestamp;
+    use evener_core::common::time::Timestamp;
 
     use super::*;
     use crate::event::Stored;

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
-    blame::{Attempted, PlaceId},
-    evidence::Evidence,
-    time::Moment,
-    worker::{Input, Worker},
+    common::time::Moment,
+    delivery::evidence::Evidence,
+    processor::blame::{Attempted, PlaceId},
+    segment_worker::{Input, Worker},
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;

@@ -4,11 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     command::DeadLetterMove,
-    dead_letter::Failure,
-    id::Position,
-    processor::OnError,
-    time::Moment,
-    worker::{Report, Settings},
+    common::{id::Position, time::Moment},
+    processor::{OnError, dead_letter::Failure},
+    segment_worker::{Report, Settings},
 };
 
 /// Minimum time between two lines of a kind.
@@ -159,8 +157,8 @@ mod tests {
     use evener_core::{
         backoff::Backoff,
         command::SequenceLease,
-        dead_letter::SequenceKey,
-        id::{ComponentId, Epoch, SegmentId},
+        common::id::{ComponentId, Epoch, SegmentId},
+        processor::dead_letter::SequenceKey,
     };
 
     use super::*;

@@ -14,14 +14,14 @@ use evener_api::internal::{
     SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing,
 };
 use evener_core::{
-    blame::Attempted,
     command::SequenceLease,
+    common::{
+        id::{Generation, Position},
+        time::Moment,
+    },
     coordinator::ProcessorView,
-    dead_letter::SequenceKey,
-    id::{Generation, Position},
-    sequence::Sequencing,
-    time::Moment,
-    worker::{Effect, FaultKind, Input, Settings, Work, Worker},
+    processor::{blame::Attempted, dead_letter::SequenceKey, sequence::Sequencing},
+    segment_worker::{Effect, FaultKind, Input, Settings, Work, Worker},
 };
 use futures::future::{BoxFuture, OptionFuture};
 use tokio_util::task::AbortOnDropHandle;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use evener_core::{
     command::{Command, HandOver},
+    common::id::{Position, ProcessorId, SessionId},
     coordinator::Hook,
-    id::{Position, ProcessorId, SessionId},
     state::State as Replicated,
 };
 

@@ -1,5 +1,5 @@
-//! The notes of the calls that are in flight while their events are [watched](evener_core::blame::Suspects). They are
-//! not synced: a crash of the process keeps them, and a power cut is no event's fault.
+//! The notes of the calls that are in flight while their events are [watched](evener_core::processor::blame::Suspects).
+//! They are not synced: a crash of the process keeps them, and a power cut is no event's fault.
 //!
 //! ```text
 //! the file `calls`, in slots of 48 bytes; a free slot has zeros, and numbers are little-endian
@@ -17,9 +17,11 @@ use std::{
 
 use bytes::{Buf, BufMut};
 use evener_core::{
-    blame::{Call, Crash, NOTES_MAX, Precaution},
-    hash::xxh64,
-    id::{Position, ProcessorId, SessionId},
+    common::{
+        hash::xxh64,
+        id::{Position, ProcessorId, SessionId},
+    },
+    processor::blame::{Call, Crash, NOTES_MAX, Precaution},
     segment::Segment,
 };
 use evener_store::disk::{Disk, Op};

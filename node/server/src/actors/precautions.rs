@@ -1,16 +1,18 @@
 //! How a segment worker passes events to a handler that they may end: with a note, alone, or not at all. The rules are
-//! those of [`evener_core::blame`].
+//! those of [`evener_core::processor::blame`].
 
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    blame::{Call, Precaution},
-    dead_letter::SequenceKey,
-    id::{Position, ProcessorId},
-    processor::{Handler, OnError, Processor},
+    common::id::{Position, ProcessorId},
+    processor::{
+        Handler, OnError, Processor,
+        blame::{Call, Precaution},
+        dead_letter::SequenceKey,
+    },
     segment::Segment,
+    segment_worker::{Fault, FaultKind, TRY_DEAD_LETTERS_MAX},
     state::State,
-    worker::{Fault, FaultKind, TRY_DEAD_LETTERS_MAX},
 };
 use futures::FutureExt;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_cluster::{Class, Error, ErrorReason};
 use evener_core::{
-    append::Append,
     command::{Advance, Command, Emission, Emit, Outcome, Progress, RefusalReason, Stale, WorkerChange, commands_of},
-    id::{ContextId, LogIndex, ProcessorId, SegmentId, SessionId},
+    common::id::{ContextId, LogIndex, ProcessorId, SegmentId, SessionId},
+    events::append::Append,
 };
 use futures::{
     FutureExt,
@@ -277,8 +277,8 @@ mod tests {
 
     use evener_core::{
         command::{DeadLetterMove, RefusalReason},
-        dead_letter::SequenceKey,
-        id::{ComponentId, Epoch, Position, ProcessorId, SegmentId},
+        common::id::{ComponentId, Epoch, Position, ProcessorId, SegmentId},
+        processor::dead_letter::SequenceKey,
     };
 
     use futures::future::ready;
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn emitted_events_that_may_not_be_stored_are_sent_again() {
         let appended = |repeated| {
-            Outcome::Appended(evener_core::append::Appended { first: Position(0), next: Position(1), repeated })
+            Outcome::Appended(evener_core::events::append::Appended { first: Position(0), next: Position(1), repeated })
         };
         let (processor, segments) = (ProcessorId(1), [Some(SegmentId(0)), Some(SegmentId(1))]);
         let result = |outcomes: [Outcome; 2]| emits_result(processor, &segments, &outcomes);

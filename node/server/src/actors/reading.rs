@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use evener_api::internal::MissingComponent;
 use evener_core::{
-    criteria::Criteria,
-    dead_letter::{Found, SequenceKey},
-    id::{Position, ProcessorId},
-    processor::Definition,
+    common::id::{Position, ProcessorId},
+    events::criteria::Criteria,
+    processor::{
+        Definition,
+        dead_letter::{Found, SequenceKey},
+        sequence::Sequencing,
+    },
     segment::Segment,
-    sequence::Sequencing,
-    worker::EventNames as _,
+    segment_worker::EventNames as _,
 };
 use evener_store::events::{BLOCK_BYTES_MAX, EventReader, Query};
 use tokio::time::{Instant, sleep};

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use evener_api::internal::{MissingComponent, sequence_of};
 use evener_core::{
-    criteria::Matcher, id::Position, processor::Definition, segment::SegmentSet, sequence::Sequencing, worker::Work,
+    common::id::Position,
+    events::criteria::Matcher,
+    processor::{Definition, sequence::Sequencing},
+    segment::SegmentSet,
+    segment_worker::Work,
 };
 use evener_store::events::{BLOCK_BYTES_MAX, BLOCK_EVENTS_MAX, Block};
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
-    id::ProcessorId,
+    common::id::ProcessorId,
     processor::{Definition, Handler},
 };
 

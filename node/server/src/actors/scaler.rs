@@ -1,14 +1,16 @@
 //! The scaler: while this node is the leader, it splits and merges the segments of processors that an operator lets it
-//! scale. The rules are in [`scale`](evener_core::scale).
+//! scale. The rules are in [`scale`](evener_core::processor::scale).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
     claim::Motion,
     command::{Change, Command, Operate, Outcome},
-    id::{ContextId, Position, ProcessorId},
-    processor::{Processor, SegmentRecord},
-    scale::{CHECK_EVERY, Observation, Scale, Scaler as Machine, Scaling},
+    common::id::{ContextId, Position, ProcessorId},
+    processor::{
+        Processor, SegmentRecord,
+        scale::{CHECK_EVERY, Observation, Scale, Scaler as Machine, Scaling},
+    },
     state::State as Replicated,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};

@@ -11,12 +11,14 @@ use evener_api::internal::{Handlers, SegmentCheckpoint};
 use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock};
 use evener_core::{
     command::{Command, DEFAULT_DEADLINE, Emit, Outcome},
-    dead_letter::{Payload, SequenceKey},
-    id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SessionId},
+    common::{
+        id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SessionId},
+        time::{Moment, Timestamp},
+    },
+    delivery::unstored::Unstored,
+    processor::dead_letter::{Payload, SequenceKey},
     segment::Segment,
     state::State,
-    time::{Moment, Timestamp},
-    unstored::Unstored,
 };
 use evener_store::{
     EventReader,
@@ -288,7 +290,7 @@ impl NodeServices {
     pub async fn emit(
         &self,
         context: ContextId,
-        mut emits: Vec<(Emit, Vec<evener_core::timer::TimerChange>)>,
+        mut emits: Vec<(Emit, Vec<evener_core::events::timer::TimerChange>)>,
     ) -> Result<Vec<Outcome>, evener_cluster::Error> {
         let events = emits.iter_mut().flat_map(|(emit, timers)| {
             emit.append.events.iter_mut().chain(timers.iter_mut().filter_map(|change| change.event_mut()))

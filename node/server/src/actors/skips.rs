@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use evener_core::{
     command::DeadLetterMove,
+    common::time::Moment,
     processor::OnError,
-    time::Moment,
-    worker::{Report, Settings},
+    segment_worker::{Report, Settings},
 };
 
 /// Minimum time between two lines.
@@ -92,8 +92,8 @@ fn skipped(on_error: OnError, dead_letter: &DeadLetterMove, handler_cause: &str)
 mod tests {
     use evener_core::{
         backoff::Backoff,
-        dead_letter::{Failure, SequenceKey},
-        id::{ComponentId, Epoch, Position, SegmentId},
+        common::id::{ComponentId, Epoch, Position, SegmentId},
+        processor::dead_letter::{Failure, SequenceKey},
     };
 
     use super::*;

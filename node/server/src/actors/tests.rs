@@ -5,12 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use evener_api::internal::Handlers;
 use evener_cluster::transport::{Clock, SystemClock};
 use evener_core::{
-    append,
     command::{Change, Command, Operate},
+    common::{id::ContextId, time::Timestamp},
     coordinator::Input,
-    event::Event,
-    id::ContextId,
-    time::Timestamp,
+    events::{append, event::Event},
 };
 use futures::future::BoxFuture;
 use ractor::Message;

@@ -1,18 +1,20 @@
-//! Keeps the log and the status board in step with what this node concludes about failures: see [`evener_core::blame`].
-//! While nothing fails and no handler runs, this task sleeps.
+//! Keeps the log and the status board in step with what this node concludes about failures: see
+//! [`evener_core::processor::blame`]. While nothing fails and no handler runs, this task sleeps.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
-    blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, PlaceId, Trouble, is_crashing_place},
     command::{Change, Command, DeadLetterChange, Operate, Selection, WorkerChange},
-    dead_letter::SequenceKey,
-    evidence::Ejection,
-    id::{ProcessorId, SessionId},
-    processor::Processor,
+    common::id::{ProcessorId, SessionId},
+    delivery::evidence::Ejection,
+    processor::{
+        Processor,
+        blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, PlaceId, Trouble, is_crashing_place},
+        dead_letter::SequenceKey,
+    },
+    segment_worker::EventNames,
     state::State,
-    worker::EventNames,
 };
 use futures::future::{OptionFuture, join_all};
 use tokio::time::sleep;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use evener_cluster::Watcher;
 use evener_core::{
-    id::{Position, ProcessorId},
-    interest::Interest,
+    common::id::{Position, ProcessorId},
+    delivery::interest::Interest,
     processor::Definition,
 };
 use ractor::ActorRef;

@@ -9,14 +9,14 @@ use std::{
 use evener_api::internal::{MissingComponent, NextDeadLetter, SegmentCheckpoint};
 use evener_core::{
     command::SequenceLease,
+    common::{
+        id::{ComponentId, ContextId, Epoch, Position, ProcessorId, SegmentId},
+        time::Moment,
+    },
     coordinator::{self, WorkerId},
-    dead_letter::SequenceKey,
-    id::{ComponentId, ContextId, Epoch, Position, ProcessorId, SegmentId},
-    processor::Processor,
+    processor::{Processor, dead_letter::SequenceKey, sequence::Sequencing},
     segment::Segment,
-    sequence::Sequencing,
-    time::Moment,
-    worker::{Effect, FLOODED, Input, Settings, Work},
+    segment_worker::{Effect, FLOODED, Input, Settings, Work},
 };
 use futures::FutureExt;
 use parking_lot::Mutex;

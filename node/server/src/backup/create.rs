@@ -13,7 +13,7 @@ use std::{
 };
 
 use evener_api::internal::{BackupPurpose, Service};
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 use evener_store::{
     Disk, FileDisk,
     chunk::{CHUNK_DIR, chunk_file},

@@ -1,6 +1,6 @@
 //! The manifest of a backup, for fuzz tests.
 
-use evener_core::{fuzz::Decoder, id::LogIndex};
+use evener_core::common::{fuzz::Decoder, id::LogIndex};
 use evener_store::{chunk::chunk_file, disk::MemoryDisk};
 use uuid::Uuid;
 

@@ -11,7 +11,7 @@ use std::{
 use evener_cluster::restore::{
     self, Losses, NewCluster, Plan, RestoreError, RestorePoint, Restored, RestoredProcessor,
 };
-use evener_core::{
+use evener_core::common::{
     id::{ClusterId, FeatureLevel, Incarnation},
     time::Timestamp,
 };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use evener_api::internal::{BackupPurpose, BackupStep, Rewrites, Service};
-use evener_core::id::{FeatureLevel, LogIndex};
+use evener_core::common::id::{FeatureLevel, LogIndex};
 use evener_store::{
     chunk::{chunk_file, chunk_file_bytes_max},
     verify::verify_chunk,

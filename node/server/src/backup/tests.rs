@@ -15,9 +15,11 @@ use evener::{Node, Processor, Raw, State, node::Environment};
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service};
 use evener_cluster::{sim_wire, transport::PausableClock, verify::verify_directory};
 use evener_core::{
-    event::{DataKind, Event},
-    id::{ContextId, Position},
-    time::Timestamp,
+    common::{
+        id::{ContextId, Position},
+        time::Timestamp,
+    },
+    events::event::{DataKind, Event},
 };
 use evener_store::{
     Disk,

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use evener_api::internal::Answer;
 use evener_cluster::status::STATUS_BYTES_MAX;
 use evener_core::{
-    health::{WorkerState, is_slow},
-    id::NodeId,
+    common::id::NodeId,
     state::State,
+    status::health::{WorkerState, is_slow},
 };
 use futures::future::{join, join_all};
 use serde::{Deserialize, Serialize};

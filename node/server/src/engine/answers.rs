@@ -3,8 +3,8 @@
 
 use evener_api::internal::{Answer, AnyReply, AnyRequest, HISTORY_OPERATIONS_MAX, Pending, ReadEvents, Service};
 use evener_core::{
-    append::{self, Appended},
-    limits::Limits,
+    common::limits::Limits,
+    events::append::{self, Appended},
 };
 use futures::future::join_all;
 use tokio::{runtime::Handle, time::timeout};

@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 
 use evener_api::internal::former_types;
 use evener_core::{
-    append::{Appended, Request},
-    conceal::is_concealed,
-    event::EventContent,
-    id::{ContextId, FeatureLevel},
-    read_version::ReadVersion,
+    common::id::{ContextId, FeatureLevel},
+    events::{
+        append::{Appended, Request},
+        conceal::is_concealed,
+        event::EventContent,
+        read_version::ReadVersion,
+    },
 };
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -200,7 +202,7 @@ impl Engine {
 fn check_context(context: ContextId) -> Result<(), ApiError> {
     let name = match context {
         ContextId::SYSTEM => "system",
-        ContextId::TIMERS => evener_core::timer::record::CONTEXT,
+        ContextId::TIMERS => evener_core::events::timer::record::CONTEXT,
         _ => return Ok(()),
     };
     Err(ApiError::new(&codes::SYSTEM_CONTEXT, format!("only Evener appends to the context `{name}`")))

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use evener_core::{append, event::Event, id::ContextId};
+use evener_core::{
+    common::id::ContextId,
+    events::{append, event::Event},
+};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;

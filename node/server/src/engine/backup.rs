@@ -5,7 +5,7 @@ use std::io;
 
 use evener_api::internal::{BackupPurpose, BackupStep, Rewrites};
 use evener_cluster::Cluster;
-use evener_core::id::LogIndex;
+use evener_core::common::id::LogIndex;
 use evener_store::{archive::Unavailable, journal::ChunkPart};
 
 use super::local::Engine;

@@ -9,12 +9,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
 use evener_core::{
-    append, context,
-    criteria::Criteria,
-    dead_letter::truncate,
-    event::Event,
-    health::{BRIDGE_GRACE, BridgeFacts, BridgeState},
-    id::{ContextId, NodeId, Position},
+    common::id::{ContextId, NodeId, Position},
+    events::{append, context, criteria::Criteria, event::Event},
+    processor::dead_letter::truncate,
+    status::health::{BRIDGE_GRACE, BridgeFacts, BridgeState},
 };
 use serde_json::json;
 use tokio::time::timeout;

@@ -7,9 +7,8 @@ use std::{
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    dead_letter::SequenceKey,
-    id::Position,
-    processor::{Definition, Processor},
+    common::id::Position,
+    processor::{Definition, Processor, dead_letter::SequenceKey},
 };
 use evener_store::{
     EventReader,

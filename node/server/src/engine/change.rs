@@ -21,13 +21,10 @@ pub(super) mod tables;
 use std::time::Duration;
 
 use evener_core::{
-    command::{self, Command, DeadLetterChange, Mark, Operate, Outcome, Preview, RefusalReason},
-    context,
-    dead_letter::DeadLetterEdit,
-    id::NodeId,
-    processor::{Handler, Start},
-    reason::Existing,
-    scale::Scale,
+    command::{self, Command, DeadLetterChange, Mark, Operate, Outcome, Preview, RefusalReason, reason::Existing},
+    common::id::NodeId,
+    events::context,
+    processor::{Handler, Start, dead_letter::DeadLetterEdit, scale::Scale},
     state::{ChangeKind, Goal, State},
 };
 use tokio::time::timeout;

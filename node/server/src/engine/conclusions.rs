@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_api::internal::{Suspicion, SuspicionKind};
-use evener_core::{health::Conclusion, processor::Processor, state::State};
+use evener_core::{processor::Processor, state::State, status::health::Conclusion};
 
 /// The most hung calls and crashing events of one processor that are reported.
 const EVENTS_MAX: usize = 16;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use evener_api::internal::Found;
 use evener_core::{
-    checkpoint::ClaimError,
-    id::{Epoch, LogIndex, NodeId, Position, ProcessorId},
+    common::id::{Epoch, LogIndex, NodeId, Position, ProcessorId},
+    effects::checkpoint::ClaimError,
     processor::Handler,
     state::State,
 };

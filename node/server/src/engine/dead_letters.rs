@@ -2,13 +2,16 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    conceal::is_same,
-    dead_letter::{Payload, SequenceKey, SetAside, WaitsFor},
-    event::DataKind,
-    id::{ComponentId, NodeId},
-    processor::Processor,
-    sequence::Sequencing,
-    time::Timestamp,
+    common::{
+        id::{ComponentId, NodeId},
+        time::Timestamp,
+    },
+    events::{conceal::is_same, event::DataKind},
+    processor::{
+        Processor,
+        dead_letter::{Payload, SequenceKey, SetAside, WaitsFor},
+        sequence::Sequencing,
+    },
 };
 
 use super::local::{Engine, Now};
@@ -126,7 +129,7 @@ pub(super) fn unnamed(policy: &Sequencing) -> String {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::sequence::Component;
+    use evener_core::processor::sequence::Component;
 
     use super::*;
 

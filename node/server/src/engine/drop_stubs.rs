@@ -2,8 +2,8 @@
 
 use evener_core::{
     command::Outcome,
+    common::id::ContextId,
     erasure::{StorageChange, compaction::CompactionChange},
-    id::ContextId,
 };
 
 use super::local::Engine;

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service};
 use evener_core::{
-    append::{self, Appended},
-    limits::Limits,
+    common::limits::Limits,
+    events::append::{self, Appended},
 };
 
 use super::Engine;

@@ -10,11 +10,10 @@ use std::time::Duration;
 use evener_api::internal::Answer;
 use evener_cluster::{SearchPhase, Selector};
 use evener_core::{
-    conceal::concealed,
-    context,
+    command::reason::{Invalid, RefusalReason},
+    common::id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
     erasure::{self, Stage, StorageChange, Target, requests::Mark},
-    id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
-    reason::{Invalid, RefusalReason},
+    events::{conceal::concealed, context},
     state::State,
 };
 use futures::future::join_all;

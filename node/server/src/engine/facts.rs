@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use evener_api::internal::{Blocker, security_risks};
 use evener_core::{
-    blame::Blame,
-    checkpoint::ClaimError,
     claim::CooldownCause,
-    dead_letter::SetAside,
-    health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
-    id::{Position, SegmentId},
-    processor::{self, Handler, OnError, SegmentRecord},
-    time::Timestamp,
-    version::Role,
+    common::{
+        id::{Position, SegmentId},
+        time::Timestamp,
+    },
+    effects::checkpoint::ClaimError,
+    processor::{self, Handler, OnError, SegmentRecord, blame::Blame, dead_letter::SetAside, version::Role},
+    status::health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
 };
 
 use super::{

@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use evener_core::id::{NodeId, SessionId};
+use evener_core::common::id::{NodeId, SessionId};
 pub use evener_core::segment::Segment;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -53,7 +53,7 @@ pub struct RefusedCall {
     pub why: String,
 }
 
-/// A node's claim to be the [host](evener_core::host) during a session.
+/// A node's claim to be the [host](evener_core::membership::host) during a session.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Claim {
     pub session: SessionId,

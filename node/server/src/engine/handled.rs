@@ -9,9 +9,8 @@ use bytes::Bytes;
 use evener_api::internal::{Answer, LatelyHandled, PageSize, timers::context_of};
 use evener_cluster::SearchPhase;
 use evener_core::{
-    id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, ProcessorId},
-    processor::{Handler, Processor},
-    skips::Passed,
+    common::id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, ProcessorId},
+    processor::{Handler, Processor, skips::Passed},
     state::{DeliveryStatus, Routed, State, WaitStatus},
 };
 use futures::{StreamExt, stream::FuturesUnordered};

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use evener_api::internal::{Answer, PageSize};
 use evener_core::{
-    event::Event,
-    id::{ContextId, Position, ProcessorId},
-    processor::Processor,
-    skips::Passed,
+    common::id::{ContextId, Position, ProcessorId},
+    events::event::Event,
+    processor::{Processor, skips::Passed},
     state::{DeliveryStatus, Routed, State},
 };
 use futures::future::join_all;

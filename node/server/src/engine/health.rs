@@ -1,6 +1,6 @@
 //! The health of a node: whether it can answer, and what operators should look at.
 
-use evener_core::{coordinator::STALLED, id::SegmentId, state::State};
+use evener_core::{common::id::SegmentId, coordinator::STALLED, state::State};
 
 use super::{leader, local::Engine, node_status::unowned, quotes, votes};
 use crate::{

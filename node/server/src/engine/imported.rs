@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
-    id::{Position, ProcessorId},
-    process::EmitOrigin,
+    common::id::{Position, ProcessorId},
+    effects::process::EmitOrigin,
+    processor::version::split,
     segment::Segment,
     state::{DeliveryStatus, Routed, State},
-    version::split,
 };
 use evener_store::{
     EventReader, Stored,

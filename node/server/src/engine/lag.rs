@@ -6,14 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use evener_api::internal::Blocker;
 use evener_core::{
     claim::Motion,
-    dead_letter::{self, SequenceKey},
-    id::{NodeId, Position, SegmentId},
-    limits::Limits,
-    processor::{self, Definition, LimitUsage, OnError, Reshape, SegmentRecord, UsageLevel},
-    scale::Scale,
+    common::{
+        id::{NodeId, Position, SegmentId},
+        limits::Limits,
+        time::Timestamp,
+    },
+    processor::{
+        self, Definition, LimitUsage, OnError, Reshape, SegmentRecord, UsageLevel,
+        dead_letter::{self, SequenceKey},
+        scale::Scale,
+        version,
+    },
     state::State,
-    time::Timestamp,
-    version,
 };
 use serde_json::Value;
 

@@ -8,10 +8,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
-    id::{Position, ProcessorId},
+    common::{
+        id::{Position, ProcessorId},
+        time::Timestamp,
+    },
     processor::{Processor, SegmentRecord},
     segment::Segment,
-    time::Timestamp,
 };
 use evener_store::EventReader;
 use parking_lot::Mutex;

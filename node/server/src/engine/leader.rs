@@ -2,7 +2,7 @@
 //! date, and nothing makes progress until a majority of the voters is alive.
 
 use evener_cluster::{Cluster, Leadership, status::NoDecision};
-use evener_core::{clocks, state::State};
+use evener_core::{membership::clocks, state::State};
 
 use crate::process::health::Check;
 
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
     use crate::engine::tests::alone;
     use evener_cluster::status::NoDecisionReason;
-    use evener_core::id::NodeId;
+    use evener_core::common::id::NodeId;
 
     #[tokio::test]
     async fn a_node_without_a_majority_is_not_shown_as_the_leader() {

@@ -9,7 +9,10 @@ use std::{
 
 use evener_api::internal::Blocker;
 use evener_cluster::Cluster;
-use evener_core::{id::NodeId, state::State, time::Timestamp};
+use evener_core::{
+    common::{id::NodeId, time::Timestamp},
+    state::State,
+};
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{

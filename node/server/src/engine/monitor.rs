@@ -7,7 +7,10 @@ use std::{
 };
 
 use evener_api::internal::HandlerWatch;
-use evener_core::{health::Thresholds, id::ProcessorId, time::Timestamp};
+use evener_core::{
+    common::{id::ProcessorId, time::Timestamp},
+    status::health::Thresholds,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -1,16 +1,20 @@
 //! The name of a sequence is the key, a tag or a part of the payload of its events, unless it is their stream. Answers
-//! [conceal](evener_core::conceal) it once those events are erased.
+//! [conceal](evener_core::events::conceal) it once those events are erased.
 
 use std::borrow::Cow;
 
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::Selection,
-    conceal::{concealed, is_concealed, is_same},
-    dead_letter::{DeadLetterEdit, SequenceKey},
-    event::Event,
-    id::{ComponentId, ContextId, Position},
-    processor::Processor,
+    common::id::{ComponentId, ContextId, Position},
+    events::{
+        conceal::{concealed, is_concealed, is_same},
+        event::Event,
+    },
+    processor::{
+        Processor,
+        dead_letter::{DeadLetterEdit, SequenceKey},
+    },
     state::State,
 };
 use evener_store::{EventReader, Stored, events::ReadError};

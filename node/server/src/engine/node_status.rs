@@ -9,11 +9,10 @@ use std::{
 use evener_cluster::Role;
 use evener_core::{
     claim::{Cooldown, CooldownCause},
-    id::{ContextId, LogIndex, NodeId},
-    processor::{Handler, Processor, SegmentRecord},
-    session::Session,
+    common::id::{ContextId, LogIndex, NodeId},
+    membership::{session::Session, voters},
+    processor::{Handler, Processor, SegmentRecord, version},
     state::State,
-    version, voters,
 };
 
 use super::{
@@ -369,7 +368,7 @@ fn why_in_cooldown(state: &State, cooldowns: &[&Cooldown]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::time::Timestamp;
+    use evener_core::common::time::Timestamp;
 
     use super::*;
 

@@ -6,11 +6,10 @@ use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
 use evener_core::{
     access::Authority,
+    common::{id::NodeId, time::Timestamp},
     erasure::retention::Hold,
-    health::{self, Assessment, Code, Facts, MemberFacts, Severity},
-    id::NodeId,
-    time::Timestamp,
-    voters::may_lose,
+    membership::voters::may_lose,
+    status::health::{self, Assessment, Code, Facts, MemberFacts, Severity},
 };
 use tokio::time::timeout;
 

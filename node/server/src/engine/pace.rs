@@ -6,7 +6,7 @@ use std::{
 };
 
 use evener_core::{
-    id::{Generation, Position, ProcessorId},
+    common::id::{Generation, Position, ProcessorId},
     state::State,
 };
 use parking_lot::Mutex;

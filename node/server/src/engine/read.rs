@@ -11,15 +11,16 @@ use std::{
 use evener_api::internal::PageSize;
 use evener_cluster::{Error, SearchPhase, Watcher};
 use evener_core::{
-    command::RefusalReason,
-    criteria::Criteria,
+    command::{RefusalReason, reason::NotFound},
+    common::{
+        id::{ContextId, Position},
+        limits::Measured,
+        time::Timestamp,
+    },
+    delivery::interest::Interest,
+    effects::process::manager_of,
     erasure::retention::TimeResets,
-    id::{ContextId, Position},
-    interest::Interest,
-    limits::Measured,
-    process::manager_of,
-    reason::NotFound,
-    time::Timestamp,
+    events::criteria::Criteria,
 };
 use evener_store::{
     EventReader,

@@ -1,9 +1,11 @@
 //! The displayed progress of a replay.
 
 use evener_core::{
-    processor::Processor,
-    replay::{self, ReplayPhase},
-    time::Timestamp,
+    common::time::Timestamp,
+    processor::{
+        Processor,
+        replay::{self, ReplayPhase},
+    },
 };
 
 use super::pace::Pace;
@@ -15,7 +17,8 @@ pub(super) fn status(processor: &Processor, now: Timestamp, pace: Option<Pace>) 
     let replay::Replay { context, started, from, until, phase, .. } = replay;
     // A part of a token that has finished its replay counts as being at the end of the replay.
     let places = processor.segments.values().flat_map(|record| record.token.items());
-    let place = |item: &evener_core::token::Item| if item.replay_until > item.next { item.next } else { *until };
+    let place =
+        |item: &evener_core::segment::token::Item| if item.replay_until > item.next { item.next } else { *until };
     let position = match phase {
         ReplayPhase::Surveying | ReplayPhase::Preparing => *from,
         ReplayPhase::Running => places.map(place).min().unwrap_or(*until).max(*from),

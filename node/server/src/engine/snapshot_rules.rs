@@ -5,10 +5,14 @@
 
 use evener_api::internal::snapshot_of;
 use evener_core::{
-    append,
-    event::{DataKind, Event},
-    id::{ContextId, Position, Revision},
-    time::Timestamp,
+    common::{
+        id::{ContextId, Position, Revision},
+        time::Timestamp,
+    },
+    events::{
+        append,
+        event::{DataKind, Event},
+    },
 };
 
 use crate::{

@@ -1,7 +1,11 @@
 //! Saves snapshots of streams.
 
 use evener_cluster::SearchPhase;
-use evener_core::{command::RefusalReason, event::Event, id::Position, reason::NotFound};
+use evener_core::{
+    command::{RefusalReason, reason::NotFound},
+    common::id::Position,
+    events::event::Event,
+};
 
 use super::{change, local::Engine, read, snapshot_rules as rules};
 use crate::{

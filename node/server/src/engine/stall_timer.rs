@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    id::{Generation, Position, ProcessorId},
+    common::id::{Generation, Position, ProcessorId},
     processor::Processor,
     state::State,
 };

@@ -15,14 +15,18 @@ use std::time::Duration;
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    append,
     command::Outcome,
+    common::{
+        id::{ClusterId, ComponentId, ContextId, LogIndex},
+        time::Timestamp,
+    },
     erasure::{failure_criteria, reported_failure},
-    event::{DataKind, Event},
-    id::{ClusterId, ComponentId, ContextId, LogIndex},
-    incident::Incident,
+    events::{
+        append,
+        event::{DataKind, Event},
+    },
+    processor::incident::Incident,
     state::{ChangeKind, Operation, State},
-    time::Timestamp,
 };
 use evener_store::EventReader;
 use serde_json::{Value, json};

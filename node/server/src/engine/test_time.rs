@@ -4,10 +4,12 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use evener_api::internal::Answer;
 use evener_core::{
-    id::{Epoch, Position, ProcessorId},
+    common::{
+        id::{Epoch, Position, ProcessorId},
+        time::Timestamp,
+    },
     processor::Processor,
     state::State,
-    time::Timestamp,
 };
 use evener_store::events::Query;
 use tokio::time::{Instant, sleep};
@@ -99,7 +101,8 @@ impl Engine {
             let busy = running
                 .map(|it| activity(&state, it, quiet.get(&it.id), allows_failures))
                 .collect::<Result<Vec<_>, _>>()?;
-            let promotion = state.processors.values().any(|it| it.role == evener_core::version::Role::Leaving);
+            let promotion =
+                state.processors.values().any(|it| it.role == evener_core::processor::version::Role::Leaving);
             if let Some(busy) =
                 busy.into_iter().flatten().next().or(promotion.then(|| "a promotion is under way".into()))
             {

@@ -12,18 +12,24 @@ use evener_cluster::{
     transport::{SystemClock, TcpTransport},
 };
 use evener_core::{
-    append::{Condition, Expect, Expected},
+    access::principal::Principal,
     command::{
         Advance, Assign, Change as To, Command, DeadLetterMove, Move, Operate, Outcome, Progress, Selection, TokenMove,
     },
-    criteria::{Criteria, Criterion},
-    dead_letter::{Failure, SequenceKey},
-    event::{DataKind, Event},
-    hash,
-    id::{ComponentId, Epoch, Position, Revision, SegmentId},
-    principal::Principal,
-    processor::{DefinitionEdit, Handler},
-    session::{RUNS_PROGRAMS, SENDS_WEBHOOKS, TAKES_SEGMENTS},
+    common::{
+        hash,
+        id::{ComponentId, Epoch, Position, Revision, SegmentId},
+    },
+    events::{
+        append::{Condition, Expect, Expected},
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+    },
+    membership::session::{RUNS_PROGRAMS, SENDS_WEBHOOKS, TAKES_SEGMENTS},
+    processor::{
+        DefinitionEdit, Handler,
+        dead_letter::{Failure, SequenceKey},
+    },
 };
 use evener_store::disk::MemoryDisk;
 use tokio::runtime::Handle;
@@ -36,7 +42,7 @@ use crate::{
     model::definition::Fields,
     status::{LocalStall, StatusBoard},
 };
-use evener_core::limits::Limits;
+use evener_core::common::limits::Limits;
 
 impl Engine {
     async fn get<A: Ask>(&self, request: A) -> Result<A::Reply, ApiError> {
@@ -204,9 +210,9 @@ fn event(id: u32, stream: &str, kind: &str) -> Event {
     }
 }
 
-fn append(events: Vec<Event>) -> evener_core::append::Request {
+fn append(events: Vec<Event>) -> evener_core::events::append::Request {
     let request = crate::cloudevent::request_id(&events);
-    evener_core::append::Request { request, events, ..Default::default() }
+    evener_core::events::append::Request { request, events, ..Default::default() }
 }
 
 async fn fill(engine: &Engine, ids: std::ops::Range<u32>) {
@@ -270,11 +276,11 @@ async fn a_failed_condition_or_expectation_reports_the_conflicting_event() {
     let refused = async |request| engine.get(ask::Append(request)).await.unwrap_err();
     let criteria = Criteria(vec![Criterion { types: vec!["odd".into()], tags: vec![] }]);
     let conditions = vec![Condition { criteria, marker: Position(1) }];
-    let error = refused(evener_core::append::Request { conditions, ..append(vec![event(9, "s", "t")]) }).await;
+    let error = refused(evener_core::events::append::Request { conditions, ..append(vec![event(9, "s", "t")]) }).await;
     let conflict = error.conflict.clone().expect("the error has the conflict");
     assert_eq!((error.code.as_ref(), conflict.position, conflict.kind.as_deref()), ("EV0200", Some(1), Some("odd")));
     let expect = vec![Expect { stream: "case-0".into(), at: Expected::At(Revision(5)) }];
-    let error = refused(evener_core::append::Request { expect, ..append(vec![event(9, "s", "t")]) }).await;
+    let error = refused(evener_core::events::append::Request { expect, ..append(vec![event(9, "s", "t")]) }).await;
     assert_eq!((error.code.as_ref(), error.conflict.unwrap().revision), ("EV0201", Some(0)));
     let error = refused(append(vec![event(2, "case-2", "even"), event(9, "s", "t")])).await;
     assert_eq!((error.code.as_ref(), error.conflict.unwrap().stored[0].position), ("EV0202", 2));
@@ -284,7 +290,7 @@ async fn a_failed_condition_or_expectation_reports_the_conflicting_event() {
     assert!(error.message.contains(&format!("{id} at position 2")), "the id as the sender wrote it: {}", error.message);
     assert_eq!(error.conflict.unwrap().other[0].id, id);
     let expect = vec![Expect { stream: "case-0".into(), at: Expected::At(Revision(0)) }];
-    let error = refused(evener_core::append::Request { expect, ..append(vec![]) }).await;
+    let error = refused(evener_core::events::append::Request { expect, ..append(vec![]) }).await;
     assert_eq!(error.code, "EV0205", "its expectations would never be checked");
     assert_eq!(page(&engine, Read::default()).await.events.len(), 3, "none of the rejected events is stored");
     let named = |kind| Event {
@@ -483,7 +489,7 @@ async fn a_stalled_segment_shows_the_reason_and_a_remedy() {
         epoch,
         state: "flooded".into(),
         reason: "so many fail".into(),
-        retry_at: Some(evener_core::time::Timestamp(1_000)),
+        retry_at: Some(evener_core::common::time::Timestamp(1_000)),
     };
     // The first one belongs to an earlier claim.
     engine.board().set_stalls("p", vec![flood(0, 0), flood(1, shown.segments[1].epoch)]);

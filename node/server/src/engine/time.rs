@@ -5,13 +5,12 @@ use std::time::Duration;
 use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
 use evener_core::{
-    clocks::LOG_AHEAD_MAX,
+    common::{id::LogIndex, time::Timestamp},
     erasure::{
         StorageChange,
         retention::{Confirmation, RetentionChange},
     },
-    id::LogIndex,
-    time::Timestamp,
+    membership::clocks::LOG_AHEAD_MAX,
 };
 use serde_json::json;
 

@@ -1,12 +1,12 @@
-//! Puts the [timeline](evener_core::timeline) into words, for the API and for the log.
+//! Puts the [timeline](evener_core::status::timeline) into words, for the API and for the log.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use evener_api::internal::Answer;
 use evener_core::{
-    id::SegmentId,
-    timeline::{Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Record, Route},
-    version,
+    common::id::SegmentId,
+    processor::version,
+    status::timeline::{Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Record, Route},
 };
 
 use super::{lag, local::Engine};

@@ -5,16 +5,17 @@ use std::time::Duration;
 use evener_api::internal::{Answer, TimersChanged, former_types, timers::context_of};
 use evener_cluster::{ListedTimer, SearchPhase, first_due};
 use evener_core::{
-    append::Request,
-    command::{Output, RefusalReason},
-    conceal::concealed,
-    criteria::Criteria,
-    event::Event,
-    id::{ContextId, Position},
-    reason::NotFound,
-    timer::{
-        Recurrence, TimerChange,
-        dropped::{self, Dropped},
+    command::{Output, RefusalReason, reason::NotFound},
+    common::id::{ContextId, Position},
+    events::{
+        append::Request,
+        conceal::concealed,
+        criteria::Criteria,
+        event::Event,
+        timer::{
+            Recurrence, TimerChange,
+            dropped::{self, Dropped},
+        },
     },
 };
 use evener_store::{
@@ -200,7 +201,7 @@ impl Engine {
     pub(super) fn overdue_timers(&self) -> Vec<(String, Duration)> {
         let now = self.cluster().agreed_time().unwrap_or_else(|| self.cluster().wall_time());
         let state = self.cluster().state();
-        let first = |(id, it): (&ContextId, &evener_core::timer::Schedule)| {
+        let first = |(id, it): (&ContextId, &evener_core::events::timer::Schedule)| {
             Some((state.context_name(*id), now.since(it.first_due().filter(|due| *due < now)?)))
         };
         state.timers.contexts.iter().filter_map(first).collect()

@@ -6,8 +6,7 @@ use evener_api::internal::Answer;
 use evener_core::{
     access::{AccessChange, AccessToken, Grant, Sha256},
     command::{Command, Outcome, RefusalReason},
-    name,
-    time::Timestamp,
+    common::{name, time::Timestamp},
 };
 
 use super::local::Engine;

@@ -3,14 +3,11 @@
 use evener_api::internal::{Answer, timers::context_of};
 use evener_cluster::{SearchPhase, Selector, TimerImport, TimerSelection, first_due};
 use evener_core::{
-    append::Request,
-    command::RefusalReason,
-    context,
+    command::{RefusalReason, reason::NotFound},
+    common::id::{ContextId, FeatureLevel, LogIndex, Position},
     erasure::{Erasure, Stage, Target, snapshot_context},
-    id::{ContextId, FeatureLevel, LogIndex, Position},
-    reason::NotFound,
+    events::{append::Request, context, timer::transfer::Status},
     state::State,
-    timer::transfer::Status,
 };
 use evener_store::{
     EventReader, Stored,
@@ -38,7 +35,7 @@ impl Answer<ExportTimers> for Engine {
         let context = self.fresh_context(request.context.as_ref()).await?;
         let criteria = request.criteria.clone().unwrap_or_default();
         let limits = self.cluster().state().limits;
-        criteria.within(&limits).map_err(evener_core::append::Refusal::Limit)?;
+        criteria.within(&limits).map_err(evener_core::events::append::Refusal::Limit)?;
         let head = Position(request.head.unwrap_or(u64::MAX));
         let records = request.after.as_deref().map(|text| pair(text).ok_or_else(bad_cursor)).transpose()?;
         let wanted = TimerSelection { context, stream: request.stream.clone(), criteria, head };

@@ -8,10 +8,12 @@ use std::collections::BTreeSet;
 use evener_api::internal::{Answer, timers::context_of};
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
-    causation::{self, CAUSATION, CORRELATION},
-    id::{ContextId, Position},
-    timer::Timers,
-    version::Role,
+    common::id::{ContextId, Position},
+    events::{
+        causation::{self, CAUSATION, CORRELATION},
+        timer::Timers,
+    },
+    processor::version::Role,
 };
 use evener_store::{EventReader, Stored, events::ReadError};
 

@@ -1,10 +1,12 @@
 //! What operators see of the versions of a processor.
 
 use evener_core::{
-    id::ProcessorId,
-    processor::Processor,
+    common::id::ProcessorId,
+    processor::{
+        Processor,
+        version::{AddedPhase, Role, split},
+    },
     state::State,
-    version::{AddedPhase, Role, split},
 };
 
 /// Describes what other versions of a processor mean for this one, and what can be done.

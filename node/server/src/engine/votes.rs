@@ -5,9 +5,9 @@
 
 use evener_cluster::{Cluster, NonVoterReason, Status};
 use evener_core::{
-    id::NodeId,
+    common::id::NodeId,
+    membership::voters::{may_lose, odd},
     state::State,
-    voters::{may_lose, odd},
 };
 
 use crate::process::health::Check;

@@ -1,7 +1,7 @@
 //! Explains who owns the segments of a processor, what they wait for, and what to do.
 
 use evener_api::internal::Answer;
-use evener_core::health::{Explained, SegmentFacts, Wait};
+use evener_core::status::health::{Explained, SegmentFacts, Wait};
 
 use super::{applications, change::added, facts, lag, local::Engine};
 use crate::{

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
     balance::Quotas,
-    id::{NodeId, ProcessorId},
+    common::id::{NodeId, ProcessorId},
     processor::Handler,
 };
 

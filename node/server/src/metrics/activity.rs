@@ -13,8 +13,8 @@ use std::{
 };
 
 use evener_core::{
-    dead_letter::truncate,
-    id::{LogIndex, Position, ProcessorId, SegmentId},
+    common::id::{LogIndex, Position, ProcessorId, SegmentId},
+    processor::dead_letter::truncate,
     state::State,
 };
 use parking_lot::Mutex;

@@ -7,7 +7,11 @@ use evener_cluster::{
     config::Raft,
     transport::{Clock, SystemClock, TcpTransport, Transport},
 };
-use evener_core::{coordinator::Bounds, hash::Hasher, id::ClusterId, name, session::Profile, time::Timestamp};
+use evener_core::{
+    common::{hash::Hasher, id::ClusterId, name, time::Timestamp},
+    coordinator::Bounds,
+    membership::session::Profile,
+};
 use evener_store::{Disk, archive::Bucket, disk::FileDisk, error::OpenError};
 use uuid::Uuid;
 

@@ -3,9 +3,9 @@
 //!
 //! A worker has at most as many unanswered events as its credits, and one of each segment unless it offers to handle
 //! several at the same time, or to keep them in order. If it is disconnected, its unanswered events have failed, since
-//! one of them may be the cause, which [`evener_core::blame`] finds; and so has an event whose deadline passes. Its
-//! handler may still run in both cases, so the attempt is abandoned, and the next one has a higher epoch. Segments go
-//! to the nodes that have workers: see `placement`.
+//! one of them may be the cause, which [`evener_core::processor::blame`] finds; and so has an event whose deadline
+//! passes. Its handler may still run in both cases, so the attempt is abandoned, and the next one has a higher epoch.
+//! Segments go to the nodes that have workers: see `placement`.
 //!
 //! A worker may write the progress to its own database, in the transactions of its handlers. Then this node decides
 //! what is written, as for its own handlers, and the worker only does it: see `checkpoint`.
@@ -30,7 +30,11 @@ use std::{
 };
 
 use evener_api::internal::{CREDITS_MAX, SequenceGuard, Tables, Timing, missed};
-use evener_core::{id::SegmentId, processor::CONCURRENCY_MAX, replay::ReplayPhase, responsiveness::WorkerStatus};
+use evener_core::{
+    common::id::SegmentId,
+    delivery::responsiveness::WorkerStatus,
+    processor::{CONCURRENCY_MAX, replay::ReplayPhase},
+};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{

@@ -29,8 +29,8 @@
 //! specification, so that its libraries verify them. The signature covers the whole event, which is why attributes are
 //! not sent as headers.
 //!
-//! How a response becomes a verdict: [`answer`], and [`evener_core::blame`] if its status can mean either. A failure of
-//! the endpoint is not the event's fault: the segment waits ([`Verdict::Unable`]).
+//! How a response becomes a verdict: [`answer`], and [`evener_core::processor::blame`] if its status can mean either. A
+//! failure of the endpoint is not the event's fault: the segment waits ([`Verdict::Unable`]).
 //!
 //! Redirects are not followed and proxies are not used, so that requests go to the
 //! hosts that the node's operator allows, and no others.
@@ -45,9 +45,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use axum::{body::Bytes, http::Request};
 use evener_api::internal::Timing;
 use evener_core::{
-    blame::Refusal,
-    id::{ClusterId, Position, ProcessorId, SegmentId},
-    processor::CONCURRENCY_MAX,
+    common::id::{ClusterId, Position, ProcessorId, SegmentId},
+    processor::{CONCURRENCY_MAX, blame::Refusal},
 };
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};

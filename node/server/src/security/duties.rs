@@ -6,8 +6,10 @@ use evener_cluster::{Cluster, handshake::Authenticator};
 use evener_core::{
     access::{ADMIN, AccessChange, AccessRefusal, Authority, Sha256},
     command::{Command, Outcome},
-    id::{Incarnation, LogIndex},
-    time::Timestamp,
+    common::{
+        id::{Incarnation, LogIndex},
+        time::Timestamp,
+    },
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde_json::{Value, json};

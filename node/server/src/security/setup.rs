@@ -9,7 +9,7 @@ use std::{
 use evener_cluster::transport::Transport;
 use evener_core::{
     access::{Authority, Sha256},
-    id::Incarnation,
+    common::id::Incarnation,
 };
 use evener_store::{Disk, Identity, members::KnownMembers};
 use rustls::{

@@ -1,7 +1,7 @@
 //! What the server parses of a request before it is authenticated, for fuzz tests.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
-use evener_core::fuzz::Decoder;
+use evener_core::common::fuzz::Decoder;
 
 use super::{Hosts, event_source, foreign, is_public, login, refused};
 use crate::{codes, error::ApiError};

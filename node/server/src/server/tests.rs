@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use evener::Node;
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service};
-use evener_core::{append::Appended, id::Position};
+use evener_core::{common::id::Position, events::append::Appended};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -57,7 +57,7 @@ fn events(ids: std::ops::Range<u32>) -> Value {
     json!({"events": ids.map(event).collect::<Vec<_>>()})
 }
 
-fn request(ids: std::ops::Range<u32>) -> evener_core::append::Request {
+fn request(ids: std::ops::Range<u32>) -> evener_core::events::append::Request {
     crate::wire::append::parse(events(ids).to_string().as_bytes()).unwrap()
 }
 
@@ -187,7 +187,7 @@ async fn every_valid_name_works_with_every_verb() {
     let odd =
         ["...", ".p", "p.", "%2e", "%2e%2e", "%2F", "100%", "a?b", "a#b", "a&b=c", "a+b", "a;b", "a:b", "ü", "{name}"];
     let names: Vec<String> = odd.map(str::to_owned).into_iter().chain(random).collect();
-    let names = names.iter().filter(|name| evener_core::name::check(name).is_ok());
+    let names = names.iter().filter(|name| evener_core::common::name::check(name).is_ok());
     let rows = || TABLE.iter().filter(|row| row.path.contains("{name}"));
     assert!(rows().count() > 10 && names.clone().count() > 100);
     for (n, name) in names.enumerate() {

@@ -4,7 +4,7 @@
 
 use axum::http::HeaderMap;
 use evener_api::internal::{Service, mismatch};
-use evener_core::append::{Appended, Request};
+use evener_core::events::append::{Appended, Request};
 
 use super::Caller;
 use crate::{

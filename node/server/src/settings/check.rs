@@ -36,7 +36,7 @@ const THREADS_MAX: u32 = 1_024;
 impl OperatingSettings {
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), ApiError> {
-        let is_bad = |zone: &String| zone.len() > ZONE_BYTES_MAX || evener_core::name::check(zone).is_err();
+        let is_bad = |zone: &String| zone.len() > ZONE_BYTES_MAX || evener_core::common::name::check(zone).is_err();
         for (name, count) in [
             ("node.cpus", self.cpus),
             ("node.request_threads", self.request_threads),

@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroU32, path::PathBuf, time::Duration};
 
-use evener_core::health::Code;
+use evener_core::status::health::Code;
 use uuid::Uuid;
 
 use super::{Address, LogFormat, Size, Value, secret::Secret};

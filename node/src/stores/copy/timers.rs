@@ -1,6 +1,9 @@
 //! Carries the timers of a context from one cluster to another, directly or through a file.
 
-use evener_core::{conceal::is_concealed, id::Position, timer::transfer::Status};
+use evener_core::{
+    common::id::Position,
+    events::{conceal::is_concealed, timer::transfer::Status},
+};
 
 use crate::{
     api::{ExportTimers, ImportTimers, ListTimers, Read},

@@ -15,10 +15,12 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 
 use evener_api::internal::former_types;
 use evener_core::{
-    append::{Append, Appended, Checked, Refusal, Request, check_with_stubs, evaluate_with_digests},
-    event::{DataKind, Event, EventContent},
-    id::{ContextId, Revision},
-    tail::Tail,
+    common::id::{ContextId, Revision},
+    events::{
+        append::{Append, Appended, Checked, Refusal, Request, check_with_stubs, evaluate_with_digests},
+        event::{DataKind, Event, EventContent},
+        tail::Tail,
+    },
 };
 use serde_json::value::RawValue;
 

@@ -4,9 +4,11 @@ use std::{future::pending, time::Duration};
 
 use async_trait::async_trait;
 use evener_core::{
-    id::{ContextId, Epoch, LogIndex, NodeId, Position},
+    common::{
+        id::{ContextId, Epoch, LogIndex, NodeId, Position},
+        time::Timestamp,
+    },
     processor::Definition,
-    time::Timestamp,
 };
 use futures::future::BoxFuture;
 use tokio::sync::watch;

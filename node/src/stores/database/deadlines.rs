@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use evener_core::{
-    id::{ContextId, NodeId, Position},
+    common::id::{ContextId, NodeId, Position},
     processor::Definition,
 };
 use futures::future::BoxFuture;

@@ -8,9 +8,8 @@ use std::{
 
 use async_trait::async_trait;
 use evener_core::{
-    criteria::Criteria,
-    event::Event,
-    id::{ContextId, Position, Revision},
+    common::id::{ContextId, Position, Revision},
+    events::{criteria::Criteria, event::Event},
 };
 use uuid::Uuid;
 

@@ -1,14 +1,18 @@
-//! What the database says about appends, for the rules in [`evener_core::append`].
+//! What the database says about appends, for the rules in [`evener_core::events::append`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use evener_core::{
-    append::{Condition, History, Request},
-    criteria::{Criteria, Criterion},
-    event::{Event, EventContent},
-    id::{ContextId, Position, Revision},
-    limits::Limits,
-    tracking::{Tracked, Tracking},
+    common::{
+        id::{ContextId, Position, Revision},
+        limits::Limits,
+    },
+    events::{
+        append::{Condition, History, Request},
+        criteria::{Criteria, Criterion},
+        event::{Event, EventContent},
+        tracking::{Tracked, Tracking},
+    },
 };
 use uuid::Uuid;
 

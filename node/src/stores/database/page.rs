@@ -1,9 +1,11 @@
 //! Reads pages of events.
 
 use evener_core::{
-    criteria::Criteria,
-    id::{ContextId, Position},
-    time::Timestamp,
+    common::{
+        id::{ContextId, Position},
+        time::Timestamp,
+    },
+    events::criteria::Criteria,
 };
 
 use super::{

@@ -3,7 +3,7 @@
 //! The tables have the replicated state of a processor: its segments with their tokens and claims, the programs that
 //! run it, and what it has set aside. They take the place of the cluster's log, and everything else is the same code:
 //! a transaction applies commands by the rules of [`evener_core::state`], and the state machines of
-//! [`evener_core::coordinator`] and [`evener_core::worker`] handle the events.
+//! [`evener_core::coordinator`] and [`evener_core::segment_worker`] handle the events.
 //!
 //! ```text
 //!   driver     the coordinator and the workers, which call handlers     driver.rs, worker.rs

@@ -11,9 +11,11 @@ use std::{
 };
 
 use evener_core::{
-    append::{Appended, Request},
-    event::Event,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{
+        append::{Appended, Request},
+        event::Event,
+    },
 };
 use parking_lot::Mutex;
 use tokio::{

@@ -4,14 +4,17 @@ use std::sync::Arc;
 
 use evener_core::{
     claim::{Claim, Cooldown, Motion},
-    dead_letter::{Attempt, DeadLetter, DeadLetterQueue, Loan, SequenceKey, SetAside, WaitsFor},
-    id::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
-    processor::{Reshape, SegmentRecord, Stall},
-    replay::{Committed, Replay, ReplayPhase},
-    segment::Segment,
-    session::Session,
-    time::Timestamp,
-    token::Token,
+    common::{
+        id::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
+        time::Timestamp,
+    },
+    membership::session::Session,
+    processor::{
+        Reshape, SegmentRecord, Stall,
+        dead_letter::{Attempt, DeadLetter, DeadLetterQueue, Loan, SequenceKey, SetAside, WaitsFor},
+        replay::{Committed, Replay, ReplayPhase},
+    },
+    segment::{Segment, token::Token},
 };
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use uuid::Uuid;

@@ -3,10 +3,14 @@
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use evener_core::{
-    append::{Appended, Request},
-    criteria::Criteria,
-    id::{ContextId, Position},
-    limits::{Limits, Measured},
+    common::{
+        id::{ContextId, Position},
+        limits::{Limits, Measured},
+    },
+    events::{
+        append::{Appended, Request},
+        criteria::Criteria,
+    },
 };
 use futures::future::BoxFuture;
 use tokio::time::timeout;

@@ -1,16 +1,21 @@
-//! The versions of a processor as rows: each is a processor of its own, as [`evener_core::version`] describes them.
+//! The versions of a processor as rows: each is a processor of its own, as [`evener_core::processor::version`]
+//! describes them.
 
 use evener_core::{
-    criteria::Criteria,
-    dead_letter::{Loan, SequenceKey},
-    id::{Epoch, Generation, LogIndex, Position, ProcessorId},
-    processor::{Definition, Handler, OnError, Processor, Start},
-    replay::PendingResets,
-    sequence::Sequencing,
-    shared_map::SharedMap,
+    common::{
+        id::{Epoch, Generation, LogIndex, Position, ProcessorId},
+        shared_map::SharedMap,
+        time::Timestamp,
+    },
+    events::criteria::Criteria,
+    processor::{
+        Definition, Handler, OnError, Processor, Start,
+        dead_letter::{Loan, SequenceKey},
+        replay::PendingResets,
+        sequence::Sequencing,
+        version::{Promotion, Role, split},
+    },
     state::State,
-    time::Timestamp,
-    version::{Promotion, Role, split},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use evener_core::{
-    id::{Epoch, LogIndex, NodeId, Position},
+    common::{
+        id::{Epoch, LogIndex, NodeId, Position},
+        time::Timestamp,
+    },
     processor::Definition,
-    time::Timestamp,
 };
 use futures::future::BoxFuture;
 use tokio::sync::OnceCell;

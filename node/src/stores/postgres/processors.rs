@@ -4,7 +4,7 @@
 //! [`VersionRow::has_default_deadline`]. Earlier releases ignore both. A new column would need privileges that existing
 //! roles lack.
 
-use evener_core::id::{LogIndex, NodeId};
+use evener_core::common::id::{LogIndex, NodeId};
 use serde::de::DeserializeOwned;
 use sqlx::{Error, PgConnection};
 use uuid::Uuid;

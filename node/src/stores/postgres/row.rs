@@ -2,9 +2,11 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    event::{DataKind, Event, EventContent},
-    id::{Position, Revision},
-    time::Timestamp,
+    common::{
+        id::{Position, Revision},
+        time::Timestamp,
+    },
+    events::event::{DataKind, Event, EventContent},
 };
 use serde::Serialize;
 use sqlx::{Row as _, postgres::PgRow};

@@ -1,8 +1,8 @@
 //! The positions and revisions of a sequence of two stores.
 
 use evener_core::{
-    append::{Appended, Expected},
-    id::{Position, Revision},
+    common::id::{Position, Revision},
+    events::append::{Appended, Expected},
 };
 
 use crate::api::Read;

@@ -3,18 +3,22 @@
 use std::{collections::VecDeque, io, ops::Range};
 
 use evener_core::{
-    checkpoint::Restored,
-    conceal::{is_concealed, is_same},
-    criteria::Criteria,
+    common::{
+        hash::Hasher,
+        id::{ClusterId, ContextId, LogIndex, Position},
+    },
+    effects::checkpoint::Restored,
     erasure::{
         requests::{ErasurePlan, Mark, MarkOrigin, Selector, Shared},
         snapshot_context,
     },
-    event::EventContent,
-    hash::Hasher,
-    id::{ClusterId, ContextId, LogIndex, Position},
+    events::{
+        conceal::{is_concealed, is_same},
+        criteria::Criteria,
+        event::EventContent,
+        timer::Schedule,
+    },
     state::State,
-    timer::Schedule,
 };
 use uuid::Uuid;
 

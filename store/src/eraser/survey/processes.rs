@@ -11,14 +11,16 @@ use std::{
 };
 
 use evener_core::{
-    context,
-    criteria::{Criteria, Criterion},
+    common::id::{ContextId, LogIndex, Position},
+    effects::process::{self, END_TYPE, EmitOrigin},
     erasure::{Erase, Key, Target, requests::Selector, snapshot_context, snapshot_tag},
-    event::{Event, EventContent},
-    id::{ContextId, LogIndex, Position},
-    process::{self, END_TYPE, EmitOrigin},
+    events::{
+        context,
+        criteria::{Criteria, Criterion},
+        event::{Event, EventContent},
+        timer::record,
+    },
     state::State,
-    timer::record,
 };
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128_with_seed;

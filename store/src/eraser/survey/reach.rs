@@ -3,10 +3,9 @@
 use std::{io, ops::Range};
 
 use evener_core::{
-    context,
-    criteria::Criteria,
+    common::id::{ContextId, LogIndex},
     erasure::{ChunkCopies, Erasure, Target, failure_criteria, requests::Selector, snapshot_context, snapshot_tag},
-    id::{ContextId, LogIndex},
+    events::{context, criteria::Criteria},
 };
 
 use super::{Selection, restored::records};

@@ -3,9 +3,9 @@
 use std::io;
 
 use evener_core::{
+    common::id::{ContextId, Position},
     erasure::requests::{Mark, Selector},
-    id::{ContextId, Position},
-    timer::transfer,
+    events::timer::transfer,
 };
 
 use super::{Planner, Selection, io_error, restored::records};

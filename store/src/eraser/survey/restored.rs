@@ -4,20 +4,24 @@
 use std::{collections::BTreeSet, io, time::Duration};
 
 use evener_core::{
-    append::History,
     command::Command,
-    context,
-    criteria::{Criteria, Criterion},
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::{
         Erasure, Storage, Target,
         loss::stub_id,
         requests::{ErasurePlan, Mark, RESTORED_TIMERS_MAX, Selector, TimerEvents},
         snapshot_context, snapshot_tag,
     },
-    event::EventContent,
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
-    timer::{Effect, record, transfer},
+    events::{
+        append::History,
+        context,
+        criteria::{Criteria, Criterion},
+        event::EventContent,
+        timer::{Effect, record, transfer},
+    },
 };
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;

@@ -9,15 +9,16 @@ use std::{
 };
 
 use evener_core::{
-    criteria::Criteria,
+    common::{
+        id::{ContextId, LogIndex, Position},
+        time::Timestamp,
+    },
     erasure::{
         Key, Rules,
         requests::{ErasurePlan, Selector, TakenAt},
         snapshot_context, snapshot_tag,
     },
-    event::EventContent,
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
+    events::{criteria::Criteria, event::EventContent},
 };
 use uuid::Uuid;
 

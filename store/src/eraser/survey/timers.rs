@@ -3,11 +3,13 @@
 use std::{io, ops::Range};
 
 use evener_core::{
-    criteria::{Criteria, Criterion},
+    common::id::{ContextId, LogIndex, Position},
     erasure::Target,
-    event::EventContent,
-    id::{ContextId, LogIndex, Position},
-    timer::record,
+    events::{
+        criteria::{Criteria, Criterion},
+        event::EventContent,
+        timer::record,
+    },
 };
 
 use super::{Selection, Survey};

@@ -3,10 +3,12 @@
 use std::mem::take;
 
 use evener_core::{
+    common::{
+        id::{ClusterId, LogIndex},
+        time::Timestamp,
+    },
     erasure::{Erase, Erasure, Rules, Stage, Target},
-    event::{DataKind, Event},
-    id::{ClusterId, LogIndex},
-    time::Timestamp,
+    events::event::{DataKind, Event},
 };
 
 use super::*;

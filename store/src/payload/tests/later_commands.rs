@@ -3,7 +3,7 @@
 use evener_core::{
     access::{AccessChange, AccessToken, Authority, Grant, Role},
     command::{Announcement, WorkerChange},
-    replay::{Span, Surveyed},
+    processor::replay::{Span, Surveyed},
     segment::Segment,
 };
 
@@ -56,7 +56,7 @@ fn of_level_20() -> Vec<Command> {
 }
 
 fn of_level_19() -> Vec<Command> {
-    use evener_core::timer::{Effect, Guard, Record, Seen};
+    use evener_core::events::timer::{Effect, Guard, Record, Seen};
     let Append { checked_to, conditions, expect, .. } = full_append();
     let records = [Some(Record::Own(1)), Some(Record::Stored(Position(2), LogIndex(3))), None];
     let steps = records.map(|record| ("k".into(), record.map(|record| (Timestamp(4), record)))).into();

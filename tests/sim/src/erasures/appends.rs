@@ -2,10 +2,12 @@
 
 use evener_cluster::{Cluster, ErrorReason};
 use evener_core::{
-    append::{Refusal, Request},
-    context,
     erasure::snapshot_tag,
-    event::{DataKind, Event},
+    events::{
+        append::{Refusal, Request},
+        context,
+        event::{DataKind, Event},
+    },
 };
 
 use super::{Erasures, PEOPLE, SNAPSHOTS, TENANT, VISITS};

@@ -2,9 +2,9 @@
 
 use evener_cluster::Selector;
 use evener_core::{
-    context,
+    common::id::{Position, Revision},
     erasure::{requests::TakenAt, snapshot_tag},
-    id::{Position, Revision},
+    events::context,
 };
 
 use super::{Erasures, SNAPSHOTS, personal};

@@ -6,12 +6,14 @@ use evener::{
 };
 use evener_cluster::{Class, Cluster, ErrorReason, Selector};
 use evener_core::{
-    append::{Expect, Expected as At, Request},
-    context,
+    common::id::Position,
     erasure::{Erase, StorageChange},
-    event::Event,
-    id::Position,
-    read_version::ReadVersion,
+    events::{
+        append::{Expect, Expected as At, Request},
+        context,
+        event::Event,
+        read_version::ReadVersion,
+    },
 };
 use evener_store::events::{Query, Stored};
 use tokio::time::timeout;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use evener_cluster::Cluster;
 use evener_core::{
     command::{Change, Outcome},
-    context,
+    events::context,
 };
 use uuid::Uuid;
 

@@ -8,9 +8,8 @@ use evener_cluster::{
     sim_wire::{Settings, SimNet},
 };
 use evener_core::{
+    common::{id::LogIndex, time::Timestamp},
     erasure::{Erase, StorageChange, Target},
-    id::LogIndex,
-    time::Timestamp,
 };
 use evener_store::archive::MemoryBucket;
 use tokio::{

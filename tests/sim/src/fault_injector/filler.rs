@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_core::{
+use evener_core::events::{
     append::{Appended, Request},
     event::{DataKind, Event},
 };

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use evener_cluster::Cluster;
 use evener_core::{
-    append::Append,
     command::{
         Advance, Change, Command, DeadLetterMove, Emit, HandOver, Handled, Operate, Outcome, Progress, RefusalReason,
         SequenceLease, TokenMove,
     },
-    event::Event,
-    id::{Epoch, NodeId, SegmentId},
+    common::id::{Epoch, NodeId, SegmentId},
+    events::{append::Append, event::Event},
     state::State,
 };
 use tokio::time::{sleep, timeout};

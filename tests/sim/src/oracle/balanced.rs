@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::{id::NodeId, state::State, version::Role};
+use evener_core::{common::id::NodeId, processor::version::Role, state::State};
 
 use super::Violation;
 
@@ -48,14 +48,14 @@ mod tests {
     use evener_core::{
         backoff::Backoff,
         claim::{Claim, Pin},
-        criteria::Criteria,
-        id::{ContextId, Epoch, Generation, LogIndex, Position, ProcessorId, SessionId},
-        processor::{Definition, Handler, OnError, Processor, SegmentRecord, Start},
-        segment::Segment,
-        sequence::Sequencing,
-        session::Session,
-        time::Timestamp,
-        token::Token,
+        common::{
+            id::{ContextId, Epoch, Generation, LogIndex, Position, ProcessorId, SessionId},
+            time::Timestamp,
+        },
+        events::criteria::Criteria,
+        membership::session::Session,
+        processor::{Definition, Handler, OnError, Processor, SegmentRecord, Start, sequence::Sequencing},
+        segment::{Segment, token::Token},
     };
 
     use super::*;
@@ -100,7 +100,7 @@ mod tests {
             id: ProcessorId(1),
             fingerprint: 0,
             version: 1,
-            role: evener_core::version::Role::default(),
+            role: evener_core::processor::version::Role::default(),
             generation: Generation(0),
             replay: None,
             paused: false,
@@ -111,7 +111,7 @@ mod tests {
             replaces_rows: false,
             changed: LogIndex(0),
             segments: records.collect(),
-            set_aside: evener_core::shared_map::SharedMap::new(),
+            set_aside: evener_core::common::shared_map::SharedMap::new(),
             recalled: [].into(),
             dead_letters: 0,
             unlisted: 0,

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evener_core::sequence::Sequencing;
+use evener_core::processor::sequence::Sequencing;
 
 use super::{Handling, History, LogEvent, Violation};
 
@@ -54,7 +54,7 @@ pub fn check(history: &History, log: &[LogEvent], processor: &str, sequencing: &
 
 #[cfg(test)]
 mod tests {
-    use evener_core::id::Epoch;
+    use evener_core::common::id::Epoch;
 
     use super::*;
     use crate::oracle::samples::{Sample, handling_during as at};

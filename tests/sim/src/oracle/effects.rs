@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    hash,
-    id::{Epoch, Position},
+    common::{
+        hash,
+        id::{Epoch, Position},
+    },
+    processor::sequence::Sequencing,
     segment::Segment,
-    sequence::Sequencing,
 };
 use uuid::Uuid;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    event::{DataKind, Event},
-    id::Position,
+    common::id::Position,
+    events::event::{DataKind, Event},
 };
 
 use super::{LogEvent, Violation};

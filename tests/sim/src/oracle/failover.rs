@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_core::id::SessionId;
+use evener_core::common::id::SessionId;
 
 use super::Violation;
 

@@ -3,8 +3,8 @@
 use std::{ops::Range, time::Duration};
 
 use evener_core::{
-    append::{Appended, Refusal, Request},
-    id::{Epoch, Generation, NodeId, Position, SegmentId},
+    common::id::{Epoch, Generation, NodeId, Position, SegmentId},
+    events::append::{Appended, Refusal, Request},
 };
 
 /// The number of earlier observations. A call precedes another one if it returned before the other was invoked; no wall

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::append::Refusal;
+use evener_core::events::append::Refusal;
 
 use super::{Answer, History, LogEvent, Violation};
 

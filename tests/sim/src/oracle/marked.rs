@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use evener_core::version::split;
+use evener_core::processor::version::split;
 
 use super::{Handling, History, LogEvent, Violation};
 
@@ -29,7 +29,7 @@ pub fn check(history: &History, log: &[LogEvent], processor: &str) -> Vec<Violat
 
 #[cfg(test)]
 mod tests {
-    use evener_core::id::{Epoch, Position};
+    use evener_core::common::id::{Epoch, Position};
 
     use super::*;
     use crate::oracle::{

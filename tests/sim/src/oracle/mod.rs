@@ -5,8 +5,8 @@
 use std::fmt;
 
 use evener_core::{
-    event::Event,
-    id::{Position, Revision},
+    common::id::{Position, Revision},
+    events::event::Event,
 };
 
 pub mod balanced;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    append::{Condition, Expect, Expected, Refusal},
-    id::{Position, Revision},
+    common::id::{Position, Revision},
+    events::append::{Condition, Expect, Expected, Refusal},
 };
 
 use super::{Answer, Call, History, LogEvent, Violation};
@@ -169,7 +169,7 @@ fn reads(history: &History, log: &[LogEvent]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::criteria::{Criteria, Criterion};
+    use evener_core::events::criteria::{Criteria, Criterion};
 
     use super::*;
     use crate::oracle::samples::{Sample, stored};

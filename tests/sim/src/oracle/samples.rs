@@ -3,9 +3,11 @@
 use std::{ops::Range, time::Duration};
 
 use evener_core::{
-    append::{Appended, Request},
-    event::Event,
-    id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, Revision, SegmentId, Term},
+    common::id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, Revision, SegmentId, Term},
+    events::{
+        append::{Appended, Request},
+        event::Event,
+    },
 };
 use evener_store::{Frame, FrameKind};
 use uuid::Uuid;

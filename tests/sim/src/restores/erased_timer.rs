@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use evener_cluster::{Cluster, Config, Error, Selector};
 use evener_core::{
-    context,
     erasure::{Erase, StorageChange},
+    events::context,
 };
 use tokio::time::sleep;
 use uuid::Uuid;

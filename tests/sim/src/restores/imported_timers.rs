@@ -4,10 +4,12 @@ use std::{collections::BTreeSet, time::Duration};
 
 use evener_cluster::{Cluster, Config, Error, TimerSelection};
 use evener_core::{
-    context,
-    criteria::Criteria,
-    id::{ContextId, FeatureLevel},
-    timer::transfer::{Status, Transferred},
+    common::id::{ContextId, FeatureLevel},
+    events::{
+        context,
+        criteria::Criteria,
+        timer::transfer::{Status, Transferred},
+    },
 };
 use tokio::time::timeout;
 

@@ -10,8 +10,8 @@ use evener::{
 };
 use evener_cluster::restore::NewCluster;
 use evener_core::{
-    context,
-    id::{ClusterId, Incarnation},
+    common::id::{ClusterId, Incarnation},
+    events::context,
 };
 use evener_store::disk::{DiskImage, MemoryDisk};
 use futures::future::{try_join, try_join_all};
@@ -141,7 +141,7 @@ impl Run<'_> {
                 kind,
                 source,
                 data,
-                data_kind: evener_core::event::DataKind::Json,
+                data_kind: evener_core::events::event::DataKind::Json,
                 ..RawEvent::default()
             };
             node.context(FILLER).append_raw([event]).await?;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use evener::{Criteria, Erased};
-use evener_core::process::END_TYPE;
+use evener_core::effects::process::END_TYPE;
 use tokio::time::sleep;
 
 use super::{

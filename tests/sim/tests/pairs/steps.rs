@@ -8,10 +8,12 @@ use evener::{
     node,
 };
 use evener_core::{
-    dead_letter::{DeadLetterEdit, Payload, SequenceKey},
-    event::DataKind,
-    id::{ComponentId, SegmentId},
-    processor::DefinitionEdit,
+    common::id::{ComponentId, SegmentId},
+    events::event::DataKind,
+    processor::{
+        DefinitionEdit,
+        dead_letter::{DeadLetterEdit, Payload, SequenceKey},
+    },
 };
 use tokio::time::sleep;
 

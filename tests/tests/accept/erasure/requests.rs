@@ -2,8 +2,8 @@
 
 use evener::{History, Position, engine::Erasure, prelude::Criteria};
 use evener_core::{
-    append::{Condition, Expect, Expected, Request},
     erasure::COMPLETED_KEPT,
+    events::append::{Condition, Expect, Expected, Request},
 };
 use futures::{StreamExt, stream};
 
@@ -248,7 +248,7 @@ async fn the_next_context_of_a_name_inherits_nothing() {
     assert!(read(&any, former.history()).await.unwrap_err().is(&codes::HISTORY_CHANGED));
     let event = evener::cloudevent::from_json(r#"{"id":"3","source":"/s","type":"new","subject":"s"}"#).unwrap();
     let request = Request {
-        context: evener_core::context::of("tenant"),
+        context: evener_core::events::context::of("tenant"),
         conditions: vec![Condition { criteria: Criteria::tags(["a=1"]), marker: Position(0) }],
         expect: vec![Expect { stream: "s".into(), at: Expected::NoStream }],
         events: vec![event],

@@ -3,11 +3,9 @@
 use evener_core::{
     backoff::Backoff,
     command::{Advance, DeadLetterMove, Progress},
-    dead_letter::Failure,
+    common::id::{Epoch, SegmentId},
     erasure::loss::LossChange,
-    id::{Epoch, SegmentId},
-    processor::{Definition, Handler, OnError, Start},
-    sequence::Sequencing,
+    processor::{Definition, Handler, OnError, Start, dead_letter::Failure, sequence::Sequencing},
 };
 use evener_store::archive::BucketFault;
 
@@ -155,7 +153,8 @@ async fn chunks_that_quote_its_events_hold_up_no_others() {
 
 #[tokio::test(start_paused = true, crate = "seeded")]
 async fn a_failure_in_a_merged_context_holds_up_no_erasure_in_another_source() {
-    let (mut cluster, context) = (TestCluster::configured(49, 1, archiving).await, evener_core::context::of("other"));
+    let (mut cluster, context) =
+        (TestCluster::configured(49, 1, archiving).await, evener_core::events::context::of("other"));
     let merge = Change::MergeContexts("all".into(), vec!["default".into(), "other".into()]);
     for (id, change) in [(6, Change::CreateContext("other".into())), (7, merge)] {
         let operate = Operate { operation: Uuid::from_u128(id), principal: None, reason: None, change };
@@ -168,7 +167,7 @@ async fn a_failure_in_a_merged_context_holds_up_no_erasure_in_another_source() {
     cluster.request_erasure(Selector::Stream("bob".into())).await;
     cluster.until("it is complete", |it| it.completed() == [true]).await;
     cluster.lose(lost).await;
-    cluster.quote(evener_core::context::of("all"), Position(1)).await;
+    cluster.quote(evener_core::events::context::of("all"), Position(1)).await;
     cluster.fill_chunk(3, &["eve"]).await;
     cluster.request_erasure(Selector::Stream("eve".into())).await;
     cluster.until("both are complete", |it| it.completed() == [true; 2]).await;
@@ -177,7 +176,7 @@ async fn a_failure_in_a_merged_context_holds_up_no_erasure_in_another_source() {
 #[tokio::test(start_paused = true, crate = "seeded")]
 async fn another_context_expires_and_drops_its_stubs() {
     let (cluster, chunk) = TestCluster::with_lost_chunk(52, 1).await;
-    let (node, context) = (&cluster.nodes[&1], evener_core::context::of("other"));
+    let (node, context) = (&cluster.nodes[&1], evener_core::events::context::of("other"));
     let change = Change::CreateContext("other".into());
     node.propose(Command::Operate(Operate { operation: Uuid::from_u128(7), principal: None, reason: None, change }))
         .await

@@ -2,7 +2,7 @@
 
 use evener_core::{
     erasure::requests::RESTORED_TIMERS_MAX,
-    timer::{Due, NewTimer, Recurrence, TimerChange},
+    events::timer::{Due, NewTimer, Recurrence, TimerChange},
 };
 use evener_store::disk::DiskImage;
 

@@ -1,6 +1,6 @@
 //! Where dropped stubs meet deleted contexts, repeated erasures, disk snapshots and restores into an archive.
 
-use evener_core::{context, id::ClusterId};
+use evener_core::{common::id::ClusterId, events::context};
 use evener_store::{disk::Space, heads::Search};
 
 use super::*;

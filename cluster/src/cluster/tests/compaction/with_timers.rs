@@ -2,9 +2,11 @@
 
 use evener_core::{
     command::{Emit, Handled, Outcome, RefusalReason},
-    context,
-    id::{Epoch, ProcessorId, SegmentId, SessionId},
-    timer::{Due, NewTimer, Seen, TimerChange},
+    common::id::{Epoch, ProcessorId, SegmentId, SessionId},
+    events::{
+        context,
+        timer::{Due, NewTimer, Seen, TimerChange},
+    },
 };
 use evener_store::index::{Listed, Listing};
 

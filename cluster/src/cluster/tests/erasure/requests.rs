@@ -1,14 +1,13 @@
 //! An erasure takes what was meant, and an acknowledgement means stored.
 
 use evener_core::{
-    append::Append,
     command::{Change, Operate},
-    context,
+    common::id::Revision,
     erasure::{
         requests::{Mark, TakenAt},
         snapshot_context, snapshot_tag,
     },
-    id::Revision,
+    events::{append::Append, context},
 };
 
 use super::*;

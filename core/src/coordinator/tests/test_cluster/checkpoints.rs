@@ -1,6 +1,6 @@
 //! A user's database in which each event takes effect exactly once: it has the tables of
-//! [`checkpoint`](crate::checkpoint), and handlers write to it in transactions that may be delayed or lose their
-//! answer.
+//! [`checkpoint`](crate::effects::checkpoint), and handlers write to it in transactions that may be delayed or lose
+//! their answer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,16 +11,20 @@ use uuid::Uuid;
 
 use super::{Faults, TestCluster, TestWorker};
 use crate::{
-    checkpoint::{Changes, Checkpoint, ClaimError, NextChange, Record, Row, Save, SourceLog, survey},
     command::{Command, Outcome},
+    common::{
+        id::{ClusterId, Epoch, NodeId, Position},
+        limits::Limits,
+    },
     coordinator::{Hook, Input, WorkerId, tests::database::Write},
-    id::{ClusterId, Epoch, NodeId, Position},
-    limits::Limits,
-    processor::{Handler, OnError, Processor},
-    replay::{Committed, HookDone, ReplayPhase},
+    effects::checkpoint::{Changes, Checkpoint, ClaimError, NextChange, Record, Row, Save, SourceLog, survey},
+    processor::{
+        Handler, OnError, Processor,
+        replay::{Committed, HookDone, ReplayPhase},
+        sequence::Sequencing,
+    },
     segment::Segment,
-    sequence::Sequencing,
-    worker::{Fault, FaultKind},
+    segment_worker::{Fault, FaultKind},
 };
 
 /// The log with which the rows are compared.

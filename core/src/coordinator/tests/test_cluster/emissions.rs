@@ -6,12 +6,16 @@ use uuid::Uuid;
 
 use super::{TestCluster, name_under};
 use crate::{
-    append::{Append, Appended},
     command::{Advance, Command, Emission, Emit, Entry, Outcome, RefusalReason, Stale},
+    common::{
+        id::{ComponentId, ContextId, LogIndex, NodeId, Position},
+        time::Timestamp,
+    },
     coordinator::Input,
-    event::Event,
-    id::{ComponentId, ContextId, LogIndex, NodeId, Position},
-    time::Timestamp,
+    events::{
+        append::{Append, Appended},
+        event::Event,
+    },
 };
 
 /// The component that emitted an event, and the event that it handled.

@@ -7,11 +7,13 @@ use std::{
 
 use super::TestCluster;
 use crate::{
+    common::id::{NodeId, Position},
     coordinator::{Input, WorkerId},
-    dead_letter::{Found, SequenceKey},
-    id::{NodeId, Position},
-    sequence::Sequencing,
-    worker::{self, Work, tests::TestEvent},
+    processor::{
+        dead_letter::{Found, SequenceKey},
+        sequence::Sequencing,
+    },
+    segment_worker::{self, Work, tests::TestEvent},
 };
 
 impl TestCluster {
@@ -45,7 +47,7 @@ impl TestCluster {
                 assert!(found.push(Position(position), "t".into()));
             }
         }
-        let listed = worker::Input::Listed { sequence, to: Position(to), found };
+        let listed = segment_worker::Input::Listed { sequence, to: Position(to), found };
         self.node(id).workers.get_mut(&worker).expect("the worker runs").mail.push_back(listed);
     }
 

@@ -5,12 +5,11 @@ use std::{string::ToString, vec::Vec};
 use super::{BATCH, Call, TestCluster, TestWorker, checkpoints::Event, emissions::emitted_for};
 use crate::{
     command::SequenceLease,
+    common::id::{ComponentId, NodeId, Position},
     coordinator::{WorkerId, tests::database::Write},
-    dead_letter::SequenceKey,
-    id::{ComponentId, NodeId, Position},
+    processor::{dead_letter::SequenceKey, sequence::Sequencing},
     segment::Segment,
-    sequence::Sequencing,
-    worker::{self, Fault, FaultKind, Work, tests::TestEvent},
+    segment_worker::{self, Fault, FaultKind, Work, tests::TestEvent},
 };
 
 /// Events that the handler of a segment gets at once.
@@ -18,7 +17,7 @@ pub(super) struct Run {
     pub works: Vec<Work<TestEvent>>,
     pub attempt: u32,
     pub handled: usize,
-    pub emitted: worker::EmittedFor,
+    pub emitted: segment_worker::EmittedFor,
     pub stop: bool,
 }
 
@@ -82,13 +81,13 @@ impl TestCluster {
         let next = self.processor().next_dead_letter(id, lease, &sequence, position);
         let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
         let emitted = fault.is_none().then(|| emitted(sequence.component, position, replaying)).flatten();
-        let emitted: worker::EmittedFor = emitted.into_iter().collect();
+        let emitted: segment_worker::EmittedFor = emitted.into_iter().collect();
         if let (Some(next), false, None) = (next, !emitted.is_empty() || positions.len() >= BATCH, &fault) {
             positions.push(next.position);
             let (attempt, replaying) = (next.attempts + 1, next.replaying);
             return test_worker.tries.push_front(Tried { sequence, positions, attempt, lease, mask, replaying });
         }
-        test_worker.mail.push_back(worker::Input::Tried { sequence, positions, fault, emitted });
+        test_worker.mail.push_back(segment_worker::Input::Tried { sequence, positions, fault, emitted });
     }
 
     /// Calls the handler: it fails as planned, otherwise it writes.
@@ -143,7 +142,7 @@ impl TestWorker {
     /// Ends its run, with the failure of the event after those that were handled.
     fn end_run(&mut self, fault: Option<Fault>) {
         let Run { handled, emitted, .. } = self.run.take().expect("a run is active");
-        self.mail.push_back(worker::Input::Ran { handled, fault, later: Vec::new(), emitted });
+        self.mail.push_back(segment_worker::Input::Ran { handled, fault, later: Vec::new(), emitted });
     }
 
     /// Returns the next writes of its handlers.

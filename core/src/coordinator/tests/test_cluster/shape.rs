@@ -5,10 +5,9 @@ use std::vec::Vec;
 use super::TestCluster;
 use crate::{
     claim::Claim,
-    id::{LogIndex, NodeId, ProcessorId, SegmentId},
+    common::id::{LogIndex, NodeId, ProcessorId, SegmentId},
     processor::{SegmentRecord, Stall},
-    segment::Segment,
-    token::Token,
+    segment::{Segment, token::Token},
 };
 
 /// The greatest mask: segments are split into eighths at most.
@@ -54,7 +53,8 @@ impl TestCluster {
     ) {
         self.index += 1;
         self.kills += 1; // events that run under the old claims are handled again
-        let waits = stalled.map(|stall| (crate::hash::sequence(self.log[stall.position.0 as usize].as_bytes()), stall));
+        let waits =
+            stalled.map(|stall| (crate::common::hash::sequence(self.log[stall.position.0 as usize].as_bytes()), stall));
         let index = LogIndex(self.index);
         let processor = self.state.processors.get_mut(&ProcessorId(1)).expect("it was created");
         removed.iter().for_each(|id| drop(processor.segments.remove(id)));

@@ -4,10 +4,9 @@ use std::vec;
 
 use super::{BATCH, Run, TestCluster, handlers::Tried};
 use crate::{
+    common::{id::NodeId, time::Moment},
     coordinator::{Input, WorkerId},
-    id::NodeId,
-    time::Moment,
-    worker,
+    segment_worker,
 };
 
 impl TestCluster {
@@ -19,32 +18,34 @@ impl TestCluster {
         let mut has_reported = false;
         for effect in test_worker.machine.step(now, input) {
             match effect {
-                worker::Effect::List { sequence, from, last } => test_worker.lists.push_back((sequence, from, last)),
-                worker::Effect::Run { works, attempt } => {
+                segment_worker::Effect::List { sequence, from, last } => {
+                    test_worker.lists.push_back((sequence, from, last))
+                }
+                segment_worker::Effect::Run { works, attempt } => {
                     assert!(
                         !works.is_empty() && works.len() <= BATCH && test_worker.run.is_none(),
                         "one run at a time"
                     );
                     test_worker.run = Some(Run { works, attempt, handled: 0, emitted: vec![], stop: false });
                 }
-                worker::Effect::StopRun => {
+                segment_worker::Effect::StopRun => {
                     if let Some(run) = &mut test_worker.run {
                         run.stop = true;
                     }
                 }
-                worker::Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
+                segment_worker::Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
                     let positions = vec![position];
                     test_worker.tries.push_back(Tried { sequence, positions, attempt, lease, mask, replaying });
                 }
-                worker::Effect::Report(report) => {
+                segment_worker::Effect::Report(report) => {
                     if let Some(checkpoint) = &mut test_worker.checkpoint {
                         checkpoint.report(&report);
                         has_reported = true;
                     }
                     node.mail.push_back(Input::Report(worker, report));
                 }
-                worker::Effect::ReportPaused => node.mail.push_back(Input::WorkerPaused(worker)),
-                worker::Effect::WakeAt(at) => {
+                segment_worker::Effect::ReportPaused => node.mail.push_back(Input::WorkerPaused(worker)),
+                segment_worker::Effect::WakeAt(at) => {
                     assert!(at > now, "a worker wakes later, not at once");
                     test_worker.wake = Some(test_worker.wake.map_or(at.0, |wake| wake.min(at.0)));
                 }

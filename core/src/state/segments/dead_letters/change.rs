@@ -3,11 +3,15 @@
 use alloc::vec::Vec;
 
 use crate::{
-    command::{DeadLetterChange, Outcome, Selection},
-    dead_letter::{SequenceKey, SetAside},
-    id::{FeatureLevel, LogIndex, Position, ProcessorId},
-    reason::{Invalid, NotFound},
-    replay::Span,
+    command::{
+        DeadLetterChange, Outcome, Selection,
+        reason::{Invalid, NotFound},
+    },
+    common::id::{FeatureLevel, LogIndex, Position, ProcessorId},
+    processor::{
+        dead_letter::{SequenceKey, SetAside},
+        replay::Span,
+    },
     segment::Segment,
     state::State,
 };

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
-use evener_core::declaration::types_of;
+use evener_core::processor::declaration::types_of;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::{error::Error as StdError, time::Duration};
 
-use evener_core::checkpoint::{ClaimError, Doubt};
+use evener_core::effects::checkpoint::{ClaimError, Doubt};
 
 use super::{Cause, Outage};
 use crate::handler::Error;
@@ -65,7 +65,7 @@ pub(in super::super) fn is_conflict(error: &(dyn StdError + 'static)) -> bool {
         {
             return true;
         }
-        evener_core::checkpoint::is_conflict(&error.to_string())
+        evener_core::effects::checkpoint::is_conflict(&error.to_string())
     })
 }
 

@@ -2,10 +2,9 @@
 //! that it expects, and so that no entry is applied late because many dead letters are compared.
 
 use evener_core::{
-    checkpoint::{Expected, Receipts, Restored, SourceLog},
-    id::{ClusterId, Epoch, Position, ProcessorId},
-    processor::Processor,
-    replay::ResetTo,
+    common::id::{ClusterId, Epoch, Position, ProcessorId},
+    effects::checkpoint::{Expected, Receipts, Restored, SourceLog},
+    processor::{Processor, replay::ResetTo},
     state::State,
 };
 

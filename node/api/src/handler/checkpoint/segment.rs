@@ -10,12 +10,14 @@ use std::{
 };
 
 use evener_core::{
-    checkpoint::{CONFLICTS_TIME_MAX, Changes, Checkpoint, ClaimError, Doubt, Save, compare, lacks_rows, survey},
-    id::{Epoch, Position, ProcessorId},
-    replay::Committed,
+    common::id::{Epoch, Position, ProcessorId},
+    effects::checkpoint::{
+        CONFLICTS_TIME_MAX, Changes, Checkpoint, ClaimError, Doubt, Save, compare, lacks_rows, survey,
+    },
+    processor::replay::Committed,
     segment::Segment,
+    segment_worker::Report,
     state::State,
-    worker::Report,
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -298,7 +300,7 @@ impl SegmentCheckpoint {
     }
 
     /// Records that one of these events has failed. The next claim of the segment on this node knows that too.
-    pub(in super::super) fn suspect<E>(&self, events: &[evener_core::worker::Work<E>]) {
+    pub(in super::super) fn suspect<E>(&self, events: &[evener_core::segment_worker::Work<E>]) {
         let segment = self.known.lock().checkpoint.segment().name();
         self.database.suspects.lock().add(segment, events[0].position..=events[events.len() - 1].position);
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use evener_core::{
-    checkpoint::{Changes, Record, Row, Save},
+    effects::checkpoint::{Changes, Record, Row, Save},
     segment::Segment,
 };
 use futures::future::BoxFuture;

@@ -1,8 +1,8 @@
 //! The version and the columns of the tables of checkpoints.
 
 use evener_core::{
-    checkpoint::{Record, Row},
-    id::{ClusterId, Epoch, Position},
+    common::id::{ClusterId, Epoch, Position},
+    effects::checkpoint::{Record, Row},
     segment::Segment,
 };
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 use std::error::Error as StdError;
 
 use evener_core::{
-    checkpoint::{Changes, Record, Row, Save},
+    effects::checkpoint::{Changes, Record, Row, Save},
     segment::Segment,
 };
 use futures::future::BoxFuture;
@@ -29,7 +29,7 @@ pub enum CommitError {
     Unknown(Cause),
 }
 
-/// The tables of [`evener_core::checkpoint`], as claims use them.
+/// The tables of [`evener_core::effects::checkpoint`], as claims use them.
 pub trait Tables: Send + Sync {
     /// Passes the rows and records that concern a segment to a rule and makes its changes, in a transaction that keeps
     /// all other claims of the processor out. Creates the tables if they do not exist.

@@ -4,9 +4,11 @@ use std::{mem::take, sync::Arc};
 
 use evener_core::{
     command::DEADLINES,
-    criteria::{Criteria, Criterion},
-    processor::OnError,
-    sequence::{Sequencing, component},
+    events::criteria::{Criteria, Criterion},
+    processor::{
+        OnError,
+        sequence::{Sequencing, component},
+    },
 };
 
 use super::Processor;
@@ -255,7 +257,7 @@ impl<S> Processor<S> {
 
     /// Sets the context by its id. Unlike [`context`](Self::context), it does not create a missing one.
     #[doc(hidden)]
-    pub fn in_context(mut self, context: evener_core::id::ContextId) -> Self {
+    pub fn in_context(mut self, context: evener_core::common::id::ContextId) -> Self {
         self.definition.context = context;
         self.contexts.clear();
         self

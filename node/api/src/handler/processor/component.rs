@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use evener_core::sequence::Sequencing;
+use evener_core::processor::sequence::Sequencing;
 
 use super::Processor;
 use crate::{

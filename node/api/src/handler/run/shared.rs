@@ -6,8 +6,8 @@ use std::{
 };
 
 use evener_core::{
-    checkpoint::{SHARED_EVENTS_MAX, next_shared},
-    worker::{Fault, FaultKind, Work},
+    effects::checkpoint::{SHARED_EVENTS_MAX, next_shared},
+    segment_worker::{Fault, FaultKind, Work},
 };
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! Runs against runners that record their calls.
 
-use evener_core::id::Position;
-use evener_core::id::SegmentId;
+use evener_core::common::id::Position;
+use evener_core::common::id::SegmentId;
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 

@@ -2,9 +2,11 @@
 //! database.
 
 use evener_core::{
-    checkpoint::{Changes, NextChange, Record, Row, Save},
-    hash,
-    id::{ClusterId, Epoch, Position},
+    common::{
+        hash,
+        id::{ClusterId, Epoch, Position},
+    },
+    effects::checkpoint::{Changes, NextChange, Record, Row, Save},
     segment::Segment,
 };
 use parking_lot::Mutex;

@@ -1,6 +1,6 @@
 //! The requests of gRPC, for fuzz tests.
 
-use evener_core::fuzz::Decoder;
+use evener_core::common::fuzz::Decoder;
 use prost::Message;
 
 use super::{

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use evener_core::{
-    append::{Expected, Request},
-    criteria::Criteria,
-    event::{DataKind, Event},
-    id::ContextId,
-    read_version::ReadVersion,
+    common::id::ContextId,
+    events::{
+        append::{Expected, Request},
+        criteria::Criteria,
+        event::{DataKind, Event},
+        read_version::ReadVersion,
+    },
 };
 use prost::{
     Message,
@@ -170,11 +172,15 @@ fn put_head(field: u8, len: usize, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use evener_core::{
-        append::{Condition, Expect},
-        criteria::Criterion,
-        id::{Position, Revision},
-        time::Timestamp,
-        tracking::Tracking,
+        common::{
+            id::{Position, Revision},
+            time::Timestamp,
+        },
+        events::{
+            append::{Condition, Expect},
+            criteria::Criterion,
+            tracking::Tracking,
+        },
     };
 
     use super::*;

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use evener_core::{
-    append::{Expect, Expected},
-    id::Revision,
-    time::Timestamp,
-    timer::{Due, NewTimer, Recurrence, TimerChange},
+    common::{id::Revision, time::Timestamp},
+    events::{
+        append::{Expect, Expected},
+        timer::{Due, NewTimer, Recurrence, TimerChange},
+    },
 };
 use uuid::Uuid;
 

@@ -3,13 +3,17 @@
 use std::{borrow::Cow, mem};
 
 use evener_core::{
-    append::{self, Appended, Expect, Expected},
-    context,
-    criteria::{Criteria, Criterion},
-    event::{DataKind, Event, EventContent},
-    id::{ContextId, Position, Revision},
-    time::Timestamp,
-    tracking::Tracking,
+    common::{
+        id::{ContextId, Position, Revision},
+        time::Timestamp,
+    },
+    events::{
+        append::{self, Appended, Expect, Expected},
+        context,
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event, EventContent},
+        tracking::Tracking,
+    },
 };
 use prost::Message;
 use serde_json::value::RawValue;
@@ -36,7 +40,7 @@ pub fn context(name: &str) -> ContextId {
 }
 
 /// Parses the read version of a decision.
-pub fn read_version(text: Option<&str>) -> Result<Option<evener_core::read_version::ReadVersion>, ApiError> {
+pub fn read_version(text: Option<&str>) -> Result<Option<evener_core::events::read_version::ReadVersion>, ApiError> {
     text.map(str::parse).transpose().map_err(|why| ApiError::new(&codes::BAD_BODY, why))
 }
 

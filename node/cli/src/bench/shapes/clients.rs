@@ -11,10 +11,12 @@ use evener::{
     internal::ReadEvents,
 };
 use evener_core::{
-    append::{Expect, Expected, Request},
-    event::DataKind,
-    id::{ContextId, Revision},
-    read_version::ReadVersion,
+    common::id::{ContextId, Revision},
+    events::{
+        append::{Expect, Expected, Request},
+        event::DataKind,
+        read_version::ReadVersion,
+    },
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;

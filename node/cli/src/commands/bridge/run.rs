@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evener::{ContextId, Node, Processor, Start, codes, error::ApiError, internal::logs, settings::Sources};
 use evener_brokers::{self as brokers, Broker, Inbound, Outbound, Rejected, Retried, Security};
-use evener_core::context;
+use evener_core::events::context;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Bridge, In, Mode, Out, Retry, Run, Sasl};

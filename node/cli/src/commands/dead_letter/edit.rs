@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use evener_core::{
-    dead_letter::{DeadLetterEdit, Payload, SequenceKey},
-    event::DataKind,
-    id::Position,
+    common::id::Position,
+    events::event::DataKind,
+    processor::dead_letter::{DeadLetterEdit, Payload, SequenceKey},
 };
 
 use super::{component_id, listed};

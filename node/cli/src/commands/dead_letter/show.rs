@@ -1,6 +1,6 @@
 //! `evener dead-letter show`: a sequence that is set aside, with its events and the cause of the failure.
 
-use evener_core::id::{ContextId, Position};
+use evener_core::common::id::{ContextId, Position};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -44,14 +44,14 @@ pub(super) fn show(name: &str, sequence: &str, component: Option<&str>, server: 
 fn find(all: Vec<DeadLetter>, name: &str, sequence: &str, component: Option<&str>) -> Result<DeadLetter, ApiError> {
     let is_of =
         |aside: &DeadLetter| component.is_none_or(|name| aside.component.as_ref().is_some_and(|c| c.name == name));
-    all.into_iter().find(|aside| evener_core::conceal::is_same(&aside.sequence, sequence) && is_of(aside)).ok_or_else(
-        || {
+    all.into_iter()
+        .find(|aside| evener_core::events::conceal::is_same(&aside.sequence, sequence) && is_of(aside))
+        .ok_or_else(|| {
             let message = format!("no sequence '{sequence}' of {name} is set aside");
             let hint =
                 format!("`evener dead-letter list {name}` lists them; --sequence '' selects the one without a name");
             ApiError::new(&codes::UNKNOWN_SEQUENCE, message).hint(hint)
-        },
-    )
+        })
 }
 
 /// Returns the context of the processor.

@@ -10,7 +10,7 @@ use evener::{
     error::ApiError,
     internal::{ReadEvents, printable::printable},
 };
-use evener_core::context;
+use evener_core::events::context;
 use futures::{StreamExt, stream};
 
 use super::{PATIENCE, completed, outcome, saved::Saved, send};

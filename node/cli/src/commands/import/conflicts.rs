@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    event::Event,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::event::Event,
 };
 
 use super::entry::{Entry, Fingerprint};

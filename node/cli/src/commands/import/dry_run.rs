@@ -2,7 +2,10 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use evener_core::{context, event::EventContent, id::ContextId, limits::Limits, name};
+use evener_core::{
+    common::{id::ContextId, limits::Limits, name},
+    events::{context, event::EventContent},
+};
 use uuid::Uuid;
 
 use super::entry::{Entry, Fingerprint};

@@ -5,8 +5,8 @@
 //! file, and counting them as already present would lose them.
 
 use evener_core::{
-    event::Event,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::event::Event,
 };
 use uuid::Uuid;
 

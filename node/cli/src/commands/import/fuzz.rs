@@ -3,7 +3,7 @@
 use std::{io::Read, sync::LazyLock};
 
 use clap::{Args, Command, FromArgMatches};
-use evener_core::fuzz::Decoder;
+use evener_core::common::fuzz::Decoder;
 
 use super::{copy_text::Escapes, mapping::Options, reader::read_all};
 

@@ -8,8 +8,8 @@ use std::{
 };
 
 use evener_core::{
-    append::{Expect, Expected},
-    id::{ContextId, Position, Revision},
+    common::id::{ContextId, Position, Revision},
+    events::append::{Expect, Expected},
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;

@@ -1,6 +1,6 @@
 //! Times and numbers as people and databases write them. A value with two possible meanings is refused.
 
-use evener_core::rfc3339;
+use evener_core::common::rfc3339;
 use jiff::{Timestamp, civil::DateTime, fmt::strtime, tz::TimeZone};
 
 use super::record::{Problem, is_json};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
-use evener_core::{processor::OnError, version::full_name};
+use evener_core::processor::{OnError, version::full_name};
 
 use crate::commands::args::{ChangeArgs, name, number_from_1, outcome_line};
 use evener::{

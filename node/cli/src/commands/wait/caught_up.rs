@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use evener_core::id::{ContextId, Position};
+use evener_core::common::id::{ContextId, Position};
 
 use super::{Condition, WaitArgs, leaderless};
 use crate::commands::{args::number, block_on, output::some, processor::aside_text};

@@ -1,6 +1,6 @@
 //! Decisions with an idempotency key.
 
-use evener_core::{append::Appended, context};
+use evener_core::events::{append::Appended, context};
 
 use super::{OfStream, OfTags, decide_on};
 use crate::{

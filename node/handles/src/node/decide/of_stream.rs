@@ -7,10 +7,9 @@ use std::{
 
 use evener_api::internal::{Format, Shape, Unsaved};
 use evener_core::{
-    criteria::Criteria,
-    event::DataKind,
-    id::{ContextId, Position, Revision},
-    process::{AsOf, END_TYPE},
+    common::id::{ContextId, Position, Revision},
+    effects::process::{AsOf, END_TYPE},
+    events::{criteria::Criteria, event::DataKind},
 };
 use tokio::time::Instant;
 

@@ -5,8 +5,8 @@
 
 use evener_api::internal::tags::is_declared;
 use evener_core::{
-    criteria::{Criteria, Criterion},
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::criteria::{Criteria, Criterion},
 };
 use uuid::Uuid;
 

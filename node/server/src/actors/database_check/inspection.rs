@@ -7,9 +7,9 @@ use evener_api::internal::{
     checkpoint::{LogView, unusable},
 };
 use evener_core::{
-    checkpoint::{Changes, ClaimError, Doubt, Receipts, Repair, Row, Shortfall, compare, undecided},
     command::{Command, Outcome, WorkerChange},
-    id::{Epoch, Position, ProcessorId},
+    common::id::{Epoch, Position, ProcessorId},
+    effects::checkpoint::{Changes, ClaimError, Doubt, Receipts, Repair, Row, Shortfall, compare, undecided},
     segment::Segment,
 };
 use parking_lot::Mutex;

@@ -1,11 +1,13 @@
 //! Adds `causationid` and `correlationid` to events and timers.
 
 use evener_core::{
-    causation,
     command::Output,
-    event::{Event, EventContent},
-    limits::Limits,
-    timer,
+    common::limits::Limits,
+    events::{
+        causation,
+        event::{Event, EventContent},
+        timer,
+    },
 };
 
 /// Returns the id of an event as its readers see it.

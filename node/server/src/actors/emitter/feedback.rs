@@ -1,11 +1,13 @@
-//! Stops the reactions by which a handler would [feed on its own events](evener_core::feedback).
+//! Stops the reactions by which a handler would [feed on its own events](evener_core::effects::feedback).
 
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
-    feedback::{Chain, Repetition},
-    id::Position,
-    process::EmitOrigin,
-    version::split,
+    common::id::Position,
+    effects::{
+        feedback::{Chain, Repetition},
+        process::EmitOrigin,
+    },
+    processor::version::split,
 };
 
 use super::{HandlingNode, processes::BUSY_WAIT};

@@ -4,12 +4,11 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::OwnStreams;
 use evener_core::{
-    id::{Epoch, SegmentId},
-    process,
-    sequence::Sequencing,
-    unstored,
-    version::split,
-    worker::{Input, Work},
+    common::id::{Epoch, SegmentId},
+    delivery::unstored,
+    effects::process,
+    processor::{sequence::Sequencing, version::split},
+    segment_worker::{Input, Work},
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 

@@ -8,9 +8,11 @@
 //! | positional, in other contexts | `processor/version/component/CONTEXT/POSITION/ID/number` |
 
 use evener_core::{
-    causation::{CAUSATION, CORRELATION},
-    event::{Event, EventContent},
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{
+        causation::{CAUSATION, CORRELATION},
+        event::{Event, EventContent},
+    },
 };
 use uuid::Uuid;
 

@@ -1,4 +1,4 @@
-//! Applies the [rules of processes](evener_core::process) before and after each call of a process manager.
+//! Applies the [rules of processes](evener_core::effects::process) before and after each call of a process manager.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -9,13 +9,12 @@ use evener_api::internal::OwnStream;
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::{Command, Output},
+    common::id::Position,
+    effects::process::{self, END_TYPE, EmitOrigin},
     erasure::StorageChange,
-    event::Event,
-    id::Position,
-    process::{self, END_TYPE, EmitOrigin},
+    events::{event::Event, timer::Seen},
+    processor::version::{AddedPhase, split},
     state::State,
-    timer::Seen,
-    version::{AddedPhase, split},
 };
 use evener_store::{
     effects::{Cause, Feed},

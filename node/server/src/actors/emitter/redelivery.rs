@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
     command::{Emission, Handled, Output},
-    event::Event,
-    id::{ContextId, LogIndex, Position, ProcessorId},
-    process::EmitOrigin,
+    common::id::{ContextId, LogIndex, Position, ProcessorId},
+    effects::process::EmitOrigin,
+    events::{
+        event::Event,
+        timer::{Pending, transfer},
+    },
+    processor::version::split,
     segment::Segment,
     state::State,
-    timer::{Pending, transfer},
-    version::split,
 };
 use evener_store::{
     EventReader,

@@ -1,10 +1,9 @@
 //! Adds the [`Scope`] of a cause to the ids of its effects.
 
 use evener_core::{
-    event::Event,
-    process::{EmitOrigin, Scope},
+    effects::process::{EmitOrigin, Scope},
+    events::{event::Event, timer::TimerChange},
     state::State,
-    timer::TimerChange,
 };
 use evener_store::{
     effects::{Feed, position_of},

@@ -3,12 +3,16 @@
 use evener_api::internal::timers::{check_event, check_key};
 use evener_cluster::first_due;
 use evener_core::{
-    event::Event,
-    id::{ContextId, Position},
-    limits::Limits,
-    process::EmitOrigin,
-    timer::{self, Due, TimerChange},
-    version::split,
+    common::{
+        id::{ContextId, Position},
+        limits::Limits,
+    },
+    effects::process::EmitOrigin,
+    events::{
+        event::Event,
+        timer::{self, Due, TimerChange},
+    },
+    processor::version::split,
 };
 use evener_store::{events::ReadError, timer::from_record};
 

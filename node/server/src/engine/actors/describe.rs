@@ -5,13 +5,14 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
     claim::Motion,
-    dead_letter,
-    health::{Severity, WorkerState},
-    id::{NodeId, SegmentId},
-    processor::{Processor, SegmentRecord},
+    common::{
+        id::{NodeId, SegmentId},
+        time::Timestamp,
+    },
+    processor::{Processor, SegmentRecord, dead_letter},
+    segment_worker::EventNames,
     state::State,
-    time::Timestamp,
-    worker::EventNames,
+    status::health::{Severity, WorkerState},
 };
 use tokio::time::Instant;
 

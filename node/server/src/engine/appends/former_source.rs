@@ -9,9 +9,11 @@
 use evener_api::internal::NAMED_SOURCE;
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
-    append::{History, Request},
-    event::{EventContent, GivenId},
-    id::{ContextId, FeatureLevel},
+    common::id::{ContextId, FeatureLevel},
+    events::{
+        append::{History, Request},
+        event::{EventContent, GivenId},
+    },
 };
 use evener_store::{
     events::{EventReader, ReadError},

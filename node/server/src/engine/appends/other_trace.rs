@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
-    append::{Appended, Refusal, Request},
-    event::{Event, EventContent},
-    id::Position,
+    common::id::Position,
+    events::{
+        append::{Appended, Refusal, Request},
+        event::{Event, EventContent},
+    },
 };
 use evener_store::events::{EventReader, ReadError};
 use uuid::Uuid;

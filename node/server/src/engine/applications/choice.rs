@@ -1,8 +1,8 @@
-//! Finds the [host](evener_core::host) among the nodes that have a session and are not draining.
+//! Finds the [host](evener_core::membership::host) among the nodes that have a session and are not draining.
 
 use evener_core::{
-    host::{self, HostStatus},
-    id::{NodeId, SessionId},
+    common::id::{NodeId, SessionId},
+    membership::host::{self, HostStatus},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evener_core::{
-    health::{Code, Explained, Finding, Thresholds},
-    plural::some,
+    common::plural::some,
+    status::health::{Code, Explained, Finding, Thresholds},
 };
 
 use crate::{

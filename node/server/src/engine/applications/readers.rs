@@ -7,12 +7,12 @@ use std::{
 };
 
 use evener_core::{
-    context,
+    common::id::{ContextId, Position},
     erasure::{
         StorageChange,
         retention::{READERS_MAX, Reader, RetentionChange},
     },
-    id::{ContextId, Position},
+    events::context,
     state::State,
 };
 use tokio::{

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    context,
-    id::{ContextId, NodeId, Position},
-    time::Timestamp,
+    common::{
+        id::{ContextId, NodeId, Position},
+        time::Timestamp,
+    },
+    events::context,
 };
 use serde_json::json;
 use tokio::time::timeout;

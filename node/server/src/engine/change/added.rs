@@ -4,11 +4,12 @@ use std::{collections::BTreeMap, ops::Range};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    criteria::Criteria,
-    id::{ContextId, Position, ProcessorId},
-    past::Former,
-    plural::some,
-    processor::DefinitionEdit,
+    common::{
+        id::{ContextId, Position, ProcessorId},
+        plural::some,
+    },
+    events::criteria::Criteria,
+    processor::{DefinitionEdit, past::Former},
     state::State,
 };
 use evener_store::{

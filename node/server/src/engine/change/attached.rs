@@ -6,8 +6,7 @@ use std::time::Duration;
 use evener_core::{
     command::{self, Command, Outcome, WorkerChange},
     erasure::StorageChange,
-    processor::Handler,
-    version::split,
+    processor::{Handler, version::split},
 };
 
 use crate::{

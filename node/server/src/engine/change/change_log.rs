@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{command::Selection, dead_letter::SequenceKey, id::Position, state::State};
+use evener_core::{command::Selection, common::id::Position, processor::dead_letter::SequenceKey, state::State};
 
 use super::Done;
 use crate::{

@@ -2,8 +2,7 @@
 
 use evener_core::{
     command::{Change, Command, DeadLetterChange, Mark, Operate, Preview},
-    id::FeatureLevel,
-    plural::some,
+    common::{id::FeatureLevel, plural::some},
     state::State,
 };
 use uuid::Uuid;

@@ -1,8 +1,8 @@
 //! Changes of dead letters whose processor calls no handler now.
 
 use evener_core::{
+    processor::version::{Role, split},
     state::State,
-    version::{Role, split},
 };
 
 use crate::{

@@ -1,9 +1,11 @@
-//! Applies and records what workers [declare](evener_core::declaration).
+//! Applies and records what workers [declare](evener_core::processor::declaration).
 
 use evener_core::{
     command::{Command, WorkerChange},
-    declaration::{Policy, Types},
-    processor::DefinitionEdit,
+    processor::{
+        DefinitionEdit,
+        declaration::{Policy, Types},
+    },
 };
 
 use super::propose;

@@ -2,9 +2,9 @@
 
 use evener_api::internal::{Answer, Verb};
 use evener_core::{
+    access::principal::Principal,
     command::{Change, Command, Operate, Outcome},
-    id::NodeId,
-    principal::Principal,
+    common::id::NodeId,
     state::State,
 };
 use uuid::Uuid;

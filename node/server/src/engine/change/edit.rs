@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use evener_core::{
     command,
-    dead_letter::{DeadLetterEdit, Payload},
-    declaration::{Policy, Types},
-    event::{DataKind, Event},
-    id::FeatureLevel,
-    processor::{CannotKeep, Definition, DefinitionEdit, InvalidDefinition, Kept},
+    common::id::FeatureLevel,
+    events::event::{DataKind, Event},
+    processor::{
+        CannotKeep, Definition, DefinitionEdit, InvalidDefinition, Kept,
+        dead_letter::{DeadLetterEdit, Payload},
+        declaration::{Policy, Types},
+    },
 };
 use serde_json::value::RawValue;
 

@@ -3,11 +3,10 @@
 
 use evener_core::{
     command::{Command, WorkerChange},
-    context,
-    id::ContextId,
-    processor::Definition,
+    common::id::ContextId,
+    events::context,
+    processor::{Definition, version::split},
     state::State,
-    version::split,
 };
 
 use crate::{api::Change, codes, engine::local::Engine, error::ApiError};

@@ -2,8 +2,10 @@
 
 use evener_core::{
     command,
-    id::FeatureLevel,
-    limits::{LimitName, Limits},
+    common::{
+        id::FeatureLevel,
+        limits::{LimitName, Limits},
+    },
 };
 
 use super::{Done, perform};

@@ -2,13 +2,17 @@
 
 use evener_core::{
     command::{Change, DeadLetterChange},
-    context,
-    dead_letter::{DeadLetterEdit, SetAside},
-    id::{ContextId, Position},
-    plural::some,
-    processor::{Definition, Processor, Start},
+    common::{
+        id::{ContextId, Position},
+        plural::some,
+    },
+    events::context,
+    processor::{
+        Definition, Processor, Start,
+        dead_letter::{DeadLetterEdit, SetAside},
+        version::split,
+    },
     state::State,
-    version::split,
 };
 
 /// The consequence of giving up events in a context with a retention period.

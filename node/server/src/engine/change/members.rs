@@ -3,8 +3,7 @@
 use evener_cluster::Status;
 use evener_core::{
     command::{Change as To, Preview},
-    id::NodeId,
-    shell::quoted,
+    common::{id::NodeId, shell::quoted},
     state::{ChangeKind, Goal, State},
 };
 
@@ -20,7 +19,7 @@ use crate::{
 pub(super) fn how_to_join(engine: &Engine, peer: &str) -> String {
     let (there, here, cluster) = (quoted(peer), quoted(engine.cluster().peer_addr()), engine.cluster().id());
     let is_embedded = engine.cluster().with_state(|state, _| state.members.keys().any(|it| state.embeds_handlers(*it)));
-    let program = evener_core::health::node_program(is_embedded);
+    let program = evener_core::status::health::node_program(is_embedded);
     format!(
         "the node at {peer} joins once it is started with: {program} --peer-listen {there} --join {here} --cluster \
          {cluster}"

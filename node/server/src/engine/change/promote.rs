@@ -3,10 +3,9 @@
 use evener_api::internal::{check_promotion, promoted_version};
 use evener_core::{
     command::{self, Command, Preview, WorkerChange},
-    id::ProcessorId,
-    plural::some,
+    common::{id::ProcessorId, plural::some},
+    processor::version::{AddedPhase, Role, full_name, split},
     state::State,
-    version::{AddedPhase, Role, full_name, split},
 };
 
 use uuid::Uuid;

@@ -4,13 +4,17 @@ use evener_api::internal::{PageSize, TimeRange, reset_change, reset_target};
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::{self, Mark, Preview},
+    common::{
+        id::{Epoch, Position, ProcessorId},
+        plural::some,
+    },
     coordinator::STALLED,
-    id::{Epoch, Position, ProcessorId},
-    plural::some,
-    processor::{Processor, SegmentRecord},
-    replay::{Replay, ReplayPhase, ResetTo},
+    processor::{
+        Processor, SegmentRecord,
+        replay::{Replay, ReplayPhase, ResetTo},
+        version::Role,
+    },
     state::State,
-    version::Role,
 };
 use evener_store::{
     EventReader,

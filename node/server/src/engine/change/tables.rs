@@ -3,7 +3,10 @@
 
 use bytes::Bytes;
 use evener_api::internal::reset_needs_hook;
-use evener_core::{id::NodeId, processor::Handler, replay::ResetTo};
+use evener_core::{
+    common::id::NodeId,
+    processor::{Handler, replay::ResetTo},
+};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 

@@ -2,12 +2,16 @@
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    append::{History, Request},
-    criteria::Criteria,
+    common::{
+        id::{ClusterId, ContextId, LogIndex},
+        time::Timestamp,
+    },
     erasure::{self, StorageChange, requests::RequestsChange},
-    event::Event,
-    id::{ClusterId, ContextId, LogIndex},
-    time::Timestamp,
+    events::{
+        append::{History, Request},
+        criteria::Criteria,
+        event::Event,
+    },
 };
 use evener_store::history::HistorySearch;
 use futures::future::join_all;

@@ -4,16 +4,18 @@ use std::io;
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    context,
+    common::{
+        id::{ContextId, Position},
+        plural::some,
+        time::Timestamp,
+    },
     erasure::{
         Erase,
         requests::{ErasurePlan, Selector},
         snapshot_context,
     },
-    id::{ContextId, Position},
-    plural::some,
+    events::context,
     state::State,
-    time::Timestamp,
 };
 use evener_store::{
     EventReader,

@@ -4,12 +4,12 @@ use std::{ops::Range, time::Duration};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    context,
+    common::id::{ContextId, Position},
     erasure::{
         Erase,
         requests::{ErasurePlan, Selector},
     },
-    id::{ContextId, Position},
+    events::context,
     processor::Processor,
     state::{DeliveryStatus, Routed, State},
 };

@@ -2,8 +2,8 @@
 
 use evener_cluster::Selector;
 use evener_core::{
+    common::id::{ContextId, Position},
     erasure::requests::Mark,
-    id::{ContextId, Position},
 };
 use uuid::Uuid;
 

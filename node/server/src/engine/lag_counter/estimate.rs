@@ -4,12 +4,9 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use evener_core::{
-    hash,
-    id::Position,
-    processor::Processor,
+    common::{hash, id::Position, time::Timestamp},
+    processor::{Processor, sequence::Sequencing},
     segment::{Segment, SegmentSet},
-    sequence::Sequencing,
-    time::Timestamp,
 };
 
 use super::{

@@ -8,12 +8,13 @@ use std::{
 };
 
 use evener_core::{
-    event::Event,
-    id::{Generation, Position},
+    common::{
+        id::{Generation, Position},
+        time::Timestamp,
+    },
+    events::event::Event,
     processor::{Definition, Processor},
-    segment::{Segment, SegmentSet},
-    time::Timestamp,
-    token::Item,
+    segment::{Segment, SegmentSet, token::Item},
 };
 use evener_store::{
     EventReader,

@@ -1,10 +1,12 @@
 //! Finds the position that corresponds to a time.
 
 use evener_core::{
-    criteria::Criteria,
+    common::{
+        id::{ContextId, Position},
+        time::Timestamp,
+    },
     erasure::retention::TimeResets,
-    id::{ContextId, Position},
-    time::Timestamp,
+    events::criteria::Criteria,
 };
 use evener_store::{
     EventReader,

@@ -1,12 +1,13 @@
 //! Tests of operations: lists with reasons, and repeated changes.
 
 use evener_core::{
-    command::{Admit, Begin},
-    id::{FeatureLevel, Incarnation, NodeId},
-    reason::Existing,
-    session::RUNS_PROGRAMS,
+    command::{Admit, Begin, reason::Existing},
+    common::{
+        id::{FeatureLevel, Incarnation, NodeId},
+        time::Timestamp,
+    },
+    membership::session::RUNS_PROGRAMS,
     state::{self, ChangeKind},
-    time::Timestamp,
 };
 
 use super::*;

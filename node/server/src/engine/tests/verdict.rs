@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_api::internal::Blocker;
-use evener_core::{checkpoint::ClaimError, replay::ResetTo};
+use evener_core::{effects::checkpoint::ClaimError, processor::replay::ResetTo};
 use tokio::time::Instant;
 
 use super::*;

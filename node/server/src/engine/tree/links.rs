@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use evener_core::{
-    causation::{self, CAUSATION},
-    event::Event,
-    id::{ContextId, Position, ProcessorId},
-    process::EmitOrigin,
+    common::id::{ContextId, Position, ProcessorId},
+    effects::process::EmitOrigin,
+    events::{
+        causation::{self, CAUSATION},
+        event::Event,
+    },
 };
 use evener_store::{
     Stored,

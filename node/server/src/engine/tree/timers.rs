@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use evener_core::{
-    conceal::concealed,
-    criteria::{Criteria, Criterion},
-    id::ContextId,
-    process::EmitOrigin,
-    time::Timestamp,
-    timer::{
-        dropped::{self, Dropped},
-        record,
+    common::{id::ContextId, time::Timestamp},
+    effects::process::EmitOrigin,
+    events::{
+        conceal::concealed,
+        criteria::{Criteria, Criterion},
+        timer::{
+            dropped::{self, Dropped},
+            record,
+        },
     },
 };
 use evener_store::{

@@ -3,9 +3,11 @@
 use std::{fs, path::Path};
 
 use evener_core::{
-    event::{DataKind, Event},
-    id::{Epoch, Position},
-    time::Timestamp,
+    common::{
+        id::{Epoch, Position},
+        time::Timestamp,
+    },
+    events::event::{DataKind, Event},
 };
 
 use super::*;

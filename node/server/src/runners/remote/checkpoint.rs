@@ -1,6 +1,6 @@
 //! Events that take effect in the database of a connected worker exactly once. The node that owns the segment applies
-//! the rules of [`evener_core::checkpoint`], as it does for its own handlers. The worker reads and changes the tables
-//! for it, and stores the progress that the node sends with each event.
+//! the rules of [`evener_core::effects::checkpoint`], as it does for its own handlers. The worker reads and changes the
+//! tables for it, and stores the progress that the node sends with each event.
 //!
 //! If the worker is lost before it answers, the outcome of its transaction is unknown. The next worker to connect is
 //! asked for the tables; these say whether the event was handled, and a transaction that is still open cannot be
@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use evener_api::internal::{Cause, ClaimRule, Failure, Tables, Timing};
 use evener_core::{
-    checkpoint::{Changes, Save},
-    id::SegmentId,
+    common::id::SegmentId,
+    effects::checkpoint::{Changes, Save},
     segment::Segment,
 };
 use futures::future::BoxFuture;

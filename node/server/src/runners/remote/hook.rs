@@ -1,7 +1,7 @@
 //! The hooks of a replay in connected workers.
 
 use evener_api::internal::{Failure, SequenceGuard};
-use evener_core::{checkpoint::Save, replay::ReplayPhase};
+use evener_core::{effects::checkpoint::Save, processor::replay::ReplayPhase};
 use futures::future::BoxFuture;
 
 use super::{Guard, Needed, Remote, Task};

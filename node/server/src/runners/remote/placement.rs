@@ -1,7 +1,8 @@
 //! Which worker gets a segment. A node announces the workers that it can use, the balancer gives it segments for
 //! them, and the node deals those out by their [quotas](evener_core::balance::Layout::quotas).
 //!
-//! A node also announces its [hung](evener_core::responsiveness) workers, so that no other node has to wait for them.
+//! A node also announces its [hung](evener_core::delivery::responsiveness) workers, so that no other node has to wait
+//! for them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,8 +14,8 @@ use evener_api::internal::SequenceLocks;
 use evener_core::{
     balance::{Quotas, deal},
     command::Announcement,
-    id::SegmentId,
-    responsiveness::WorkerStatus,
+    common::id::SegmentId,
+    delivery::responsiveness::WorkerStatus,
 };
 use parking_lot::Mutex;
 use tokio::{

@@ -1,11 +1,11 @@
-//! Workers as the places of [`evener_core::blame`]: which ones are connected, and which of them are ejected.
+//! Workers as the places of [`evener_core::processor::blame`]: which ones are connected, and which of them are ejected.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use evener_core::{blame::PlaceId, evidence::Workers};
+use evener_core::{delivery::evidence::Workers, processor::blame::PlaceId};
 
 use super::RemoteWorkers;
 

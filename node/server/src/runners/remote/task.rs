@@ -3,11 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
-    blame::PlaceId,
-    checkpoint::{Changes, Record, Row, Save},
+    common::id::SegmentId,
     coordinator::Hook,
-    declaration::{NamedBy, Types},
-    id::SegmentId,
+    effects::checkpoint::{Changes, Record, Row, Save},
+    processor::{
+        blame::PlaceId,
+        declaration::{NamedBy, Types},
+    },
     segment::Segment,
 };
 
@@ -25,7 +27,7 @@ const NAME_BYTES_MAX: u32 = 128;
 
 /// Returns the name that the status shows for a worker.
 pub(crate) fn worker_name(given: &str) -> String {
-    evener_core::dead_letter::truncate(&given.replace(char::is_control, " "), NAME_BYTES_MAX)
+    evener_core::processor::dead_letter::truncate(&given.replace(char::is_control, " "), NAME_BYTES_MAX)
 }
 
 /// Tells who has named a type, as the log says now.

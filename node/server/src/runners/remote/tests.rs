@@ -1,7 +1,7 @@
 //! Tests of connected workers, as the stream uses them.
 
 use evener_api::internal::{SequenceLocks, sample::delivery};
-use evener_core::id::Position;
+use evener_core::common::id::Position;
 use tokio::{
     task::JoinHandle,
     time::{Instant, timeout},
@@ -28,7 +28,7 @@ impl Node {
                 "p",
                 "n1",
                 ANSWER_WAIT,
-                Box::new(|_| Some(evener_core::declaration::NamedBy::Processor)),
+                Box::new(|_| Some(evener_core::processor::declaration::NamedBy::Processor)),
             ),
             workers,
             locks: SequenceLocks::default(),
@@ -195,12 +195,17 @@ async fn the_rows_that_a_worker_sends_are_limited() {
     let workers = RemoteWorkers::default();
     let mut connection = workers.connect("p", 1, Abilities { checkpoint: true, ..Abilities::default() }).unwrap();
     let remote = workers
-        .runner("p", "n1", Duration::from_secs(60), Box::new(|_| Some(evener_core::declaration::NamedBy::Processor)))
+        .runner(
+            "p",
+            "n1",
+            Duration::from_secs(60),
+            Box::new(|_| Some(evener_core::processor::declaration::NamedBy::Processor)),
+        )
         .remote;
     let segment = evener_core::segment::Segment { id: 0, mask: 0 };
     let asking = tokio::spawn(async move { remote.ask(Task::Claim(segment, None), None).await.ok() });
     let (number, _) = connection.next().await.unwrap();
-    let record = evener_core::checkpoint::Record { position: Position(1), hash: 2, handled: false };
+    let record = evener_core::effects::checkpoint::Record { position: Position(1), hash: 2, handled: false };
     let part = |rows| CheckpointTables { records: vec![record; rows], ..CheckpointTables::default() };
     assert!(connection.add_part(number, part(TABLE_ROWS_MAX)) && connection.add_part(number, part(1)));
     assert_eq!(connection.rows_kept(number), TABLE_ROWS_MAX);
@@ -253,7 +258,7 @@ async fn p6_a_lost_event_keeps_its_place_if_another_one_of_its_run_finds_no_work
     drop(worker);
     let verdicts = futures::future::try_join_all(handling).await.unwrap();
     assert!(matches!(&verdicts[..], [Verdict::Retry { .. }, Verdict::Unable { .. }]), "{verdicts:?}");
-    let mut call = evener_core::blame::Attempted::default();
+    let mut call = evener_core::processor::blame::Attempted::default();
     timing.describe(&mut call);
     assert!(call.is_lost && call.place.is_some(), "{call:?}");
 }

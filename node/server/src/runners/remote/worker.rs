@@ -9,11 +9,13 @@ use std::{
 
 use evener_api::internal::TimerSink;
 use evener_core::{
-    blame::PlaceId,
     command::DEADLINES,
-    id::{Position, SegmentId},
-    responsiveness::{Given, Responsiveness, WorkerStatus},
-    time::Moment,
+    common::{
+        id::{Position, SegmentId},
+        time::Moment,
+    },
+    delivery::responsiveness::{Given, Responsiveness, WorkerStatus},
+    processor::blame::PlaceId,
 };
 use parking_lot::Mutex;
 use tokio::{

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::http::{HeaderMap, StatusCode, header::RETRY_AFTER};
 use evener_api::internal::cause;
-use evener_core::blame::{Refusal, Sign};
+use evener_core::processor::blame::{Refusal, Sign};
 use serde::Deserialize as _;
 use serde_json::Value;
 

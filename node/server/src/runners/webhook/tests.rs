@@ -11,9 +11,11 @@ use axum::{
     routing::post,
 };
 use evener_core::{
-    event::{DataKind, Event},
-    id::{Epoch, Generation, Position, SegmentId},
-    time::Timestamp,
+    common::{
+        id::{Epoch, Generation, Position, SegmentId},
+        time::Timestamp,
+    },
+    events::event::{DataKind, Event},
 };
 use tokio::{net::TcpListener, sync::mpsc};
 

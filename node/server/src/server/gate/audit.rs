@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, mem, net::IpAddr, time::Duration};
 
 use evener_api::internal::Verb;
-use evener_core::{access::RateLimiter, conceal::concealed};
+use evener_core::{access::RateLimiter, events::conceal::concealed};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use serde_json::{Map, Value, json};

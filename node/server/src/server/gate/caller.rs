@@ -12,15 +12,19 @@ use std::{
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service, Verb, mismatch};
 use evener_cluster::tenant::{PoolPermit, work_for};
 use evener_core::{
-    append::{self, Appended},
-    event::EventContent,
-    fairness::Tenant,
-    id::{ContextId, Position},
-    limits::Limits,
-    principal::Principal,
-    read_version::ReadVersion,
+    access::principal::Principal,
+    common::{
+        fairness::Tenant,
+        id::{ContextId, Position},
+        limits::Limits,
+    },
+    events::{
+        append::{self, Appended},
+        event::EventContent,
+        read_version::ReadVersion,
+    },
+    processor::version::{full_name, split},
     state::Scope,
-    version::{full_name, split},
 };
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -234,12 +238,15 @@ impl Caller {
     }
 
     /// Returns the latest round of erasures.
-    pub(crate) fn erasure_round(&self) -> Option<evener_core::id::LogIndex> {
+    pub(crate) fn erasure_round(&self) -> Option<evener_core::common::id::LogIndex> {
         Some(self.engine()?.cluster().with_state(|state, _| state.storage.round))
     }
 
     /// Waits until that is another one.
-    pub(crate) fn next_erasure(&self, round: Option<evener_core::id::LogIndex>) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn next_erasure(
+        &self,
+        round: Option<evener_core::common::id::LogIndex>,
+    ) -> impl Future<Output = ()> + use<> {
         let (caller, changes) = (self.clone(), self.engine().map(|engine| engine.cluster().changes()));
         async move {
             let Some(mut changes) = changes else { return std::future::pending().await };

@@ -3,11 +3,13 @@
 use evener_api::internal::{AnyRequest, timers};
 use evener_core::{
     access::{AccessToken, Role},
-    append::{self, Expected},
-    id::ContextId,
+    common::id::ContextId,
+    events::{
+        append::{self, Expected},
+        timer::NewTimer,
+    },
     processor::{DefinitionEdit, Handler},
     state::{Scope, State},
-    timer::NewTimer,
 };
 
 use crate::{
@@ -106,7 +108,7 @@ impl Rights<'_> {
             AnyRequest::Change(it) if self.has_deleted(it) => self.need(&[role], Scope::Anything),
             AnyRequest::Change(it) => {
                 self.change(role, &it.what)?;
-                it.emit_to.iter().try_for_each(|name| self.emit_to(evener_core::context::of(name)))
+                it.emit_to.iter().try_for_each(|name| self.emit_to(evener_core::events::context::of(name)))
             }
             AnyRequest::AwaitHandled(it) => self.processor(&[role], &it.name),
             // Its answers quote handlers.

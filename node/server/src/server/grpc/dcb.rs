@@ -17,11 +17,13 @@ use std::collections::BTreeSet;
 
 use evener_api::internal::{ReadEvents, Service as _};
 use evener_core::{
-    append::{self, Appended, Condition},
-    criteria::{Criteria, Criterion},
-    event::{DataKind, Event},
-    id::{ContextId, Position},
-    tracking::Tracking,
+    common::id::{ContextId, Position},
+    events::{
+        append::{self, Appended, Condition},
+        criteria::{Criteria, Criterion},
+        event::{DataKind, Event},
+        tracking::Tracking,
+    },
 };
 use futures::{
     StreamExt, TryStreamExt,

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use evener_core::{
+use evener_core::processor::{
+    Definition, DefinitionEdit, Start,
     declaration::{Policy, Types, types_of},
-    processor::{Definition, DefinitionEdit, Start},
     version::split,
 };
 use serde_json::{Map, Value};

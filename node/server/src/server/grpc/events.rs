@@ -6,7 +6,7 @@ use evener_api::{
     History,
     internal::{ReadEvents, mismatch},
 };
-use evener_core::append::{self, Appended};
+use evener_core::events::append::{self, Appended};
 use futures::{FutureExt, Stream, StreamExt, stream, stream::BoxStream};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -297,7 +297,7 @@ async fn append_group(
 }
 
 /// Returns the position of the next event: what a read of no events has seen.
-pub(super) async fn head(caller: &Caller, context: evener_core::id::ContextId) -> Result<u64, ApiError> {
+pub(super) async fn head(caller: &Caller, context: evener_core::common::id::ContextId) -> Result<u64, ApiError> {
     Ok(caller.get(ask::Read(Read { context, limit: Some(0), ..Read::default() })).await?.to.0)
 }
 

@@ -370,7 +370,7 @@ async fn a_worker_gets_events_and_gives_verdicts() {
         "remote",
         "n1",
         Duration::from_secs(30),
-        Box::new(|_| Some(evener_core::declaration::NamedBy::Processor)),
+        Box::new(|_| Some(evener_core::processor::declaration::NamedBy::Processor)),
     );
     let handled = tokio::spawn(runner.run(delivery(3, 7)));
     let Given::Delivery(got) = next().await.unwrap().unwrap() else { panic!("it is an event") };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evener_api::internal::cause;
 use evener_cluster::tenant::PoolPermit;
-use evener_core::{checkpoint::Save, replay::ReplayPhase};
+use evener_core::{effects::checkpoint::Save, processor::replay::ReplayPhase};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::{Request, Response, Status, Streaming};

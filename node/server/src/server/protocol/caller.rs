@@ -4,9 +4,11 @@ use std::{future::ready, sync::OnceLock, time::Duration};
 
 use evener_api::internal::{ReadEvents, Retry, Service};
 use evener_core::{
-    append::{self, Appended},
-    id::{ContextId, Position},
-    limits::Limits,
+    common::{
+        id::{ContextId, Position},
+        limits::Limits,
+    },
+    events::append::{self, Appended},
 };
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
@@ -54,7 +56,7 @@ impl Caller {
 
     /// Connects a worker with a name to a remote processor. It has the function that names sequences, if there is one.
     pub async fn work(&self, processor: &Processor, name: &str, function: Option<&str>) -> Result<Worker, ApiError> {
-        let exact = evener_core::version::full_name(&processor.name, processor.version);
+        let exact = evener_core::processor::version::full_name(&processor.name, processor.version);
         let (exact, _) = self.retry().run(|| self.gated.offered(&exact)).await?;
         Worker::connect(self.gated.clone(), exact, name, function)
     }

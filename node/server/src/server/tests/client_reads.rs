@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use evener_core::{
-    criteria::{Criteria, Criterion},
-    id::ContextId,
+    common::id::ContextId,
+    events::criteria::{Criteria, Criterion},
 };
 use tokio::time::timeout;
 

@@ -5,9 +5,11 @@ use std::{future::pending, sync::Arc, time::Duration};
 use axum::{Router, routing::get};
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service};
 use evener_core::{
-    append::{self, Appended},
-    event::Event,
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{
+        append::{self, Appended},
+        event::Event,
+    },
 };
 use futures::future::join_all;
 use tokio::{

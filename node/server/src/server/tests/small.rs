@@ -4,10 +4,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use evener_api::internal::{AnyReply, AnyRequest, Pending, ReadEvents, Service};
 use evener_core::{
-    append::{Appended, Refusal},
-    event::Event,
-    id::{ContextId, Position, Revision},
-    time::Timestamp,
+    common::{
+        id::{ContextId, Position, Revision},
+        time::Timestamp,
+    },
+    events::{
+        append::{Appended, Refusal},
+        event::Event,
+    },
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -10,12 +10,11 @@ use std::{
 
 use evener_api::internal::sequence_of;
 use evener_core::{
+    common::{hash, id::Position},
     coordinator::{Bounds, Coordinator, Effect, Hook, Input, ProcessorView, WorkerId},
-    hash,
-    id::Position,
+    processor::sequence::Sequencing,
     segment::{Segment, SegmentSet},
-    sequence::Sequencing,
-    worker::{self, EventNames as _, Work},
+    segment_worker::{self, EventNames as _, Work},
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -146,7 +145,7 @@ impl Driver {
             self.queue.push_back(match target {
                 Target::Coordinator => Message::Coordinator(Input::Woken),
                 Target::Tick => Message::Coordinator(Input::Tick),
-                Target::Worker(id) => Message::Worker(id, worker::Input::Woken),
+                Target::Worker(id) => Message::Worker(id, segment_worker::Input::Woken),
             });
         }
         self.take_queued();
@@ -203,7 +202,7 @@ impl Driver {
         }
     }
 
-    fn step_worker(&mut self, id: WorkerId, input: worker::Input<Arc<LogEvent>>) {
+    fn step_worker(&mut self, id: WorkerId, input: segment_worker::Input<Arc<LogEvent>>) {
         if let Some(worker) = self.workers.get_mut(&id) {
             worker.step(input, &mut self.queue, &mut self.timers);
         }
@@ -222,12 +221,12 @@ impl Driver {
                 let worker = RunningWorker::new(id, settings, self.reset.clone(), self.program.clone());
                 self.workers.insert(id, worker);
             }
-            Effect::Feed(id, works) => self.step_worker(id, worker::Input::Feed(works)),
+            Effect::Feed(id, works) => self.step_worker(id, segment_worker::Input::Feed(works)),
             Effect::UpdateSetAside(id, settled, sequences) => {
-                self.step_worker(id, worker::Input::SetAside { settled, sequences });
+                self.step_worker(id, segment_worker::Input::SetAside { settled, sequences });
             }
-            Effect::SetPaused(id, paused) => self.step_worker(id, worker::Input::SetPaused(paused)),
-            Effect::Drain(id) => self.step_worker(id, worker::Input::Drain),
+            Effect::SetPaused(id, paused) => self.step_worker(id, segment_worker::Input::SetPaused(paused)),
+            Effect::Drain(id) => self.step_worker(id, segment_worker::Input::Drain),
             // Its handlers are cancelled.
             Effect::Stop(id) => drop(self.workers.remove(&id)),
             Effect::RequestTick => self.timers.wake_at(Target::Tick, self.program.now().after(TICK)),

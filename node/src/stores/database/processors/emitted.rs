@@ -1,9 +1,11 @@
 //! Stores the events that handlers have emitted.
 
 use evener_core::{
-    append::Request,
-    event::{Event, EventContent},
-    id::{ContextId, Position},
+    common::id::{ContextId, Position},
+    events::{
+        append::Request,
+        event::{Event, EventContent},
+    },
 };
 
 use crate::{

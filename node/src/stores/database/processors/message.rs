@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use evener_core::{
+    common::id::Position,
     coordinator::{self, WorkerId},
-    id::Position,
-    worker,
+    segment_worker,
 };
 use tokio::sync::mpsc;
 
@@ -22,7 +22,7 @@ pub(super) enum Message {
     /// An input of the coordinator.
     Coordinator(coordinator::Input<Arc<LogEvent>>),
     /// An input of a worker.
-    Worker(WorkerId, worker::Input<Arc<LogEvent>>),
+    Worker(WorkerId, segment_worker::Input<Arc<LogEvent>>),
 }
 
 /// Sends messages to the driver. Each is the answer to something that the driver began, or one of a few watches, so

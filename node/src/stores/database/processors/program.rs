@@ -5,16 +5,19 @@ use std::{sync::Arc, time::Duration};
 use evener_api::internal::{DeadLetterHost, Emitted, Handlers, Host, NextDeadLetter, SegmentCheckpoint, fault_of};
 use evener_core::{
     command::{DEFAULT_DEADLINE, SequenceLease},
-    criteria::Criteria,
-    dead_letter::SequenceKey,
-    event::Event,
-    feedback::{Chain, Repetition},
-    id::{Epoch, NodeId, Position, ProcessorId},
-    processor::Definition,
+    common::{
+        id::{Epoch, NodeId, Position, ProcessorId},
+        time::Moment,
+    },
+    effects::feedback::{Chain, Repetition},
+    events::{criteria::Criteria, event::Event},
+    processor::{
+        Definition,
+        dead_letter::SequenceKey,
+        version::{Role, split},
+    },
     segment::Segment,
-    time::Moment,
-    version::{Role, split},
-    worker::Fault,
+    segment_worker::Fault,
 };
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -137,7 +140,7 @@ impl Program {
         }
     }
 
-    /// Returns how a reaction to an event would continue a [loop](evener_core::feedback).
+    /// Returns how a reaction to an event would continue a [loop](evener_core::effects::feedback).
     async fn repetition(&self, handled: &LogEvent, reaction: &[Event]) -> Result<Option<Repetition>, String> {
         let is_named = self.runner.names_type(handled.kind())
             || self.definition.criteria.0.iter().flat_map(|item| &item.types).any(|it| it == handled.kind());

@@ -4,12 +4,12 @@
 use std::{slice, sync::Arc, time::Duration};
 
 use evener_core::{
-    append::{Append, Appended},
     balance::plan,
     command::{Advance, Assign, Command, Emission, Emit, HandOver, Handled, Outcome, Progress, RefusalReason, Stale},
+    common::id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
     coordinator::{Hook, Input},
-    id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
-    replay::Committed,
+    events::append::{Append, Appended},
+    processor::replay::Committed,
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},

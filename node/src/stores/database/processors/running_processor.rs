@@ -7,10 +7,9 @@ use evener_api::internal::{
 };
 use evener_core::{
     command::{Change, DeadLetterChange, Selection},
-    id::SegmentId,
-    replay::ResetTo,
+    common::id::SegmentId,
+    processor::{replay::ResetTo, version::Role},
     state::State,
-    version::Role,
 };
 use evener_server::internal::dead_letters_of;
 use tokio::time::sleep;

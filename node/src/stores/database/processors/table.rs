@@ -7,12 +7,16 @@ use std::sync::Arc;
 
 use evener_core::{
     command::{Change as OperatorsChange, Command, Entry, Operate, Outcome},
-    id::{ClusterId, FeatureLevel, LogIndex, Position, ProcessorId, SessionId},
-    limits::Limits,
-    processor::Definition,
+    common::{
+        id::{ClusterId, FeatureLevel, LogIndex, Position, ProcessorId, SessionId},
+        limits::Limits,
+    },
+    events::tail::Tail,
+    processor::{
+        Definition,
+        version::{Role, split},
+    },
     state::{Context, IssuedIds, State},
-    tail::Tail,
-    version::{Role, split},
 };
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::watch;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::{coordinator::WorkerId, time::Moment};
+use evener_core::{common::time::Moment, coordinator::WorkerId};
 
 /// Who is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

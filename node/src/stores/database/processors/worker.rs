@@ -9,7 +9,7 @@ use evener_core::{
         WorkerId,
     },
     segment::Segment,
-    worker::{Effect, Input, Settings},
+    segment_worker::{Effect, Input, Settings},
 };
 use futures::FutureExt;
 use tokio::task::JoinSet;

@@ -1,7 +1,7 @@
 //! The next version of a processor, while another program replaces the present one by it.
 
 use evener_api::internal::Handlers;
-use evener_core::{command::Change, version::Promote};
+use evener_core::{command::Change, processor::version::Promote};
 use sqlx::PgPool;
 
 use super::*;

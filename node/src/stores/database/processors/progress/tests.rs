@@ -2,12 +2,10 @@
 
 use evener_core::{
     command::{Handled, TokenMove},
-    criteria::Criteria,
-    event::Event,
-    id::{ContextId, ProcessorId},
-    processor::{Definition, Handler, OnError, Start},
+    common::id::{ContextId, ProcessorId},
+    events::{criteria::Criteria, event::Event},
+    processor::{Definition, Handler, OnError, Start, sequence::Sequencing},
     segment::Segment,
-    sequence::Sequencing,
 };
 use sqlx::PgPool;
 

@@ -1,0 +1,7 @@
+//! What a node decides around its calls of handlers: which processors an entry wakes, whether an event must wait, and
+//! whether a node or worker still gets events.
+
+pub mod evidence;
+pub mod interest;
+pub mod responsiveness;
+pub mod unstored;

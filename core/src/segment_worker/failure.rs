@@ -1,0 +1,137 @@
+//! What a failure makes of an event: a dead letter, a skipped event, or a stall of its segment.
+
+use super::{EventNames, FLOOD_REST, Fault, FaultKind, Flood, Phase, SetAsideSequence, Work, Worker};
+use crate::{
+    command::DeadLetterMove,
+    common::{
+        id::{Epoch, SegmentId},
+        time::Moment,
+    },
+    processor::{
+        OnError,
+        dead_letter::{Failure, NO_HANDLER_WAIT, truncate},
+    },
+};
+
+impl<T: EventNames + Clone> Worker<T> {
+    /// Handles the failure of an event. Returns whether the event is done; otherwise it blocks the segment.
+    pub(super) fn failed(&mut self, now: Moment, work: Work<T>, attempt: u32, fault: Fault) -> bool {
+        let Some((segment, epoch)) = self.settings.claim else { return false };
+        let waits = match fault.kind {
+            FaultKind::Deferred => {
+                self.report_queued(work);
+                return true;
+            }
+            FaultKind::Unable | FaultKind::Outage | FaultKind::NoHandler => true,
+            FaultKind::SetAside | FaultKind::Skip => false,
+            FaultKind::Retry | FaultKind::Doubted | FaultKind::Left => self.settings.on_error == OnError::Stop,
+        };
+        if waits {
+            self.stall(now, segment, epoch, work, attempt, fault);
+            return false;
+        }
+        self.done += 1;
+        if attempt > 1 {
+            self.dead_letters.push(DeadLetterMove::Resume { segment, epoch, position: work.position });
+        }
+        if fault.kind == FaultKind::Skip {
+            let (position, sequence) = (work.position, self.sequence_of(&work));
+            self.dead_letters.push(DeadLetterMove::Skipped { segment, epoch, sequence, position });
+            return true;
+        }
+        let cause = fault.cause.clone();
+        let failure = self.failure(self.attempt_seen(attempt), fault);
+        self.flood.failed(now, work.hash);
+        let (position, sequence, kind) = (work.position, self.sequence_of(&work), work.event.kind());
+        // A skipped event is only counted by the log: no later event needs to wait for it.
+        if !(self.settings.on_error == OnError::Skip && failure.last) {
+            self.unprocessed.insert(sequence.clone(), self.reports + 1);
+            self.unusual.insert(work.hash);
+        }
+        self.dead_letters.push(DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure });
+        if self.flood.is_one() && self.draining.takes_events() {
+            self.flood = Flood::new(now);
+            self.phase = Phase::Flooded(now.after(FLOOD_REST), cause);
+        }
+        true
+    }
+
+    /// Blocks the segment at this event.
+    fn stall(&mut self, now: Moment, segment: SegmentId, epoch: Epoch, work: Work<T>, attempt: u32, fault: Fault) {
+        let stays = fault.kind == FaultKind::Outage;
+        let (unable, is_uncalled) = (fault.kind.is_unable() && !stays, stays || fault.kind == FaultKind::Unable);
+        // Another node may have a handler for it, and takes the segment over at once.
+        let is_first = fault.kind == FaultKind::NoHandler && attempt == 1;
+        let after = if is_first { Some(NO_HANDLER_WAIT) } else { fault.after };
+        let mut failure = self.failure(attempt + self.unable_stalls, Fault { after, ..fault });
+        // The handler sees the attempts of a segment that stops, so only those count in which it was called.
+        let is_no_attempt = is_uncalled && self.settings.on_error == OnError::Stop;
+        let attempt = attempt - u32::from(is_no_attempt);
+        (failure.attempt, self.unable_stalls) = (attempt, self.unable_stalls + u32::from(is_no_attempt));
+        if stays {
+            // The log moves a claim after a few attempts.
+            failure.attempt = 0;
+        }
+        let (position, until, cause) = (work.position, now.after(failure.wait()), failure.cause.clone());
+        let stall = DeadLetterMove::Stall { segment, epoch, position, failure, unable };
+        if unable {
+            self.held_stall = Some(stall);
+        } else {
+            self.report_stall(stall);
+        }
+        if self.draining.takes_events() {
+            self.phase = Phase::Stalled(work, attempt, until, cause);
+        }
+    }
+
+    pub(super) fn report_stall(&mut self, stall: DeadLetterMove) {
+        self.dead_letters.push(stall);
+        self.unprocessed_stall = Some(self.reports + 1);
+    }
+
+    /// Returns the attempt that the handler receives for an event that blocked the segment. The handler was only called
+    /// before if the segment stops for failures; otherwise it could not be called.
+    pub(super) fn attempt_seen(&self, attempt: u32) -> u32 {
+        if self.settings.on_error == OnError::Stop { attempt } else { 1 }
+    }
+
+    pub(super) fn report_queued(&mut self, work: Work<T>) {
+        let Some((segment, epoch)) = self.settings.claim else { return };
+        let (position, sequence, kind) = (work.position, self.sequence_of(&work), work.event.kind());
+        self.unprocessed.insert(sequence.clone(), self.reports + 1);
+        self.unusual.insert(work.hash);
+        self.dead_letters.push(DeadLetterMove::Queue { segment, epoch, sequence, position, kind });
+        self.done += 1;
+    }
+
+    pub(super) fn failure(&self, attempt: u32, fault: Fault) -> Failure {
+        let backoff = self.settings.backoff;
+        let wait = fault.after.unwrap_or_else(|| backoff.wait(attempt, fault.random));
+        Failure {
+            attempt,
+            cause: truncate(&fault.cause, self.settings.cause_bytes_max),
+            wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+            random: fault.random,
+            last: match fault.kind {
+                FaultKind::SetAside | FaultKind::Skip => true,
+                // A segment that stops is tried without end: only the handler can make it continue.
+                FaultKind::Retry | FaultKind::Left => {
+                    self.settings.on_error != OnError::Stop && attempt >= backoff.attempts
+                }
+                FaultKind::Doubted
+                | FaultKind::Unable
+                | FaultKind::Outage
+                | FaultKind::NoHandler
+                | FaultKind::Deferred => false,
+            },
+        }
+    }
+
+    /// Returns the failure for a dead letter whose handler could not be called: its attempts do not change, and the
+    /// waits double.
+    pub(super) fn unable(&self, waits: &SetAsideSequence, fault: Fault) -> Failure {
+        let wait = fault.after.unwrap_or_else(|| self.settings.backoff.after(waits.wait, fault.random));
+        let fault = Fault { after: Some(wait), ..fault };
+        Failure { attempt: waits.attempts, ..self.failure(waits.attempts + 1, fault) }
+    }
+}

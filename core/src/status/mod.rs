@@ -1,0 +1,4 @@
+//! What operators see: the health verdict and the timeline.
+
+pub mod health;
+pub mod timeline;
