@@ -42,56 +42,40 @@ use self::{
     part::Part,
 };
 
+pub use self::{
+    file::filter_budget::FILTER_BYTES_MAX,
+    files::{PART_EVENTS, PART_NAMES, verify_files},
+    listing::{Listed, Listing},
+    merged::MergedContexts,
+    select::{BackwardSearch, PROBES_MAX, Selected, Wanted},
+    tables::locations::EventLocation,
+    view::IndexView,
+};
 pub(crate) use self::{
     file::{catalog_entries, entries_in},
     hidden::Names,
     lost::Remains,
     name::{ALIAS_BYTES, UNKNOWN_NAME, is_alias, stream_alias},
-    pages::{DIRECTORY, UNFINISHED},
-    table::PREFETCH_READS_MIN,
-};
-pub use self::{
-    files::{PART_EVENTS, PART_NAMES, verify_files},
-    filter_budget::FILTER_BYTES_MAX,
-    listing::{Listed, Listing},
-    locations::EventLocation,
-    merged::MergedContexts,
-    select::{BackwardSearch, PROBES_MAX, Selected, Wanted},
-    view::IndexView,
+    tables::{
+        pages::{DIRECTORY, UNFINISHED},
+        table::PREFETCH_READS_MIN,
+    },
 };
 
-mod catalog;
-mod catalogs;
-pub(crate) mod checksums;
 mod file;
 mod files;
-mod filter;
-mod filter_budget;
-mod floors;
 mod hidden;
-mod id_key;
 mod listing;
-mod locations;
 mod lost;
 mod memory;
 mod merged;
 mod name;
-mod name_table;
-mod pages;
 mod part;
-mod postings;
-mod prefetch;
-mod records;
 mod search;
 mod select;
-mod slots;
-mod source;
 mod starts;
-mod table;
-mod trim;
-mod trimmed;
+pub(crate) mod tables;
 mod view;
-mod write;
 
 #[cfg(test)]
 mod tests;
@@ -314,7 +298,7 @@ impl Index {
                 let floor = parts.floor_at(context, index);
                 parts.with_upgraded(|parts| parts.recent.begin_context(context, head, floor));
             }
-            let checksums: Vec<_> = checksums::of_payload(index, payload).collect();
+            let checksums: Vec<_> = tables::checksums::of_payload(index, payload).collect();
             let additions = parts.recent.contexts[&context].prepare(stored);
             let mut parts = RwLockUpgradableReadGuard::upgrade(parts);
             parts.recent.add(index, recorded, context, stored, &additions);
@@ -401,7 +385,7 @@ impl Index {
         }
         self.in_part(context, from, |part| {
             let (first, to) = (part.first().0, to.min(part.head()));
-            part.locations(&mut (postings::ordinal(from.0 - first)..postings::ordinal(to.0 - first)))
+            part.locations(&mut (tables::postings::ordinal(from.0 - first)..tables::postings::ordinal(to.0 - first)))
         })
     }
 

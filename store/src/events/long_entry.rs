@@ -1,5 +1,5 @@
 //! A long entry on the disk, of which only some events are read. Each block that they are in is checked against the
-//! [checksums](crate::index::checksums) of the index.
+//! [checksums](crate::index::tables::checksums) of the index.
 
 use std::ops::{ControlFlow, Range};
 
@@ -10,7 +10,7 @@ use crate::{
     frame::FrameLocation,
     index::{
         EventLocation, Index,
-        checksums::{BLOCK_BYTES, LONG_PAYLOAD_BYTES},
+        tables::checksums::{BLOCK_BYTES, LONG_PAYLOAD_BYTES},
     },
     journal::Journal,
     load_cache::{self, Key},

@@ -9,7 +9,7 @@ use super::{
     EventReader, FETCH_GAP_MAX,
     long_entry::{HEAD_BYTES, LongEntry},
 };
-use crate::index::{EventLocation, PREFETCH_READS_MIN, checksums::LONG_PAYLOAD_BYTES};
+use crate::index::{EventLocation, PREFETCH_READS_MIN, tables::checksums::LONG_PAYLOAD_BYTES};
 
 impl EventReader {
     /// Starts to load those of these events that are far from each other, unless they seem to be cached. Of long

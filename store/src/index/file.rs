@@ -3,12 +3,15 @@
 //!
 //! For each context the file has the appends with their locations, the number of each event in its stream, the ids of
 //! the events with a filter, the postings of all names, and the names with a filter. Then come the
-//! [checksums](super::checksums) of long entries, the contents, which list the offsets, and a last page that locates
-//! the contents.
+//! [checksums](super::tables::checksums) of long entries, the contents, which list the offsets, and a last page that
+//! locates the contents.
 //!
-//! All but the contents and the filters are [tables](super::table). The filters are in memory, within a
-//! [budget](super::filter_budget). They contain the ids and the streams, because those of each new event are looked up.
+//! All but the contents and the filters are [tables](super::tables::table). The filters are in memory, within a
+//! [budget](self::filter_budget). They contain the ids and the streams, because those of each new event are looked up.
 //! The filters of small files also contain the other names: there are many small files, and a lookup would read each.
+
+pub(super) mod catalog;
+pub(super) mod filter_budget;
 
 use std::{
     io,
@@ -30,17 +33,19 @@ use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    checksums::BlockChecksum,
-    filter::{Filter, FilterPlace},
-    id_key::WantedId,
-    locations::{AppendLocation, EventLocation},
     name::{Name, NameKey, NameKind},
-    pages::{self, CONTENT_BYTES, DIRECTORY, PAGE_BYTES, PageFile, number},
     part::Part,
-    postings::{Ordinal, PostingsList},
-    prefetch::prefetched,
-    records::Sorted,
-    table::{Columns, List, Record, Table, TableExtent},
+    tables::{
+        checksums::BlockChecksum,
+        filter::{Filter, FilterPlace},
+        id_key::WantedId,
+        locations::{AppendLocation, EventLocation},
+        pages::{self, CONTENT_BYTES, DIRECTORY, PAGE_BYTES, PageFile, number},
+        postings::{Ordinal, PostingsList},
+        prefetch::prefetched,
+        records::Sorted,
+        table::{Columns, List, Record, Table, TableExtent},
+    },
 };
 use crate::{
     codec,
@@ -62,7 +67,7 @@ pub(super) fn file_name(first: LogIndex, next: LogIndex) -> String {
     format!("{DIRECTORY}/{:020}-{:020}{EXTENSION}", first.0, next.0)
 }
 
-/// Returns the name of the [catalog](super::catalog) of that file.
+/// Returns the name of the [catalog](self::catalog) of that file.
 pub(super) fn catalog_name(first: LogIndex, next: LogIndex) -> String {
     file_name(first, next).replace(EXTENSION, CATALOG_EXTENSION)
 }
@@ -157,7 +162,7 @@ impl Record for EventRevision {
     }
 }
 
-/// The [key](super::id_key) of an event's id.
+/// The [key](super::tables::id_key) of an event's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct IdRecord {
     pub key: u64,

@@ -1,6 +1,12 @@
 //! The files of the index: which parts are written and merged, and what a start finds.
 
+pub(super) mod catalogs;
+mod floors;
 mod repair;
+mod source;
+mod trim;
+mod trimmed;
+mod write;
 
 use std::{
     cmp::Reverse,
@@ -16,18 +22,21 @@ use evener_core::{
     erasure::compaction::{Compaction, Floors, first_position},
 };
 
-use super::{
-    CompletePart, Index, OnDamage, Parts, Shared,
-    file::{FilePart, FileRange, catalog_entries, entries_of, remove},
-    filter::PIECE_BYTES,
-    filter_budget::FILTER_BYTES_MAX,
-    memory::MemoryPart,
-    name::NameKey,
-    pages::{DIRECTORY, UNFINISHED},
-    records::Records,
+use self::{
     source::{SortedContext, Source},
     trimmed::Kept,
     write::{Sources, write_file},
+};
+use super::{
+    CompletePart, Index, OnDamage, Parts, Shared,
+    file::{FilePart, FileRange, catalog_entries, entries_of, filter_budget::FILTER_BYTES_MAX, remove},
+    memory::MemoryPart,
+    name::NameKey,
+    tables::{
+        filter::PIECE_BYTES,
+        pages::{DIRECTORY, UNFINISHED},
+        records::Records,
+    },
 };
 use crate::{
     baseline::{Baseline, Revisions},

@@ -1,6 +1,6 @@
 //! Lists the streams and the types of a context in the order of their bytes.
 //!
-//! A page takes a search in each [catalog](super::catalog), and a scan of the names in memory, which are bounded.
+//! A page takes a search in each [catalog](super::file::catalog), and a scan of the names in memory, which are bounded.
 
 use std::{collections::BTreeMap, io, ops::Range};
 
@@ -8,8 +8,10 @@ use evener_core::common::id::{ContextId, Position};
 
 use super::{
     CompletePart, Index,
-    catalog::{self, Entries, Entry, key, merged},
-    file::catalog_entries,
+    file::{
+        catalog::{self, Entries, Entry, key, merged},
+        catalog_entries,
+    },
     memory::MemoryContext,
     name::{Name, NameKind},
     part::Part,

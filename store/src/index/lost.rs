@@ -6,11 +6,11 @@ use std::{collections::BTreeMap, io, ops::Range};
 use evener_core::common::id::{ContextId, Position};
 
 use super::{
-    Index, catalog,
-    file::{FileContext, FileRange},
+    Index,
+    file::{FileContext, FileRange, catalog},
     name::{NameKey, NameKind},
     part::Part,
-    postings::ordinal,
+    tables::postings::ordinal,
 };
 
 /// A lost event. An alias stands for each name whose text is unknown.

@@ -17,15 +17,17 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::{
-    checksums::BlockChecksum,
-    id_key::{WantedId, key_of},
-    locations::{EventLocation, EventLocations},
     name::{Name, NameKind},
-    name_table::{KnownName, NAMES_AT_ONCE, NameTable, Posting},
     part::Part,
-    postings::{Ordinal, PostingsList, ordinal, rank},
-    prefetch::prefetched,
-    slots::Slots,
+    tables::{
+        checksums::BlockChecksum,
+        id_key::{WantedId, key_of},
+        locations::{EventLocation, EventLocations},
+        name_table::{KnownName, NAMES_AT_ONCE, NameTable, Posting},
+        postings::{Ordinal, PostingsList, ordinal, rank},
+        prefetch::prefetched,
+        slots::Slots,
+    },
 };
 use crate::baseline::Revisions;
 

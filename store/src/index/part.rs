@@ -6,10 +6,12 @@ use std::io;
 use evener_core::common::id::Position;
 
 use super::{
-    id_key::WantedId,
-    locations::EventLocation,
     name::Name,
-    postings::{Ordinal, PostingsList},
+    tables::{
+        id_key::WantedId,
+        locations::EventLocation,
+        postings::{Ordinal, PostingsList},
+    },
 };
 
 /// A part of the index of one context.

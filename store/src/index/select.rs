@@ -12,10 +12,12 @@ use evener_core::{
 };
 
 use super::{
-    locations::EventLocation,
     name::{Name, NameKind},
     part::Part,
-    postings::{Ordinal, PART_EVENTS_MAX, PostingsList},
+    tables::{
+        locations::EventLocation,
+        postings::{Ordinal, PART_EVENTS_MAX, PostingsList},
+    },
 };
 
 /// Probes of postings in one search step: well under a millisecond.

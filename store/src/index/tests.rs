@@ -263,7 +263,7 @@ fn large_filters_are_freed_by_a_merge_and_searches_that_began_before_it_find_eve
         index.write_files().unwrap();
     }
     let after = index.0.parts.read().complete.clone();
-    let ids: Vec<_> = log.history[0].iter().map(|logged| id_key::WantedId::new(logged.event.id)).collect();
+    let ids: Vec<_> = log.history[0].iter().map(|logged| tables::id_key::WantedId::new(logged.event.id)).collect();
     for (parts, has_filters) in [(before, false), (after, true)] {
         let first = parts[0].file_context(ContextId::DEFAULT).unwrap();
         assert_eq!(first.has_filters(), has_filters);

@@ -11,10 +11,10 @@ use uuid::Uuid;
 
 use super::{
     CompletePart, Index, OnDamage,
-    id_key::WantedId,
     name::{Name, NameKind},
     part::Part,
     select::{self, BackwardSearch},
+    tables::id_key::WantedId,
 };
 
 /// The ids that a thread which must not wait searches for in a file without its filters: each takes a read.

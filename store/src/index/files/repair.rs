@@ -16,7 +16,7 @@ use crate::{
         CompletePart, Index, OnDamage, Parts, Shared,
         file::{FilePart, FileRange, entries_in, entries_of},
         memory::MemoryPart,
-        pages::{self, DIRECTORY},
+        tables::pages::{self, DIRECTORY},
     },
 };
 

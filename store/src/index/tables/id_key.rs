@@ -10,26 +10,26 @@ const KEY_BITS: u32 = 40;
 
 /// Returns the key of an id. Who finds it compares the event's whole id.
 #[inline]
-pub(super) fn key_of(id: Uuid) -> u64 {
+pub(in crate::index) fn key_of(id: Uuid) -> u64 {
     xxh3_64(id.as_bytes()) >> (u64::BITS - KEY_BITS)
 }
 
 /// Returns a key as a filter needs it, with all bits. The order of keys is kept, so that a filter is filled from its
 /// first block to its last one.
 #[inline]
-pub(super) const fn filtered(key: u64) -> u64 {
+pub(in crate::index) const fn filtered(key: u64) -> u64 {
     key << (u64::BITS - KEY_BITS) | key.wrapping_mul(0xc2b2_ae3d_27d4_eb4f) >> KEY_BITS
 }
 
 /// An id that is searched for in all parts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct WantedId {
+pub(in crate::index) struct WantedId {
     pub key: u64,
     pub probe: Probe,
 }
 
 impl WantedId {
-    pub(super) fn new(id: Uuid) -> Self {
+    pub(in crate::index) fn new(id: Uuid) -> Self {
         let key = key_of(id);
         Self { key, probe: Probe::new(filtered(key)) }
     }

@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use prefetch_index::prefetch_index;
 
 use super::{
-    name::{Name, NameKey, NameKind},
     postings::{Ordinal, Postings},
     slots::Slots,
 };
+use crate::index::name::{Name, NameKey, NameKind};
 
 /// The names that are loaded into the cache of the processor together.
-pub(super) const NAMES_AT_ONCE: usize = 256;
+pub(in crate::index) const NAMES_AT_ONCE: usize = 256;
 /// The names that are allocated together.
 const PAGE_NAMES: usize = 1_024;
 /// The postings for which a name gets room once they need memory of their own.
@@ -30,7 +30,7 @@ const SHORT_BYTES_MAX: usize = 29;
 
 /// Streams, tags and types with their events.
 #[derive(Debug, Default)]
-pub(super) struct NameTable {
+pub(in crate::index) struct NameTable {
     numbers: Slots,
     /// The names by their numbers, [`PAGE_NAMES`] in each list: a single one would be copied whenever it grows.
     pages: Vec<Vec<KnownName>>,
@@ -48,7 +48,7 @@ pub(super) struct NameTable {
 /// A name in a table: one line of the processor's cache.
 #[derive(Debug)]
 #[repr(align(64))]
-pub(super) struct KnownName {
+pub(in crate::index) struct KnownName {
     pub postings: Postings,
     /// One more than the number of its events in earlier parts; 0 until that is known.
     earlier: AtomicU64,
@@ -65,7 +65,7 @@ enum Text {
 
 /// A name of an event, to be added.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Posting<'n> {
+pub(in crate::index) struct Posting<'n> {
     kind: NameKind,
     text: &'n [u8],
     hash: u32,
@@ -76,11 +76,11 @@ pub(super) struct Posting<'n> {
 
 impl KnownName {
     /// Returns the number of its events in earlier parts, if it was [set](Self::set_earlier).
-    pub(super) fn earlier(&self) -> Option<u64> {
+    pub(in crate::index) fn earlier(&self) -> Option<u64> {
         self.earlier.load(Relaxed).checked_sub(1)
     }
 
-    pub(super) fn set_earlier(&self, events: u64) {
+    pub(in crate::index) fn set_earlier(&self, events: u64) {
         self.earlier.store(events + 1, Relaxed);
     }
 }
@@ -88,7 +88,7 @@ impl KnownName {
 impl NameTable {
     /// Returns a name of the event with this ordinal, and starts to load what [`look_up`](Self::look_up) reads first.
     #[inline]
-    pub(super) fn posting<'n>(&self, kind: NameKind, text: &'n str, at: Ordinal) -> Posting<'n> {
+    pub(in crate::index) fn posting<'n>(&self, kind: NameKind, text: &'n str, at: Ordinal) -> Posting<'n> {
         let mut hasher = self.hasher.build_hasher();
         hasher.write(text.as_bytes());
         let hash = (hasher.finish() >> 32) as u32 ^ kind as u32;
@@ -98,7 +98,7 @@ impl NameTable {
 
     /// Finds the names of postings that it has, and starts to load what [`add`](Self::add) will change into the cache
     /// of the processor. That is most of the work of adding them, and others can read the table meanwhile.
-    pub(super) fn look_up(&self, postings: &mut [Posting<'_>]) {
+    pub(in crate::index) fn look_up(&self, postings: &mut [Posting<'_>]) {
         // Each step starts to load what the next one reads.
         for posting in &mut *postings {
             let Some(number) = self.numbers.find(posting.hash).next() else { continue };
@@ -115,7 +115,7 @@ impl NameTable {
     }
 
     /// Adds postings in the order of their events. A name counts once for an event.
-    pub(super) fn add(&mut self, postings: &[Posting<'_>]) {
+    pub(in crate::index) fn add(&mut self, postings: &[Posting<'_>]) {
         for posting in postings {
             let number = if posting.number == NONE { self.number_of(posting) } else { Some(posting.number as usize) };
             match number.map(|number| self.postings_mut(number)) {
@@ -156,19 +156,19 @@ impl NameTable {
     }
 
     /// Returns the number of names.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::index) fn len(&self) -> usize {
         self.pages.last().map_or(0, |last| (self.pages.len() - 1) * PAGE_NAMES + last.len())
     }
 
     /// Starts to load a name that exists into the cache of the processor.
     #[inline]
-    pub(super) fn prefetch(&self, number: usize) {
+    pub(in crate::index) fn prefetch(&self, number: usize) {
         prefetch_index(&self.pages[number / PAGE_NAMES], number % PAGE_NAMES);
     }
 
     /// Returns a name that exists.
     #[inline]
-    pub(super) fn name(&self, number: usize) -> &KnownName {
+    pub(in crate::index) fn name(&self, number: usize) -> &KnownName {
         &self.pages[number / PAGE_NAMES][number % PAGE_NAMES]
     }
 
@@ -186,12 +186,12 @@ impl NameTable {
         self.numbers.find(wanted.hash).map(|number| number as usize).find(|number| self.is_at(*number, wanted))
     }
 
-    pub(super) fn get(&self, kind: NameKind, text: &str) -> Option<&KnownName> {
+    pub(in crate::index) fn get(&self, kind: NameKind, text: &str) -> Option<&KnownName> {
         self.number_of(&self.posting(kind, text, 0)).map(|number| self.name(number))
     }
 
     /// Returns the concealed form of a tag, or the tag that a concealed one stands for.
-    pub(super) fn other_form(&self, tag: &Name<'_>) -> Option<&KnownName> {
+    pub(in crate::index) fn other_form(&self, tag: &Name<'_>) -> Option<&KnownName> {
         if tag.kind != NameKind::Tag {
             return None;
         } else if !is_concealed(tag.text) {
@@ -209,7 +209,7 @@ impl NameTable {
 
     /// Returns the kind and the text of one of its names.
     #[inline]
-    pub(super) fn text_of<'t>(&'t self, name: &'t KnownName) -> (NameKind, &'t [u8]) {
+    pub(in crate::index) fn text_of<'t>(&'t self, name: &'t KnownName) -> (NameKind, &'t [u8]) {
         match &name.text {
             Text::Short { kind, len, bytes } => (*kind, &bytes[..usize::from(*len)]),
             Text::Long { kind, start, len } => (*kind, &self.texts[*start..][..*len]),
@@ -217,7 +217,7 @@ impl NameTable {
     }
 
     /// Returns all names by their numbers.
-    pub(super) fn names(&self) -> impl ExactSizeIterator<Item = &KnownName> {
+    pub(in crate::index) fn names(&self) -> impl ExactSizeIterator<Item = &KnownName> {
         (0..self.len()).map(|number| self.name(number))
     }
 }

@@ -11,16 +11,11 @@ use evener_core::{
     state::State,
 };
 
-use super::{
-    ApplyError, CompletePart, DIRECTORY, Index, Parts,
-    files::{SIZES, Sizes, stream_events},
-    memory::MemoryPart,
-    part::Part,
-    trimmed::KeptNames,
-};
+use super::{SIZES, Sizes, stream_events, trimmed::KeptNames};
 use crate::{
     baseline::Revisions,
     disk::{Disk, Op},
+    index::{ApplyError, CompletePart, DIRECTORY, Index, Parts, memory::MemoryPart, part::Part},
     journal::Journal,
 };
 
@@ -115,12 +110,12 @@ fn add_revisions(
 }
 
 impl Parts {
-    pub(super) fn first(&self, context: ContextId) -> Position {
+    pub(in crate::index) fn first(&self, context: ContextId) -> Position {
         first_position(&self.compaction.floors, context)
     }
 
     /// Returns the floor for the revisions in an entry. If it was lower in truth, the baseline has the difference.
-    pub(super) fn floor_at(&self, context: ContextId, entry: LogIndex) -> Position {
+    pub(in crate::index) fn floor_at(&self, context: ContextId, entry: LogIndex) -> Position {
         let Compaction { floors, dropped_at, compacted, .. } = &self.compaction;
         first_position(if entry > *dropped_at { floors } else { &compacted.floors }, context)
     }

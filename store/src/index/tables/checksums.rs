@@ -5,10 +5,8 @@ use std::io;
 
 use evener_core::common::id::LogIndex;
 
-use super::{
-    CompletePart, Index,
-    table::{Columns, Record, Table},
-};
+use super::table::{Columns, Record, Table};
+use crate::index::{CompletePart, Index};
 
 /// The bytes of an entry's payload for each checksum.
 pub(crate) const BLOCK_BYTES: usize = 4 << 10;
@@ -17,7 +15,7 @@ pub(crate) const LONG_PAYLOAD_BYTES: usize = 32 << 10;
 
 /// The crc32c of a block of an entry.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BlockChecksum {
+pub(in crate::index) struct BlockChecksum {
     pub entry: LogIndex,
     checksum: u32,
 }
@@ -35,7 +33,7 @@ impl Record for BlockChecksum {
 }
 
 /// Returns the checksums of an entry; none if it is short.
-pub(super) fn of_payload(entry: LogIndex, payload: &[u8]) -> impl Iterator<Item = BlockChecksum> {
+pub(in crate::index) fn of_payload(entry: LogIndex, payload: &[u8]) -> impl Iterator<Item = BlockChecksum> {
     let long = if payload.len() >= LONG_PAYLOAD_BYTES { payload } else { &[] };
     long.chunks(BLOCK_BYTES).map(move |block| BlockChecksum { entry, checksum: crc32c::crc32c(block) })
 }

@@ -11,7 +11,7 @@ const SLOTS_MIN: usize = 16;
 
 /// Numbers by their hashes, with linear probing. Their order has no effect.
 #[derive(Debug, Default)]
-pub(super) struct Slots {
+pub(in crate::index) struct Slots {
     /// Each has a hash in its upper half and the number plus one in its lower half, or is 0.
     slots: Vec<u64>,
     len: usize,
@@ -26,13 +26,13 @@ impl Slots {
 
     /// Starts to load the slot of a hash into the cache of the processor.
     #[inline]
-    pub(super) fn prefetch(&self, hash: u32) {
+    pub(in crate::index) fn prefetch(&self, hash: u32) {
         prefetch_index(&self.slots, self.place(hash));
     }
 
     /// Returns the numbers with this hash.
     #[inline]
-    pub(super) fn find(&self, hash: u32) -> impl Iterator<Item = u32> {
+    pub(in crate::index) fn find(&self, hash: u32) -> impl Iterator<Item = u32> {
         let mut at = self.place(hash);
         iter::from_fn(move || {
             loop {
@@ -47,7 +47,7 @@ impl Slots {
 
     /// Adds a number below `u32::MAX`.
     #[inline]
-    pub(super) fn insert(&mut self, hash: u32, number: u32) {
+    pub(in crate::index) fn insert(&mut self, hash: u32, number: u32) {
         self.len += 1;
         if 2 * self.len > self.slots.len() {
             self.grow();

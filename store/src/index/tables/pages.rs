@@ -25,9 +25,9 @@ use crate::{
 /// The directory of index files.
 pub(crate) const DIRECTORY: &str = "index";
 /// The bytes of a page.
-pub(super) const PAGE_BYTES: usize = 4096;
+pub(in crate::index) const PAGE_BYTES: usize = 4096;
 /// The bytes of its content.
-pub(super) const CONTENT_BYTES: usize = PAGE_BYTES - 4;
+pub(in crate::index) const CONTENT_BYTES: usize = PAGE_BYTES - 4;
 /// The end of the name of a file that is being written.
 pub(crate) const UNFINISHED: &str = ".new";
 const NOT_WHOLE: &str = "the file does not end with a whole page";
@@ -40,7 +40,7 @@ fn checksum(file: &str, page: u64, content: &[u8]) -> [u8; 4] {
 }
 
 /// Writes a file from its beginning.
-pub(super) struct PageWriter<'d> {
+pub(in crate::index) struct PageWriter<'d> {
     disk: &'d dyn Disk,
     /// Set if the file is no longer wanted.
     stopped: &'d AtomicBool,
@@ -55,7 +55,7 @@ pub(super) struct PageWriter<'d> {
 
 impl<'d> PageWriter<'d> {
     /// Starts to write the file, under another name until it is complete.
-    pub(super) fn create(disk: &'d dyn Disk, stopped: &'d AtomicBool, file: String) -> io::Result<Self> {
+    pub(in crate::index) fn create(disk: &'d dyn Disk, stopped: &'d AtomicBool, file: String) -> io::Result<Self> {
         let unfinished = format!("{file}{UNFINISHED}");
         disk.perform(vec![
             Op::Create { file: unfinished.clone(), preallocate: 0 },
@@ -66,12 +66,12 @@ impl<'d> PageWriter<'d> {
     }
 
     /// Returns the offset of the next byte.
-    pub(super) const fn offset(&self) -> u64 {
+    pub(in crate::index) const fn offset(&self) -> u64 {
         let content = self.last / PAGE_BYTES * CONTENT_BYTES + self.pending.len() - self.last;
         self.written * CONTENT_BYTES as u64 + content as u64
     }
 
-    pub(super) fn put(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(in crate::index) fn put(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let free = CONTENT_BYTES - (self.pending.len() - self.last);
             let (now, later) = bytes.split_at(free.min(bytes.len()));
@@ -85,7 +85,7 @@ impl<'d> PageWriter<'d> {
     }
 
     /// Fills the rest of the page with zeros, unless it is empty.
-    pub(super) fn pad(&mut self) -> io::Result<()> {
+    pub(in crate::index) fn pad(&mut self) -> io::Result<()> {
         if self.pending.len() == self.last {
             return Ok(());
         }
@@ -128,7 +128,7 @@ impl<'d> PageWriter<'d> {
     }
 
     /// Writes the last page and makes the file durable.
-    pub(super) fn finish(mut self) -> io::Result<()> {
+    pub(in crate::index) fn finish(mut self) -> io::Result<()> {
         self.flush()?;
         let unfinished = format!("{}{UNFINISHED}", self.file);
         self.disk.perform(vec![Op::Rename { from: unfinished, to: self.file }, Op::SyncDir { dir: DIRECTORY.into() }])
@@ -136,7 +136,7 @@ impl<'d> PageWriter<'d> {
 }
 
 /// A complete file.
-pub(super) struct PageFile {
+pub(in crate::index) struct PageFile {
     pub disk: Arc<dyn Disk>,
     pub file: String,
     /// The number of its pages.
@@ -149,7 +149,7 @@ pub(super) struct PageFile {
 
 impl PageFile {
     /// Opens a file, without reading it.
-    pub(super) fn open(disk: Arc<dyn Disk>, file: String) -> io::Result<Self> {
+    pub(in crate::index) fn open(disk: Arc<dyn Disk>, file: String) -> io::Result<Self> {
         static OPENED: AtomicU64 = AtomicU64::new(0);
         let len = disk.len(&file)?.ok_or(io::ErrorKind::NotFound)?;
         let pages = len / PAGE_BYTES as u64;
@@ -160,7 +160,7 @@ impl PageFile {
     }
 
     /// Reads as [`read`](Self::read) does, through the cache if this is part of a load.
-    pub(super) fn look_up(&self, offset: u64, len: usize) -> io::Result<Bytes> {
+    pub(in crate::index) fn look_up(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         load_cache::get_or_read(Key::Index(self.number, offset, len as u32), || self.read(offset, len))
     }
 
@@ -171,7 +171,7 @@ impl PageFile {
     }
 
     /// Reads `len` bytes at an offset and checks every page that they are in.
-    pub(super) fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    pub(in crate::index) fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let (page, skip) = (offset / CONTENT_BYTES as u64, (offset % CONTENT_BYTES as u64) as usize);
         let pages = if len == 0 { 0 } else { (skip + len).div_ceil(CONTENT_BYTES) };
         if page + pages as u64 > self.pages {
@@ -205,7 +205,7 @@ fn read_pages(disk: &dyn Disk, file: &str, first: u64, count: usize) -> io::Resu
 }
 
 /// Reads and checks every page of a file; returns its length.
-pub(super) fn verify(disk: &dyn Disk, file: &str) -> io::Result<u64> {
+pub(in crate::index) fn verify(disk: &dyn Disk, file: &str) -> io::Result<u64> {
     let len = disk.len(file)?.ok_or(io::ErrorKind::NotFound)?;
     if len == 0 || len % PAGE_BYTES as u64 != 0 {
         return Err(Damage::new(file, len, NOT_WHOLE).into());
@@ -218,7 +218,7 @@ pub(super) fn verify(disk: &dyn Disk, file: &str) -> io::Result<u64> {
 }
 
 /// Reads a little-endian number of at most eight bytes.
-pub(super) fn number(bytes: &[u8]) -> u64 {
+pub(in crate::index) fn number(bytes: &[u8]) -> u64 {
     let mut whole = [0; 8];
     whole[..bytes.len()].copy_from_slice(bytes);
     u64::from_le_bytes(whole)

@@ -6,11 +6,8 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use super::{
-    Index,
-    file::{FilePart, file_name},
-};
-use crate::error::Damage;
+use super::{FilePart, file_name};
+use crate::{error::Damage, index::Index};
 
 /// The default budget: the filters of about a billion events.
 pub const FILTER_BYTES_MAX: u64 = 2 << 30;
@@ -18,7 +15,7 @@ pub const FILTER_BYTES_MAX: u64 = 2 << 30;
 impl Index {
     /// Loads the filters that fit the budget, after it has freed the others. `added` is a file that is about to replace
     /// the parts for its entries.
-    pub(super) fn fit_filters(&self, added: Option<&Arc<FilePart>>) -> io::Result<()> {
+    pub(in crate::index) fn fit_filters(&self, added: Option<&Arc<FilePart>>) -> io::Result<()> {
         let Some(files) = &self.0.files else { return Ok(()) };
         if self.0.rebuilds.is_some() {
             // The other files belong to the index that is repaired.
@@ -56,7 +53,7 @@ impl Index {
 
     /// Returns the bytes of the filters that are in memory, and of all filters.
     #[cfg(test)]
-    pub(super) fn filter_bytes(&self) -> (u64, u64) {
+    pub(in crate::index) fn filter_bytes(&self) -> (u64, u64) {
         self.written().iter().fold((0, 0), |(loaded, all), file| {
             let is_loaded = file.contexts.iter().all(|context| context.has_filters());
             (loaded + if is_loaded { file.filter_bytes() } else { 0 }, all + file.filter_bytes())

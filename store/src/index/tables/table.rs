@@ -38,10 +38,10 @@ const NEAR: u64 = 8;
 pub(crate) const PREFETCH_READS_MIN: usize = 3;
 
 /// The numbers of a record, with zeros after the last column.
-pub(super) type Columns = [u64; COLUMNS_MAX];
+pub(in crate::index) type Columns = [u64; COLUMNS_MAX];
 
 /// A value that is a few numbers.
-pub(super) trait Record: Copy {
+pub(in crate::index) trait Record: Copy {
     /// How many numbers it has.
     const COLUMNS: usize;
     /// Returns its numbers. Tables are sorted by the first one, if they are sorted.
@@ -63,7 +63,7 @@ impl Record for u32 {
 
 /// The extent of a table in a file.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct TableExtent {
+pub(in crate::index) struct TableExtent {
     pub records: u64,
     /// The offset of the first block. If it is full, it begins with a page.
     offset: u64,
@@ -158,7 +158,7 @@ const fn block_bytes(columns: usize, bits: usize, records: usize) -> usize {
 }
 
 /// Writes a table.
-pub(super) struct TableWriter<'o, 'd, R> {
+pub(in crate::index) struct TableWriter<'o, 'd, R> {
     out: &'o mut PageWriter<'d>,
     pending: Pending<R>,
     fences: Vec<Fence>,
@@ -169,12 +169,12 @@ pub(super) struct TableWriter<'o, 'd, R> {
 }
 
 impl<'o, 'd, R: Record> TableWriter<'o, 'd, R> {
-    pub(super) const fn new(out: &'o mut PageWriter<'d>) -> Self {
+    pub(in crate::index) const fn new(out: &'o mut PageWriter<'d>) -> Self {
         Self { out, pending: Pending::new(), fences: Vec::new(), written: 0, offset: None }
     }
 
     #[inline(always)]
-    pub(super) fn push(&mut self, record: R) -> io::Result<()> {
+    pub(in crate::index) fn push(&mut self, record: R) -> io::Result<()> {
         if self.pending.add(record) { Ok(()) } else { self.begin_block(record) }
     }
 
@@ -200,7 +200,7 @@ impl<'o, 'd, R: Record> TableWriter<'o, 'd, R> {
     }
 
     /// Writes the last block and the fences.
-    pub(super) fn finish(mut self) -> io::Result<TableExtent> {
+    pub(in crate::index) fn finish(mut self) -> io::Result<TableExtent> {
         let (offset, block) = (self.offset.unwrap_or_else(|| self.out.offset()), self.take_block());
         self.out.put(&block)?;
         let bytes = self.out.offset() - offset;
@@ -213,7 +213,7 @@ impl<'o, 'd, R: Record> TableWriter<'o, 'd, R> {
 }
 
 /// An open table.
-pub(super) struct Table<R> {
+pub(in crate::index) struct Table<R> {
     file: Arc<PageFile>,
     extent: TableExtent,
     fences: Fences,
@@ -222,7 +222,7 @@ pub(super) struct Table<R> {
 
 impl<R: Record> Table<R> {
     /// Opens a table and reads its fences.
-    pub(super) fn open(file: &Arc<PageFile>, extent: TableExtent) -> io::Result<Self> {
+    pub(in crate::index) fn open(file: &Arc<PageFile>, extent: TableExtent) -> io::Result<Self> {
         Self::with_stride(file, extent, Fences::stride_for(file.pages))
     }
 
@@ -239,17 +239,17 @@ impl<R: Record> Table<R> {
         Ok(Self { file: file.clone(), extent, fences, kind: PhantomData })
     }
 
-    pub(super) const fn len(&self) -> u64 {
+    pub(in crate::index) const fn len(&self) -> u64 {
         self.extent.records
     }
 
     /// Returns its records for a few lookups.
-    pub(super) fn list(&self) -> List<'_, R> {
+    pub(in crate::index) fn list(&self) -> List<'_, R> {
         self.part(0, self.len())
     }
 
     /// Returns the records `[from, to)` for a few lookups.
-    pub(super) fn part(&self, from: u64, to: u64) -> List<'_, R> {
+    pub(in crate::index) fn part(&self, from: u64, to: u64) -> List<'_, R> {
         List {
             table: self,
             fences: self.fences(),
@@ -267,18 +267,18 @@ impl<R: Record> Table<R> {
     }
 
     /// Starts to load the block that has this record. Like the other hints, it leaves errors to the read that follows.
-    pub(super) fn prefetch(&self, nth: u64) {
+    pub(in crate::index) fn prefetch(&self, nth: u64) {
         self.prefetch_block(self.fences().before_record(nth + 1).unwrap_or_default());
     }
 
     /// Starts to load the block in which a search for this key begins.
-    pub(super) fn prefetch_key(&self, key: u64) {
+    pub(in crate::index) fn prefetch_key(&self, key: u64) {
         let mut fences = self.fences();
         self.prefetch_block(fences.before_key(0..fences.len(), key).unwrap_or_default());
     }
 
     /// Starts to load the blocks in which searches for these keys begin, unless they are few or seem to be cached.
-    pub(super) fn prefetch_scattered(&self, keys: impl Iterator<Item = u64>) {
+    pub(in crate::index) fn prefetch_scattered(&self, keys: impl Iterator<Item = u64>) {
         if crate::load_cache::is_from_memory() {
             return;
         }
@@ -309,7 +309,7 @@ impl<R: Record> Table<R> {
     }
 
     /// Returns all records in order.
-    pub(super) fn records(&self) -> Records<'_, R> {
+    pub(in crate::index) fn records(&self) -> Records<'_, R> {
         let mut list = List { step: SEQUENTIAL, ..self.list() };
         Records::new(move |batch| {
             if list.block.to < list.len {
@@ -322,7 +322,7 @@ impl<R: Record> Table<R> {
 }
 
 /// Consecutive records of a table, and the block read last, because the next record is usually near.
-pub(super) struct List<'t, R> {
+pub(in crate::index) struct List<'t, R> {
     table: &'t Table<R>,
     fences: Search<'t>,
     first: u64,
@@ -352,13 +352,13 @@ struct Block {
 }
 
 impl<R: Record> List<'_, R> {
-    pub(super) const fn len(&self) -> u64 {
+    pub(in crate::index) const fn len(&self) -> u64 {
         self.len
     }
 
     /// Returns a record that exists.
     #[inline]
-    pub(super) fn get(&mut self, nth: u64) -> io::Result<R> {
+    pub(in crate::index) fn get(&mut self, nth: u64) -> io::Result<R> {
         debug_assert!(nth < self.len);
         self.enter(self.first + nth)?;
         Ok(self.record(self.first + nth))
@@ -377,7 +377,7 @@ impl<R: Record> List<'_, R> {
     }
 
     /// Returns the first record in `[low, high)` whose key is not before `key`, or `high`. The records are sorted.
-    pub(super) fn lower_bound(&mut self, low: u64, high: u64, key: u64) -> io::Result<u64> {
+    pub(in crate::index) fn lower_bound(&mut self, low: u64, high: u64, key: u64) -> io::Result<u64> {
         if low >= high {
             return Ok(high);
         }
@@ -488,7 +488,7 @@ impl Block {
 }
 
 /// Returns the first number in `[from, to)` that `is_before` is false for, or `to`. It is usually near one of the ends.
-pub(super) fn search(mut from: u64, mut to: u64, is_before: impl Fn(u64) -> bool) -> u64 {
+pub(in crate::index) fn search(mut from: u64, mut to: u64, is_before: impl Fn(u64) -> bool) -> u64 {
     if to - from > 2 * NEAR {
         if !is_before(from + NEAR - 1) {
             to = from + NEAR - 1;

@@ -1,7 +1,7 @@
 //! Catalogs: the names of the streams and types in an index file, which itself has only their hashes.
 //!
-//! A catalog is a file beside its index file, and consists of blocks of two [pages](super::pages), of which the last
-//! may have one. Its entries are sorted, so a search bisects the blocks. All numbers are little-endian.
+//! A catalog is a file beside its index file, and consists of blocks of two [pages](crate::index::tables::pages), of
+//! which the last may have one. Its entries are sorted, so a search bisects the blocks. All numbers are little-endian.
 //!
 //! | part of a block | content |
 //! |---|---|
@@ -9,7 +9,7 @@
 //! | count | the number of entries (2) |
 //! | each entry | varints: the bytes shared with the previous key, the others, the position; then those others |
 //!
-//! A catalog may be missing, and is then [built from the log](super::catalogs) when it is needed.
+//! A catalog may be missing, and is then [built from the log](crate::index::files::catalogs) when it is needed.
 
 use std::{
     cmp::Reverse,
@@ -20,14 +20,14 @@ use std::{
 
 use evener_core::common::id::{ContextId, Position};
 
-use super::{
-    file::FileRange,
-    name::NameKind,
-    pages::{CONTENT_BYTES, PageFile, PageWriter, UNFINISHED, number},
-};
+use super::FileRange;
 use crate::{
     disk::{Disk, Op},
     error::Damage,
+    index::{
+        name::NameKind,
+        tables::pages::{CONTENT_BYTES, PageFile, PageWriter, UNFINISHED, number},
+    },
     varint,
 };
 
@@ -43,18 +43,18 @@ const NUMBERS_BYTES: usize = 16;
 const KEY_HEAD_BYTES: usize = 5;
 
 /// The key of a name, and the position of its last event.
-pub(super) type Entry = (Vec<u8>, Position);
+pub(in crate::index) type Entry = (Vec<u8>, Position);
 
 /// Entries in ascending order.
-pub(super) type Entries<'e> = Box<dyn Iterator<Item = io::Result<Entry>> + 'e>;
+pub(in crate::index) type Entries<'e> = Box<dyn Iterator<Item = io::Result<Entry>> + 'e>;
 
 /// Returns the key of a name. Keys are ordered by context, kind and name.
-pub(super) fn key(context: ContextId, kind: NameKind, name: &[u8]) -> Vec<u8> {
+pub(in crate::index) fn key(context: ContextId, kind: NameKind, name: &[u8]) -> Vec<u8> {
     [&context.0.to_be_bytes()[..], &[kind as u8], name].concat()
 }
 
 /// Returns the context and the name in a key.
-pub(super) fn parts(key: &[u8]) -> (ContextId, &[u8]) {
+pub(in crate::index) fn parts(key: &[u8]) -> (ContextId, &[u8]) {
     (ContextId(u32::from_be_bytes([key[0], key[1], key[2], key[3]])), &key[KEY_HEAD_BYTES..])
 }
 
@@ -63,7 +63,7 @@ fn head(range: &FileRange) -> Vec<u8> {
 }
 
 /// Writes a catalog, or leaves nothing of it.
-pub(super) fn write(
+pub(in crate::index) fn write(
     disk: &dyn Disk,
     stopped: &AtomicBool,
     (file, range): (String, &FileRange),
@@ -103,7 +103,7 @@ fn write_blocks(
 }
 
 /// Reads the entries of a catalog in order.
-pub(super) struct Cursor {
+pub(in crate::index) struct Cursor {
     file: PageFile,
     head: Vec<u8>,
     next_block: u64,
@@ -112,7 +112,11 @@ pub(super) struct Cursor {
 
 impl Cursor {
     /// Opens a catalog at the first key that is not less than `from`.
-    pub(super) fn open(disk: &Arc<dyn Disk>, (file, range): (String, &FileRange), from: &[u8]) -> io::Result<Self> {
+    pub(in crate::index) fn open(
+        disk: &Arc<dyn Disk>,
+        (file, range): (String, &FileRange),
+        from: &[u8],
+    ) -> io::Result<Self> {
         let file = PageFile::open(disk.clone(), file)?;
         let mut cursor = Self { file, head: head(range), next_block: 0, entries: Vec::new().into_iter() };
         let (mut low, mut high) = (0, cursor.blocks());
@@ -171,7 +175,7 @@ impl Iterator for Cursor {
 }
 
 /// Returns several lists as one, which has each key once, with its last position.
-pub(super) fn merged(mut lists: Vec<Entries<'_>>) -> impl Iterator<Item = io::Result<Entry>> {
+pub(in crate::index) fn merged(mut lists: Vec<Entries<'_>>) -> impl Iterator<Item = io::Result<Entry>> {
     let (mut heads, mut taken) = (BinaryHeap::new(), Vec::from_iter(0..lists.len()));
     let mut next = move || {
         while let Some(nth) = taken.pop() {

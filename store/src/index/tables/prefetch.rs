@@ -2,11 +2,11 @@
 //! several times as long as the work on the items.
 
 /// The prefetch distance in items: about the number of cache misses that a CPU can have outstanding.
-pub(super) const AHEAD: usize = 16;
+pub(in crate::index) const AHEAD: usize = 16;
 
 /// Returns the items, after it has passed each to `prefetch` a few items earlier.
 #[inline]
-pub(super) fn prefetched<T>(items: &[T], prefetch: impl Fn(&T)) -> impl Iterator<Item = &T> {
+pub(in crate::index) fn prefetched<T>(items: &[T], prefetch: impl Fn(&T)) -> impl Iterator<Item = &T> {
     let (first, later) = items.split_at(AHEAD.min(items.len()));
     first.iter().for_each(&prefetch);
     let mut later = later.iter();

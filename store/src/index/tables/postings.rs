@@ -7,30 +7,30 @@ use smallvec::SmallVec;
 use super::table::{self, List};
 
 /// The number of an event within a part of the index, counted from the part's first event of its context.
-pub(super) type Ordinal = u32;
+pub(in crate::index) type Ordinal = u32;
 
 /// The largest number of events of a context in one part.
-pub(super) const PART_EVENTS_MAX: u64 = 1 << 32;
+pub(in crate::index) const PART_EVENTS_MAX: u64 = 1 << 32;
 
 /// Returns the ordinal of the n-th event of a part.
 ///
 /// # Panics
 ///
 /// Beyond [`PART_EVENTS_MAX`], which parts are kept far below.
-pub(super) fn ordinal(nth: u64) -> Ordinal {
+pub(in crate::index) fn ordinal(nth: u64) -> Ordinal {
     Ordinal::try_from(nth).expect("a part of the index has less than 2^32 events")
 }
 
 /// Ascending ordinals in memory. Most streams have few events in a part, and four need no allocation.
-pub(super) type Postings = SmallVec<Ordinal, 4>;
+pub(in crate::index) type Postings = SmallVec<Ordinal, 4>;
 
 /// Returns the number of ordinals before `bound`.
-pub(super) fn rank(ordinals: &[Ordinal], bound: u64) -> usize {
+pub(in crate::index) fn rank(ordinals: &[Ordinal], bound: u64) -> usize {
     ordinals.partition_point(|ordinal| u64::from(*ordinal) < bound)
 }
 
 /// The postings of a name in one part of the index.
-pub(super) enum PostingsList<'p> {
+pub(in crate::index) enum PostingsList<'p> {
     /// In memory.
     Memory(&'p [Ordinal]),
     /// In a file.
@@ -38,7 +38,7 @@ pub(super) enum PostingsList<'p> {
 }
 
 impl PostingsList<'_> {
-    pub(super) fn len(&self) -> u64 {
+    pub(in crate::index) fn len(&self) -> u64 {
         match self {
             Self::Memory(ordinals) => ordinals.len() as u64,
             Self::File(list) => list.len(),
@@ -46,7 +46,7 @@ impl PostingsList<'_> {
     }
 
     /// Returns the n-th ordinal, or `None` at the end.
-    pub(super) fn get(&mut self, nth: u64) -> io::Result<Option<Ordinal>> {
+    pub(in crate::index) fn get(&mut self, nth: u64) -> io::Result<Option<Ordinal>> {
         match self {
             Self::Memory(ordinals) => Ok(usize::try_from(nth).ok().and_then(|nth| ordinals.get(nth).copied())),
             Self::File(list) if nth < list.len() => list.get(nth).map(Some),
@@ -55,12 +55,12 @@ impl PostingsList<'_> {
     }
 
     /// Returns the number of ordinals before `bound`.
-    pub(super) fn rank(&mut self, bound: u64) -> io::Result<u64> {
+    pub(in crate::index) fn rank(&mut self, bound: u64) -> io::Result<u64> {
         self.rank_in(0, self.len(), bound)
     }
 
     /// Returns the number of ordinals before `bound`, which is between these two numbers.
-    pub(super) fn rank_in(&mut self, low: u64, high: u64, bound: u64) -> io::Result<u64> {
+    pub(in crate::index) fn rank_in(&mut self, low: u64, high: u64, bound: u64) -> io::Result<u64> {
         match self {
             Self::Memory(ordinals) => Ok(table::search(low, high, |nth| u64::from(ordinals[nth as usize]) < bound)),
             Self::File(list) => list.lower_bound(low, high, bound),
@@ -68,7 +68,7 @@ impl PostingsList<'_> {
     }
 
     /// Returns the cost of a probe, relative to one in memory.
-    pub(super) const fn probe_cost(&self) -> usize {
+    pub(in crate::index) const fn probe_cost(&self) -> usize {
         match self {
             Self::Memory(_) => 1,
             // Many probes hit the records read last; the others read a page or two.

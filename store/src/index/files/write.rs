@@ -7,23 +7,26 @@ use std::{
 
 use evener_core::common::id::ContextId;
 
-use super::{
-    checksums::BlockChecksum,
-    file::{
-        Contents, ContextContents, FilePart, FileRange, IdRecord, MAGIC, NameRecord, VERSION, file_name, filters_names,
-    },
-    filter::FilterWriter,
-    id_key::filtered,
-    locations::AppendLocation,
-    pages::{PageWriter, UNFINISHED},
-    postings::Ordinal,
-    records::{Merge, Records},
-    source::Source,
-    table::{Record, TableExtent, TableWriter},
-};
+use super::source::Source;
 use crate::{
     codec,
     disk::{Disk, Op},
+    index::{
+        file::{
+            Contents, ContextContents, FilePart, FileRange, IdRecord, MAGIC, NameRecord, VERSION, file_name,
+            filters_names,
+        },
+        tables::{
+            checksums::BlockChecksum,
+            filter::FilterWriter,
+            id_key::filtered,
+            locations::AppendLocation,
+            pages::{PageWriter, UNFINISHED},
+            postings::Ordinal,
+            records::{Merge, Records},
+            table::{Record, TableExtent, TableWriter},
+        },
+    },
 };
 
 /// The bits of a filter for each id, by the level of its file; the last number is for all further levels. Every new id
@@ -34,7 +37,7 @@ const ID_BITS: [u64; 4] = [16, 12, 10, 8];
 const NAME_BITS: u64 = 8;
 
 /// Parts of the index that follow each other.
-pub(super) struct Sources<'s> {
+pub(in crate::index) struct Sources<'s> {
     /// Each context with the parts in which it has events.
     pub contexts: Vec<(ContextId, Vec<&'s dyn Source>)>,
     /// The checksums of each part.

@@ -9,7 +9,7 @@ const BATCH_RECORDS: usize = 1_024;
 type Fill<'s, R> = Box<dyn FnMut(&mut Vec<R>) -> io::Result<()> + 's>;
 
 /// Records in order. They are fetched in batches: a call through a pointer for each would take most of the time.
-pub(super) struct Records<'s, R> {
+pub(in crate::index) struct Records<'s, R> {
     batch: Vec<R>,
     /// The first unread record of the batch.
     next: usize,
@@ -17,11 +17,11 @@ pub(super) struct Records<'s, R> {
 }
 
 impl<'s, R: Copy> Records<'s, R> {
-    pub(super) fn new(fill: impl FnMut(&mut Vec<R>) -> io::Result<()> + 's) -> Self {
+    pub(in crate::index) fn new(fill: impl FnMut(&mut Vec<R>) -> io::Result<()> + 's) -> Self {
         Self { batch: Vec::new(), next: 0, fill: Box::new(fill) }
     }
 
-    pub(super) fn of(mut records: impl Iterator<Item = R> + 's) -> Self {
+    pub(in crate::index) fn of(mut records: impl Iterator<Item = R> + 's) -> Self {
         Self::new(move |batch| {
             batch.extend(records.by_ref().take(BATCH_RECORDS));
             Ok(())
@@ -30,7 +30,7 @@ impl<'s, R: Copy> Records<'s, R> {
 
     /// Returns the next records: at most `max`, and none only at the end.
     #[inline]
-    pub(super) fn take(&mut self, max: usize) -> io::Result<&[R]> {
+    pub(in crate::index) fn take(&mut self, max: usize) -> io::Result<&[R]> {
         if self.next == self.batch.len() {
             self.batch.clear();
             self.next = 0;
@@ -42,13 +42,13 @@ impl<'s, R: Copy> Records<'s, R> {
     }
 
     /// Returns the next record without taking it.
-    pub(super) fn peek(&mut self) -> io::Result<Option<R>> {
+    pub(in crate::index) fn peek(&mut self) -> io::Result<Option<R>> {
         self.take(0)?;
         Ok(self.batch.get(self.next).copied())
     }
 
     /// Returns the records that `map` makes of these.
-    pub(super) fn filter_map(mut self, mut map: impl FnMut(R) -> Option<R> + 's) -> Self
+    pub(in crate::index) fn filter_map(mut self, mut map: impl FnMut(R) -> Option<R> + 's) -> Self
     where
         R: 's,
     {
@@ -62,7 +62,7 @@ impl<'s, R: Copy> Records<'s, R> {
 
     /// Passes all remaining records to `put`.
     #[inline]
-    pub(super) fn try_for_each(mut self, mut put: impl FnMut(R) -> io::Result<()>) -> io::Result<()> {
+    pub(in crate::index) fn try_for_each(mut self, mut put: impl FnMut(R) -> io::Result<()>) -> io::Result<()> {
         loop {
             match self.take(usize::MAX)? {
                 [] => return Ok(()),
@@ -73,13 +73,13 @@ impl<'s, R: Copy> Records<'s, R> {
 }
 
 /// A record of a sorted list.
-pub(super) trait Sorted: Copy {
+pub(in crate::index) trait Sorted: Copy {
     /// Returns the number by which it is sorted, which has at most 96 bits.
     fn order(&self) -> u128;
 }
 
 /// Sorted lists as one. Equal records come in the order of their lists.
-pub(super) struct Merge<'s, R> {
+pub(in crate::index) struct Merge<'s, R> {
     lists: Vec<Records<'s, R>>,
     /// The next record of each list.
     heads: Vec<Option<R>>,
@@ -89,7 +89,7 @@ pub(super) struct Merge<'s, R> {
 }
 
 impl<'s, R: Sorted> Merge<'s, R> {
-    pub(super) fn new(lists: impl Iterator<Item = Records<'s, R>>) -> io::Result<Self> {
+    pub(in crate::index) fn new(lists: impl Iterator<Item = Records<'s, R>>) -> io::Result<Self> {
         let lists: Vec<_> = lists.collect();
         let mut merge = Self { heads: vec![None; lists.len()], ranks: vec![u128::MAX; lists.len()], lists };
         (0..merge.lists.len()).try_for_each(|list| merge.advance(list))?;
@@ -98,7 +98,7 @@ impl<'s, R: Sorted> Merge<'s, R> {
 
     /// Returns the next record with the number of its list.
     #[inline]
-    pub(super) fn next(&mut self) -> io::Result<Option<(usize, R)>> {
+    pub(in crate::index) fn next(&mut self) -> io::Result<Option<(usize, R)>> {
         let list = self.ranks.iter().fold(u128::MAX, |least, rank| least.min(*rank)) as u32 as usize;
         let Some(&Some(record)) = self.heads.get(list) else { return Ok(None) };
         self.advance(list)?;
@@ -107,7 +107,7 @@ impl<'s, R: Sorted> Merge<'s, R> {
 
     /// Returns the next record of one list.
     #[inline]
-    pub(super) fn peek(&self, list: usize) -> Option<R> {
+    pub(in crate::index) fn peek(&self, list: usize) -> Option<R> {
         self.heads[list]
     }
 

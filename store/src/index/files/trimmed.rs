@@ -11,14 +11,15 @@ use evener_core::{
     erasure::compaction::{Floors, first_position},
 };
 
-use super::{
+use super::{source::Source, write::Sources};
+use crate::index::{
     file::{EventRevision, FileContext, FilePart, IdRecord, NameRecord},
-    locations::AppendLocation,
     part::Part,
-    postings::{Ordinal, ordinal},
-    records::Records,
-    source::Source,
-    write::Sources,
+    tables::{
+        locations::AppendLocation,
+        postings::{Ordinal, ordinal},
+        records::Records,
+    },
 };
 
 /// What remains of adjacent files.
@@ -28,7 +29,7 @@ pub(super) struct Kept<'f> {
 }
 
 impl<'f> Kept<'f> {
-    pub(super) fn of(files: &'f [&'f Arc<FilePart>], floors: &Floors) -> io::Result<Self> {
+    pub(in crate::index) fn of(files: &'f [&'f Arc<FilePart>], floors: &Floors) -> io::Result<Self> {
         let mut contexts = BTreeMap::<_, Vec<Trimmed<'f>>>::new();
         for part in files.iter().flat_map(|file| &file.contexts) {
             let floor = first_position(floors, part.contents.context);
@@ -44,7 +45,7 @@ impl<'f> Kept<'f> {
         Ok(Self { files, contexts })
     }
 
-    pub(super) fn sources(&self) -> io::Result<Sources<'_>> {
+    pub(in crate::index) fn sources(&self) -> io::Result<Sources<'_>> {
         let sources =
             self.contexts.iter().map(|(context, parts)| (*context, parts.iter().map(Trimmed::source).collect()));
         let mut checksums = Vec::new();
@@ -151,7 +152,7 @@ pub(super) struct KeptNames<'f> {
 }
 
 impl<'f> KeptNames<'f> {
-    pub(super) fn new(part: &'f FileContext, floor: Position) -> Self {
+    pub(in crate::index) fn new(part: &'f FileContext, floor: Position) -> Self {
         Self { part, floor, names: part.names.records(), postings: part.postings.records() }
     }
 

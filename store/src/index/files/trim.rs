@@ -5,10 +5,10 @@ use std::{io, ops::Range, sync::Arc};
 use evener_core::erasure::compaction::{Floors, first_position};
 use parking_lot::Mutex;
 
-use super::{
+use super::FILE_EVENTS_MAX;
+use crate::index::{
     CompletePart, Index,
     file::{FileContext, FilePart},
-    files::FILE_EVENTS_MAX,
     part::Part,
 };
 
@@ -63,7 +63,7 @@ impl Index {
         if self.written_next() > compacted.baseline.at { compacted.floors } else { Floors::new() }
     }
 
-    pub(super) fn written(&self) -> Vec<Arc<FilePart>> {
+    pub(in crate::index) fn written(&self) -> Vec<Arc<FilePart>> {
         let file = |part: &CompletePart| if let CompletePart::File(file) = part { Some(file.clone()) } else { None };
         self.0.parts.read().complete.iter().map_while(file).collect()
     }

@@ -18,7 +18,7 @@ const BLOCK_BYTES: usize = WORDS * 8;
 /// The blocks of a piece; in tests so few that small filters have several pieces.
 const PIECE_BLOCKS: usize = if cfg!(test) { 8 } else { 32 << 10 };
 /// The bytes of a piece.
-pub(super) const PIECE_BYTES: usize = PIECE_BLOCKS * BLOCK_BYTES;
+pub(in crate::index) const PIECE_BYTES: usize = PIECE_BLOCKS * BLOCK_BYTES;
 /// The bits that a key sets in its block: the best number for ten bits for each key.
 const BITS_SET: u32 = 6;
 /// The bits of a hash that choose a bit of a block.
@@ -26,13 +26,13 @@ const PLACE_BITS: u32 = (BLOCK_BYTES * 8).ilog2();
 
 /// A set of keys that may report absent keys as present, never the reverse. Keys are evenly distributed hashes.
 #[derive(Debug)]
-pub(super) struct Filter {
+pub(in crate::index) struct Filter {
     pieces: Vec<Box<[Block]>>,
     blocks: usize,
 }
 
 /// The offset of a filter in a file, and its bytes.
-pub(super) type FilterPlace = (u64, u64);
+pub(in crate::index) type FilterPlace = (u64, u64);
 
 /// Aligned, so that it is in one cache line.
 #[derive(Clone, Copy, Debug)]
@@ -41,14 +41,14 @@ struct Block([u64; WORDS]);
 
 /// A key and its bits in a block, which are the same for all filters.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Probe {
+pub(in crate::index) struct Probe {
     pub key: u64,
     bits: [u64; WORDS],
 }
 
 impl Probe {
     #[inline]
-    pub(super) fn new(key: u64) -> Self {
+    pub(in crate::index) fn new(key: u64) -> Self {
         let mut bits = [0; WORDS];
         places(key).for_each(|(word, bit)| bits[word] |= bit);
         Self { key, bits }
@@ -57,7 +57,7 @@ impl Probe {
 
 impl Filter {
     /// Reads a filter.
-    pub(super) fn read(file: &PageFile, (start, len): FilterPlace) -> io::Result<Self> {
+    pub(in crate::index) fn read(file: &PageFile, (start, len): FilterPlace) -> io::Result<Self> {
         if len > file.pages * PAGE_BYTES as u64 || len == 0 || len % BLOCK_BYTES as u64 != 0 {
             return Err(Damage::new(&file.file, 0, "its filter has an impossible length").into());
         }
@@ -71,20 +71,20 @@ impl Filter {
     }
 
     /// Returns whether the key may have been inserted.
-    pub(super) fn may_contain(&self, key: u64) -> bool {
+    pub(in crate::index) fn may_contain(&self, key: u64) -> bool {
         self.may_match(&Probe::new(key))
     }
 
     /// Starts to load the block of a key into the cache of the processor.
     #[inline]
-    pub(super) fn prefetch(&self, key: u64) {
+    pub(in crate::index) fn prefetch(&self, key: u64) {
         let nth = block_of(key, self.blocks);
         prefetch_index(&self.pieces[nth / PIECE_BLOCKS], nth % PIECE_BLOCKS);
     }
 
     /// Returns whether the key of a probe may have been inserted.
     #[inline]
-    pub(super) fn may_match(&self, probe: &Probe) -> bool {
+    pub(in crate::index) fn may_match(&self, probe: &Probe) -> bool {
         self.block(probe.key).0.iter().zip(probe.bits).fold(0, |missing, (word, bits)| missing | (!word & bits)) == 0
     }
 
@@ -96,7 +96,7 @@ impl Filter {
 }
 
 /// Writes a filter from keys in ascending order, while a table is written to the same file.
-pub(super) struct FilterWriter<'d> {
+pub(in crate::index) struct FilterWriter<'d> {
     blocks: usize,
     /// The piece of the last key.
     pending: Vec<[u64; WORDS]>,
@@ -108,7 +108,7 @@ pub(super) struct FilterWriter<'d> {
 
 impl<'d> FilterWriter<'d> {
     /// Starts a filter for this many keys. A key that is wrongly reported as present costs a read of the file.
-    pub(super) fn new(out: &mut PageWriter<'d>, keys: u64, bits_per_key: u64) -> io::Result<Self> {
+    pub(in crate::index) fn new(out: &mut PageWriter<'d>, keys: u64, bits_per_key: u64) -> io::Result<Self> {
         let blocks = (keys * bits_per_key).div_ceil(BLOCK_BYTES as u64 * 8).max(1) as usize;
         let reserved = (blocks > PIECE_BLOCKS).then(|| out.reserve((blocks * BLOCK_BYTES) as u64)).transpose()?;
         let reserved = reserved.map(|pages| (pages.offset(), pages));
@@ -117,7 +117,7 @@ impl<'d> FilterWriter<'d> {
 
     /// Adds a key, whose upper half is not less than that of the last one.
     #[inline]
-    pub(super) fn insert(&mut self, key: u64) -> io::Result<()> {
+    pub(in crate::index) fn insert(&mut self, key: u64) -> io::Result<()> {
         let nth = block_of(key, self.blocks);
         while nth >= self.written + PIECE_BLOCKS {
             self.write_piece()?;
@@ -138,7 +138,7 @@ impl<'d> FilterWriter<'d> {
     }
 
     /// Writes the rest, after the table is finished.
-    pub(super) fn finish(mut self, out: &mut PageWriter<'_>) -> io::Result<FilterPlace> {
+    pub(in crate::index) fn finish(mut self, out: &mut PageWriter<'_>) -> io::Result<FilterPlace> {
         while self.reserved.is_some() && self.written < self.blocks {
             self.write_piece()?;
         }

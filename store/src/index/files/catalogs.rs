@@ -1,4 +1,5 @@
-//! Writes the [catalog](super::catalog) of an index file: from a part in memory, from other catalogs, or from the log.
+//! Writes the [catalog](crate::index::file::catalog) of an index file: from a part in memory, from other catalogs, or
+//! from the log.
 
 use std::{collections::BTreeMap, io, mem, sync::Arc, sync::atomic::Ordering::Relaxed};
 
@@ -8,23 +9,30 @@ use evener_core::{
     events::event::EventContent,
 };
 
-use super::{
-    Index, PART_NAMES,
-    catalog::{self, Cursor, Entries, Entry, key, merged},
-    file::{FilePart, FileRange, catalog_name},
-    files::{Files, READ_BYTES},
-    memory::MemoryPart,
-    name::{NameKind, is_alias},
-    pages::UNFINISHED,
+use super::{Files, READ_BYTES};
+use crate::{
+    apply_result::ApplyResult,
+    disk::Op,
+    index::{
+        Index, PART_NAMES,
+        file::{
+            FilePart, FileRange,
+            catalog::{self, Cursor, Entries, Entry, key, merged},
+            catalog_name,
+        },
+        memory::MemoryPart,
+        name::{NameKind, is_alias},
+        tables::pages::UNFINISHED,
+    },
+    payload::Payload,
 };
-use crate::{apply_result::ApplyResult, disk::Op, payload::Payload};
 
 /// The names that are written between two checks of the free space.
 const CHECKED_NAMES: usize = 4_096;
 
 impl Files {
     /// Opens the catalog of an index file at a key.
-    pub(super) fn catalog(&self, range: &FileRange, from: &[u8]) -> io::Result<Cursor> {
+    pub(in crate::index) fn catalog(&self, range: &FileRange, from: &[u8]) -> io::Result<Cursor> {
         Cursor::open(&self.disk, (catalog_name(range.first, range.next), range), from)
     }
 

@@ -25,7 +25,7 @@ pub struct EventLocation {
 
 /// An append in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct AppendLocation {
+pub(in crate::index) struct AppendLocation {
     /// Its first event.
     pub first: Ordinal,
     /// The entry that holds it.
@@ -38,7 +38,7 @@ pub(super) struct AppendLocation {
 
 impl AppendLocation {
     /// Returns the location of one of its events, in a part that starts at `part`.
-    pub(super) fn event(&self, part: Position, at: Ordinal) -> EventLocation {
+    pub(in crate::index) fn event(&self, part: Position, at: Ordinal) -> EventLocation {
         let Self { first, index, command, recorded } = *self;
         EventLocation { position: Position(part.0 + u64::from(at)), index, command, nth: at - first, recorded }
     }
@@ -61,14 +61,19 @@ struct AppendAt {
 
 /// The locations of the events of one context in memory.
 #[derive(Debug, Default)]
-pub(super) struct EventLocations {
+pub(in crate::index) struct EventLocations {
     entries: Vec<EntryAt>,
     appends: Vec<AppendAt>,
 }
 
 impl EventLocations {
     /// Adds an entry with its appends: for each, the number of its first event and its command.
-    pub(super) fn add(&mut self, index: LogIndex, recorded: Timestamp, appends: impl Iterator<Item = (u64, u32)>) {
+    pub(in crate::index) fn add(
+        &mut self,
+        index: LogIndex,
+        recorded: Timestamp,
+        appends: impl Iterator<Item = (u64, u32)>,
+    ) {
         let append = u32::try_from(self.appends.len()).expect("there are not more appends than events");
         self.appends.extend(appends.map(|(first, command)| AppendAt { first: ordinal(first), command }));
         let first = self.appends[append as usize].first;
@@ -77,7 +82,7 @@ impl EventLocations {
     }
 
     /// Returns the appends of existing events in the given order. Adjacent events are found without a search.
-    pub(super) fn of(
+    pub(in crate::index) fn of(
         &self,
         ordinals: impl Iterator<Item = Ordinal>,
     ) -> impl Iterator<Item = (Ordinal, AppendLocation)> {
@@ -90,7 +95,7 @@ impl EventLocations {
     }
 
     /// Returns all appends in order.
-    pub(super) fn appends(&self) -> impl Iterator<Item = AppendLocation> {
+    pub(in crate::index) fn appends(&self) -> impl Iterator<Item = AppendLocation> {
         let ends = self.entries.iter().skip(1).map(|next| next.append as usize).chain([self.appends.len()]);
         self.entries.iter().zip(ends).flat_map(|(entry, end)| {
             self.appends[entry.append as usize..end].iter().map(|append| Self::location(entry, append))

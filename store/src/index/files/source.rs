@@ -5,20 +5,22 @@ use std::{collections::BTreeMap, io};
 use evener_core::common::id::Position;
 use prefetch_index::prefetch_index;
 
-use super::{
+use crate::index::{
     file::{EventRevision, FileContext, IdRecord, NameRecord},
-    id_key::filtered,
-    locations::AppendLocation,
     memory::MemoryContext,
     name::{NameKey, NameKind},
     part::Part,
-    postings::Ordinal,
-    prefetch::{AHEAD, prefetched},
-    records::Records,
+    tables::{
+        id_key::filtered,
+        locations::AppendLocation,
+        postings::Ordinal,
+        prefetch::{AHEAD, prefetched},
+        records::Records,
+    },
 };
 
 /// The records of one context in a part, in the order of an index file.
-pub(super) trait Source {
+pub(in crate::index) trait Source {
     fn part(&self) -> &dyn Part;
     /// Returns the position from which its ordinals count.
     fn start(&self) -> Position {
@@ -68,7 +70,7 @@ impl KeyedName {
 impl<'p> SortedContext<'p> {
     /// Sorts a part. `earlier` returns the number of events of each of these streams before this part; their keys are
     /// in ascending order. `in_baseline` overrides that number, given the events of the stream in this part.
-    pub(super) fn new(
+    pub(in crate::index) fn new(
         part: &'p MemoryContext,
         earlier: impl FnOnce(&[NameKey]) -> io::Result<Vec<u64>>,
         in_baseline: impl Fn(&[Ordinal]) -> Option<u64>,

@@ -3,7 +3,7 @@
 
 use std::{io, ops::Range};
 
-use crate::index::pages::{PAGE_BYTES, PageFile, number};
+use crate::index::tables::pages::{PAGE_BYTES, PageFile, number};
 
 /// The bytes of a fence.
 const FENCE_BYTES: usize = 16;
