@@ -528,7 +528,7 @@ impl Cluster {
         let replica = Replica {
             term: if has_answered { self.consensus.synced_term() } else { Term(0) },
             has_lost_tail: self.consensus.guard().lost_tail().is_some(),
-            state_version: evener_store::checkpoint::VERSION,
+            state_version: evener_store::state::checkpoint::VERSION,
             digests: self.applied_state.view.digests().newest(),
         };
         Heartbeat { wall, leader, since_leader_answer, disk_low, silent: silent.unwrap_or_default(), entries, replica }

@@ -231,7 +231,7 @@ impl Default for Checkpoint {
             bytes: 64 << 20,
             index_events: PART_EVENTS,
             index_filter_bytes: FILTER_BYTES_MAX,
-            cache_bytes: evener_store::load_cache::CACHE_BYTES,
+            cache_bytes: evener_store::cache::load_cache::CACHE_BYTES,
         }
     }
 }

@@ -12,7 +12,10 @@ use evener_core::{
     },
     membership::member::Member,
 };
-use evener_store::{codec, fuzz::commands, payload::EncodedCommand};
+use evener_store::{
+    encoding::{codec, payload::EncodedCommand},
+    testing::fuzz::commands,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 

@@ -16,7 +16,7 @@ use evener_core::{
 };
 use evener_store::{
     ChunkDisk, Disk, EventReader, Identity, Journal, JournalSettings, OpenError, Recovered, archive::Archive,
-    lost_tail::LostTail,
+    metadata::lost_tail::LostTail,
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -13,7 +13,7 @@ use evener_core::{
         event::{DataKind, Event},
     },
 };
-use evener_store::{
+use evener_store::encoding::{
     fields::{Fields, fields_of},
     payload::EncodedCommand,
 };

@@ -20,9 +20,9 @@ use evener_core::{
 };
 use evener_store::{
     ApplyResult, Disk, EventReader, FileDisk, Frame, FrameKind, Journal, JournalSettings,
+    encoding::payload::{Payload, decode_entry, encode_entry},
     events::Query,
     index::{Index, PART_EVENTS},
-    payload::{Payload, decode_entry, encode_entry},
 };
 use uuid::Uuid;
 

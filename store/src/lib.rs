@@ -1,86 +1,52 @@
 //! Bytes on disk: the Raft log, which is also the event log, the vote of a node, and the checkpoints of its state.
 //!
-//! Read in this order: the interface to the disk ([`disk`]); the formats ([`frame`], [`chunk`], `footer`, and the
-//! small files `watermark`, `vote`, [`identity`], [`checkpoint`]); the log in memory (`log`), and what is read on
-//! demand (`sealed`, `offsets`); the order of writes (`writer`); recovery at a start ([`recovery`]), verification at
-//! rest ([`verify`]), and repair ([`repair`]); the handle for users ([`journal`]). Then the encoding of an entry
-//! ([`payload`], [`codec`]), the index of events ([`index`]), reading events ([`events`]), and the history that
-//! conditions of appends are checked against ([`history`]).
+//! Read in this order: the interface to the [`disk`]; the [`encoding`] of an entry and the [`mod@format`] of the files;
+//! the small files of a node ([`metadata`]) and the copies of its [`state`]; the log in memory and the order of writes
+//! (`log`); [`recovery`] at a start, with verification and repair; and the handle for users ([`journal`]). Then the
+//! [`index`] of events, reading [`events`], and erasing them ([`eraser`]).
 
-pub mod disk;
 pub mod error;
 
-pub mod apply_result;
-pub mod chunk;
-mod chunk_hashes;
-mod footer;
-pub mod frame;
-mod varint;
+pub mod disk;
 
-mod boot;
-pub mod checkpoint;
-pub mod identity;
-pub mod lost_tail;
-pub mod members;
-pub mod rejoin;
-mod small;
-pub mod vote;
-mod watermark;
+pub mod encoding;
+pub mod format;
+
+pub mod cache;
+pub mod metadata;
+pub mod state;
 
 pub mod archive;
-mod cache;
-pub mod chunk_disk;
-mod compacted_frames;
-pub mod derived;
-pub mod garbled_tail;
-pub mod heads;
-pub mod journal;
-pub mod load_cache;
 mod log;
-pub mod log_match;
-mod offsets;
-pub mod overlay;
-mod packed;
-pub mod patch;
+
 pub mod recovery;
-pub mod repair;
-mod restored_cache;
-mod scan;
-mod sealed;
-mod settings;
-pub mod verify;
-mod writer;
 
-pub mod codec;
-pub mod fields;
+pub mod journal;
+
 pub mod index;
-pub mod payload;
-pub mod process;
-#[cfg(test)]
-mod samples;
-pub mod stand_in;
-pub mod timer;
 
-pub mod baseline;
-pub mod effects;
-pub mod eraser;
 pub mod events;
-pub mod history;
+
+pub mod eraser;
+pub mod rebuild;
 
 #[cfg(any(test, feature = "testing"))]
-pub mod fuzz;
+pub mod testing;
 
 pub use self::{
-    apply_result::ApplyResult,
-    checkpoint::Checkpoint,
-    chunk_disk::ChunkDisk,
+    archive::chunk_disk::ChunkDisk,
     disk::{Disk, Done, FileDisk},
     error::{Damage, OpenError},
     events::{EventReader, Stored},
-    frame::{Frame, FrameKind},
-    identity::Identity,
+    format::{
+        apply_result::ApplyResult,
+        frame::{Frame, FrameKind},
+    },
     journal::{ChunkInfo, Journal},
-    recovery::{Recovered, TornWrite},
-    settings::JournalSettings,
-    writer::{GROUP_BYTES_MAX, TORN_BYTES_MAX},
+    log::{
+        settings::JournalSettings,
+        writer::{GROUP_BYTES_MAX, TORN_BYTES_MAX},
+    },
+    recovery::{Recovered, TornWrite, identity::Identity},
+    state::checkpoint::Checkpoint,
 };

@@ -11,7 +11,7 @@ pub mod run;
 #[must_use]
 pub fn decoders() -> Vec<Decoder> {
     [
-        evener_store::fuzz::decoders(),
+        evener_store::testing::fuzz::decoders(),
         evener_cluster::fuzz::decoders(),
         evener::internal::fuzz::decoders(),
         evener_cli::fuzz::decoders(),

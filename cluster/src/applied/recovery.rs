@@ -22,8 +22,7 @@ use evener_core::{
 use evener_store::{
     ApplyResult, Checkpoint, Disk, Identity, Journal, OpenError, Recovered,
     index::{Index, PART_NAMES},
-    recovery::UnusableCheckpoint,
-    verify::verify_checkpoints,
+    recovery::{UnusableCheckpoint, verify::verify_checkpoints},
 };
 use tokio::{
     sync::{Mutex, Notify, oneshot},

@@ -12,7 +12,7 @@ use evener_core::{
     membership::log_match::Digests,
     state::State,
 };
-use evener_store::{ApplyResult, Checkpoint, baseline::Baseline, codec};
+use evener_store::{ApplyResult, Checkpoint, encoding::codec, state::baseline::Baseline};
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{oneshot, watch};
 

@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, time::Duration};
 use evener_core::common::id::ClusterId;
 use evener_store::{
     Damage, Identity,
-    chunk::chunk_first,
-    codec::{decode_message, encode_message},
+    encoding::codec::{decode_message, encode_message},
+    format::chunk::chunk_first,
 };
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -100,7 +100,7 @@ impl Question {
     /// Returns the question whether a chunk is damaged at its beginning.
     #[cfg(test)]
     pub(crate) fn about_chunk(cluster: ClusterId, chunk: evener_core::common::id::LogIndex) -> Self {
-        Self { cluster, file: evener_store::chunk::chunk_file(chunk), offset: 0, lost: None }
+        Self { cluster, file: evener_store::format::chunk::chunk_file(chunk), offset: 0, lost: None }
     }
 
     fn is_about(&self, damage: &Damage) -> bool {

@@ -11,7 +11,7 @@ use evener_core::{
     common::id::{LogIndex, NodeId},
     membership::log_match::diverged_by,
 };
-use evener_store::{FrameKind, Journal, checkpoint};
+use evener_store::{FrameKind, Journal, state::checkpoint};
 
 use crate::{cluster::Cluster, liveness::heartbeat::Replica};
 

@@ -9,8 +9,8 @@ use evener_core::common::id::LogIndex;
 use evener_store::{
     Disk,
     disk::Form,
-    heads::{LaterHead, Search, start_needs_archive},
-    repair,
+    rebuild::heads::{LaterHead, Search, start_needs_archive},
+    recovery::repair,
 };
 use tokio::time::{sleep, sleep_until};
 

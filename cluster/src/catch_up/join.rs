@@ -10,12 +10,12 @@ use evener_core::{
 };
 use evener_store::{
     Disk, Identity, Journal,
-    chunk::CHUNK_DIR,
-    codec::{decode_message, encode_message},
     disk::Op,
+    encoding::codec::{decode_message, encode_message},
     error::OpenError,
-    identity::NODE_NAME_BYTES_MAX,
-    rejoin::Rejoin,
+    format::chunk::CHUNK_DIR,
+    metadata::rejoin::Rejoin,
+    recovery::identity::NODE_NAME_BYTES_MAX,
 };
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;

@@ -6,8 +6,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use evener_core::common::id::LogIndex;
 use evener_store::{
     ChunkInfo, Disk,
-    codec::{decode_message, encode_message},
-    derived, repair,
+    encoding::codec::{decode_message, encode_message},
+    rebuild::derived,
+    recovery::repair,
 };
 use parking_lot::Mutex;
 use serde::Serialize;

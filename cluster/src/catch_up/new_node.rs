@@ -3,7 +3,11 @@
 use std::{fmt::Display, sync::Arc, time::Duration};
 
 use evener_core::{common::id::LogIndex, membership::log_match::Placement};
-use evener_store::{Disk, derived, log_match, repair};
+use evener_store::{
+    Disk,
+    rebuild::derived,
+    recovery::{log_match, repair},
+};
 use tokio::time::{Instant, sleep};
 
 use super::log_copy::{Copied, Source};

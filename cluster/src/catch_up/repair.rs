@@ -11,14 +11,9 @@ use evener_core::{
 };
 use evener_store::{
     Damage, Disk, Identity, JournalSettings, OpenError,
-    chunk::chunk_file,
-    garbled_tail::GarbledTail,
-    log_match,
-    lost_tail::LostTail,
-    members::KnownMembers,
-    patch,
-    recovery::{adopt_chunks, prepare_copy},
-    repair, verify,
+    format::chunk::chunk_file,
+    metadata::{lost_tail::LostTail, members::KnownMembers},
+    recovery::{adopt_chunks, garbled_tail::GarbledTail, log_match, patch, prepare_copy, repair, verify},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
@@ -362,7 +357,7 @@ impl StartingNode<'_> {
         let Self { config, identity, links, peer, .. } = self;
         let question = join::question(config, identity.incarnation, peer, Some(identity.cluster))?;
         let answer = links.inquire(at, Kind::JOIN, question, JOIN_TIMEOUT).await.map_err(Failure::Temporary)?;
-        match evener_store::codec::decode_message(&answer) {
+        match evener_store::encoding::codec::decode_message(&answer) {
             Ok(Joined::Admitted { node, members, .. }) if node == identity.node => {
                 let others = members.into_iter().filter(|member| member.node != node);
                 Ok(others.map(|member| member.peer).collect())

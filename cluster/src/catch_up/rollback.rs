@@ -13,7 +13,7 @@ use evener_core::{
     common::id::{Incarnation, NodeId},
     membership::election::guard::Held,
 };
-use evener_store::{Disk, Journal, rejoin::Rejoin};
+use evener_store::{Disk, Journal, metadata::rejoin::Rejoin};
 use futures::future::join_all;
 use tokio::time::timeout;
 

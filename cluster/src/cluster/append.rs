@@ -22,8 +22,8 @@ use evener_core::{
         read_version::ReadVersion,
     },
 };
-use evener_store::{
-    events::PAGE_PROBES_MAX,
+use evener_store::events::{
+    PAGE_PROBES_MAX,
     history::{HistorySearch, SHORT_CHECK_PROBES_MAX},
 };
 use tokio::time::{Instant, timeout_at};

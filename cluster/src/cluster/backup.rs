@@ -12,9 +12,9 @@ use evener_core::{
 use evener_store::{
     ChunkInfo, Damage,
     archive::Unavailable,
-    chunk::chunk_file,
+    format::chunk::chunk_file,
     journal::ChunkPart,
-    verify::{hash_file, verify_available_chunk},
+    recovery::verify::{hash_file, verify_available_chunk},
 };
 use tokio::{
     sync::oneshot,

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use evener_core::common::id::LogIndex;
-use evener_store::codec;
+use evener_store::encoding::codec;
 use parking_lot::Mutex;
 use tokio::{
     runtime::{self, Handle},

@@ -12,7 +12,7 @@ use evener_core::{
         timer::TimerChange,
     },
 };
-use evener_store::history::{HistorySearch, SHORT_CHECK_PROBES_MAX};
+use evener_store::events::history::{HistorySearch, SHORT_CHECK_PROBES_MAX};
 use futures::future::try_join_all;
 use tokio::time::Instant;
 

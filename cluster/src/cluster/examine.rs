@@ -6,7 +6,7 @@ use evener_core::{
     common::id::LogIndex,
     erasure::ownership::{Examination, ObjectId, OwnershipChange, Unrecorded},
 };
-use evener_store::{ChunkInfo, chunk::is_full};
+use evener_store::{ChunkInfo, format::chunk::is_full};
 use tokio::time::sleep;
 
 use super::Cluster;

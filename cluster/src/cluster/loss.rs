@@ -13,7 +13,7 @@ use evener_core::{
 use evener_store::{
     archive::Unavailable,
     events::ReadError,
-    stand_in::{Lost, StandIn},
+    rebuild::stand_in::{Lost, StandIn},
 };
 use tokio::time::{Instant, sleep};
 

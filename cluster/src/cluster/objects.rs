@@ -10,7 +10,11 @@ use evener_core::{
         ownership::{ObjectId, OwnershipChange, Unrecorded},
     },
 };
-use evener_store::{chunk::chunk_file_bytes_max, chunk_disk::Packed, repair, verify};
+use evener_store::{
+    archive::chunk_disk::Packed,
+    format::chunk::chunk_file_bytes_max,
+    recovery::{repair, verify},
+};
 use tokio::time::timeout;
 
 use super::{Cluster, storage::request};

@@ -11,7 +11,7 @@ use evener_core::{
     },
     state::State,
 };
-use evener_store::codec;
+use evener_store::encoding::codec;
 use tokio::time::Instant;
 
 use super::Cluster;

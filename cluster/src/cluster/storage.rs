@@ -21,7 +21,7 @@ use evener_core::{
 use evener_store::{
     archive::{Archive, Bucket, Reply},
     eraser::Eraser,
-    repair, verify,
+    recovery::{repair, verify},
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -44,8 +44,8 @@ use evener_core::{
 };
 use evener_store::{
     Disk,
-    chunk::CHUNK_BYTES_MIN,
     disk::{DiskImage, FaultyDisk},
+    format::chunk::CHUNK_BYTES_MIN,
 };
 use futures::future::join_all;
 use tokio::{

@@ -25,7 +25,7 @@ use evener_core::{
         tracking::Tracking,
     },
 };
-use evener_store::{payload::EncodedCommand, timer::to_record};
+use evener_store::{encoding::payload::EncodedCommand, events::timer::to_record};
 use futures::future::try_join_all;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_core::common::id::{NodeId, Term};
-use evener_store::codec;
+use evener_store::encoding::codec;
 
 use super::Cluster;
 use crate::{

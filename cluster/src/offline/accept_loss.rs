@@ -7,13 +7,12 @@ use bytes::Bytes;
 use evener_core::common::id::{LogIndex, Position};
 use evener_store::{
     Disk, Frame, Identity, Journal, JournalSettings, OpenError,
-    chunk::{CHUNK_HEADER_BYTES, chunk_file},
-    frame::FrameLocation,
-    garbled_tail::GarbledTail,
-    lost_tail::LostTail,
-    patch::last_committed,
-    recovery, repair,
-    verify::verify_checkpoints,
+    format::{
+        chunk::{CHUNK_HEADER_BYTES, chunk_file},
+        frame::FrameLocation,
+    },
+    metadata::lost_tail::LostTail,
+    recovery::{self, garbled_tail::GarbledTail, patch::last_committed, repair, verify::verify_checkpoints},
 };
 
 use super::replay::Replay;

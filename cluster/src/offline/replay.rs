@@ -7,7 +7,11 @@ use evener_core::{
     erasure::compaction::Compacted,
     state::State,
 };
-use evener_store::{ApplyResult, Checkpoint, Frame, FrameKind, baseline::Baseline, codec::EncodedEvent, payload};
+use evener_store::{
+    ApplyResult, Checkpoint, Frame, FrameKind,
+    encoding::{codec::EncodedEvent, payload},
+    state::baseline::Baseline,
+};
 
 use crate::{applied::view::StateView, raft::check_membership};
 

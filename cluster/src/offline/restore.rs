@@ -28,16 +28,20 @@ use evener_core::{
 };
 use evener_store::{
     ApplyResult, Disk, Done, Frame, FrameKind, Identity, Journal, JournalSettings, OpenError,
-    baseline::Baseline,
-    chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first},
-    chunk_disk::pack,
+    archive::chunk_disk::pack,
     disk::{Form, Op},
-    frame::FrameLocation,
+    encoding::payload::{Payload, encode_entry, read_entry},
+    format::{
+        chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file, chunk_first},
+        frame::FrameLocation,
+    },
     index::{FILTER_BYTES_MAX, Index},
-    payload::{Payload, encode_entry, read_entry},
-    recovery::adopt_chunks,
-    repair::is_sealed,
-    verify::{LogReport, verify_log_after},
+    recovery::{
+        adopt_chunks,
+        repair::is_sealed,
+        verify::{LogReport, verify_log_after},
+    },
+    state::baseline::Baseline,
 };
 
 use uuid::Uuid;
@@ -283,7 +287,7 @@ fn first_commands(frame: &Frame, keep: usize) -> Result<Option<Frame>, String> {
     if keep == 0 {
         return Ok(None);
     }
-    let text = |error: evener_store::codec::DecodeError| error.to_string();
+    let text = |error: evener_store::encoding::codec::DecodeError| error.to_string();
     let mut entry: Entry = read_entry(&frame.payload).map_err(text)?;
     entry.commands.truncate(keep);
     let payload = encode_entry(&entry);

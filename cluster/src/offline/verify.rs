@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use evener_core::common::id::{LogIndex, Position};
 use evener_store::{
     Checkpoint, Damage, Disk, Frame, Identity, JournalSettings, OpenError, TornWrite,
-    baseline::Baseline,
-    frame::FrameLocation,
+    format::frame::FrameLocation,
     index::verify_files,
-    recovery,
-    verify::{Damaged, LogReport, chunk_bytes, verify_checkpoints, verify_log_after},
+    recovery::{
+        self,
+        verify::{Damaged, LogReport, chunk_bytes, verify_checkpoints, verify_log_after},
+    },
+    state::baseline::Baseline,
 };
 
 use super::replay::Replay;

@@ -14,7 +14,7 @@ use evener_core::{
 };
 use evener_store::{
     Identity,
-    codec::{decode_message, encode_message},
+    encoding::codec::{decode_message, encode_message},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;

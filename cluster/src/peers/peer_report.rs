@@ -14,7 +14,7 @@ use evener_core::{
     common::id::{ClusterId, NodeId, Term},
     membership::election::{ElectionStatus, guard::Held},
 };
-use evener_store::codec::{decode_message, encode_message};
+use evener_store::encoding::codec::{decode_message, encode_message};
 use serde::{Deserialize, Serialize};
 
 /// What a member answers.

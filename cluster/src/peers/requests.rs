@@ -86,8 +86,8 @@ pub(crate) struct ReadLog {
     pub last: Option<LogIndex>,
 }
 
-/// A request for a part of a file that is [derived](evener_store::derived) from the log. The answer is its bytes: none
-/// at the end of the file.
+/// A request for a part of a file that is [derived](evener_store::rebuild::derived) from the log. The answer is its
+/// bytes: none at the end of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReadDerived {
     /// Its name in the data directory.

@@ -14,7 +14,7 @@ use evener_core::{
         event::EventContent,
     },
 };
-use evener_store::payload::EncodedCommand;
+use evener_store::encoding::payload::EncodedCommand;
 use tokio::{runtime::Handle, sync::oneshot};
 
 use super::capacity::Reservation;

@@ -18,8 +18,10 @@ use evener_core::{
 };
 use evener_store::{
     Journal,
-    codec::{self, ENTRY_BYTES_MAX},
-    payload::{EncodedCommand, EntryBuilder},
+    encoding::{
+        codec::{self, ENTRY_BYTES_MAX},
+        payload::{EncodedCommand, EntryBuilder},
+    },
 };
 use futures::future::join_all;
 use parking_lot::Mutex;

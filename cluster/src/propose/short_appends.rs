@@ -20,7 +20,7 @@ use evener_core::{
         event::{Event, EventContent},
     },
 };
-use evener_store::payload::UncheckedAppends;
+use evener_store::encoding::payload::UncheckedAppends;
 use futures::channel::oneshot;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{runtime::Handle, sync::Notify};

@@ -2,7 +2,7 @@
 //! them, so openraft does not check for them.
 
 use evener_core::common::id::{LogIndex, Term};
-use evener_store::{Journal, log_match::is_same_frame};
+use evener_store::{Journal, recovery::log_match::is_same_frame};
 use openraft::raft::AppendEntriesRequest;
 
 use super::{

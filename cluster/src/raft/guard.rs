@@ -10,7 +10,7 @@ use evener_core::{
         guard::{Objection, VoteGuard},
     },
 };
-use evener_store::lost_tail::LostTail;
+use evener_store::metadata::lost_tail::LostTail;
 use openraft::raft::VoteRequest;
 use tokio::{sync::watch, time::timeout};
 

@@ -15,7 +15,10 @@ use evener_core::{
     common::id::{LogIndex, Term},
     erasure::compaction::COMPACTED,
 };
-use evener_store::{ApplyResult, Checkpoint, codec::EncodedEvent, payload};
+use evener_store::{
+    ApplyResult, Checkpoint,
+    encoding::{codec::EncodedEvent, payload},
+};
 use futures::{Stream, TryStreamExt};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,

@@ -12,10 +12,10 @@ use evener_core::{
     state::State,
 };
 use evener_store::{
-    baseline::{Baseline, PART_BYTES},
+    events::process::live::first_cause,
     index::Index,
-    process::live::first_cause,
-    verify::hash,
+    recovery::verify::hash,
+    state::baseline::{Baseline, PART_BYTES},
 };
 
 use super::object_repair_task::replace_lost;

@@ -1,6 +1,6 @@
 //! Keeps the addresses of the other members in a file, for the time at a start when the log is not open yet.
 
-use evener_store::members::KnownMembers;
+use evener_store::metadata::members::KnownMembers;
 use tokio::time::{sleep, sleep_until};
 
 use crate::cluster::Cluster;

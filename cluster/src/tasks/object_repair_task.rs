@@ -11,7 +11,7 @@ use evener_core::{
         ownership::{ObjectId, OwnershipChange},
     },
 };
-use evener_store::{archive::Unavailable, chunk::chunk_file_bytes_max, disk::Form, verify};
+use evener_store::{archive::Unavailable, disk::Form, format::chunk::chunk_file_bytes_max, recovery::verify};
 use tokio::time::Instant;
 
 use crate::cluster::{

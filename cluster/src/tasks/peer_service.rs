@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use evener_core::command::{Command, Outcome, RefusalReason, reason::Existing};
-use evener_store::codec::{self, decode_message, encode_message};
+use evener_store::encoding::codec::{self, decode_message, encode_message};
 use futures::{Stream, StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};

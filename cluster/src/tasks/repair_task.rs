@@ -3,7 +3,12 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use evener_core::common::id::LogIndex;
-use evener_store::{ChunkInfo, Damage, Frame, chunk::chunk_file, disk::Form, log_match, repair::copy_file};
+use evener_store::{
+    ChunkInfo, Damage, Frame,
+    disk::Form,
+    format::chunk::chunk_file,
+    recovery::{log_match, repair::copy_file},
+};
 use tokio::{sync::Notify, time::timeout};
 
 use super::scrub_task;

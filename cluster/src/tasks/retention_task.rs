@@ -6,7 +6,7 @@ use evener_core::{
     common::id::{ContextId, LogIndex},
     erasure::{Erase, Stage, StorageChange, Target, live::LiveChange, retention::RetentionChange},
 };
-use evener_store::process::live::search;
+use evener_store::events::process::live::search;
 
 use super::age_task;
 use crate::{

@@ -7,7 +7,11 @@ use evener_core::{
     common::id::LogIndex,
     erasure::{ChunkRecord, Object, Stage, Storage, StorageChange, ownership::ObjectId},
 };
-use evener_store::{ChunkInfo, disk::Form, recovery::remove_unfinished, verify::verify_checkpoints};
+use evener_store::{
+    ChunkInfo,
+    disk::Form,
+    recovery::{remove_unfinished, verify::verify_checkpoints},
+};
 
 use crate::{
     blocking,

@@ -17,7 +17,11 @@ use evener_core::{
         timer::{Effect, FiringRank, dropped::Dropped, renames::Renames},
     },
 };
-use evener_store::{EventReader, codec::DecodeError, events::ReadError, timer::from_record};
+use evener_store::{
+    EventReader,
+    encoding::codec::DecodeError,
+    events::{ReadError, timer::from_record},
+};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::{

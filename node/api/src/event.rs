@@ -2,6 +2,6 @@
 
 pub use evener_core::events::event::{EventContent, GivenId};
 pub use evener_store::{
-    codec::{DecodeError, EncodedEvent},
+    encoding::codec::{DecodeError, EncodedEvent},
     events::{LogEvent, PackedEvents, Stored},
 };

@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, ops::Range};
 
-use crate::{frame::FRAME_BYTES_MAX, packed::BLOCK_BYTES};
+use crate::format::{frame::FRAME_BYTES_MAX, packed::BLOCK_BYTES};
 
 /// The most bytes that are downloaded ahead of a reader. Up to this, it gets twice as many as it has read.
 pub(super) const AHEAD_BYTES_MAX: u64 = 6 << 20;

@@ -33,9 +33,9 @@ pub use self::{
 };
 use super::Eraser;
 use crate::{
-    codec::{EncodedEvent, borrow_event},
+    encoding::codec::{EncodedEvent, borrow_event},
     events::{EventReader, ReadError},
-    frame::STEP_BYTES,
+    format::frame::STEP_BYTES,
     index::{EventLocation, Index, Wanted, is_alias, stream_alias},
 };
 

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     archive::DOWNLOADS_MAX,
+    cache::load_cache,
     index::{EventLocation, PROBES_MAX, Selected, Wanted},
-    load_cache,
 };
 
 /// The bytes of entries after which a window ends.

@@ -19,7 +19,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{LogEvent, ReadError};
 use crate::{
-    codec::{
+    encoding::codec::{
         DecodeError, EncodedEvent, EventNames, EventParts, borrow_event, event_names, event_parts, is_stub, tags_of,
     },
     index::Index,

@@ -1,4 +1,4 @@
-//! The events of a load, which come from the [cache](crate::load_cache) as far as it has them.
+//! The events of a load, which come from the [cache](crate::cache::load_cache) as far as it has them.
 
 use std::sync::Arc;
 
@@ -6,9 +6,9 @@ use evener_core::common::id::ContextId;
 
 use super::{EventReader, ReadError};
 use crate::{
-    codec::DecodeError,
+    cache::load_cache::{self, Key, LoadCache},
+    encoding::codec::DecodeError,
     index::{EventLocation, PROBES_MAX},
-    load_cache::{self, Key, LoadCache},
 };
 
 /// The most events that a load from memory fetches at a time.

@@ -3,7 +3,7 @@
 use evener_core::common::id::{ContextId, Position};
 
 use super::{EventReader, ReadError};
-use crate::{codec::borrow_event, index::Names};
+use crate::{encoding::codec::borrow_event, index::Names};
 
 impl EventReader {
     /// Returns a reader whose stubs keep their tags and keys, so that they have the sequences of their events. Nothing

@@ -8,10 +8,12 @@ use super::{
     long_entry::LongEntry,
 };
 use crate::{
-    codec::{DecodeError, take_event},
+    cache::load_cache,
+    encoding::{
+        codec::{DecodeError, take_event},
+        payload::Payload,
+    },
     index::EventLocation,
-    load_cache,
-    payload::Payload,
 };
 
 /// A fetch of this many events is likely to be followed by one of the next events.

@@ -19,7 +19,7 @@ use evener_core::{
 
 use super::Stored;
 use crate::{
-    codec::{DecodeError, EventParts, event_parts, is_stub, put_event, take_event},
+    encoding::codec::{DecodeError, EventParts, event_parts, is_stub, put_event, take_event},
     index::{Index, Names},
 };
 

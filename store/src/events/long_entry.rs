@@ -7,14 +7,14 @@ use bytes::Bytes;
 use evener_core::common::id::{ContextId, LogIndex};
 
 use crate::{
-    frame::FrameLocation,
+    cache::load_cache::{self, Key},
+    encoding::payload::locate_event,
+    format::frame::FrameLocation,
     index::{
         EventLocation, Index,
         tables::checksums::{BLOCK_BYTES, LONG_PAYLOAD_BYTES},
     },
     journal::Journal,
-    load_cache::{self, Key},
-    payload::locate_event,
 };
 
 /// The bytes at the start of an entry in which the tables that locate its events usually are.
@@ -117,10 +117,10 @@ mod tests {
     use super::*;
     use crate::{
         Damage, EventReader,
-        chunk::chunk_file,
         disk::{Disk, MemoryDisk, Op},
         events::ReadError,
-        samples::{Log, SampleCommand},
+        format::chunk::chunk_file,
+        testing::samples::{Log, SampleCommand},
     };
 
     /// The events of each of three entries.

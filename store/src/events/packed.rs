@@ -4,7 +4,7 @@
 //! [position u64][revision + 1, or 0 for none u64][recorded u64][len u32]  len bytes: the event
 //! ```
 //!
-//! Numbers are little-endian; [`codec`](crate::codec) documents the event.
+//! Numbers are little-endian; [`codec`](crate::encoding::codec) documents the event.
 
 use std::{fmt, io, iter};
 
@@ -16,7 +16,7 @@ use evener_core::common::{
 
 use super::Stored;
 use crate::{
-    codec::{DecodeError, EncodedEvent, borrow_event, is_stub, put_event, stream_of},
+    encoding::codec::{DecodeError, EncodedEvent, borrow_event, is_stub, put_event, stream_of},
     index::Index,
 };
 

@@ -15,7 +15,7 @@ impl EventReader {
     /// Starts to load those of these events that are far from each other, unless they seem to be cached. Of long
     /// events it loads only the first ones, until they have `bytes_max`.
     pub(super) fn prefetch(&self, context: ContextId, locations: &[EventLocation], bytes_max: usize) {
-        if crate::load_cache::is_from_memory() {
+        if crate::cache::load_cache::is_from_memory() {
             return;
         }
         let near = locations.chunk_by(|one, next| one.index.0.abs_diff(next.index.0) <= FETCH_GAP_MAX);
@@ -65,7 +65,7 @@ pub(super) mod tests {
         disk::{Disk, Done, MemoryDisk, Op, Space},
         events::Query,
         index::Index,
-        samples::{Log, SampleCommand},
+        testing::samples::{Log, SampleCommand},
     };
 
     /// A disk that loads any number of pages in one step.

@@ -6,7 +6,7 @@ use evener_core::{
 };
 
 use super::{EventReader, FETCH_BYTES_MAX, PAGE_BYTES_MAX, ReadError};
-use crate::codec::take_event;
+use crate::encoding::codec::take_event;
 
 impl EventReader {
     /// Returns the records at these ascending positions, or as many of the first ones as fit into a page.

@@ -2,7 +2,7 @@ use evener_core::events::{event::DataKind, merge::Source};
 use proptest::prelude::*;
 
 use super::*;
-use crate::samples::{self, Log, SampleCommand};
+use crate::testing::samples::{self, Log, SampleCommand};
 
 /// Returns a reader of the log.
 fn reader(log: &Log) -> EventReader {

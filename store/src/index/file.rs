@@ -48,8 +48,8 @@ use super::{
     },
 };
 use crate::{
-    codec,
     disk::{Disk, Op},
+    encoding::codec,
     error::Damage,
 };
 

@@ -39,9 +39,9 @@ use super::{
     },
 };
 use crate::{
-    baseline::{Baseline, Revisions},
     disk::{Disk, Op, Space},
     journal::Journal,
+    state::baseline::{Baseline, Revisions},
 };
 
 pub use self::repair::verify_files;

@@ -18,7 +18,7 @@ use evener_core::{
 use parking_lot::RwLock;
 
 use super::{Index, UNKNOWN_NAME, is_alias, starts::Starts};
-use crate::codec::{borrow_event, is_stub, put_event, take_event};
+use crate::encoding::codec::{borrow_event, is_stub, put_event, take_event};
 
 /// What a stub has of its tags and its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,7 +29,7 @@ use super::{
         slots::Slots,
     },
 };
-use crate::baseline::Revisions;
+use crate::state::baseline::Revisions;
 
 /// The names that an event is expected to have: its type, its stream and a few tags.
 const NAMES_PER_EVENT: usize = 6;

@@ -14,11 +14,10 @@ use uuid::Uuid;
 use super::{files::Sizes, *};
 use crate::{
     disk::{Disk, DiskImage, FaultyDisk, MemoryDisk, Op},
-    events::EventReader,
-    history::HistorySearch,
+    encoding::payload::encode_entry,
+    events::{EventReader, history::HistorySearch},
     journal::Journal,
-    payload::encode_entry,
-    samples::{self, Log},
+    testing::samples::{self, Log},
 };
 
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(7));
@@ -121,7 +120,7 @@ proptest! {
             let logged = &history[usize::try_from(at).unwrap()];
             let payload = log.payload(location.index);
             let (command, nth) = (location.command as usize, location.nth as usize);
-            let payload = crate::payload::Payload::parse(&payload).unwrap();
+            let payload = crate::encoding::payload::Payload::parse(&payload).unwrap();
             let event = payload.events(command).unwrap().unwrap().decode(nth).unwrap();
             prop_assert_eq!(&event, &logged.event);
             let found = (location.position.0, location.index, location.recorded);

@@ -1,4 +1,4 @@
-//! The [baselines](crate::baseline) of an open log.
+//! The [baselines](crate::state::baseline) of an open log.
 
 use std::{io, ops::Range};
 
@@ -6,11 +6,10 @@ use evener_core::{common::id::LogIndex, erasure::compaction::BASELINE_END};
 
 use super::Journal;
 use crate::{
-    baseline::{self, Baseline},
-    chunk::chunk_first,
     error::Damage,
-    footer::has_context,
+    format::{chunk::chunk_first, footer::has_context},
     log::Chunk,
+    state::baseline::{self, Baseline},
 };
 
 impl Journal {

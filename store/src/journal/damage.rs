@@ -6,14 +6,15 @@ use evener_core::common::id::LogIndex;
 
 use super::{Inner, Journal};
 use crate::{
-    chunk::chunk_file,
     disk::{Done, Form, Op},
     error::Damage,
-    frame::{Frame, FrameLocation},
-    patch::Patch,
-    repair,
-    scan::Scan,
-    writer::Input,
+    format::{
+        chunk::chunk_file,
+        frame::{Frame, FrameLocation},
+        scan::Scan,
+    },
+    log::writer::Input,
+    recovery::{patch::Patch, repair},
 };
 
 impl Journal {

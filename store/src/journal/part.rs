@@ -5,7 +5,7 @@ use std::io;
 use evener_core::common::id::LogIndex;
 
 use super::Journal;
-use crate::{chunk::chunk_file, log::Phase};
+use crate::{format::chunk::chunk_file, log::Phase};
 
 /// Consecutive bytes of a chunk's file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,12 +6,13 @@ use evener_core::common::id::LogIndex;
 
 use super::{Inner, Journal};
 use crate::{
-    apply_result::ApplyResult,
-    chunk::chunk_file,
-    frame::{FRAME_HEADER_BYTES, Frame, FrameLocation},
-    log::{Chunk, Extent, FrameSource},
-    offsets::Page,
-    sealed::SealedChunk,
+    format::{
+        apply_result::ApplyResult,
+        chunk::chunk_file,
+        frame::{FRAME_HEADER_BYTES, Frame, FrameLocation},
+        sealed::SealedChunk,
+    },
+    log::{Chunk, Extent, FrameSource, offsets::Page},
 };
 
 impl Journal {

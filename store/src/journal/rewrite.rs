@@ -8,18 +8,22 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{Inner, Journal};
 use crate::{
-    apply_result::ApplyResult,
-    chunk::{CHUNK_HEADER_BYTES, chunk_file, encode_header},
     disk::Form,
     error::Damage,
-    footer::{self, Footer},
-    frame::{Frame, FrameKind, FrameLocation},
-    packed::{Packed, Packer},
-    patch::frame_at,
-    recovery::read_footer,
-    repair::{self, copy_file},
-    scan::Scan,
-    sealed::SealedChunk,
+    format::{
+        apply_result::ApplyResult,
+        chunk::{CHUNK_HEADER_BYTES, chunk_file, encode_header},
+        footer::{self, Footer},
+        frame::{Frame, FrameKind, FrameLocation},
+        packed::{Packed, Packer},
+        scan::Scan,
+        sealed::SealedChunk,
+    },
+    recovery::{
+        patch::frame_at,
+        read_footer,
+        repair::{self, copy_file},
+    },
 };
 
 /// How long a new version waits for readers that hold the chunks, and may be waiting for the archive.

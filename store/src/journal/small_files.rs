@@ -3,7 +3,13 @@
 use std::io;
 
 use super::Journal;
-use crate::{disk::Done, error::Damage, frame::FrameLocation, vote::VoteRecord, watermark::Watermark, writer::Input};
+use crate::{
+    disk::Done,
+    error::Damage,
+    format::frame::FrameLocation,
+    log::writer::Input,
+    metadata::{vote::VoteRecord, watermark::Watermark},
+};
 
 impl Journal {
     /// Returns the name of the vote or the watermark if its file is damaged. A file that is being written at this

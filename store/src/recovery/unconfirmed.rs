@@ -9,13 +9,11 @@ use std::io;
 
 use super::patch_intent::Intent;
 use crate::{
-    boot,
-    checkpoint::SavedCheckpoint,
-    chunk::{CHUNK_HEADER_BYTES, chunk_file},
     disk::{Disk, Form, Op},
-    log::{Chunk, Log},
-    watermark::Watermark,
-    writer::TORN_BYTES_MAX,
+    format::chunk::{CHUNK_HEADER_BYTES, chunk_file},
+    log::{Chunk, Log, writer::TORN_BYTES_MAX},
+    metadata::{boot, watermark::Watermark},
+    state::checkpoint::SavedCheckpoint,
 };
 
 /// Returns the operations that write and sync them again.

@@ -11,9 +11,9 @@ use evener_core::{
 };
 use evener_store::{
     ApplyResult, Checkpoint, Done, Frame, Journal, JournalSettings, OpenError, Recovered,
-    chunk::chunk_file,
     disk::{DiskImage, FaultyDisk, Op},
-    garbled_tail::GarbledTail,
+    format::chunk::chunk_file,
+    recovery::garbled_tail::GarbledTail,
 };
 
 const SMALL_CHUNKS: JournalSettings = JournalSettings { chunk_bytes: 4096, recent_bytes_max: 3000 };

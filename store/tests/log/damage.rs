@@ -397,13 +397,13 @@ fn a_watermark_that_has_not_moved_is_not_synced_again() {
 fn p8_a_patch_whose_sync_has_failed_survives_the_next_power_cut() {
     let whole = directory();
     for chunk in open(whole.clone()).unwrap().2.chunks() {
-        let (mut image, file) = (whole.clone(), evener_store::chunk::chunk_file(chunk.first));
+        let (mut image, file) = (whole.clone(), evener_store::format::chunk::chunk_file(chunk.first));
         image.flip(&file, 70, 0);
         let disk = FaultyDisk::new(image.clone(), ManualScheduler::default().handle());
         disk.record();
         let (_, copy) = whole.files().into_iter().find(|it| it.0 == file).unwrap();
-        evener_store::repair::write_copy(&disk, chunk.first, 0, copy.into()).unwrap();
-        assert!(evener_store::patch::patch_at_rest(&disk, chunk.first, 4096, LogIndex(FRAMES - 1)).unwrap());
+        evener_store::recovery::repair::write_copy(&disk, chunk.first, 0, copy.into()).unwrap();
+        assert!(evener_store::recovery::patch::patch_at_rest(&disk, chunk.first, 4096, LogIndex(FRAMES - 1)).unwrap());
         assert!(disk.image().files() == whole.files(), "{file}");
 
         let is_before_sync = |op: &Op| !matches!(op, Op::SyncData { file: synced } if *synced == file);

@@ -22,14 +22,13 @@ use evener_core::{
 use evener_store::{
     ApplyResult, ChunkDisk, Damage, Disk, EventReader, Frame, FrameKind, Journal, JournalSettings,
     archive::{self, Archive, Bucket, BucketFault, DOWNLOADS_MAX, MemoryBucket, Reply, Unavailable},
-    chunk::chunk_file,
     disk::{DiskImage, FaultyDisk, MemoryDisk, Op},
+    encoding::payload::{decode_entry, encode_entry},
     eraser::Eraser,
+    format::chunk::chunk_file,
     index::Index,
     journal::Rewritten,
-    payload::{decode_entry, encode_entry},
-    repair::write_copy,
-    verify::verify_chunk,
+    recovery::{repair::write_copy, verify::verify_chunk},
 };
 use parking_lot::Mutex;
 use uuid::Uuid;

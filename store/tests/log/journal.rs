@@ -7,9 +7,9 @@ use bytes::Bytes;
 use evener_core::common::id::{ContextId, LogIndex, Position, Term};
 use evener_store::{
     Checkpoint, ChunkInfo, Disk, Done, FileDisk, Frame, FrameKind, Journal, JournalSettings, OpenError,
-    chunk::chunk_file,
     disk::{DiskImage, FaultyDisk, MemoryDisk, Op},
-    repair,
+    format::chunk::chunk_file,
+    recovery::repair,
 };
 
 const SMALL_CHUNKS: JournalSettings = JournalSettings { chunk_bytes: 4096, recent_bytes_max: 10_000 };

@@ -7,10 +7,12 @@ use crate::common::ManualScheduler;
 use evener_core::common::id::LogIndex;
 use evener_store::{
     Frame, Journal, JournalSettings,
-    chunk::{CHUNK_HEADER_BYTES, chunk_file},
     disk::{Disk, DiskImage, FaultyDisk, Op},
-    frame::FRAME_HEADER_BYTES,
-    lost_tail::LostTail,
+    format::{
+        chunk::{CHUNK_HEADER_BYTES, chunk_file},
+        frame::FRAME_HEADER_BYTES,
+    },
+    metadata::lost_tail::LostTail,
 };
 
 const SETTINGS: JournalSettings = JournalSettings { chunk_bytes: 16 << 10, recent_bytes_max: 3000 };

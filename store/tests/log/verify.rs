@@ -7,7 +7,7 @@ use evener_core::common::id::{LogIndex, Position};
 use evener_store::{
     Journal, JournalSettings,
     disk::{Disk, DiskImage, FaultyDisk, Op},
-    verify::{LogReport, chunk_bytes, verify_log},
+    recovery::verify::{LogReport, chunk_bytes, verify_log},
 };
 
 const SMALL_CHUNKS: JournalSettings = JournalSettings { chunk_bytes: 4096, recent_bytes_max: 0 };

@@ -5,8 +5,10 @@ use bytes::Bytes;
 use evener_core::common::id::{LogIndex, Term};
 use evener_store::{
     Disk, Frame,
-    chunk::{CHUNK_HEADER_BYTES, chunk_file, is_full},
-    frame::{FRAME_HEADER_BYTES, FrameLocation},
+    format::{
+        chunk::{CHUNK_HEADER_BYTES, chunk_file, is_full},
+        frame::{FRAME_HEADER_BYTES, FrameLocation},
+    },
 };
 
 /// A position between two entries of a log.

@@ -18,8 +18,8 @@ use evener_core::{
 use evener_store::{
     Disk,
     archive::BucketFault::{LostReplies, Unreachable, WrongReads, WrongWrites},
-    chunk::chunk_file,
     disk::{Form, Op},
+    format::chunk::chunk_file,
 };
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;

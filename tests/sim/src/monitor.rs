@@ -14,8 +14,8 @@ use evener_core::{
 use evener_store::{
     ChunkDisk, Disk,
     archive::{Archive, MemoryBucket},
-    codec,
     disk::FaultyDisk,
+    encoding::codec,
 };
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;

@@ -11,7 +11,7 @@ use evener_core::{
     processor::{Processor, version::Role},
     state::State,
 };
-use evener_store::{Disk, chunk::CHUNK_DIR, payload::decode_entry};
+use evener_store::{Disk, encoding::payload::decode_entry, format::chunk::CHUNK_DIR};
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},

@@ -7,7 +7,7 @@ use evener_cluster::{
     sim_wire::{Settings, SimNet},
 };
 use evener_core::membership::session::IN_ZONE;
-use evener_store::{Damage, Disk, OpenError, lost_tail::LostTail, recovery::examine};
+use evener_store::{Damage, Disk, OpenError, metadata::lost_tail::LostTail, recovery::examine};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -142,7 +142,7 @@ impl SimCluster {
             return;
         }
         let is_explained =
-            [DISK_ERROR, BASELINE_ERROR, evener_store::baseline::BEHIND].iter().any(|it| why.contains(it));
+            [DISK_ERROR, BASELINE_ERROR, evener_store::state::baseline::BEHIND].iter().any(|it| why.contains(it));
         if machine.data_loss().is_none() && !is_explained {
             return self.monitor.report([Violation::liveness(exit)]);
         }

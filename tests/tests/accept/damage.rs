@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_store::checkpoint::with_image;
+use evener_store::state::checkpoint::with_image;
 use evener_tests::test_cluster::{TestCluster, pause};
 
 use super::EVENER;

@@ -10,7 +10,9 @@ use evener_core::{
     command::{Change, Command, Entry, Operate},
     common::id::{ContextId, LogIndex},
 };
-use evener_store::{FileDisk, Frame, FrameKind, Journal, JournalSettings, chunk::chunk_first, payload::encode_entry};
+use evener_store::{
+    FileDisk, Frame, FrameKind, Journal, JournalSettings, encoding::payload::encode_entry, format::chunk::chunk_first,
+};
 use evener_tests::test_cluster::{TestCluster, copy_folder, pause};
 use serde_json::Value;
 

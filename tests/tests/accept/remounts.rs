@@ -8,7 +8,9 @@ use std::{
 };
 
 use evener_core::common::id::LogIndex;
-use evener_store::{Journal, JournalSettings, chunk::chunk_file, disk::FileDisk, lost_tail::LostTail};
+use evener_store::{
+    Journal, JournalSettings, disk::FileDisk, format::chunk::chunk_file, metadata::lost_tail::LostTail,
+};
 
 /// A mount point, unmounted at the end.
 struct Mount(PathBuf);

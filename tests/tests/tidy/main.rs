@@ -233,7 +233,7 @@ fn core_may_not_use_std_or_hash_maps() {
 #[test]
 fn a_wrapped_crate_is_used_in_one_place() {
     for (name, place) in [
-        ("bincode", "store/src/codec.rs"),
+        ("bincode", "store/src/encoding/codec.rs"),
         ("openraft", "cluster/src/raft/a.rs"),
         ("ractor", "node/server/src/actors/a.rs"),
     ] {

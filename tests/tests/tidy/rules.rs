@@ -64,7 +64,7 @@ pub(crate) const BANS: &[Ban] = &[
     Ban {
         names: &["bincode"],
         within: EVERYWHERE,
-        except: &["store/src/codec.rs", "store/src/codec/"],
+        except: &["store/src/encoding/codec.rs", "store/src/encoding/codec/"],
         kinds: ALL,
         why: "bincode is used in the store's codec only, where it always has a limit",
     },

@@ -8,7 +8,13 @@ use evener_core::{
     common::id::{LogIndex, Term},
     membership::election::guard::Held,
 };
-use evener_store::{OpenError, baseline, codec::decode_message, log_match, lost_tail::LostTail, repair};
+use evener_store::{
+    OpenError,
+    encoding::codec::decode_message,
+    metadata::lost_tail::LostTail,
+    recovery::{log_match, repair},
+    state::baseline,
+};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 

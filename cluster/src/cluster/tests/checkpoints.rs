@@ -1,7 +1,7 @@
 //! Starts with checkpoints that this build cannot read: the log is applied again instead, with the same result.
 
 use bytes::Bytes;
-use evener_store::{checkpoint::with_image, disk::Op};
+use evener_store::{disk::Op, state::checkpoint::with_image};
 
 use super::*;
 

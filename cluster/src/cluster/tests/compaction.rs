@@ -21,9 +21,9 @@ use evener_core::{
 use evener_store::{
     ChunkDisk, Stored,
     archive::{Archive, MemoryBucket},
-    chunk::chunk_file,
     disk::{MemoryDisk, Op},
     events::Query,
+    format::chunk::chunk_file,
 };
 
 use super::*;
@@ -228,7 +228,7 @@ async fn p8_nodes_join_catch_up_and_repair_a_compacted_log() {
     damage(chunk_file(LogIndex(0)));
     node.journal.verify_chunk(LogIndex(0)).unwrap_err();
     cluster.until("it is repaired", |_| node.journal.damaged_chunks().is_empty()).await;
-    evener_store::derived::index_files(disk).unwrap().into_iter().for_each(damage);
+    evener_store::rebuild::derived::index_files(disk).unwrap().into_iter().for_each(damage);
     cluster.check_contents().await;
     cluster.cycles(1).await;
     cluster.check_contents().await;
@@ -263,7 +263,7 @@ async fn p8_revisions_survive_the_repair_of_an_index_that_lags_behind_a_compacti
     cluster.compact_before(time, Position(7)).await;
     index.set_compaction(node.state().safeguards.compaction.clone());
 
-    let file = evener_store::derived::index_files(&disk).unwrap().remove(0);
+    let file = evener_store::rebuild::derived::index_files(&disk).unwrap().remove(0);
     disk.perform(vec![Op::Write { file, offset: 70, bytes: vec![0xAA; 4].into() }]).unwrap();
     assert!(index.scrub(0).unwrap().1.is_some());
     let revision = || index.revisions(CLICKS, [Some(("long", Position(9)))].into_iter()).unwrap();
@@ -279,7 +279,7 @@ async fn a_follower_that_missed_a_compaction_stops_and_copies_it_without_a_quoru
     cluster.cycles(3).await;
     cluster.net.cut("n1", "n3");
     cluster.net.heal();
-    let is_behind = |why: &String| why.contains(evener_store::baseline::BEHIND);
+    let is_behind = |why: &String| why.contains(evener_store::state::baseline::BEHIND);
     cluster.until("it stops", |it| it.nodes[&3].stopped().borrow().as_ref().is_some_and(is_behind)).await;
     cluster.kill(3).await;
     cluster.kill(2).await;

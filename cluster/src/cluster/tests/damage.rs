@@ -1,7 +1,7 @@
 //! P8: damage that no copy of a sealed chunk repairs: in the open chunk, in the other files, and on a majority.
 
 use evener_core::events::criteria::{Criteria, Criterion};
-use evener_store::{ChunkInfo, chunk::chunk_file, disk::Op, events::Query};
+use evener_store::{ChunkInfo, disk::Op, events::Query, format::chunk::chunk_file};
 
 use super::*;
 use crate::{error::ErrorReason, offline::verify::verify_directory, propose::proposal::Group};
@@ -327,8 +327,8 @@ async fn p8_a_frame_that_a_lost_write_has_left_is_replaced_and_no_other() {
     let chunk = journal.chunks().last().unwrap().first;
     let mut stale = journal.get_recent(chunk).unwrap();
     stale.payload = stale.payload.slice(..stale.payload.len() / 2);
-    let (offset, mut bytes) = (evener_store::chunk::CHUNK_HEADER_BYTES as u64, Vec::new());
-    stale.encode(evener_store::frame::FrameLocation { chunk, offset }, &mut bytes);
+    let (offset, mut bytes) = (evener_store::format::chunk::CHUNK_HEADER_BYTES as u64, Vec::new());
+    stale.encode(evener_store::format::frame::FrameLocation { chunk, offset }, &mut bytes);
     cluster.disks[&1].perform(vec![Op::Write { file: chunk_file(chunk), offset, bytes: bytes.into() }]).unwrap();
     cluster.until_repaired(1).await;
 }

@@ -1,7 +1,7 @@
 //! P1, P2: a log is never continued with another history, and a committed entry is never overwritten.
 
 use evener_core::{command::Entry, events::append::Append};
-use evener_store::{chunk::chunk_file, disk::Op, payload::encode_entry, recovery::adopt_chunks};
+use evener_store::{disk::Op, encoding::payload::encode_entry, format::chunk::chunk_file, recovery::adopt_chunks};
 
 use super::*;
 use crate::{offline::verify::verify_directory, raft::Payload};

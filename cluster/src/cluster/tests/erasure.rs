@@ -68,8 +68,8 @@ async fn a_new_leader_and_a_restarted_node_do_not_need_the_bucket() {
 #[tokio::test(start_paused = true, crate = "seeded")]
 async fn p8_an_open_chunk_that_an_archived_one_has_overwritten_is_repaired_at_the_next_start() {
     use evener_store::{
-        chunk::chunk_file,
         disk::{Form, Op},
+        format::chunk::chunk_file,
     };
 
     let mut cluster = TestCluster::configured(9, 3, archiving).await;

@@ -58,7 +58,7 @@ impl FileRequest {
                 }
                 Self::IndexFiles => drop(log_copy::index_files(node).await?),
                 Self::ReadDerived => {
-                    let file = evener_store::derived::CHECKPOINT.to_owned();
+                    let file = evener_store::rebuild::derived::CHECKPOINT.to_owned();
                     log_copy::read_derived(node, ReadDerived { file, offset: 1 }).await?;
                 }
                 Self::Damage => drop(damage_survey::answer(node, Question::about_chunk(node.id(), part.chunk)).await?),

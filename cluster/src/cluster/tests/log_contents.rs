@@ -8,7 +8,7 @@ use evener_core::{
         criteria::{Criteria, Criterion},
     },
 };
-use evener_store::{
+use evener_store::encoding::{
     codec,
     payload::{EncodedCommand, EntryBuilder},
 };

@@ -1,6 +1,6 @@
 //! P1, P8: a node on an older copy of its directory does not vote, and an ordinary restart needs only a majority.
 
-use evener_store::{disk::Op, members::KnownMembers};
+use evener_store::{disk::Op, metadata::members::KnownMembers};
 
 use super::*;
 
@@ -158,7 +158,7 @@ async fn p8_a_young_founder_repairs_its_log_from_the_members_that_it_last_had() 
     cluster.kill(1).await;
     let peers = ["n2:7000", "n3:7000"].map(String::from).into();
     assert_eq!(KnownMembers::read(&cluster.disks[&1]), Some(KnownMembers { peers, has_voter: true }));
-    cluster.disks[&1].perform(vec![Op::Remove { file: evener_store::chunk::chunk_file(LogIndex(0)) }]).unwrap();
+    cluster.disks[&1].perform(vec![Op::Remove { file: evener_store::format::chunk::chunk_file(LogIndex(0)) }]).unwrap();
     cluster.revive(1).await;
     cluster.settle().await;
     cluster.assert_whole(1, 1).await;

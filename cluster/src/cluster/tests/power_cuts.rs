@@ -1,6 +1,6 @@
 //! P1: a power cut garbles the last block of the log, which holds acknowledged entries.
 
-use evener_store::{chunk::chunk_file, disk::Op, lost_tail::LostTail};
+use evener_store::{disk::Op, format::chunk::chunk_file, metadata::lost_tail::LostTail};
 
 use super::*;
 use crate::offline::accept_loss;

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use evener_store::{chunk::CHUNK_DIR, derived, disk::Op, events::Query, verify::verify_checkpoints};
+use evener_store::{
+    disk::Op, events::Query, format::chunk::CHUNK_DIR, rebuild::derived, recovery::verify::verify_checkpoints,
+};
 
 use super::*;
 use crate::config::Checkpoint;
@@ -145,7 +147,7 @@ async fn p8_damage_of_a_running_node_is_found_and_repaired() {
     assert!(sealed.len() > 2);
     for chunk in &sealed {
         for fault in FAULTS {
-            let file = evener_store::chunk::chunk_file(chunk.first);
+            let file = evener_store::format::chunk::chunk_file(chunk.first);
             let Some(op) = damage(&cluster.disks[&2], &file, fault) else { continue };
             cluster.disks[&2].perform(vec![op]).unwrap();
             assert!(cluster.nodes[&2].journal.verify().is_err(), "{fault:?} of {file} is found");
@@ -205,7 +207,7 @@ async fn a_new_node_copies_the_sealed_chunks_as_files() {
     // The directory of a copy that was interrupted is used again.
     let (disk, other, id) = (disk(), disk(), cluster.nodes[&4].state().cluster);
     evener_store::recovery::prepare_copy(&disk, id).unwrap();
-    let copied = evener_store::chunk::chunk_file(expected[1].0);
+    let copied = evener_store::format::chunk::chunk_file(expected[1].0);
     let bytes = cluster.disks[&4].read(&copied, 0, cluster.disks[&4].len(&copied).unwrap().unwrap() as usize).unwrap();
     let half = bytes.len() / 2;
     let write = |file: &str, bytes: &[u8]| {
@@ -216,7 +218,7 @@ async fn a_new_node_copies_the_sealed_chunks_as_files() {
             Op::SyncData { file },
         ])
     };
-    let first = evener_store::chunk::chunk_file(expected[0].0);
+    let first = evener_store::format::chunk::chunk_file(expected[0].0);
     let whole = cluster.disks[&4].read(&first, 0, cluster.disks[&4].len(&first).unwrap().unwrap() as usize).unwrap();
     write(&first, &whole).unwrap();
     write(&(copied + ".copy"), &bytes[..half]).unwrap();
@@ -227,7 +229,7 @@ async fn a_new_node_copies_the_sealed_chunks_as_files() {
 
     // That of a copy of another cluster's log is not.
     evener_store::recovery::prepare_copy(&other, ClusterId(Uuid::from_u128(99))).unwrap();
-    let foreign = Op::Create { file: evener_store::chunk::chunk_file(expected[0].0), preallocate: 5_000 };
+    let foreign = Op::Create { file: evener_store::format::chunk::chunk_file(expected[0].0), preallocate: 5_000 };
     other.perform(vec![foreign]).unwrap();
     cluster.disks.insert(6, other);
     cluster.join(6).await.unwrap();
@@ -398,7 +400,7 @@ async fn no_cluster_is_created_on_the_rest_of_another_log() {
     let mut cluster = TestCluster::new(56);
     let disk = disk();
     evener_store::recovery::prepare_copy(&disk, ClusterId(Uuid::from_u128(99))).unwrap();
-    let left = Op::Create { file: evener_store::chunk::chunk_file(LogIndex(0)), preallocate: 5_000 };
+    let left = Op::Create { file: evener_store::format::chunk::chunk_file(LogIndex(0)), preallocate: 5_000 };
     disk.perform(vec![left]).unwrap();
     cluster.disks.insert(1, disk);
     let config = Config { bootstrap: true, ..cluster.config(1) };
@@ -415,9 +417,10 @@ async fn p8_foreign_bytes_after_the_last_frame_are_cleared_while_the_node_runs()
         pass(Duration::from_secs(2)).await;
         let (node, disk) = (&cluster.nodes[&2], &cluster.disks[&2]);
         let open = node.journal.chunks().pop().unwrap();
-        let (file, offset) = (evener_store::chunk::chunk_file(open.first), open.bytes - u64::from(damages_frame));
+        let (file, offset) =
+            (evener_store::format::chunk::chunk_file(open.first), open.bytes - u64::from(damages_frame));
         disk.perform(vec![Op::Write { file, offset, bytes: vec![0xa5; 100].into() }]).unwrap();
-        let damage = || evener_store::verify::verify_chunk(disk, open.first, node.chunk_bytes());
+        let damage = || evener_store::recovery::verify::verify_chunk(disk, open.first, node.chunk_bytes());
         assert_ne!(damage(), []);
         pass(Duration::from_secs(12)).await;
         assert_eq!(damage(), []);
@@ -443,7 +446,7 @@ async fn p8_the_open_chunk_is_not_shortened_during_a_repair() {
     pass(Duration::from_secs(2)).await;
     let (node, disk) = (&cluster.nodes[&2], &cluster.disks[&2]);
     let open = node.journal.chunks().pop().unwrap();
-    let file = evener_store::chunk::chunk_file(open.first);
+    let file = evener_store::format::chunk::chunk_file(open.first);
     let repairing = node.storage.copying.lock().await;
     disk.perform(vec![Op::Write { file: file.clone(), offset: open.bytes, bytes: vec![0xa5].into() }]).unwrap();
     pass(Duration::from_secs(12)).await;

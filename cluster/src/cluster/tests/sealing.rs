@@ -1,6 +1,6 @@
 //! Chunks that end before they are full.
 
-use evener_store::{chunk::chunk_file, disk::Op};
+use evener_store::{disk::Op, format::chunk::chunk_file};
 
 use super::*;
 

@@ -11,7 +11,7 @@ use evener_core::{
         timer::{self, Effect, Guard, Seen, TimerChange},
     },
 };
-use evener_store::timer::to_record;
+use evener_store::events::timer::to_record;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 

@@ -22,9 +22,11 @@ use evener_core::{
 };
 use evener_store::{
     EventReader,
-    effects::position_of,
-    events::{Query, ReadError},
-    timer::{StoredTimer, from_record},
+    events::{
+        Query, ReadError,
+        effects::position_of,
+        timer::{StoredTimer, from_record},
+    },
 };
 
 use super::{Cluster, records::BATCH_TIMERS_MAX};

@@ -25,9 +25,11 @@ use evener_core::{
 };
 use evener_store::{
     EventReader,
-    effects::position_of,
-    events::ReadError,
-    timer::{from_record, to_record},
+    events::{
+        ReadError,
+        effects::position_of,
+        timer::{from_record, to_record},
+    },
 };
 use uuid::Uuid;
 

@@ -15,8 +15,10 @@ use evener_core::{
 };
 use evener_store::{
     EventReader,
-    events::ReadError,
-    timer::{StoredTimer, from_record},
+    events::{
+        ReadError,
+        timer::{StoredTimer, from_record},
+    },
 };
 
 use super::Cluster;

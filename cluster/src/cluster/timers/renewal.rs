@@ -16,9 +16,11 @@ use evener_core::{
     },
 };
 use evener_store::{
-    events::ReadError,
+    events::{
+        ReadError,
+        timer::{from_record, record_data},
+    },
     index::Wanted,
-    timer::{from_record, record_data},
 };
 use tokio::time::Instant;
 

@@ -16,13 +16,12 @@ use evener_core::{
 use evener_store::{
     ChunkDisk, Disk, Identity, JournalSettings,
     archive::Archive,
-    baseline::{Baseline, PART_BYTES, first_unsealed, for_each_until},
-    chunk::{CHUNK_DIR, chunk_file, chunk_first},
-    derived::index_files,
-    disk::Op,
+    disk::{Op, overlay::Overlay},
+    format::chunk::{CHUNK_DIR, chunk_file, chunk_first},
     index::Index,
-    overlay::Overlay,
-    verify::hash,
+    rebuild::derived::index_files,
+    recovery::verify::hash,
+    state::baseline::{Baseline, PART_BYTES, first_unsealed, for_each_until},
 };
 
 use super::{RestoreError, RestoredLog, wait};

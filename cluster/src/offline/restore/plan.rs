@@ -15,14 +15,11 @@ use evener_core::{
 use evener_store::{
     ApplyResult, Disk, Frame,
     archive::Bucket,
-    baseline::for_each_until,
-    chunk::chunk_file,
-    codec::EncodedEvent,
-    disk::{Form, Space},
-    overlay::Overlay,
-    payload::read_entry,
-    repair::is_sealed,
-    verify::verify_log_after,
+    disk::{Form, Space, overlay::Overlay},
+    encoding::{codec::EncodedEvent, payload::read_entry},
+    format::chunk::chunk_file,
+    recovery::{repair::is_sealed, verify::verify_log_after},
+    state::baseline::for_each_until,
 };
 
 use super::{

@@ -15,13 +15,12 @@ use evener_core::{
 };
 use evener_store::{
     ApplyResult, Disk, EventReader, Frame,
-    archive::{Bucket, wait_for_reply},
-    chunk::{CHUNK_DIR, chunk_file},
-    chunk_disk::Packed,
+    archive::{Bucket, chunk_disk::Packed, wait_for_reply},
     disk::Op,
     eraser::Eraser,
+    format::chunk::{CHUNK_DIR, chunk_file},
     index::{Index, PART_EVENTS},
-    verify,
+    recovery::verify,
 };
 
 use super::{NewCluster, RestoredLog, STEP_BYTES, wait};

@@ -91,7 +91,7 @@ mod tests {
             tracking::Tracking,
         },
     };
-    use evener_store::payload::EncodedCommand;
+    use evener_store::encoding::payload::EncodedCommand;
 
     use super::*;
     use crate::cloudevent::identify_append;

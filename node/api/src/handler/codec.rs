@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use evener_store::codec;
+use evener_store::encoding::codec;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Why a codec cannot write or read a payload.

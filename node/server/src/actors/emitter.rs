@@ -28,8 +28,8 @@ use evener_core::{
     processor::{dead_letter::SequenceKey, version::split},
     segment_worker::Fault,
 };
-use evener_store::{
-    events::ReadError,
+use evener_store::events::{
+    ReadError,
     history::{HistorySearch, SHORT_CHECK_PROBES_MAX},
 };
 use parking_lot::Mutex;

@@ -15,8 +15,8 @@ use bytes::Bytes;
 use evener_store::{
     Disk, Done,
     archive::{Bucket, Reply},
-    chunk::{CHUNK_BYTES_MAX, chunk_file_bytes_max},
     disk::{Op, Space},
+    format::chunk::{CHUNK_BYTES_MAX, chunk_file_bytes_max},
 };
 use parking_lot::Mutex;
 

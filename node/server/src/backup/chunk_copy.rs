@@ -7,10 +7,12 @@ use evener_core::common::id::LogIndex;
 use evener_store::{
     ChunkDisk, Disk, Done, Frame,
     archive::Archive,
-    chunk::{CHUNK_HEADER_BYTES, chunk_file_bytes_max},
     disk::{Op, Space},
-    frame::FrameLocation,
-    log_match::is_same_frame,
+    format::{
+        chunk::{CHUNK_HEADER_BYTES, chunk_file_bytes_max},
+        frame::FrameLocation,
+    },
+    recovery::log_match::is_same_frame,
 };
 
 use super::{

@@ -16,11 +16,13 @@ use evener_api::internal::{BackupPurpose, Service};
 use evener_core::common::id::LogIndex;
 use evener_store::{
     Disk, FileDisk,
-    chunk::{CHUNK_DIR, chunk_file},
-    chunk_disk::pack,
+    archive::chunk_disk::pack,
     disk::Op,
-    repair::is_sealed,
-    verify::{hash, hash_file, verify_chunk},
+    format::chunk::{CHUNK_DIR, chunk_file},
+    recovery::{
+        repair::is_sealed,
+        verify::{hash, hash_file, verify_chunk},
+    },
 };
 use serde::Serialize;
 

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, io, sync::Arc};
 use evener_store::{
     ChunkDisk, Disk, Done,
     archive::Archive,
-    chunk::chunk_file,
     disk::{Op, Space},
+    format::chunk::chunk_file,
 };
 
 use super::manifest::{FileEntry, Manifest};

@@ -1,7 +1,7 @@
 //! The manifest of a backup, for fuzz tests.
 
 use evener_core::common::{fuzz::Decoder, id::LogIndex};
-use evener_store::{chunk::chunk_file, disk::MemoryDisk};
+use evener_store::{disk::MemoryDisk, format::chunk::chunk_file};
 use uuid::Uuid;
 
 use super::manifest::{FileEntry, Manifest, PACKED, hex, version_file};

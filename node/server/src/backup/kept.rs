@@ -21,7 +21,7 @@ use std::{
 };
 
 use evener_api::internal::Service;
-use evener_store::{Disk, FileDisk, OpenError, chunk::CHUNK_DIR, disk::Op};
+use evener_store::{Disk, FileDisk, OpenError, disk::Op, format::chunk::CHUNK_DIR};
 
 use super::{
     BackupOptions, BackupOutcome,

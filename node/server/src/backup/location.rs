@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evener_store::verify::hash;
+use evener_store::recovery::verify::hash;
 
 use super::manifest::hex;
 

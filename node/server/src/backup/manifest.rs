@@ -13,9 +13,9 @@ use std::io;
 use evener_core::common::id::LogIndex;
 use evener_store::{
     Disk,
-    chunk::{CHUNK_DIR, chunk_file, chunk_first},
     disk::Op,
-    verify::hash,
+    format::chunk::{CHUNK_DIR, chunk_file, chunk_first},
+    recovery::verify::hash,
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

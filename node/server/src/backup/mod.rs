@@ -35,7 +35,7 @@ mod tests;
 use std::{fs, path::Path, sync::Arc};
 
 use evener_api::internal::Service;
-use evener_store::{Disk, FileDisk, archive::Unavailable, chunk::CHUNK_DIR, error::OpenError};
+use evener_store::{Disk, FileDisk, archive::Unavailable, error::OpenError, format::chunk::CHUNK_DIR};
 
 use crate::{codes, error::ApiError};
 

@@ -7,7 +7,7 @@ use evener_core::common::id::LogIndex;
 use evener_store::{
     Disk,
     archive::{Archive, Bucket},
-    chunk::chunk_file,
+    format::chunk::chunk_file,
 };
 
 use super::{OpenBackup, files::log_of, in_bucket, open_backup};

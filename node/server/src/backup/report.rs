@@ -1,6 +1,6 @@
 //! The report of a verification, as the command line shows it.
 
-use evener_store::verify::{Damaged, LogReport};
+use evener_store::recovery::verify::{Damaged, LogReport};
 use serde::Serialize;
 
 /// The result of verifying a directory.

@@ -18,10 +18,10 @@ use evener_core::common::{
 use evener_store::{
     ChunkDisk, Disk, FileDisk,
     archive::{Archive, Bucket, wait_for_reply, waiting},
-    chunk::{CHUNK_DIR, chunk_file, chunk_first},
     disk::{Form, Space},
     error::OpenError,
-    verify::hash_file,
+    format::chunk::{CHUNK_DIR, chunk_file, chunk_first},
+    recovery::verify::hash_file,
 };
 use serde::Serialize;
 use uuid::Uuid;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use evener_api::internal::{BackupPurpose, BackupStep, Rewrites, Service};
 use evener_core::common::id::{FeatureLevel, LogIndex};
 use evener_store::{
-    chunk::{chunk_file, chunk_file_bytes_max},
-    verify::verify_chunk,
+    format::chunk::{chunk_file, chunk_file_bytes_max},
+    recovery::verify::verify_chunk,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 

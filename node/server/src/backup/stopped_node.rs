@@ -9,9 +9,9 @@ use evener_cluster::{
 use evener_store::{
     ChunkDisk, Disk, FileDisk,
     archive::{Archive, waiting},
-    chunk::chunk_file,
-    heads::{LaterHead, Search},
-    overlay::Overlay,
+    disk::overlay::Overlay,
+    format::chunk::chunk_file,
+    rebuild::heads::{LaterHead, Search},
 };
 use tempfile::TempDir;
 

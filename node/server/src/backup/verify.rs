@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use evener_cluster::verify::{CopyReport, DirectoryReport, verify_copy};
-use evener_store::{Disk, FileDisk, archive::Archive, chunk::chunk_file, verify::hash_file};
+use evener_store::{Disk, FileDisk, archive::Archive, format::chunk::chunk_file, recovery::verify::hash_file};
 
 use super::{
     Report,

@@ -13,8 +13,10 @@ use evener_core::{
 };
 use evener_store::{
     EventReader, Stored,
-    effects::{Cause, Feed},
-    events::{Query, ReadError},
+    events::{
+        Query, ReadError,
+        effects::{Cause, Feed},
+    },
 };
 use tokio::time::{Instant, sleep};
 

@@ -24,8 +24,7 @@ use evener_core::{
 };
 use evener_store::{
     EventReader,
-    events::{self, PackedEvents, Query, ReadError},
-    process::ProcessStream,
+    events::{self, PackedEvents, Query, ReadError, process::ProcessStream},
 };
 use tokio::{sync::Notify, time::timeout};
 

@@ -142,13 +142,13 @@ fn place(data: &Path, address: &str) -> u32 {
 /// Returns when the folder of the chunks was created, or its inode number if that time is unknown, as it may be on NFS
 /// or with musl. Both survive a restart, a renaming and a new mount point, but not copying the files.
 fn directory_id(data: &Path) -> Option<u64> {
-    let folder = std::fs::metadata(data.join(evener_store::chunk::CHUNK_DIR)).ok()?;
+    let folder = std::fs::metadata(data.join(evener_store::format::chunk::CHUNK_DIR)).ok()?;
     Some(created(data).map_or_else(|| std::os::unix::fs::MetadataExt::ino(&folder), |time| time.as_nanos() as u64))
 }
 
 /// Returns when the folder of the chunks was created, since the Unix epoch.
 fn created(data: &Path) -> Option<std::time::Duration> {
-    let created = std::fs::metadata(data.join(evener_store::chunk::CHUNK_DIR)).ok()?.created().ok()?;
+    let created = std::fs::metadata(data.join(evener_store::format::chunk::CHUNK_DIR)).ok()?.created().ok()?;
     created.duration_since(std::time::UNIX_EPOCH).ok().filter(|time| !time.is_zero())
 }
 
@@ -226,7 +226,7 @@ mod tests {
     fn p1_directories_have_different_ids_on_a_file_system_without_creation_times() {
         let id = |folder: &str| {
             let data = tempfile::tempdir().unwrap();
-            std::os::unix::fs::symlink(folder, data.path().join(evener_store::chunk::CHUNK_DIR)).unwrap();
+            std::os::unix::fs::symlink(folder, data.path().join(evener_store::format::chunk::CHUNK_DIR)).unwrap();
             directory_id(data.path()).unwrap()
         };
         assert_ne!(id("/proc"), id("/proc/sys"));

@@ -11,7 +11,7 @@ use evener_core::{
     access::{Authority, Sha256},
     common::id::Incarnation,
 };
-use evener_store::{Disk, Identity, members::KnownMembers};
+use evener_store::{Disk, Identity, metadata::members::KnownMembers};
 use rustls::{
     ServerConfig,
     pki_types::ServerName,

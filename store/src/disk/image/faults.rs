@@ -4,8 +4,8 @@ use std::{ops::Range, sync::Arc};
 
 use super::{Content, DiskImage, File, FileChange, Rng, in_dir};
 use crate::{
-    chunk::CHUNK_DIR,
     disk::{SECTOR_BYTES, blocks::BLOCK_BYTES},
+    format::chunk::CHUNK_DIR,
 };
 
 /// The most sectors that a power cut garbles in one file.

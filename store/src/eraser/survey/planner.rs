@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use super::{Selection, io_error, restored::records, snapshots::Snapshots};
 use crate::{
-    codec::{EncodedEvent, borrow_event},
+    encoding::codec::{EncodedEvent, borrow_event},
     events::EventReader,
     index::{EventLocation, Index},
 };

@@ -28,9 +28,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::{Selection, Survey, io_error};
 use crate::{
     Stored,
-    effects::EFFECTS_MAX,
-    events::{EventReader, Query},
-    process::ProcessStream,
+    events::{EventReader, Query, effects::EFFECTS_MAX, process::ProcessStream},
 };
 
 /// The source of the events with which erasures end processes.

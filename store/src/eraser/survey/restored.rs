@@ -28,7 +28,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Planner, Selection, Snapshots, Survey, io_error};
 use crate::{
-    codec::EncodedEvent, events::EventReader, history::HistorySearch, payload::decode_entry, timer::from_record,
+    encoding::{codec::EncodedEvent, payload::decode_entry},
+    events::{EventReader, history::HistorySearch, timer::from_record},
 };
 
 /// How long after a record the entry that sets its timer is searched for, and the bytes that are read at a time.

@@ -23,7 +23,7 @@ use evener_core::{
 use uuid::Uuid;
 
 use super::{Selection, io_error};
-use crate::{codec::borrow_event, events::EventReader, frame::STEP_BYTES, index::EventLocation};
+use crate::{encoding::codec::borrow_event, events::EventReader, format::frame::STEP_BYTES, index::EventLocation};
 
 /// The snapshots of a context.
 pub struct Snapshots<'r> {

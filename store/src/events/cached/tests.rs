@@ -15,7 +15,7 @@ use super::*;
 use crate::{
     events::{Query, Stored, prefetch::tests::ParallelDisk},
     index::Index,
-    samples::{Log, SampleCommand},
+    testing::samples::{Log, SampleCommand},
 };
 
 const STREAMS: usize = 500;

@@ -23,12 +23,12 @@ use evener_core::common::id::{ContextId, Position};
 use super::FileRange;
 use crate::{
     disk::{Disk, Op},
+    encoding::varint,
     error::Damage,
     index::{
         name::NameKind,
         tables::pages::{CONTENT_BYTES, PageFile, PageWriter, UNFINISHED, number},
     },
-    varint,
 };
 
 const MAGIC: &[u8; 8] = b"EVNRNAME";

@@ -11,8 +11,9 @@ use evener_core::{
 
 use super::{Files, READ_BYTES};
 use crate::{
-    apply_result::ApplyResult,
     disk::Op,
+    encoding::payload::Payload,
+    format::apply_result::ApplyResult,
     index::{
         Index, PART_NAMES,
         file::{
@@ -24,7 +25,6 @@ use crate::{
         name::{NameKind, is_alias},
         tables::pages::UNFINISHED,
     },
-    payload::Payload,
 };
 
 /// The names that are written between two checks of the free space.

@@ -13,10 +13,10 @@ use evener_core::{
 
 use super::{SIZES, Sizes, stream_events, trimmed::KeptNames};
 use crate::{
-    baseline::Revisions,
     disk::{Disk, Op},
     index::{ApplyError, CompletePart, DIRECTORY, Index, Parts, memory::MemoryPart, part::Part},
     journal::Journal,
+    state::baseline::Revisions,
 };
 
 impl Index {

@@ -9,8 +9,8 @@ use evener_core::common::id::ContextId;
 
 use super::source::Source;
 use crate::{
-    codec,
     disk::{Disk, Op},
+    encoding::codec,
     index::{
         file::{
             Contents, ContextContents, FilePart, FileRange, IdRecord, MAGIC, NameRecord, VERSION, file_name,

@@ -17,9 +17,9 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
+    cache::load_cache::{self, Key},
     disk::{Disk, Op},
     error::Damage,
-    load_cache::{self, Key},
 };
 
 /// The directory of index files.

@@ -279,7 +279,7 @@ impl<R: Record> Table<R> {
 
     /// Starts to load the blocks in which searches for these keys begin, unless they are few or seem to be cached.
     pub(in crate::index) fn prefetch_scattered(&self, keys: impl Iterator<Item = u64>) {
-        if crate::load_cache::is_from_memory() {
+        if crate::cache::load_cache::is_from_memory() {
             return;
         }
         let (mut fences, mut blocks, mut keys_of_last) = (self.fences(), Vec::new(), 0..0);

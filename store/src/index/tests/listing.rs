@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::derived;
+use crate::rebuild::derived;
 
 /// Returns all pages, and builds the catalogs that they need.
 fn listed(index: &Index, mut listing: Listing) -> Vec<(String, u64)> {

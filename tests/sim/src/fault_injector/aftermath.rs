@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_store::{index::verify_files, verify};
+use evener_store::{index::verify_files, recovery::verify};
 
 use super::voters::Voters;
 use crate::{

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use evener_cluster::Config;
 use evener_store::{
     Disk,
-    chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file},
     disk::{DiskImage, Op},
+    format::chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES, chunk_file},
 };
 use tokio::time::sleep;
 

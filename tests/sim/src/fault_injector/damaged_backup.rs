@@ -9,9 +9,11 @@ use std::sync::{
 use evener::internal::{AnyReply, AnyRequest, Engine, Pending, Service, backup::on_disks};
 use evener_core::common::id::LogIndex;
 use evener_store::{
-    chunk::{CHUNK_HEADER_BYTES, chunk_file},
     disk::{DiskImage, MemoryDisk},
-    frame::FRAME_HEADER_BYTES,
+    format::{
+        chunk::{CHUNK_HEADER_BYTES, chunk_file},
+        frame::FRAME_HEADER_BYTES,
+    },
 };
 
 use super::{FaultInjector, aftermath::Aftermath, voters::Voters};

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{Config, Role};
 use evener_core::common::id::{LogIndex, NodeId};
-use evener_store::{disk::DiskImage, lost_tail::LostTail};
+use evener_store::{disk::DiskImage, metadata::lost_tail::LostTail};
 use tokio::time::{sleep, timeout};
 
 use super::{FaultInjector, aftermath::Aftermath, voters::Voters};

@@ -3,7 +3,7 @@
 
 use std::{iter, sync::Arc, time::Duration};
 
-use evener_store::{Frame, log_match};
+use evener_store::{Frame, recovery::log_match};
 use tokio::time::timeout;
 
 use super::{FaultInjector, older_copy::Snapshot, voters::Voters};

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use evener_cluster::Role;
-use evener_store::lost_tail::LostTail;
+use evener_store::metadata::lost_tail::LostTail;
 use tokio::time::timeout;
 
 use super::{FaultInjector, aftermath::Aftermath, voters::Voters};

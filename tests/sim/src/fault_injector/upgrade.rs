@@ -4,7 +4,7 @@
 use std::{iter, sync::Arc, time::Duration};
 
 use evener_core::common::id::FeatureLevel;
-use evener_store::payload::decode_entry;
+use evener_store::encoding::payload::decode_entry;
 
 use super::FaultInjector;
 use crate::{log_cursor::LogCursor, machine::Machine, oracle::levels};

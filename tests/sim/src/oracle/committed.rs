@@ -16,7 +16,7 @@ impl CommittedLog {
     /// Checks an entry in the committed part of a node's log.
     pub fn check(&mut self, node: &str, entry: &Frame) -> Option<Violation> {
         let (first, committed) = self.0.entry(entry.index).or_insert_with(|| (node.into(), entry.clone()));
-        (!evener_store::log_match::is_same_frame(committed, entry)).then(|| {
+        (!evener_store::recovery::log_match::is_same_frame(committed, entry)).then(|| {
             let (index, old, new) = (entry.index, committed.term, entry.term);
             let what = format!("{first} committed entry {index} of term {old}; {node} has another one, of term {new}");
             Violation { promise: "P1", what }

@@ -26,7 +26,7 @@ impl LogMatching {
         let Frame { index, term, .. } = *entry;
         let new = || FirstSeen { node: node.into(), previous, entry: entry.clone() };
         let first = self.0.entry((index, term)).or_insert_with(new);
-        let difference = if !evener_store::log_match::is_same_frame(&first.entry, entry) {
+        let difference = if !evener_store::recovery::log_match::is_same_frame(&first.entry, entry) {
             "has different content".into()
         } else if first.previous != previous {
             format!("follows terms {} and {}", first.previous.unwrap_or_default(), previous.unwrap_or_default())

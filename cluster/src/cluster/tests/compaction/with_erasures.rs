@@ -1,7 +1,7 @@
 //! Where dropped stubs meet deleted contexts, repeated erasures, disk snapshots and restores into an archive.
 
 use evener_core::{common::id::ClusterId, events::context};
-use evener_store::{disk::Space, heads::Search};
+use evener_store::{disk::Space, rebuild::heads::Search};
 
 use super::*;
 use crate::offline::restore::{Plan, add_baseline};

@@ -5,8 +5,8 @@ use std::{io, ops::Range};
 use bytes::Bytes;
 use evener_store::{
     archive::{Bucket, Reply},
-    chunk::chunk_file,
     disk::Op,
+    format::chunk::chunk_file,
 };
 
 use super::*;

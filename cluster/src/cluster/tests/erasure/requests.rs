@@ -103,7 +103,7 @@ async fn p11_a_superseded_snapshot_takes_the_refused_repetitions_of_its_save() {
     erase(node, "other", Selector::Context).await;
     cluster.until("the chunks are examined", TestCluster::are_erasures_complete).await;
     let chunks_with_canary = || {
-        let files = node.journal.chunks().into_iter().map(|chunk| evener_store::chunk::chunk_file(chunk.first));
+        let files = node.journal.chunks().into_iter().map(|chunk| evener_store::format::chunk::chunk_file(chunk.first));
         let bytes = files.map(|it| node.disk.read(&it, 0, node.disk.len(&it).unwrap().unwrap() as usize).unwrap());
         bytes.filter(|bytes| bytes.windows(CANARY.len()).any(|it| it == CANARY)).count()
     };

@@ -1,6 +1,6 @@
 //! The bytes of entries that a node holds while it catches up.
 
-use evener_store::{JournalSettings, frame::FRAME_HEADER_BYTES};
+use evener_store::{JournalSettings, format::frame::FRAME_HEADER_BYTES};
 use openraft::RaftLogReader;
 
 use super::*;

@@ -16,9 +16,9 @@ use evener_core::{
     processor::version::{AddedPhase, split},
     state::State,
 };
-use evener_store::{
+use evener_store::events::{
+    ReadError,
     effects::{Cause, Feed},
-    events::ReadError,
     process::{Found, Input, ProcessStream},
 };
 

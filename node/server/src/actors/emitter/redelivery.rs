@@ -17,8 +17,10 @@ use evener_core::{
 };
 use evener_store::{
     EventReader,
-    effects::{Cause, Feed},
-    events::{Query, ReadError},
+    events::{
+        Query, ReadError,
+        effects::{Cause, Feed},
+    },
 };
 
 use crate::actors::NodeServices;

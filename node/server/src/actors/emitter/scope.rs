@@ -5,9 +5,9 @@ use evener_core::{
     events::{event::Event, timer::TimerChange},
     state::State,
 };
-use evener_store::{
+use evener_store::events::{
+    ReadError,
     effects::{Feed, position_of},
-    events::ReadError,
 };
 
 use super::HandlingNode;

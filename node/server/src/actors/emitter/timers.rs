@@ -14,7 +14,7 @@ use evener_core::{
     },
     processor::version::split,
 };
-use evener_store::{events::ReadError, timer::from_record};
+use evener_store::events::{ReadError, timer::from_record};
 
 use super::{Cause, HandlingNode, identify};
 use crate::{handler::Verdict, text::describe};

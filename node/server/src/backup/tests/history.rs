@@ -89,7 +89,7 @@ async fn p8_a_damaged_chunk_of_the_server_never_replaces_an_intact_copy() {
     // Nor does its damage count as another history: the backup waits for its repair.
     let files = target.image().files();
     back_up(&node, usize::MAX, &target).await.unwrap();
-    assert_eq!(evener_store::verify::verify_chunk(&data, Default::default(), SHORT_CHUNKS.0), []);
+    assert_eq!(evener_store::recovery::verify::verify_chunk(&data, Default::default(), SHORT_CHUNKS.0), []);
     assert!(target.image().files() == files, "the backup has changed");
 }
 

@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
 };
 
-use evener_store::verify::hash;
+use evener_store::recovery::verify::hash;
 use tar::{Archive, EntryType, Header};
 
 use super::*;

@@ -15,10 +15,7 @@ use evener_core::{
         event::{EventContent, GivenId},
     },
 };
-use evener_store::{
-    events::{EventReader, ReadError},
-    history::HistorySearch,
-};
+use evener_store::events::{EventReader, ReadError, history::HistorySearch};
 
 use crate::{cloudevent::derived_id, engine::local::Engine};
 

@@ -13,7 +13,7 @@ use evener_core::{
         event::Event,
     },
 };
-use evener_store::history::HistorySearch;
+use evener_store::events::history::HistorySearch;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use uuid::Uuid;

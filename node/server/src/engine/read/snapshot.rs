@@ -22,7 +22,7 @@ pub(super) fn best(events: &EventReader, resets: &TimeResets, read: &Read, name:
     };
     let searched = search(find, read, name, &mut best).now_or_never();
     if let Err(error) = searched.expect("all of its reads are ready")
-        && !evener_store::load_cache::has_given_up()
+        && !evener_store::cache::load_cache::has_given_up()
     {
         let error = unread(error);
         tracing::warn!(stream, name, %error, "a snapshot cannot be read; reading its events");

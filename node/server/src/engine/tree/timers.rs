@@ -16,8 +16,7 @@ use evener_core::{
 };
 use evener_store::{
     Stored,
-    events::{Query, ReadError},
-    timer::from_record,
+    events::{Query, ReadError, timer::from_record},
 };
 use uuid::Uuid;
 

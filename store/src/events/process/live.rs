@@ -1,0 +1,117 @@
+//! The search for the [processes that retention spares](evener_core::erasure::live).
+
+use std::{collections::BTreeSet, ops::Range};
+
+use evener_core::{
+    common::id::{ContextId, LogIndex, Position},
+    effects::process::{END_TYPE, EmitOrigin},
+    erasure::live::{Found, LiveProcesses, Searched},
+    events::{causation, criteria::Criteria, event::Event},
+};
+use uuid::Uuid;
+
+use super::ProcessStream;
+use crate::{
+    EventReader, Stored,
+    events::{
+        Query, ReadError,
+        effects::{EFFECTS_MAX, position_of},
+    },
+};
+
+/// A step ends after this many streams, or events, in either of its two searches.
+const STEP_STREAMS_MAX: usize = 128;
+const STEP_EVENTS_MAX: usize = 65_536;
+
+/// Takes the next step for the entries that are about to expire. Also returns whether it is the last one.
+pub fn search(
+    events: &EventReader,
+    context: ContextId,
+    live: &LiveProcesses,
+    expiring: Range<LogIndex>,
+) -> Result<(Found, bool), ReadError> {
+    let (head, mut streams, all) = (events.head(context), BTreeSet::new(), Query::all(context));
+    let from = events.position_at(context, expiring.start)?.max(live.searched.records);
+    let to = events.position_at(context, expiring.end)?.max(from);
+    let is_record = |it: &Stored| is_record(events, context, live, &it.event);
+    let records = collect(events, Query { from, ..all }, to, is_record, &mut streams)?;
+    let entries = match records < to {
+        true => events.index.location(context, records)?.map_or(expiring.start, |next| next.index),
+        false => expiring.end,
+    };
+
+    let is_spared = |it: &Stored| Ok(it.event.stream.as_deref().is_some_and(|it| live.spared.contains_key(&it.into())));
+    let from = if live.spared.is_empty() { head } else { live.searched.ends };
+    let ends =
+        collect(events, Query { from, criteria: &Criteria::types([END_TYPE]), ..all }, head, is_spared, &mut streams)?;
+
+    let searched = Searched { records, entries: entries.max(live.searched.entries), ends };
+    let mut found = Found { after: live.changed, searched, ..Found::default() };
+    for name in streams {
+        let stream = ProcessStream { events, context, name: &name };
+        let first = stream.first_after(stream.last_end(None)?)?.filter(|it| it.position < records).map(|it| it.index);
+        let known = live.spared.get(&name.as_str().into()).copied();
+        if first.is_some() != known.is_some() || first > known {
+            found.streams.push((name, first));
+        }
+    }
+    Ok((found, (records, ends) == (to, head)))
+}
+
+/// Returns the entry of the first event before `end` for which a manager has a readable record at or after `end`.
+/// `cause_id` returns the id by which records name an event.
+pub fn first_cause(
+    events: &EventReader,
+    context: ContextId,
+    live: &LiveProcesses,
+    end: Position,
+    cause_id: fn(ContextId, &Event) -> Uuid,
+) -> Result<Option<LogIndex>, ReadError> {
+    let query = Query { from: events.first(context), to: Some(end), limit: STEP_STREAMS_MAX, ..Query::all(context) };
+    for cause in events.walk(query) {
+        let cause = cause?;
+        let effects = events.effects(context, &cause_id(context, &cause.event).to_string(), EFFECTS_MAX)?;
+        for position in effects.into_iter().filter(|position| *position >= end) {
+            if let Some(effect) = events.get(context, position)?
+                && is_record(events, context, live, &effect.event)?
+            {
+                return Ok(events.location(context, cause.position)?.map(|location| location.index));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether a manager has recorded an event. A stub has lost the mark of an event that is no record, and has no
+/// state to spare. In doubt, an id in the form of a record's counts as one.
+fn is_record(events: &EventReader, context: ContextId, live: &LiveProcesses, event: &Event) -> Result<bool, ReadError> {
+    let origin =
+        EmitOrigin::of_record(event).filter(|it| live.managers.contains_key(it.processor) && !event.is_erased());
+    let Some(origin) = origin else { return Ok(false) };
+    Ok(causation::has_source_of(&event.source, origin.processor)
+        || causation::extension(event, causation::CAUSATION).is_some()
+        || origin.position.is_some()
+        || events.first(context) > Position(0)
+        || position_of(events, origin.scope.map_or(context, |scope| scope.context), origin.cause)?.is_some())
+}
+
+/// Adds the streams of the wanted events before a position, and returns the position at which the step ends.
+fn collect(
+    events: &EventReader,
+    query: Query<'_>,
+    to: Position,
+    is_wanted: impl Fn(&Stored) -> Result<bool, ReadError>,
+    streams: &mut BTreeSet<String>,
+) -> Result<Position, ReadError> {
+    let streams_max = streams.len() + STEP_STREAMS_MAX;
+    for (nth, stored) in events.walk(Query { to: Some(to), limit: STEP_STREAMS_MAX, ..query }).enumerate() {
+        let stored = stored?;
+        if streams.len() == streams_max || nth == STEP_EVENTS_MAX {
+            return Ok(stored.position);
+        }
+        if is_wanted(&stored)? {
+            streams.extend(stored.event.stream);
+        }
+    }
+    Ok(to)
+}

@@ -1,0 +1,5 @@
+//! What tests need: the decoders to fuzz, and random samples.
+
+pub mod fuzz;
+#[cfg(test)]
+pub(crate) mod samples;
