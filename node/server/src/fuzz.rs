@@ -8,7 +8,7 @@ use evener_core::common::{fuzz::Decoder, id::Position, time::Timestamp};
 use crate::{
     api::Change,
     cloudevent,
-    engine::peers,
+    engine::local::peers,
     event::{PackedEvents, Stored},
     runners::exec,
     security,

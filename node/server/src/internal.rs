@@ -4,13 +4,11 @@ pub use evener_store::archive::Archive;
 
 pub use crate::{
     engine::{
-        appends::given_ids,
         applications::{Applications, Host as ApplicationHost},
-        dead_letters::of_processor as dead_letters_of,
-        erasures::audit_erasures,
-        lag::measure_paces,
-        leader::clock_words,
-        local::{Engine, Permissions},
+        events::appends::given_ids,
+        local::{Engine, Permissions, leader::clock_words},
+        processors::{dead_letters::of_processor as dead_letters_of, lag::measure_paces},
+        storage::erasures::audit_erasures,
     },
     process::logs,
 };
@@ -36,5 +34,5 @@ pub mod fuzz {
     pub use crate::fuzz::*;
 }
 pub mod snapshot_rules {
-    pub use crate::engine::snapshot_rules::*;
+    pub use crate::engine::events::snapshot_rules::*;
 }

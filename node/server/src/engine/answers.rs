@@ -10,9 +10,13 @@ use futures::future::join_all;
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
-    applications, backup, busiest, change, database, dead_letters, lag,
-    local::{ANSWER_WAIT, Engine, OfProcessors},
-    node_status, operations, peers, quotes, read, snapshots,
+    applications, change,
+    cluster::node_status,
+    events::read,
+    local::{ANSWER_WAIT, Engine, OfProcessors, peers, quotes},
+    processors::{busiest, database, dead_letters, lag},
+    status::operations,
+    storage::{backup, snapshots},
 };
 use crate::{
     api::{self, Change, Erased, Operation, Page, ask},
@@ -31,11 +35,11 @@ impl Engine {
                 let engine = engine.upgrade()?;
                 if question.is_empty() {
                     Some(peers::write(node_status::report(&engine)))
-                } else if let Some(answer) = super::actors::answer_member(&engine, &question) {
+                } else if let Some(answer) = super::status::actors::answer_member(&engine, &question) {
                     Some(answer)
                 } else if let Some(answer) = super::change::tables::answer_member(&engine, &question) {
                     Some(answer)
-                } else if let Some(answer) = super::handled::answer_member(&engine, &question).await {
+                } else if let Some(answer) = super::processors::handled::answer_member(&engine, &question).await {
                     Some(answer)
                 } else {
                     database::answer(&engine, &question).await
@@ -237,7 +241,7 @@ impl Answer<ask::Status> for Engine {
 
 impl Answer<ask::ClusterStatus> for Engine {
     async fn answer(&self, _: &ask::ClusterStatus) -> Result<Box<api::Cluster>, ApiError> {
-        Ok(Box::new(super::overview::cluster(self).await))
+        Ok(Box::new(super::status::overview::cluster(self).await))
     }
 }
 

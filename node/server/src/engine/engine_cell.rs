@@ -48,7 +48,7 @@ impl Service for EngineCell {
         match (self.engine(), request) {
             (Some(engine), _) => engine.serve(request),
             (None, AnyRequest::Health(_)) => {
-                Box::pin(async { Ok(AnyReply::Health(super::overview::while_starting())) })
+                Box::pin(async { Ok(AnyReply::Health(super::status::overview::while_starting())) })
             }
             (None, _) => starting(),
         }

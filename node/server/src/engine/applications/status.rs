@@ -18,8 +18,8 @@ use crate::{
     api::{Processor, Segment},
     engine::{
         gateway::{GatewayReport, ReportedProcessor, ReportedSegment, context_of},
-        lag,
         local::{ANSWER_WAIT, Engine},
+        processors::lag,
     },
     error::ApiError,
 };

@@ -11,7 +11,7 @@ use evener_core::{command::Selection, common::id::Position, processor::dead_lett
 use super::Done;
 use crate::{
     api::{Change, OperationState, What},
-    engine::{local::Engine, node_status::unowned},
+    engine::{cluster::node_status::unowned, local::Engine},
 };
 
 /// How often the leader looks for segments without an owner. One without an owner for less than this time is only being

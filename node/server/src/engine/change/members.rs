@@ -11,7 +11,7 @@ use super::{Done, decide, first_node, goal_of, member, perform_previewed, reache
 use crate::{
     api::Change,
     codes,
-    engine::{local::Engine, votes},
+    engine::{cluster::votes, local::Engine},
     error::ApiError,
 };
 

@@ -9,8 +9,8 @@ use evener_core::common::{
 use crate::{
     codes,
     engine::{
+        events::read::{first_at, unread},
         local::Engine,
-        read::{first_at, unread},
     },
     error::ApiError,
     text::describe::time_text,

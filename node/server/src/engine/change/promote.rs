@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::{Done, added, confirmation::is_known, decide, perform_previewed, propose};
 use crate::{
     api::{Change, OperationState, What},
-    engine::{local::Engine, versions::describe_added},
+    engine::{change::versions::describe_added, local::Engine},
     error::ApiError,
     model::promotion::Promotion,
 };

@@ -32,8 +32,8 @@ use crate::{
     api::Change,
     codes,
     engine::{
+        events::read::{read, unread},
         local::{ANSWER_WAIT, Engine},
-        read::{read, unread},
     },
     error::ApiError,
     model::reset::{ResetOptions, ResetRequest, ResetTarget},

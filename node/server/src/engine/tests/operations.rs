@@ -11,7 +11,7 @@ use evener_core::{
 };
 
 use super::*;
-use crate::engine::operations::list;
+use crate::engine::status::operations::list;
 
 async fn because(engine: &Engine, what: What, reason: &str) -> Uuid {
     let change = Change { reason: Some(reason.into()), ..Change::new(what) };

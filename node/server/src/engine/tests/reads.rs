@@ -27,7 +27,7 @@ async fn hundreds_of_loads_are_neither_refused_nor_delayed_by_long_searches() {
     assert!(futures::poll!(&mut scans).is_pending());
     let load = async |nth| {
         let load = Read { stream: Some(format!("s{}", nth % 10)), ..Read::default() };
-        read::read(&engine, &load, PageSize::SMALL).await.map(|page| page.events.len())
+        events::read::read(&engine, &load, PageSize::SMALL).await.map(|page| page.events.len())
     };
     let loaded = tokio::time::timeout(Duration::from_secs(60), try_join_all((0..500).map(load))).await;
     end.wait();

@@ -1,0 +1,10 @@
+//! How far processors have come: their lag, their dead letters, and what has become of one event.
+
+pub(super) mod busiest;
+pub(super) mod database;
+pub(crate) mod dead_letters;
+pub(super) mod handled;
+mod handling;
+pub(crate) mod lag;
+mod replay;
+mod tree;
