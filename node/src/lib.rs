@@ -134,7 +134,7 @@
 extern crate self as evener;
 
 use evener_api::{api, internal::model};
-use evener_server::{actors, metrics};
+use evener_server::{internal::delivery, metrics};
 
 pub mod stores;
 

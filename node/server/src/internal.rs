@@ -23,6 +23,9 @@ pub mod runners {
 pub mod security {
     pub use crate::security::*;
 }
+pub mod delivery {
+    pub use crate::delivery::*;
+}
 pub mod backup {
     pub use crate::backup::*;
 }

@@ -21,6 +21,8 @@ pub mod metrics;
 mod runners;
 mod security;
 
+mod delivery;
+
 #[doc(hidden)]
 pub mod actors;
 mod backup;

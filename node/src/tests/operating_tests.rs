@@ -14,9 +14,9 @@ use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, advance, interval, sleep};
 
 use crate::{
-    actors::{Actors, NodeServices},
     api::{GetHealth, ask},
     handler::{Delivery, Runner, Verdict},
+    internal::{actors::Actors, delivery::NodeServices},
     prelude::*,
 };
 

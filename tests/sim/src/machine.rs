@@ -10,7 +10,8 @@ use std::{
 use evener::{
     internal::{
         Engine, Handlers, Permissions, Service,
-        actors::{Actors, Embedded, NodeServices, Settings},
+        actors::{Actors, Embedded},
+        delivery::{NodeServices, Settings},
         measure_paces,
         metrics::Metrics,
     },

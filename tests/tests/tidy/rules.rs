@@ -83,7 +83,14 @@ pub(crate) const BANS: &[Ban] = &[
         why: "ractor is used in node/server/src/actors/ only: actors are thin wrappers of pure state machines",
     },
     Ban {
-        names: &["crate::engine", "crate::actors", "crate::Node", "RemotePrograms", "evener_cluster::Cluster"],
+        names: &[
+            "crate::engine",
+            "crate::actors",
+            "crate::delivery",
+            "crate::Node",
+            "RemotePrograms",
+            "evener_cluster::Cluster",
+        ],
         within: &["node/server/src/server/"],
         except: &["node/server/src/server/gate.rs", "node/server/src/server/gate/"],
         kinds: SHIPPED,

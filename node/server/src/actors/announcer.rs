@@ -14,8 +14,10 @@ use evener_core::{
 };
 use tokio::time::sleep;
 
-use super::NodeServices;
-use crate::runners::remote::{Placement, RemoteWorkers};
+use crate::{
+    delivery::NodeServices,
+    runners::remote::{Placement, RemoteWorkers},
+};
 
 /// The wait before an announcement, in which a worker that knows several nodes connects to all of them.
 const SETTLE_WAIT: Duration = Duration::from_millis(50);
@@ -25,7 +27,7 @@ const SETTLE_WAIT: Duration = Duration::from_millis(50);
 type KnownQuotas = BTreeMap<ProcessorId, (Layout, Quotas)>;
 
 /// Keeps the log in step with the connected workers, until the node stops.
-pub(super) async fn run(services: Arc<NodeServices>, remote: RemoteWorkers, embedded: BTreeMap<String, bool>) {
+pub(crate) async fn run(services: Arc<NodeServices>, remote: RemoteWorkers, embedded: BTreeMap<String, bool>) {
     let (mut changes, mut session, mut connections) = (services.changes(), services.session(), remote.changes());
     let mut known = KnownQuotas::new();
     let mut pending = || {

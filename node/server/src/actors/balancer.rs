@@ -11,7 +11,8 @@ use evener_core::{
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{sync::OwnedSemaphorePermit, task::JoinSet};
 
-use super::{NodeServices, status_row::StatusRow, timer::Timer, watch::watch_as_leader};
+use super::support::{status_row::StatusRow, timer::Timer, watch::watch_as_leader};
+use crate::delivery::NodeServices;
 
 /// The delay before planning again after a failed proposal.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -20,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(super) struct Balancer;
 
 /// The messages of the balancer.
-pub(super) enum Message {
+pub(crate) enum Message {
     /// The state or the leader may have changed. The permit is the sender's credit.
     Refresh(Option<OwnedSemaphorePermit>),
     /// The result of the proposed plan.
@@ -28,7 +29,7 @@ pub(super) enum Message {
 }
 
 /// The state of the running balancer.
-pub(super) struct State {
+pub(crate) struct State {
     services: Arc<NodeServices>,
     proposing: bool,
     /// When the loads are compared next; `None` while another node is the leader.

@@ -24,24 +24,28 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    NodeServices, TICK,
-    coordinator_message::{CoordinatorMessage, SendError, SendResult},
     database_check::DatabaseCheck,
-    handling::LatestReset,
-    hook_wait::{hook_wait, pass_on_hook, replay_age},
     progress_sender::{self, PendingProgress},
-    routing::{Unrouted, route_on},
-    runners::Runners,
-    services::{error_chain, is_archived},
-    status_row::StatusRow,
+    segment_worker::WorkerActor,
     stop_children,
-    takeover::KnownOwners,
-    tick::Tick,
-    timer::Timer,
-    watch::{Subscription, watch_log},
-    worker::WorkerActor,
+    support::{
+        coordinator_message::{CoordinatorMessage, SendError, SendResult},
+        status_row::StatusRow,
+        timer::Timer,
+        watch::{Subscription, watch_log},
+    },
 };
 use crate::{
+    delivery::{
+        NodeServices, TICK,
+        handling::LatestReset,
+        hook_wait::{hook_wait, pass_on_hook, replay_age},
+        routing::{Unrouted, route_on},
+        runners::Runners,
+        services::{error_chain, is_archived},
+        takeover::KnownOwners,
+        tick::Tick,
+    },
     event::LogEvent,
     handler::{Reset, Runner},
     status::LocalStall,
@@ -80,7 +84,7 @@ pub(super) struct Arguments {
 }
 
 /// The state of a running coordinator.
-pub(super) struct State {
+pub(crate) struct State {
     machine: Coordinator,
     arguments: Arguments,
     workers: BTreeMap<WorkerId, ActorRef<segment_worker::Input<Arc<LogEvent>>>>,
@@ -106,7 +110,7 @@ pub(super) struct State {
     /// Why nothing can name the sequences of the events that were read last, if it was logged.
     unnamed: Option<String>,
     /// The last usage of the set-aside limits, if this node reports it.
-    limits: super::limits::LimitWatch,
+    limits: crate::delivery::logging::limits::LimitWatch,
     reset: LatestReset,
     /// The task of a replay's hook that runs on this node.
     hook: Option<AbortOnDropHandle<()>>,
@@ -148,7 +152,7 @@ impl Actor for CoordinatorActor {
             tick: TICK,
             refusal: None,
             unnamed: None,
-            limits: super::limits::LimitWatch::default(),
+            limits: crate::delivery::logging::limits::LimitWatch::default(),
             reset: LatestReset::default(),
             hook: None,
             database: DatabaseCheck::default(),
@@ -445,7 +449,7 @@ impl State {
         let (processor, id_in_log) = (self.arguments.name.clone(), self.arguments.id);
         let version = |state: &Replicated| state.processors.get(&id_in_log).map_or(1, |processor| processor.version);
         let suffix = id.segment.map_or_else(|| "loans".to_owned(), |segment| segment.to_string());
-        let arguments = super::worker::Arguments {
+        let arguments = super::segment_worker::Arguments {
             services: self.arguments.services.clone(),
             coordinator: me.clone(),
             id,

@@ -22,67 +22,31 @@
 mod announcer;
 mod balancer;
 mod coordinator;
-mod coordinator_message;
 mod database_check;
-mod emitter;
-pub mod evidence;
-pub mod failures;
-pub mod handling;
-mod hook_wait;
-mod limits;
-mod notes;
-mod precautions;
 mod progress_sender;
-mod reading;
 mod root;
-mod routing;
-mod runners;
 mod scaler;
-mod services;
-mod skips;
-mod status_row;
-mod takeover;
-mod task;
+mod segment_worker;
+mod support;
 #[cfg(test)]
 mod tests;
-mod tick;
-mod timer;
 mod troubles;
-mod watch;
-mod worker;
 
 use std::{sync::Arc, time::Duration};
 
-use evener_core::{coordinator::Bounds, processor::Definition};
+use evener_core::processor::Definition;
 use ractor::{Actor, ActorCell, ActorRef};
 
-pub use emitter::{Cause, PositionalId, add_cause, prepare as prepare_emitted, verdict_on_feedback};
-pub(crate) use emitter::{cause_id, identify as identify_emitted, shown_id};
-use runners::Runners;
-pub use services::NodeServices;
+use crate::{
+    delivery::{NodeServices, Settings, runners::Runners},
+    handler::Runner,
+};
 
-use crate::{handler::Runner, runners::remote::RemoteWorkers};
-
-/// How long progress is collected before it is sent.
-pub const TICK: Duration = Duration::from_millis(10);
 /// How long an actor that stops waits for each of its children, which then is killed.
 const STOP_WAIT: Duration = Duration::from_secs(1);
 
 /// An embedded processor: its definition and its runner.
 pub type Embedded = (Definition, Arc<dyn Runner>);
-
-/// The configuration of a node's actors.
-#[derive(Clone, Debug, Default)]
-pub struct Settings {
-    /// The bounds of every coordinator.
-    pub bounds: Bounds,
-    /// The settings of handler programs.
-    pub programs: crate::runners::exec::Settings,
-    /// The settings of webhooks.
-    pub webhooks: Arc<crate::runners::webhook::Settings>,
-    /// The workers that are connected to this node.
-    pub remote: RemoteWorkers,
-}
 
 /// The running actors of one node.
 #[derive(Clone)]

@@ -15,12 +15,11 @@ use futures::{
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use super::{
-    NodeServices,
+use super::support::{
     coordinator_message::{CoordinatorMessage, SendError, SendResult},
     status_row::StatusRow,
 };
-use crate::text::describe;
+use crate::{delivery::NodeServices, text::describe};
 
 /// The maximum bytes of a command with the progress of several processors: as many as the proposer batches into an
 /// entry. The progress of a single processor may be larger and still fits an entry.
@@ -54,7 +53,7 @@ type ProposeResult = Result<Outcome, Error>;
 type Propose = dyn Fn(Vec<Progress>) -> BoxFuture<'static, ProposeResult> + Send + Sync;
 
 /// The messages of the progress sender.
-pub(super) enum Message {
+pub(crate) enum Message {
     /// A coordinator sends progress.
     Send(PendingProgress),
     /// The proposals under way were answered, or the wait for more progress is over.
@@ -62,7 +61,7 @@ pub(super) enum Message {
 }
 
 /// The state of the running progress sender.
-pub(super) struct State {
+pub(crate) struct State {
     services: Arc<NodeServices>,
     waiting: Vec<PendingProgress>,
     is_sending: bool,
@@ -183,7 +182,7 @@ async fn emit(
     emissions: Vec<Emission>,
 ) -> SendResult {
     let (node, mut segments, mut emits) = (services.me(), Vec::new(), Vec::new());
-    let Ok(emissions) = super::emitter::sift(services, processor, emissions).await else {
+    let Ok(emissions) = crate::delivery::emitter::sift(services, processor, emissions).await else {
         return Err(SendError::Unknown);
     };
     for Emission { handled, output } in emissions {

@@ -13,17 +13,15 @@ use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, 
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
-    NodeServices, announcer,
+    announcer,
     balancer::Balancer,
     coordinator::{self, CoordinatorActor},
     progress_sender::{self, ProgressSender},
-    runners::Runners,
     scaler::Scaler,
-    status_row::StatusRow,
     stop_children,
-    task::Task,
-    watch::watch,
+    support::{status_row::StatusRow, task::Task, watch::watch},
 };
+use crate::delivery::{NodeServices, runners::Runners};
 
 /// The delay before a failed actor is restarted; it doubles up to the maximum.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
@@ -33,7 +31,7 @@ const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Root;
 
 /// The messages of the root.
-pub(super) enum Message {
+pub(crate) enum Message {
     /// The state changed. The permit is the sender's credit.
     Refresh(OwnedSemaphorePermit),
     /// Restart this failed child.
@@ -65,7 +63,7 @@ pub(super) struct Arguments {
 }
 
 /// The state of the running root.
-pub(super) struct State {
+pub(crate) struct State {
     arguments: Arguments,
     children: BTreeMap<ActorId, (Child, ActorCell)>,
     /// The children that were asked to stop. A successor waits for their end, since it takes over their claims and

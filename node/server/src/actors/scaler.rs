@@ -16,13 +16,14 @@ use evener_core::{
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{NodeServices, status_row::StatusRow, timer::Timer, watch::watch_as_leader};
+use super::support::{status_row::StatusRow, timer::Timer, watch::watch_as_leader};
+use crate::delivery::NodeServices;
 
 /// See the [module](self).
 pub(super) struct Scaler;
 
 /// The messages of the scaler.
-pub(super) enum Message {
+pub(crate) enum Message {
     /// The processors or the leader may have changed. The permit is the sender's credit.
     Refresh(OwnedSemaphorePermit),
     /// It is time to check the processors.
@@ -30,7 +31,7 @@ pub(super) enum Message {
 }
 
 /// The state of the running scaler.
-pub(super) struct State {
+pub(crate) struct State {
     services: Arc<NodeServices>,
     machines: BTreeMap<ProcessorId, Machine>,
     _watch: tokio::task::JoinSet<()>,

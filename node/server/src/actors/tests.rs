@@ -15,12 +15,13 @@ use ractor::Message;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::{coordinator_message::CoordinatorMessage, *};
+use super::{support::coordinator_message::CoordinatorMessage, *};
 use crate::{
+    delivery::TICK,
     engine::{Engine, tests::embedding},
     handler::{Delivery, Verdict},
     model::definition::Fields,
-    runners::remote::Abilities,
+    runners::remote::{Abilities, RemoteWorkers},
 };
 
 /// Panics at its next reading, if asked to. Every actor reads the clock when it starts and when it handles a message.

@@ -19,8 +19,11 @@ use evener_core::{
 use futures::future::{OptionFuture, join_all};
 use tokio::time::sleep;
 
-use super::{NodeServices, runners::Runners};
-use crate::{event::LogEvent, runners::remote::Ejected};
+use crate::{
+    delivery::{NodeServices, runners::Runners},
+    event::LogEvent,
+    runners::remote::Ejected,
+};
 
 /// The shortest time between two reviews, which bounds their cost if many calls fail.
 const REVIEW_PAUSE: Duration = Duration::from_millis(20);
@@ -43,7 +46,7 @@ struct Review {
 }
 
 /// Runs until the node stops.
-pub(super) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
+pub(crate) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
     report_crash(&services).await;
     let (mut changes, mut session, mut ejected) = (services.changes(), services.session(), BTreeSet::new());
     let (mut outages, mut workers) = (BTreeSet::new(), runners.settings.remote.changes());

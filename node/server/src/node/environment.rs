@@ -17,9 +17,8 @@ use uuid::Uuid;
 
 use super::layout::Layout;
 use crate::{
-    actors,
     backup::is_unused,
-    codes,
+    codes, delivery,
     error::ApiError,
     process::threads::Threads,
     runners::{exec, remote::RemoteWorkers, webhook},
@@ -110,7 +109,7 @@ pub(super) fn config(
     config.searches.running_max = Layout::of(settings, operating).searches;
     config.checkpoint.index_filter_bytes = operating.filter_bytes.0;
     config.checkpoint.cache_bytes = operating.cache_bytes.0;
-    config.storage.cause_id = actors::cause_id;
+    config.storage.cause_id = delivery::cause_id;
     config.storage.grace = operating.archive_grace;
     config.storage.local_bytes = operating.archive_local_bytes.0;
     config.storage.cache_bytes = operating.archive_cache_bytes.0.try_into().unwrap_or(usize::MAX);
@@ -153,7 +152,7 @@ fn created(data: &Path) -> Option<std::time::Duration> {
 }
 
 /// Returns the actors' configuration for these settings and connected workers.
-pub(super) fn actors(settings: &Settings, remote: RemoteWorkers) -> actors::Settings {
+pub(super) fn actors(settings: &Settings, remote: RemoteWorkers) -> delivery::Settings {
     let programs =
         exec::Settings { allowed: settings.allow_exec, answer_wait: settings.answer_wait, ..exec::Settings::default() };
     let bounds = Bounds { hand_over_wait: settings.hand_over_wait, ..Bounds::default() };
@@ -162,7 +161,7 @@ pub(super) fn actors(settings: &Settings, remote: RemoteWorkers) -> actors::Sett
         secrets: settings.webhook_secrets.clone(),
         answer_wait: settings.answer_wait,
     });
-    actors::Settings { bounds, programs, webhooks, remote }
+    delivery::Settings { bounds, programs, webhooks, remote }
 }
 
 /// The version of an embedded processor; there is only one so far.

@@ -14,9 +14,10 @@ use super::{
     layout::Layout,
 };
 use crate::{
-    actors::{Actors, NodeServices},
+    actors::Actors,
     api::Security,
     codes,
+    delivery::NodeServices,
     engine::{
         Engine, EngineCell, Monitor, Permissions, audit_erasures, log_moves, measure_paces, report_system_events,
         segments_wanted, take_samples, watch_unowned,

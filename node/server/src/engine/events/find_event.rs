@@ -18,9 +18,9 @@ use evener_store::{
 
 use super::read;
 use crate::{
-    actors::shown_id,
     api::{FindEvent, FoundEvents, Read},
     cloudevent::derived_id,
+    delivery::shown_id,
     engine::local::Engine,
     error::ApiError,
 };

@@ -19,8 +19,8 @@ use evener_store::{EventReader, Stored, events::ReadError};
 
 use super::handling::{Readers, no_event, route};
 use crate::{
-    actors::shown_id,
     api::{EventTree, ShowTree, TREE_CAUSES_MAX, TREE_EFFECTS_MAX, TreeEvent},
+    delivery::shown_id,
     engine::{
         events::{names, read},
         local::Engine,

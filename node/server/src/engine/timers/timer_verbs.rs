@@ -25,12 +25,12 @@ use evener_store::{
 use tokio::time::Instant;
 
 use crate::{
-    actors::add_cause,
     api::{
         CancelTimer, CancelledTimer, DroppedTimer, DroppedTimerPage, ListDroppedTimers, ListTimers, PauseTimers,
         PendingTimer, ResumeTimers, TIMERS_PAGE, TIMERS_PAGE_MAX, TimedAppend, TimerPage, TimerSummary,
     },
     codes,
+    delivery::add_cause,
     engine::{
         events::{appends::AppendOptions, read},
         local::Engine,

@@ -16,12 +16,12 @@ use evener_store::{
 };
 
 use crate::{
-    actors::{cause_id, shown_id},
     api::{
         ErasedEvent, ErasedPage, ExportTimers, ExportedTimers, ImportTimers, ImportedTimers, ListErased,
         TIMERS_PAGE_MAX,
     },
     codes,
+    delivery::{cause_id, shown_id},
     engine::{
         events::{appends::AppendOptions, read},
         local::Engine,

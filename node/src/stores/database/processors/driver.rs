@@ -32,8 +32,8 @@ use super::{
     worker::RunningWorker,
 };
 use crate::{
-    actors::{TICK, handling::LatestReset},
     api::Read,
+    delivery::{TICK, handling::LatestReset},
     error::ApiError,
     event::LogEvent,
     handler::Reset,

@@ -9,7 +9,7 @@ use evener_core::{
 };
 
 use crate::{
-    actors::PositionalId,
+    delivery::PositionalId,
     error::ApiError,
     stores::database::{
         append::append_all,

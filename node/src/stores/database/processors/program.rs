@@ -30,8 +30,8 @@ use super::{
     table::{Known, LIMITS},
 };
 use crate::{
-    actors::{Cause, add_cause, evidence::SharedEvidence, prepare_emitted, verdict_on_feedback},
     api::Read,
+    delivery::{Cause, add_cause, evidence::SharedEvidence, prepare_emitted, verdict_on_feedback},
     error::ApiError,
     event::LogEvent,
     handler::{Runner, Verdict},

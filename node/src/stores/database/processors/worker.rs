@@ -20,9 +20,9 @@ use super::{
     timers::{Target, Timers},
 };
 use crate::{
-    actors::{
-        failures::LINE_WAIT,
+    delivery::{
         handling::{Admission, Handling, LatestReset},
+        logging::failures::LINE_WAIT,
     },
     event::LogEvent,
 };

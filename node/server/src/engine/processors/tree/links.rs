@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::{EventAddress, Search, text_of};
 use crate::{
-    actors::{Cause, cause_id, identify_emitted, shown_id},
+    delivery::{Cause, cause_id, identify_emitted, shown_id},
     engine::events::find_event::with_likely_source,
     event::LogEvent,
 };

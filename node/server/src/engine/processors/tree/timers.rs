@@ -22,8 +22,8 @@ use uuid::Uuid;
 
 use super::{Search, links::keys};
 use crate::{
-    actors::shown_id,
     api::{TREE_EFFECTS_MAX, TreeTimer},
+    delivery::shown_id,
     text::describe::time_text,
 };
 

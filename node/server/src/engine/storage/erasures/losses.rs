@@ -23,7 +23,7 @@ use evener_store::{
 };
 
 use crate::{
-    actors::cause_id,
+    delivery::cause_id,
     engine::{applications, change::losses::of_context, local::Engine},
     error::ApiError,
     text::describe::time_text,

@@ -21,8 +21,8 @@ use evener_store::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    actors::cause_id,
     codes,
+    delivery::cause_id,
     engine::{applications, events::read, local::Engine},
     error::ApiError,
 };

@@ -16,7 +16,7 @@ use super::{NodeServices, services::error_chain};
 use crate::{event::LogEvent, handler::Runner};
 
 /// Why the events of a block are given to no segment.
-pub(super) enum Unrouted {
+pub(crate) enum Unrouted {
     /// They cannot be read.
     Unreadable(String),
     /// Nothing here can name the sequences of the events from this one on, for this reason.
@@ -34,7 +34,7 @@ const SEGMENT_EVENTS_ENOUGH: usize = 128;
 
 /// Routes the first block of a read. If the read is for more events than a block has, it also routes the next ones,
 /// until one fails: the following read meets that failure. Returns the end of the last block too.
-pub(super) async fn route_on(
+pub(crate) async fn route_on(
     services: &NodeServices,
     definition: &Definition,
     runner: &dyn Runner,

@@ -7,11 +7,11 @@ use evener_core::{
 
 /// The level that was logged last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct LimitWatch(UsageLevel);
+pub(crate) struct LimitWatch(UsageLevel);
 
 impl LimitWatch {
     /// Logs a changed level.
-    pub(super) fn update(&mut self, processor: &str, usage: LimitUsage) {
+    pub(crate) fn update(&mut self, processor: &str, usage: LimitUsage) {
         let Some(line) = change(&mut self.0, usage.level()) else { return };
         let (LimitUsage { used, max }, limit) = (usage, LimitName::Sequences.name());
         match self.0 {

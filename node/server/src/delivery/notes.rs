@@ -40,7 +40,7 @@ const STRICT_EXCLUSION_MAX: Duration = Duration::from_secs(300);
 
 /// See the [module](self). By default there is no disk, and nothing is noted.
 #[derive(Default)]
-pub(super) struct Notes {
+pub(crate) struct Notes {
     /// Weak, because a handler that cannot be stopped must not keep the directory locked.
     disk: Option<Weak<dyn Disk>>,
     slots: Mutex<Slots>,
@@ -73,12 +73,12 @@ pub(super) struct Note {
 }
 
 impl Notes {
-    pub(super) fn new(disk: &Arc<dyn Disk>) -> Self {
+    pub(crate) fn new(disk: &Arc<dyn Disk>) -> Self {
         Self { disk: Some(Arc::downgrade(disk)), ..Self::default() }
     }
 
     /// Returns the calls of each processor that the previous process has left. Damaged notes are ignored.
-    pub(super) fn left(&self) -> BTreeMap<ProcessorId, Crash> {
+    pub(crate) fn left(&self) -> BTreeMap<ProcessorId, Crash> {
         let notes = self.read(FILE);
         let mut crashes = BTreeMap::new();
         for &((processor, session), call, is_deciding) in &notes {
@@ -92,7 +92,7 @@ impl Notes {
 
     /// Adds the notes of the previous process to those of the crashes before it. Returns the calls of each crash, for
     /// the processors that had any in the last one. The others are forgotten.
-    pub(super) fn add_crash(&self) -> BTreeMap<ProcessorId, Vec<Vec<Call>>> {
+    pub(crate) fn add_crash(&self) -> BTreeMap<ProcessorId, Vec<Vec<Call>>> {
         let (left, mut all) = (self.read(FILE), self.read(CRASHES_FILE));
         if left.is_empty() && all.is_empty() {
             return BTreeMap::new();
@@ -111,7 +111,7 @@ impl Notes {
     }
 
     /// Forgets the crashes of the processors that are not selected. Returns whether any are left.
-    pub(super) fn retain_crashes(&self, selects: impl Fn(ProcessorId) -> bool) -> bool {
+    pub(crate) fn retain_crashes(&self, selects: impl Fn(ProcessorId) -> bool) -> bool {
         let mut crashes = self.crashes.lock();
         if crashes.extract_if(.., |((processor, _), ..)| !selects(*processor)).count() > 0 {
             self.store_crashes(&crashes);
@@ -125,7 +125,7 @@ impl Notes {
     }
 
     /// Removes the notes of the previous process.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.perform(Op::Remove { file: FILE.into() });
     }
 

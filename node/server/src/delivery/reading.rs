@@ -35,7 +35,7 @@ const RETRY_WAIT: Duration = Duration::from_secs(1);
 
 /// Reads the log for dead letters of a sequence, from one position to another. Returns the position before which it was
 /// read, which is `from` if that failed, and what was found.
-pub(super) async fn list(
+pub(crate) async fn list(
     services: &NodeServices,
     processor: ProcessorId,
     runner: &dyn Runner,

@@ -14,12 +14,12 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    pub(super) const fn new(interval: Duration) -> Self {
+    pub(crate) const fn new(interval: Duration) -> Self {
         Self { interval, last: Mutex::new(None) }
     }
 
     /// Returns the coming slot. After a quiet time that is `earliest`.
-    pub(super) fn next(&self, earliest: Instant) -> Instant {
+    pub(crate) fn next(&self, earliest: Instant) -> Instant {
         let mut last = self.last.lock();
         match *last {
             Some(coming) if coming > Instant::now() => coming,
@@ -30,16 +30,16 @@ impl Slots {
 
 /// The tick that a coordinator waits for.
 #[derive(Default)]
-pub(super) struct Tick(Option<(Instant, AbortOnDropHandle<()>)>);
+pub(crate) struct Tick(Option<(Instant, AbortOnDropHandle<()>)>);
 
 impl Tick {
     /// Returns whether a tick comes by this time.
-    pub(super) fn comes_by(&self, time: Instant) -> bool {
+    pub(crate) fn comes_by(&self, time: Instant) -> bool {
         self.0.as_ref().is_some_and(|(at, _)| *at <= time)
     }
 
     /// Calls `tick` at this time, unless a tick comes by then.
-    pub(super) fn request(&mut self, at: Instant, tick: impl FnOnce() + Send + 'static) {
+    pub(crate) fn request(&mut self, at: Instant, tick: impl FnOnce() + Send + 'static) {
         if !self.comes_by(at) {
             let task = tokio::spawn(async move {
                 sleep_until(at).await;

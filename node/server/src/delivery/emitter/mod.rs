@@ -35,7 +35,7 @@ use evener_store::events::{
 use parking_lot::Mutex;
 
 pub(crate) use self::causes::shown_id;
-pub(super) use self::redelivery::sift;
+pub(crate) use self::redelivery::sift;
 pub use self::{causes::add_cause, feedback::verdict_on_feedback, positional_id::PositionalId};
 use super::NodeServices;
 use crate::{
@@ -52,7 +52,7 @@ use crate::{
 
 /// A processor on this node, of which handlers run.
 #[derive(Clone)]
-pub(super) struct HandlingNode {
+pub(crate) struct HandlingNode {
     pub services: Arc<NodeServices>,
     pub processor: Arc<str>,
     pub processor_id: ProcessorId,
@@ -266,7 +266,9 @@ impl HandlingNode {
 /// What emitted events follow from.
 #[derive(Clone, Copy)]
 pub struct Cause<'a> {
+    /// The name of the processor.
     pub processor: &'a str,
+    /// Its version.
     pub version: u32,
     /// The name of the component that handled the event; empty if the processor has no others.
     pub component: &'a str,

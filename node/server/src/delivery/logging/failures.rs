@@ -29,7 +29,7 @@ pub(super) enum Kind {
 
 /// Reports of a segment worker that are not logged yet.
 #[derive(Debug, Default)]
-pub(super) struct Failures {
+pub(in crate::delivery) struct Failures {
     folds: BTreeMap<Kind, Fold>,
     /// The event that blocks the segment: further attempts at it are not logged.
     stalled: Option<Position>,
@@ -52,7 +52,7 @@ struct Occurrence {
 
 /// One line of the log.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Line {
+pub(crate) struct Line {
     kind: Kind,
     count: u64,
     occurrence: Occurrence,
@@ -60,12 +60,12 @@ pub(super) struct Line {
 
 impl Failures {
     /// Continues with the state of an earlier segment worker.
-    pub(super) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self { stalled: settings.stalled.map(|stalled| stalled.position), ..Self::default() }
     }
 
     /// Adds a report.
-    pub(super) fn add(&mut self, settings: &Settings, report: &Report) {
+    pub(crate) fn add(&mut self, settings: &Settings, report: &Report) {
         for dead_letter in &report.dead_letters {
             if let Some((kind, occurrence)) = self.classify(settings.on_error, dead_letter) {
                 let fold = self.folds.entry(kind).or_default();
@@ -76,7 +76,7 @@ impl Failures {
     }
 
     /// Returns the lines to log now; `last` if no further report follows.
-    pub(super) fn due(&mut self, now: Moment, last: bool) -> Vec<Line> {
+    pub(in crate::delivery) fn due(&mut self, now: Moment, last: bool) -> Vec<Line> {
         let line = |(kind, fold): (&Kind, &mut Fold)| {
             let waits = fold.logged.is_some_and(|logged| now < logged.after(LINE_WAIT));
             let occurrence = if waits && !last { None } else { fold.latest.take() }?;
@@ -87,7 +87,7 @@ impl Failures {
     }
 
     /// Returns whether a line waits to be logged.
-    pub(super) fn has_pending(&self) -> bool {
+    pub(in crate::delivery) fn has_pending(&self) -> bool {
         self.folds.values().any(|fold| fold.latest.is_some())
     }
 
@@ -122,7 +122,7 @@ impl Failures {
 
 impl Line {
     /// Logs the line with the position of its last event, but not the sequence's name, which may be erased later.
-    pub(super) fn log(self, processor: &str, component: Option<&str>, segment: Option<u32>) {
+    pub(crate) fn log(self, processor: &str, component: Option<&str>, segment: Option<u32>) {
         let Self { kind, count, occurrence: Occurrence { position: Position(position), failure } } = self;
         let attempt = failure.as_ref().map(|(attempt, _)| *attempt);
         match kind {

@@ -22,7 +22,7 @@ const RUN_WAIT_MAX: Duration = Duration::from_millis(100);
 impl HandlingNode {
     /// Names the streams for the events of a policy, or for the dead letters of a sequence, if the runner needs them.
     /// All versions of a processor share them, because the next one continues where the previous one has ended.
-    pub(in crate::actors) fn name_own_streams(&mut self, policy: &Sequencing, sequence: Option<&str>) {
+    pub(crate) fn name_own_streams(&mut self, policy: &Sequencing, sequence: Option<&str>) {
         if !self.runner.has_own_streams() {
             return;
         }
@@ -34,7 +34,7 @@ impl HandlingNode {
 
     /// Shortens a run so that each event finds the state of its sequence in the log. Returns the function that must get
     /// its result before the next run begins.
-    pub(in crate::actors) fn order_run(
+    pub(crate) fn order_run(
         &mut self,
         (segment, epoch): (SegmentId, Epoch),
         works: &mut Vec<Work<Arc<LogEvent>>>,

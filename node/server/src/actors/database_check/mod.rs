@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::inspection::{Inspection, Problem};
-use super::{NodeServices, coordinator_message::CoordinatorMessage};
-use crate::handler::Runner;
+use super::support::coordinator_message::CoordinatorMessage;
+use crate::{delivery::NodeServices, handler::Runner};
 
 /// The time between two checks that nobody has requested.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ struct Shared {
 
 impl DatabaseCheck {
     /// Takes the claims of this node. The coordinator is woken whenever there is something else to show.
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         services: &Arc<NodeServices>,
         (id, view): (ProcessorId, &ProcessorView),

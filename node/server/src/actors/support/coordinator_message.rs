@@ -8,7 +8,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::event::LogEvent;
 
 /// A message to a coordinator.
-pub(super) enum CoordinatorMessage {
+pub(crate) enum CoordinatorMessage {
     /// The applied state or the session has changed. The permit is the sender's credit.
     Refresh(OwnedSemaphorePermit),
     /// The log's answer to sent progress, or an error.
@@ -23,7 +23,7 @@ pub(super) enum CoordinatorMessage {
 
 /// Why progress was not stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum SendError {
+pub(in crate::actors) enum SendError {
     /// The outcome is unknown; it is sent again.
     Unknown,
     /// The log refuses it for this reason.
@@ -31,4 +31,4 @@ pub(super) enum SendError {
 }
 
 /// The result of sending progress: the stale parts.
-pub(super) type SendResult = Result<Vec<Stale>, SendError>;
+pub(crate) type SendResult = Result<Vec<Stale>, SendError>;

@@ -21,11 +21,11 @@ use super::{NodeServices, handling::Admission};
 
 /// The most events of a worker's first run that is noted. All of them become suspects if the process ends, and later
 /// runs grow only if the handler is fast.
-pub(super) const FIRST_NOTED_MAX: usize = 16;
+pub(crate) const FIRST_NOTED_MAX: usize = 16;
 
 /// The turn of this node at the workers or the webhook of one processor, which other nodes use too.
 #[derive(Default)]
-pub(super) struct Turn {
+pub(crate) struct Turn {
     /// How many calls wait for the turn or have it, and whether the log has given it to this node.
     pub state: watch::Sender<(usize, bool)>,
     calls: Arc<Mutex<()>>,
@@ -35,7 +35,7 @@ pub(super) struct Turn {
 struct Wish(Arc<Turn>, Arc<NodeServices>, Option<OwnedMutexGuard<()>>);
 
 /// What is done with the next events of a run or a try.
-pub(super) enum Plan {
+pub(crate) enum Plan {
     /// So many of them go to the handler, up to this position, once they are admitted.
     Call(usize, Position, Admission),
     /// The first one has this fault without a call.
@@ -43,7 +43,7 @@ pub(super) enum Plan {
 }
 
 /// The events of a run, or the sequence of a try.
-pub(super) struct Next<'e> {
+pub(crate) struct Next<'e> {
     /// The position of the first event, and its attempt.
     pub first: (Position, u32),
     /// The hashes that the call covers.
@@ -56,7 +56,7 @@ pub(super) struct Next<'e> {
 }
 
 /// Decides how the next events go to the handler of a processor.
-pub(super) fn plan(services: &Arc<NodeServices>, id: ProcessorId, next: &Next<'_>) -> Plan {
+pub(crate) fn plan(services: &Arc<NodeServices>, id: ProcessorId, next: &Next<'_>) -> Plan {
     let usual = |admission| Plan::Call(usize::MAX, Position(u64::MAX), admission);
     let now = next.is_try.then(|| services.log_time());
     let looked = services.look(|state: &State, _| {
@@ -130,7 +130,7 @@ fn postponed(services: &NodeServices, id: ProcessorId, quiet_time: Duration) -> 
 }
 
 /// Lists the dead letters that one try of a sequence may reach.
-pub(super) fn dead_letters(processor: &Processor, sequence: &SequenceKey, from: Position) -> Vec<(u64, Position)> {
+pub(crate) fn dead_letters(processor: &Processor, sequence: &SequenceKey, from: Position) -> Vec<(u64, Position)> {
     let later = processor.set_aside.get(sequence).into_iter().flat_map(|it| it.dead_letters.iter_from(from.next()));
     let (positions, hash) = ([from].into_iter().chain(later.map(|dead_letter| dead_letter.position)), sequence.hash());
     positions.take(TRY_DEAD_LETTERS_MAX).map(|position| (hash, position)).collect()

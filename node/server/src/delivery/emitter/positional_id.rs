@@ -20,6 +20,7 @@ use crate::{cloudevent, process::once::OnceEach};
 
 /// See the module.
 pub struct PositionalId {
+    /// The id itself.
     pub id: Uuid,
     given: String,
     context: ContextId,

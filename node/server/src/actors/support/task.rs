@@ -7,7 +7,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio_util::task::AbortOnDropHandle;
 
 /// See the [module](self). A future that returns has nothing left to do, and is not a failure.
-pub(super) struct Task;
+pub(in crate::actors) struct Task;
 
 impl Actor for Task {
     /// The message of the panic.

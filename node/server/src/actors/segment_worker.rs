@@ -24,18 +24,16 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    NodeServices,
-    coordinator_message::CoordinatorMessage,
-    emitter::HandlingNode,
-    failures,
-    handling::{Handling, LatestReset},
-    precautions::{self, FIRST_NOTED_MAX, Next, Plan},
-    reading,
-    status_row::StatusRow,
-    timer::Timer,
-};
+use super::support::{coordinator_message::CoordinatorMessage, status_row::StatusRow, timer::Timer};
 use crate::{
+    delivery::{
+        NodeServices,
+        emitter::HandlingNode,
+        handling::{Handling, LatestReset},
+        logging::failures,
+        precautions::{self, FIRST_NOTED_MAX, Next, Plan},
+        reading,
+    },
     event::LogEvent,
     handler::Runner,
     metrics::{HandlerMetrics, activity::Tally},
@@ -74,7 +72,7 @@ impl Arguments {
 const DEAD_LETTER_CHECKPOINTS_MAX: usize = 16;
 
 /// The state of a running segment worker.
-pub(super) struct State {
+pub(crate) struct State {
     handling: Handling,
     arguments: Arguments,
     handler_metrics: HandlerMetrics,

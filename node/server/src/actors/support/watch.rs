@@ -12,11 +12,11 @@ use evener_core::{
 use ractor::ActorRef;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use super::NodeServices;
+use crate::delivery::NodeServices;
 
 /// Casts `look` whenever the value of `seen` changes. `moved` waits for a possible change and returns false if there
 /// will be none. The message carries the permit: the next message waits until it is dropped.
-pub(super) async fn watch<M: ractor::Message, S: PartialEq>(
+pub(crate) async fn watch<M: ractor::Message, S: PartialEq>(
     me: ActorRef<M>,
     look: fn(OwnedSemaphorePermit) -> M,
     seen: impl Fn() -> S,
@@ -40,7 +40,7 @@ pub(super) async fn watch<M: ractor::Message, S: PartialEq>(
 }
 
 /// Casts `look` whenever the state or the leader changes, for actors that work while this node is the leader.
-pub(super) async fn watch_as_leader<M: ractor::Message>(
+pub(in crate::actors) async fn watch_as_leader<M: ractor::Message>(
     services: Arc<NodeServices>,
     me: ActorRef<M>,
     look: fn(OwnedSemaphorePermit) -> M,
@@ -58,7 +58,7 @@ pub(super) async fn watch_as_leader<M: ractor::Message>(
 }
 
 /// Casts `look` whenever `waker` is notified, the session changes, the node stops, or a client waits for progress.
-pub(super) async fn watch_log<M: ractor::Message>(
+pub(in crate::actors) async fn watch_log<M: ractor::Message>(
     services: Arc<NodeServices>,
     waker: Arc<Notify>,
     me: ActorRef<M>,
@@ -81,7 +81,7 @@ pub(super) async fn watch_log<M: ractor::Message>(
 }
 
 /// What a coordinator waits for in the log: its processor, its events, and now and then the head.
-pub(super) struct Subscription {
+pub(in crate::actors) struct Subscription {
     pub waker: Arc<Notify>,
     watcher: Watcher,
     /// The head when the coordinator last looked at the state.
@@ -91,14 +91,19 @@ pub(super) struct Subscription {
 
 impl Subscription {
     /// Subscribes to the changes of a processor whose events are not known yet.
-    pub(super) fn new(services: &NodeServices, processor: ProcessorId) -> Self {
+    pub(crate) fn new(services: &NodeServices, processor: ProcessorId) -> Self {
         let waker = Arc::new(Notify::new());
         let watcher = services.cluster().watch(Interest::default().and_processor(processor), waker.clone());
         Self { waker, watcher, seen: Position(0), alarm: None }
     }
 
     /// Subscribes to the events of this definition.
-    pub(super) fn select(&mut self, services: &NodeServices, processor: ProcessorId, definition: &Definition) {
+    pub(in crate::actors) fn select(
+        &mut self,
+        services: &NodeServices,
+        processor: ProcessorId,
+        definition: &Definition,
+    ) {
         let interest = Interest::in_events(definition.context, &definition.criteria, None).and_processor(processor);
         (self.watcher, self.alarm) = (services.cluster().watch(interest, self.waker.clone()), None);
         self.mark_seen();
@@ -107,12 +112,12 @@ impl Subscription {
     }
 
     /// Notes that the coordinator is about to look at the state.
-    pub(super) fn mark_seen(&mut self) {
+    pub(in crate::actors) fn mark_seen(&mut self) {
         self.seen = self.watcher.head();
     }
 
     /// Wakes the coordinator once this many events follow those that it has seen.
-    pub(super) fn wake_after(&mut self, events: u64) {
+    pub(in crate::actors) fn wake_after(&mut self, events: u64) {
         let head = Position(self.seen.0.saturating_add(events));
         if self.alarm.replace(head) != Some(head) {
             self.watcher.notify_at(head);
@@ -120,7 +125,7 @@ impl Subscription {
     }
 
     /// Returns the position at which to continue instead of `from`, because no event in between matches.
-    pub(super) fn skip(&self, from: Position) -> Position {
+    pub(in crate::actors) fn skip(&self, from: Position) -> Position {
         self.watcher.skip(from)
     }
 }

@@ -24,16 +24,16 @@ pub struct SharedEvidence {
 }
 
 impl SharedEvidence {
-    pub(super) fn new(changed: Arc<Notify>) -> Self {
+    pub(crate) fn new(changed: Arc<Notify>) -> Self {
         Self { changed, ..Self::default() }
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Evidence> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Evidence> {
         self.evidence.lock()
     }
 
     /// Adds the result of a segment worker's run or try, and replaces the kinds of its faults with the verdicts.
-    pub(super) fn weigh(
+    pub(crate) fn weigh(
         &self,
         now: Moment,
         worker: &Worker<Arc<LogEvent>>,
@@ -52,7 +52,7 @@ impl SharedEvidence {
     }
 
     /// Returns the latest error of a place, or of any place, with the event that it may quote.
-    pub(super) fn error(&self, place: Option<PlaceId>) -> Option<(String, LogEvent)> {
+    pub(crate) fn error(&self, place: Option<PlaceId>) -> Option<(String, LogEvent)> {
         let errors = self.errors.lock();
         match place {
             Some(place) => errors.get(&place).cloned(),
@@ -61,7 +61,7 @@ impl SharedEvidence {
     }
 
     /// Forgets the errors that no conclusion needs, and those of erased events.
-    pub(super) fn retain_errors(&self, is_needed: impl Fn(PlaceId) -> bool) {
+    pub(crate) fn retain_errors(&self, is_needed: impl Fn(PlaceId) -> bool) {
         self.errors.lock().retain(|place, (_, event)| is_needed(*place) && event.stub().is_none());
     }
 }

@@ -7,7 +7,7 @@ use crate::status::{ActorStatus, LocalStall, StatusBoard};
 
 /// An actor's row.
 #[derive(Debug)]
-pub(super) struct StatusRow {
+pub(in crate::actors) struct StatusRow {
     board: StatusBoard,
     shown: ActorStatus,
     stalls: Vec<LocalStall>,
@@ -16,7 +16,7 @@ pub(super) struct StatusRow {
 
 impl StatusRow {
     /// Publishes a row for a starting actor.
-    pub(super) fn new(board: &StatusBoard, name: &str, kind: &str, parent: Option<&str>, now: Timestamp) -> Self {
+    pub(crate) fn new(board: &StatusBoard, name: &str, kind: &str, parent: Option<&str>, now: Timestamp) -> Self {
         let shown = ActorStatus {
             name: name.into(),
             kind: kind.into(),
@@ -30,7 +30,7 @@ impl StatusRow {
     }
 
     /// Publishes the actor's phase, queue length and last error.
-    pub(super) fn set_phase(&mut self, now: Timestamp, phase: &str, queue: u64, last_error: Option<String>) {
+    pub(in crate::actors) fn set_phase(&mut self, now: Timestamp, phase: &str, queue: u64, last_error: Option<String>) {
         let error = last_error.or_else(|| self.shown.last_error.clone());
         if self.shown.phase == phase && self.shown.queue == queue && self.shown.last_error == error {
             return;
@@ -44,7 +44,7 @@ impl StatusRow {
     }
 
     /// Publishes the segments that are not progressing.
-    pub(super) fn set_stalls(&mut self, stalls: Vec<LocalStall>) {
+    pub(in crate::actors) fn set_stalls(&mut self, stalls: Vec<LocalStall>) {
         if self.stalls != stalls {
             self.board.set_stalls(&self.shown.name, stalls.clone());
             self.stalls = stalls;
@@ -52,7 +52,7 @@ impl StatusRow {
     }
 
     /// Publishes what blocks the claims with these epochs.
-    pub(super) fn set_blockers(&mut self, blockers: Vec<(u64, Blocker)>) {
+    pub(in crate::actors) fn set_blockers(&mut self, blockers: Vec<(u64, Blocker)>) {
         if self.blockers != blockers {
             self.board.set_blockers(&self.shown.name, blockers.clone());
             self.blockers = blockers;
@@ -60,7 +60,7 @@ impl StatusRow {
     }
 
     /// Publishes the number of restarts, and the cause of the last one.
-    pub(super) fn restarted(&mut self, restarts: u64, cause: Option<String>) {
+    pub(in crate::actors) fn restarted(&mut self, restarts: u64, cause: Option<String>) {
         self.shown.restarts = restarts;
         if cause.is_some() {
             self.shown.last_error = cause;

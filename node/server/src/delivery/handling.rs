@@ -26,7 +26,10 @@ use evener_core::{
 use futures::future::{BoxFuture, OptionFuture};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{evidence::SharedEvidence, failures::Failures, skips::Skips};
+use super::{
+    evidence::SharedEvidence,
+    logging::{failures::Failures, skips::Skips},
+};
 use crate::{
     event::LogEvent,
     handler::{Delivery, Runner},
@@ -34,6 +37,7 @@ use crate::{
 
 /// See the [module](self).
 pub struct Handling {
+    /// The state machine.
     pub machine: Worker<Arc<LogEvent>>,
     settings: Settings,
     processor: Arc<str>,
@@ -70,7 +74,7 @@ pub struct Admission {
 /// The latest reset of a processor. A reset starts all segment workers again.
 #[derive(Clone, Default)]
 pub struct LatestReset {
-    pub(super) generation: Generation,
+    pub(crate) generation: Generation,
     /// Its context, as JSON.
     context: Option<Arc<str>>,
 }
@@ -82,6 +86,7 @@ impl From<&ProcessorView> for LatestReset {
 }
 
 impl Handling {
+    /// Creates the state machine of one segment worker.
     pub fn new(
         processor: Arc<str>,
         sequencing: &Sequencing,
@@ -194,7 +199,7 @@ impl Handling {
     }
 
     /// Cancels the handler of the run.
-    pub(super) fn cancel_run(&mut self) {
+    pub(crate) fn cancel_run(&mut self) {
         if self.run.take().is_some_and(|run| !run.is_finished()) {
             let (processor, segment) = (&self.processor, self.segment());
             tracing::info!(%processor, segment, "cancelled a handler that was running");

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Makes the runners of this node.
-pub(super) struct Runners {
+pub(crate) struct Runners {
     /// The functions of this program, by the name of their processor.
     pub embedded: BTreeMap<String, Arc<dyn Runner>>,
     /// The configuration of the others.
@@ -26,7 +26,7 @@ pub(super) struct Runners {
 
 impl Runners {
     /// Returns whether this node has the handler of a processor.
-    pub(super) fn has(&self, definition: &Definition) -> bool {
+    pub(crate) fn has(&self, definition: &Definition) -> bool {
         match definition.handler {
             Handler::Exec(_) | Handler::Webhook(_) | Handler::WebhookBatch(..) | Handler::Remote => true,
             Handler::Embedded => self.embedded.contains_key(&definition.name),
@@ -34,7 +34,7 @@ impl Runners {
     }
 
     /// Returns the runner of a processor's handler; none if this node does not have the handler.
-    pub(super) fn runner(
+    pub(crate) fn runner(
         &self,
         services: &Arc<NodeServices>,
         id: ProcessorId,

@@ -66,10 +66,10 @@ pub struct NodeServices {
     evidence: Mutex<BTreeMap<ProcessorId, Arc<SharedEvidence>>>,
     turns: Mutex<BTreeMap<ProcessorId, Arc<Turn>>>,
     /// Notified when this node may have come to other conclusions about failures.
-    pub(super) concluded: Arc<Notify>,
-    pub(super) notes: Arc<Notes>,
+    pub(crate) concluded: Arc<Notify>,
+    pub(crate) notes: Arc<Notes>,
     /// Set once the log knows the notes of the previous process. No handler is called before.
-    pub(super) is_crash_known: watch::Sender<bool>,
+    pub(crate) is_crash_known: watch::Sender<bool>,
     /// The deadline of the processors that have the default one.
     default_deadline: Duration,
 }
@@ -114,7 +114,7 @@ impl NodeServices {
     }
 
     /// Returns the evidence about the failures of a processor.
-    pub(super) fn evidence(&self, id: ProcessorId) -> Arc<SharedEvidence> {
+    pub(crate) fn evidence(&self, id: ProcessorId) -> Arc<SharedEvidence> {
         let new = || Arc::new(SharedEvidence::new(self.concluded.clone()));
         self.evidence.lock().entry(id).or_insert_with(new).clone()
     }
@@ -125,12 +125,12 @@ impl NodeServices {
     }
 
     /// Does the same, unless no call has wanted it yet.
-    pub(super) fn turn_if_used(&self, id: ProcessorId) -> Option<Arc<Turn>> {
+    pub(crate) fn turn_if_used(&self, id: ProcessorId) -> Option<Arc<Turn>> {
         self.turns.lock().get(&id).cloned()
     }
 
     /// Forgets the evidence and the turns of processors that no longer exist.
-    pub(super) fn retain_evidence(&self, exists: impl Fn(&ProcessorId) -> bool) {
+    pub(crate) fn retain_evidence(&self, exists: impl Fn(&ProcessorId) -> bool) {
         self.evidence.lock().retain(|id, _| exists(id));
         self.turns.lock().retain(|id, _| exists(id));
     }
@@ -141,7 +141,7 @@ impl NodeServices {
     }
 
     /// Returns the deadline that the log gives a processor: an operator's, or the default one of an embedded handler.
-    pub(super) fn deadline(&self, state: &State, id: ProcessorId, runner: &dyn Runner) -> Option<Duration> {
+    pub(crate) fn deadline(&self, state: &State, id: ProcessorId, runner: &dyn Runner) -> Option<Duration> {
         let is_default = runner.takes_default_deadline() && state.has_default_deadline(id);
         state.deadline(id).or(is_default.then_some(self.default_deadline))
     }
@@ -152,7 +152,7 @@ impl NodeServices {
     }
 
     /// Returns when routine progress is sent: at `earliest` if a client waits for it.
-    pub(super) fn routine_slot(&self, earliest: Instant) -> Instant {
+    pub(crate) fn routine_slot(&self, earliest: Instant) -> Instant {
         let is_awaited = self.cluster.awaited().borrow().is_some_and(|until| until > earliest);
         if is_awaited { earliest } else { self.slots.next(earliest) }
     }
@@ -243,7 +243,7 @@ impl NodeServices {
     }
 
     /// Returns this node's membership, for what only one actor needs of it.
-    pub(super) fn cluster(&self) -> &Cluster {
+    pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
@@ -275,7 +275,7 @@ impl NodeServices {
     }
 
     /// Does the same with several commands in one entry, and returns the outcome of the last one.
-    pub(super) async fn propose_together(&self, commands: &[Command]) -> Result<Outcome, evener_cluster::Error> {
+    pub(crate) async fn propose_together(&self, commands: &[Command]) -> Result<Outcome, evener_cluster::Error> {
         let (index, mut outcomes) = self.cluster.propose_all(commands).await?;
         // The channel cannot close while the cluster exists.
         let _ = self.cluster.applied().wait_for(|applied| applied.index >= index).await;
@@ -317,7 +317,7 @@ impl NodeServices {
     }
 
     /// Reads on a thread that may wait for the archive.
-    pub(super) async fn fetch<T: Send + 'static>(
+    pub(crate) async fn fetch<T: Send + 'static>(
         &self,
         read: impl FnOnce(&EventReader) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
@@ -388,12 +388,12 @@ impl NodeServices {
 }
 
 /// Returns whether a read has failed because it needs the archive.
-pub(super) fn is_archived(error: &ReadError) -> bool {
+pub(crate) fn is_archived(error: &ReadError) -> bool {
     Unavailable::of(error).is_some()
 }
 
 /// Returns the text of an error with its sources.
-pub(super) fn error_chain(error: &dyn std::error::Error) -> String {
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }

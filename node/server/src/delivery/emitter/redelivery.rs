@@ -23,7 +23,7 @@ use evener_store::{
     },
 };
 
-use crate::actors::NodeServices;
+use crate::delivery::NodeServices;
 
 /// What the state knows about an event that comes again, and whose handler changes timers.
 struct Repeated {
@@ -35,7 +35,7 @@ struct Repeated {
 
 /// Returns the emissions of a processor as they are proposed. This node has applied its claims, and therefore all that
 /// former owners have emitted.
-pub(in crate::actors) async fn sift(
+pub(crate) async fn sift(
     services: &NodeServices,
     processor: ProcessorId,
     mut emissions: Vec<Emission>,

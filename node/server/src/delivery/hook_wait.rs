@@ -15,7 +15,7 @@ use super::NodeServices;
 const HOOK_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Returns how long a replay has waited for its hook.
-pub(super) fn replay_age(services: &NodeServices, processor: ProcessorId) -> Duration {
+pub(crate) fn replay_age(services: &NodeServices, processor: ProcessorId) -> Duration {
     let replay = |state: &Replicated| match state.resets.get(&processor) {
         Some(pending) => Some(pending.resets.last()?.recorded),
         None => Some(state.processors.get(&processor)?.replay.as_ref()?.started),
@@ -25,12 +25,12 @@ pub(super) fn replay_age(services: &NodeServices, processor: ProcessorId) -> Dur
 
 /// Returns how long a hook waits for a worker on one node, if the replay is as old as `age`. To pass the hook on adds
 /// to the log, so it becomes rarer the longer no worker is connected to any node.
-pub(super) fn hook_wait(age: Duration) -> Duration {
+pub(crate) fn hook_wait(age: Duration) -> Duration {
     (age / 2).min(HOOK_WAIT_MAX)
 }
 
 /// Hands the segment whose owner runs a hook to the next node: no worker that has the hook is connected to this one.
-pub(super) async fn pass_on_hook(services: &NodeServices, processor: ProcessorId, session: SessionId, hook: &Hook) {
+pub(crate) async fn pass_on_hook(services: &NodeServices, processor: ProcessorId, session: SessionId, hook: &Hook) {
     let node = services.me();
     let to = services.look(|state, _| {
         let mut nodes = state.sessions.keys().copied();

@@ -14,7 +14,7 @@ const LINE_WAIT: Duration = Duration::from_secs(10);
 
 /// Skipped events of one segment worker that are not logged yet.
 #[derive(Debug, Default)]
-pub(super) struct Skips {
+pub(in crate::delivery) struct Skips {
     count: u64,
     /// The latest: its position, and why.
     latest: Option<(u64, String)>,
@@ -25,12 +25,12 @@ pub(super) struct Skips {
 
 impl Skips {
     /// Records the cause of a handler's skip; the report of it follows.
-    pub(super) fn set_handler_cause(&mut self, cause: &str) {
+    pub(in crate::delivery) fn set_handler_cause(&mut self, cause: &str) {
         self.handler_cause = format!("its handler returned skip: {cause}");
     }
 
     /// Counts the skips of a report; returns the line to log now, if any.
-    pub(super) fn add(&mut self, now: Moment, settings: &Settings, report: &Report) -> Option<Line> {
+    pub(crate) fn add(&mut self, now: Moment, settings: &Settings, report: &Report) -> Option<Line> {
         for (position, cause) in report
             .dead_letters
             .iter()
@@ -44,7 +44,7 @@ impl Skips {
     }
 
     /// Returns the last line to log, if any.
-    pub(super) fn flush(&mut self, now: Moment) -> Option<Line> {
+    pub(in crate::delivery) fn flush(&mut self, now: Moment) -> Option<Line> {
         let (position, cause) = self.latest.take()?;
         self.logged = Some(now);
         Some(Line { count: std::mem::take(&mut self.count), position, cause })
@@ -53,7 +53,7 @@ impl Skips {
 
 /// One line of the log.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Line {
+pub(crate) struct Line {
     count: u64,
     position: u64,
     cause: String,
@@ -61,7 +61,7 @@ pub(super) struct Line {
 
 impl Line {
     /// Logs it.
-    pub(super) fn log(self, processor: &str, component: Option<&str>, segment: Option<u32>) {
+    pub(crate) fn log(self, processor: &str, component: Option<&str>, segment: Option<u32>) {
         let Self { count, position, cause } = self;
         tracing::warn!(
             %processor, component, segment, count, position,

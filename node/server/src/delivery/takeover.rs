@@ -6,12 +6,12 @@ use evener_core::common::id::{NodeId, SegmentId, SessionId};
 
 /// The last known owner of each segment of a processor, with its session.
 #[derive(Debug, Default)]
-pub(super) struct KnownOwners(BTreeMap<SegmentId, (NodeId, SessionId)>);
+pub(crate) struct KnownOwners(BTreeMap<SegmentId, (NodeId, SessionId)>);
 
 impl KnownOwners {
     /// Updates the owners. Returns the previous owner of each segment that `me` owns now and that belonged to another
     /// node whose session has ended.
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         me: NodeId,
         owners: &BTreeMap<SegmentId, Option<NodeId>>,
