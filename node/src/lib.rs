@@ -84,6 +84,10 @@
 //! `testing::TestCluster` is a cluster of several such nodes, which a test can crash, cut off and restart.
 //! `testing::Scenario` tests one processor: given these events, when these follow, then it emits those.
 //!
+//! # Without the server
+//!
+//! The default feature `server` has embedded nodes and [`stores`]. The crate `evener-client` is this crate without it.
+//!
 //! # Logging
 //!
 //! The library logs through the crate `tracing`. **Nothing is shown unless the program asks for it**: by
@@ -133,12 +137,23 @@
 #[cfg(test)]
 extern crate self as evener;
 
-use evener_api::{api, internal::model};
+use evener_api::{
+    api,
+    internal::{log, model, process},
+};
+#[cfg(feature = "server")]
 use evener_server::{internal::delivery, metrics};
 
+pub mod node;
+pub mod prelude;
+
+mod event_store;
+#[cfg(feature = "server")]
 pub mod stores;
 
+#[cfg(feature = "server")]
 pub mod integration;
+#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod internal;
 #[cfg(any(test, feature = "testing"))]
@@ -148,7 +163,14 @@ mod tests;
 
 #[doc(inline)]
 pub use evener_api::exports::*;
+#[cfg(not(feature = "server"))]
+#[doc(hidden)]
+pub use evener_api::internal;
+#[cfg(not(feature = "server"))]
 #[doc(inline)]
-pub use evener_handles::{Node, Process, node, prelude};
+pub use evener_api::{api as engine, settings};
+#[cfg(feature = "server")]
 #[doc(inline)]
 pub use evener_server::{VERSION, engine, object_storage, protocol, settings};
+#[doc(inline)]
+pub use node::{Node, Process};

@@ -59,13 +59,9 @@ pub mod database;
 #[cfg(feature = "postgres")]
 mod postgres;
 
-use evener_handles::stores::event_store;
-
 pub use copy::{Copied, copy};
 #[doc(inline)]
 pub use database::RunningProcessor;
-#[doc(inline)]
-pub use event_store::{ClusterContext, EventStore};
 pub use events_only::EventsOnly;
 pub use filtering::FilteringStore;
 pub use follow::{Source, follow, follow_all, recorded_name};
@@ -74,4 +70,7 @@ pub use in_context::InContext;
 pub use postgres::PostgresStore;
 pub use sequence::SequenceStore;
 
-pub use crate::api::{Page, Read, SaveSnapshot, SavedSnapshot};
+pub use crate::{
+    api::{Page, Read, SaveSnapshot, SavedSnapshot},
+    event_store::{ClusterContext, EventStore},
+};

@@ -10,16 +10,5 @@
 //! Its types are those of `evener`, so a program can use both crates. With the feature `node` or `testing`, this crate
 //! re-exports the whole of `evener`.
 
-// A feature of `evener` cannot remove the server: programs that set `default-features = false` must keep it.
-#[cfg(feature = "node")]
-pub use evener_node::*;
-#[cfg(not(feature = "node"))]
 #[doc(inline)]
-pub use {
-    evener_api::{api as engine, exports::*, settings},
-    evener_handles::{Node, Process, node, prelude},
-};
-
-#[cfg(not(feature = "node"))]
-#[doc(hidden)]
-pub use evener_api::internal;
+pub use evener_node::*;

@@ -25,13 +25,13 @@ use parking_lot::Mutex;
 use self::numbers::{after, expected_in_new, joined, renumbered, shifted};
 use super::{
     EventStore,
-    event_store::without_stubs,
     lookup::{self, has_ended, refused},
 };
 use crate::{
     api::{Erased, Page, Read},
     cloudevent, codes,
     error::{ApiError, Conflict, StoredId},
+    event_store::without_stubs,
 };
 
 /// The number of streams whose ends in the old store are remembered.

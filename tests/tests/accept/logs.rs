@@ -170,7 +170,7 @@ async fn the_log_output_quotes_no_event_and_no_command_unless_the_filter_asks_fo
 #[tokio::test]
 async fn a_filter_selects_modules() {
     let mut cluster = TestCluster::new(EVENER);
-    let filter = "off,evener_server::node=info,evener_handles::node=info";
+    let filter = "off,evener_server::node=info,evener::node=info";
     let env = [("EVENER_LOG__FORMAT", "json"), ("EVENER_LOG__FILTER", filter)];
     cluster.add_node_with("n1", EVENER.as_ref(), &[], &env).await;
     cluster.run_ok(&["context", "create", "orders"]).await;
@@ -179,7 +179,6 @@ async fn a_filter_selects_modules() {
     let lines = log.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let mut targets: Vec<_> = lines.map(|line| line["target"].clone()).collect();
     targets.dedup();
-    let expected =
-        ["evener_server::node::running_node", "evener_server::node::layout", "evener_handles::node::lifecycle"];
+    let expected = ["evener_server::node::running_node", "evener_server::node::layout", "evener::node::lifecycle"];
     assert_eq!(targets, expected, "{log}");
 }

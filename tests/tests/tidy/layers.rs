@@ -34,16 +34,8 @@ const LIBRARY: Allowed = Allowed::AllExcept(&[
     "hdrhistogram",
     "indicatif",
 ]);
-const INTEGRATION: Allowed = Allowed::AllExcept(&[
-    "evener-api",
-    "evener-server",
-    "evener-handles",
-    "evener-cli",
-    "evener-tests",
-    "bincode",
-    "openraft",
-    "ractor",
-]);
+const INTEGRATION: Allowed =
+    Allowed::AllExcept(&["evener-api", "evener-server", "evener-cli", "evener-tests", "bincode", "openraft", "ractor"]);
 
 pub(crate) const LAYERS: &[Layer] = &[
     Layer { package: "evener-core", folder: "core", allowed: Allowed::Only(&["serde", "sha2", "uuid", "xxhash-rust"]) },
@@ -97,7 +89,6 @@ pub(crate) const LAYERS: &[Layer] = &[
     },
     Layer { package: "evener-api", folder: "node/api", allowed: LIBRARY },
     Layer { package: "evener-server", folder: "node/server", allowed: LIBRARY },
-    Layer { package: "evener-handles", folder: "node/handles", allowed: LIBRARY },
     Layer { package: "evener", folder: "node", allowed: LIBRARY },
     Layer {
         package: "evener-cli",
@@ -114,11 +105,7 @@ pub(crate) const LAYERS: &[Layer] = &[
             "tonic-prost",
         ]),
     },
-    Layer {
-        package: "evener-client",
-        folder: "node/client",
-        allowed: Allowed::Only(&["evener", "evener-api", "evener-handles"]),
-    },
+    Layer { package: "evener-client", folder: "node/client", allowed: Allowed::Only(&["evener"]) },
     Layer { package: "evener-derive", folder: "node/derive", allowed: Allowed::Only(&["proc-macro2", "quote", "syn"]) },
     Layer { package: "evener-axon", folder: "integrations/axon", allowed: INTEGRATION },
     Layer { package: "evener-brokers", folder: "integrations/brokers", allowed: INTEGRATION },

@@ -114,7 +114,7 @@ fn sibling_modules_import_each_other_in_no_cycle() {
 #[test]
 fn a_module_imports_only_those_declared_before_it() {
     let sources = sources();
-    for folder in ["cluster", "node/api", "node/server", "node/handles", "node"] {
+    for folder in ["cluster", "node/api", "node/server", "node"] {
         assert_none(&cycles::check_order(&sources, &format!("{folder}/src/lib.rs")));
     }
     let violations = |root| {
@@ -181,7 +181,7 @@ fn the_library_hides_items_only_in_internal() {
         names.retain(|name| name != "internal" && !RELEASED.split(' ').any(|released| released == name));
         names.join(", ")
     };
-    for (file, text) in files_in(&["node/api", "node/server", "node/handles", "node/src", "node/client"]) {
+    for (file, text) in files_in(&["node/api", "node/server", "node/src", "node/client"]) {
         assert_eq!(strays(&text), "", "{file} must export these through `internal`");
     }
     assert_eq!(strays("\n#[doc(hidden)]\npub use a::{B, Runner};\n#[doc(hidden)]\n#[inline]\npub fn c() {}"), "B, c");

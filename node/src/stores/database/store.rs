@@ -29,10 +29,10 @@ use crate::{
     api::{Erased, Page, Read},
     codes,
     error::ApiError,
+    event_store::without_stubs,
     handler::Ready,
     stores::{
         EventStore,
-        event_store::without_stubs,
         lookup::{has_ended, refused},
     },
 };

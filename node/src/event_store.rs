@@ -1,4 +1,7 @@
-//! The interface of event stores.
+//! The interface of event stores, and the conversions between a store and a handle.
+
+mod handle;
+mod node;
 
 use std::sync::Arc;
 
@@ -134,7 +137,7 @@ impl<S: EventStore + ?Sized> EventStore for Arc<S> {
 }
 
 /// Returns a page for a reader that has not asked for stubs.
-pub fn without_stubs(
+pub(crate) fn without_stubs(
     page: BoxFuture<'_, Result<Page, ApiError>>,
     erased: Erased,
 ) -> BoxFuture<'_, Result<Page, ApiError>> {

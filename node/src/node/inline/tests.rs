@@ -136,7 +136,7 @@ async fn a_start_that_is_cancelled_or_fails_late_leaves_nothing_running() {
 
 #[tokio::test(start_paused = true)]
 async fn filtered_events_are_not_waited_for() {
-    use evener::{Node, stores::FilteringStore};
+    use crate::{Node, stores::FilteringStore};
 
     let inner = Node::ephemeral().start().await.unwrap();
     let store = FilteringStore::new(inner.clone(), |event| !event.data.ends_with(b"7}"));

@@ -7,10 +7,7 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::{
-    EventStore,
-    event_store::{ClusterContext, without_stubs},
-};
+use super::{ClusterContext, EventStore, without_stubs};
 use crate::{
     RawEvent,
     api::{Erased, Page, Read, SaveSnapshot, SavedSnapshot, ask},
