@@ -114,7 +114,7 @@ fn sibling_modules_import_each_other_in_no_cycle() {
 #[test]
 fn a_module_imports_only_those_declared_before_it() {
     let sources = sources();
-    for folder in ["cluster", "node/api", "node/server", "node"] {
+    for folder in ["core", "store", "cluster", "node/api", "node/server", "node"] {
         assert_none(&cycles::check_order(&sources, &format!("{folder}/src/lib.rs")));
     }
     let violations = |root| {
