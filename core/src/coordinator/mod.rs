@@ -5,9 +5,9 @@
 //! block at a time, and its events are passed to the segments with room whose position is in the block: segments at the
 //! same position share a read, and a slow segment delays only itself (P6).
 //!
-//! **Progress.** One [`Progress`] at a time is in flight. No segment is fed more than a batch beyond what the log has
-//! acknowledged, so when a node is killed, at most one batch per segment is handled again. Progress over foreign events
-//! alone may wait; without new events nothing is sent and no timer runs.
+//! **Progress.** One [`Progress`](crate::command::Progress) at a time is in flight. No segment is fed more than a batch
+//! beyond what the log has acknowledged, so when a node is killed, at most one batch per segment is handled again.
+//! Progress over foreign events alone may wait; without new events nothing is sent and no timer runs.
 //!
 //! **Handing over.** A segment that must leave is drained first: its segment worker finishes its running handlers, the
 //! last progress is acknowledged, and then one entry passes on token and claim.
