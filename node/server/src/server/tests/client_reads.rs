@@ -57,9 +57,11 @@ struct Damaged(Small);
 
 impl Service for Damaged {
     fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
-        match self.0.pages() {
-            0 | 1 => self.0.serve(request),
-            _ => Box::pin(async { Err(ApiError::new(&codes::UNREADABLE, "a frame is damaged")) }),
+        match request {
+            AnyRequest::Read(request) if request.read.from >= Position(4) => {
+                Box::pin(async { Err(ApiError::new(&codes::UNREADABLE, "a frame is damaged")) })
+            }
+            _ => self.0.serve(request),
         }
     }
 }
