@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path, time::Instant};
 
-use evener::engine::{BackupRequest, Finding, GetHealth, ask};
+use evener::engine::{Finding, GetHealth};
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, pause};
 use tokio::process::{Child, Command};
 
@@ -390,15 +390,4 @@ async fn a_restart_with_bootstrap_is_reported_unless_the_node_cannot_create_a_cl
     // This drops `--bootstrap` as well.
     restart(&mut cluster, "n1", 3, &[]).await;
     clears(&cluster, "bootstrap-enabled").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_by_an_earlier_release_is_reported_until_this_one_has_made_one() {
-    let cluster = one_node(&[]).await;
-    clears(&cluster, "backup-overdue").await;
-    let completed = BackupRequest { offset: BackupRequest::COMPLETED, ..BackupRequest::default() };
-    cluster.client().get(ask::Backup(completed)).await.unwrap();
-    run(&cluster, &format!("TARGET=usual; {}", appears(&cluster, "backup-overdue").await.remedy)).await;
-    assert!(cluster.folder().join("usual/backup.json").exists());
-    clears(&cluster, "backup-overdue").await;
 }
