@@ -188,6 +188,7 @@ async fn p1_a_data_directory_replaces_its_checkpoint_at_the_first_start() {
     let log = fs::read_to_string(cluster.log("n1")).unwrap();
     let starts = log.lines().filter(|line| line.contains("recovered the log"));
     assert_eq!(starts.map(|line| line.contains(" checkpoint=")).collect::<Vec<_>>(), [false, true], "{log}");
+    assert!(!log.contains("cannot be appended"), "what that release has reported is no fault: {log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -80,12 +80,13 @@ async fn append_after(engine: &Engine, reported: &mut LogIndex) -> bool {
         let request = append::Request { context: ContextId::SYSTEM, request, events, ..append::Request::default() };
         match engine.append_own(&request).await {
             Ok(_) => {}
-            Err(error) if error.is(&codes::ONLY_STUBS) => {}
+            // Another leader or release has reported it, perhaps in other words.
+            Err(error) if error.is(&codes::ONLY_STUBS) || error.is(&codes::OTHER_CONTENT) => {}
             Err(error) if error.may_repeat() => {
                 tracing::debug!(%error, "failed to append an event to the system context; retrying");
                 return false;
             }
-            // Such as one that another leader has reported in other words. The later ones must not wait for it.
+            // The later ones must not wait for it.
             Err(error) => tracing::warn!(%error, "an event of the system context cannot be appended"),
         }
     }
