@@ -17,7 +17,7 @@ pub use crate::{
         request::{HISTORY_OPERATIONS_MAX, PageSize},
         retried::{RETRIES_POLL, retried},
         retry::{RETRY_TIME, Retry},
-        service::{Answer, AnyReply, AnyRequest, BackupPurpose, BackupStep, Pending, Service, mismatch},
+        service::{Answer, AnyReply, AnyRequest, Pending, Service, mismatch},
         time_range::TimeRange,
         timers::TimersChanged,
         verbs::{Effect, TABLE, Verb, VerbEntry},

@@ -98,5 +98,4 @@ macro_rules! shorthands {
 shorthands! {
     Read => api::Page: |it| api::ReadEvents::read(it.0), |page| page.unpack();
     Tail => api::Page: |it| api::ReadEvents::tail(it.0), |page| page.unpack();
-    Backup => api::BackupPart: |it| api::BackupStep::from(it.0), |part| Ok(part);
 }

@@ -69,7 +69,7 @@ pub use reply::{
 pub(crate) use request::PageSize;
 pub use request::{BackupRequest, Change, Consistency, OPERATIONS_PAGE, OPERATIONS_PAGE_MAX, OperationFilter, Read};
 pub use retention::{ConfirmExpiry, ConfirmedExpiry, ResetTime, Retain, Retention, TimeReset};
-pub(crate) use service::{AnyReply, AnyRequest, BackupStep, Pending, Service};
+pub(crate) use service::{AnyReply, AnyRequest, Pending, Service};
 pub use test_time::{AdvanceTime, AdvancedTime};
 pub(crate) use time_range::TimeRange;
 pub use timeline::{ShowTimeline, TimelineEntry};

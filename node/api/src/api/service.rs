@@ -6,7 +6,7 @@ use evener_core::{
 };
 use futures::future::BoxFuture;
 
-use super::{Ask, BackupPart, BackupRequest, Change, ChangeReport, Page, ReadEvents, Verb, verbs};
+use super::{Ask, BackupPart, Change, ChangeReport, Page, ReadEvents, Verb, verbs};
 use crate::{
     api::{self, ask},
     codes,
@@ -45,52 +45,6 @@ pub trait Service: Send + Sync {
 pub trait Answer<R: Ask>: Sync {
     /// Answers a request.
     fn answer(&self, request: &R) -> impl Future<Output = Result<R::Reply, ApiError>> + Send;
-}
-
-/// A request of a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BackupStep {
-    /// What it asks for.
-    pub purpose: BackupPurpose,
-    /// The part of the log that it concerns.
-    pub part: BackupRequest,
-    /// The feature level of the client. Releases up to 0.3.0 neither send nor accept it.
-    pub level: Option<u64>,
-}
-
-impl From<BackupRequest> for BackupStep {
-    fn from(part: BackupRequest) -> Self {
-        let (purpose, offset) = match part.offset {
-            BackupRequest::COMPLETED => (BackupPurpose::Completed, 0),
-            BackupRequest::REWRITES => (BackupPurpose::Rewrites, 0),
-            offset => (BackupPurpose::Copy, offset),
-        };
-        Self { purpose, part: BackupRequest { offset, ..part }, level: None }
-    }
-}
-
-impl BackupStep {
-    /// Returns the body of the request, whose offset encodes the purpose.
-    #[must_use]
-    pub const fn body(self) -> BackupRequest {
-        let offset = match self.purpose {
-            BackupPurpose::Copy => self.part.offset,
-            BackupPurpose::Rewrites => BackupRequest::REWRITES,
-            BackupPurpose::Completed => BackupRequest::COMPLETED,
-        };
-        BackupRequest { offset, ..self.part }
-    }
-}
-
-/// What a [`BackupStep`] asks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BackupPurpose {
-    /// The part itself.
-    Copy,
-    /// A description of the chunks that erasures have rewritten, in place of the bytes.
-    Rewrites,
-    /// Nothing: it reports that the backup is complete.
-    Completed,
 }
 
 macro_rules! requests {
@@ -138,7 +92,7 @@ macro_rules! requests_of_verbs {
             Append(ask::Append) -> Appended;
             AppendMany(ask::AppendMany) -> Vec<Result<Appended, ApiError>>;
             Read(ReadEvents) -> Page<PackedEvents>;
-            Backup(BackupStep) -> BackupPart;
+            Backup(ask::Backup) -> BackupPart;
             Change(Change) -> ChangeReport;
             $($($verb($request) -> $reply;)?)*
         }

@@ -100,44 +100,30 @@ pub(super) fn parse(verb: Verb, call: &Call) -> Result<Change, ApiError> {
 }
 
 pub(super) fn write(change: &Change) -> Call {
-    let Change { reset, deadline, handle_added, emit_to, as_of, kept, .. } = change;
-    let common = Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: change.dry_run };
-    let (name, fields) = named_fields(&change.what, *kept);
-    let mut body = value(common);
-    body.extend(
-        fields
-            .into_iter()
-            .chain(reset::options(*reset))
-            .chain(deadline::field(*deadline))
-            .chain(emit_to::field(emit_to.as_deref()))
-            .chain(as_of::field(*as_of))
-            .chain(promotion::option(*handle_added)),
-    );
+    let (name, body) = name_and_body(change);
     Call { path: name.into_iter().cloned().collect(), body: with_data(body), ..Call::default() }
 }
 
 /// Returns all fields of a change as an object, with its path parameter as `name`.
 pub(super) fn all_fields(change: &Change) -> Value {
-    let Change { reset, deadline, handle_added, emit_to, as_of, kept, .. } = change;
-    let (name, mut fields) = named_fields(&change.what, *kept);
-    fields.extend(value(Common {
-        operation: Some(change.operation),
-        reason: change.reason.clone(),
-        dry_run: change.dry_run,
-    }));
-    fields.extend(reset::options(*reset).chain(deadline::field(*deadline)).chain(promotion::option(*handle_added)));
-    fields.extend(emit_to::field(emit_to.as_deref()));
-    fields.extend(as_of::field(*as_of));
+    let (name, mut fields) = name_and_body(change);
     fields.extend(name.map(|name| ("name".to_owned(), plain(name))));
     fields.into()
 }
 
-/// Does what [`fields_of`] does, but leaves out the parts that an edit keeps.
-fn named_fields(what: &What, kept: Kept) -> (Option<&String>, Map<String, Value>) {
-    match what {
-        What::EditProcessor(name, edit) => (Some(name), definition_edit::write_keeping(edit, kept)),
-        _ => fields_of(what),
-    }
+/// Returns the path parameter, if the change has one, and the fields of its body.
+fn name_and_body(change: &Change) -> (Option<&String>, Map<String, Value>) {
+    let (name, fields) = match &change.what {
+        What::EditProcessor(name, edit) => (Some(name), definition_edit::write_keeping(edit, change.kept)),
+        what => fields_of(what),
+    };
+    let common = Common { operation: Some(change.operation), reason: change.reason.clone(), dry_run: change.dry_run };
+    let mut body = value(common);
+    body.extend(fields.into_iter().chain(reset::options(change.reset)).chain(promotion::option(change.handle_added)));
+    let options =
+        [deadline::field(change.deadline), emit_to::field(change.emit_to.as_deref()), as_of::field(change.as_of)];
+    body.extend(options.into_iter().flatten());
+    (name, body)
 }
 
 /// Parses an operation id.

@@ -1,6 +1,9 @@
 //! The requests of all verbs over HTTP.
 
-use evener_core::{common::id::ContextId, events::context};
+use evener_core::{
+    common::id::{ContextId, FeatureLevel},
+    events::context,
+};
 use serde_json::Value;
 
 use super::{
@@ -11,7 +14,7 @@ use super::{
     read, snapshot,
 };
 use crate::{
-    api::{self, AnyRequest, BackupRequest, Verb, ask, verbs},
+    api::{self, AnyRequest, Verb, ask, verbs},
     error::ApiError,
 };
 
@@ -79,11 +82,10 @@ macro_rules! requests {
                     Verb::Read | Verb::Tail => AnyRequest::Read(read::parse_query(&self.query, verb == Verb::Tail)?),
                     Verb::ReadBy => AnyRequest::Read(read::parse_body(context()?, body)?),
                     Verb::Backup => {
-                        let request: BackupRequest = super::json(body)?;
                         let mut query = Query::parse(&self.query)?;
-                        let level = query.number("level")?;
+                        query.number("level")?;
                         query.finish()?;
-                        AnyRequest::Backup(crate::api::BackupStep { level, ..request.into() })
+                        AnyRequest::Backup(ask::Backup(super::json(body)?))
                     }
                     _ => AnyRequest::Change(change::parse(verb, self)?),
                 })
@@ -100,10 +102,10 @@ macro_rules! requests {
                     }
                     AnyRequest::Read(it) if it.is_tail => Self { query: read::to_query(&it.read), ..Self::default() },
                     AnyRequest::Read(it) => Self::of_body(read::to_body(&it.read)),
-                    AnyRequest::Backup(step) => Self {
-                        query: step.level.map(|level| format!("level={level}")).unwrap_or_default(),
-                        ..Self::of_body(backup::write(&step.body()))
-                    },
+                    // Without the level, a node of the previous release takes the client for an older one.
+                    AnyRequest::Backup(it) => {
+                        Self::of_body(backup::write(&it.0)).with("level", Some(FeatureLevel::CURRENT.0.to_string()))
+                    }
                     AnyRequest::Change(request) => change::write(request),
                 }
             }
@@ -145,7 +147,7 @@ mod tests {
     use super::*;
     use crate::{
         ResetAt, ResetOptions, ResetRequest,
-        api::{BackupStep, Change, CreateToken, ListTokens, RevokeToken, Role, What, service::BackupPurpose},
+        api::{BackupRequest, Change, CreateToken, ListTokens, RevokeToken, Role, What},
     };
 
     fn reset(request: ResetRequest, reset: ResetOptions) -> AnyRequest {
@@ -159,14 +161,14 @@ mod tests {
     #[test]
     fn a_request_arrives_as_it_was_sent() {
         let reason = Some("leaked & 100% gone".to_owned());
-        let backup = |purpose, level| AnyRequest::Backup(BackupStep { purpose, part: BackupRequest::default(), level });
+        let backup = |offset| AnyRequest::Backup(ask::Backup(BackupRequest { offset, ..BackupRequest::default() }));
         let (at, plain) = (ResetRequest::to(ResetAt::Time("2026-01-31T08:00:00Z".into())), ResetOptions::default());
         for request in [
             AnyRequest::Tokens(ListTokens {}),
             AnyRequest::RevokeToken(RevokeToken { name: "7".into(), reason, dry_run: true }),
             AnyRequest::CreateToken(CreateToken { roles: vec![Role::Read], rate: Some(5), ..CreateToken::default() }),
-            backup(BackupPurpose::Rewrites, None),
-            backup(BackupPurpose::Completed, Some(21)),
+            backup(BackupRequest::REWRITES),
+            backup(BackupRequest::COMPLETED),
             reset(at.clone(), plain.as_new().producer_time()),
             // The context is the user's, whatever it contains.
             reset(ResetRequest { context: Some(json!({"evener/as-new": 1})), ..at }, plain),

@@ -146,10 +146,14 @@ fn samples() -> Vec<AnyRequest> {
         AnyRequest::Tracked(ask::Tracked(Default::default(), name())),
         AnyRequest::Tracked(ask::Tracked(evener_core::common::id::ContextId::SYSTEM, name())),
         AnyRequest::Operation(ask::Operation(Uuid::from_u128(3))),
-        AnyRequest::Backup(BackupRequest::default().into()),
-        AnyRequest::Backup(
-            BackupRequest { last: Some(9), chunk: Some(3), offset: 32, verify: true, others: Some(0) }.into(),
-        ),
+        AnyRequest::Backup(ask::Backup(BackupRequest::default())),
+        AnyRequest::Backup(ask::Backup(BackupRequest {
+            last: Some(9),
+            chunk: Some(3),
+            offset: 32,
+            verify: true,
+            others: Some(0),
+        })),
     ];
     requests.extend(changes.into_iter().enumerate().map(|(n, what)| {
         AnyRequest::Change(Change { reason: Some("why".into()), dry_run: n % 2 == 0, ..Change::new(what) })

@@ -262,7 +262,7 @@ mod tests {
     impl Service for Sealing {
         fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
             let AnyRequest::Backup(step) = request else { unreachable!("it only verifies") };
-            let BackupRequest { last, verify, .. } = step.part;
+            let BackupRequest { last, verify, .. } = step.0;
             let sealed = self.1.fetch_add(usize::from(last.is_some()), Relaxed) >= self.0;
             let (hash, end) = if sealed { ("sealed", 9) } else { ("open", 8) };
             let part = BackupPart {

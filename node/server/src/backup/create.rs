@@ -12,7 +12,7 @@ use std::{
     path::Path,
 };
 
-use evener_api::internal::{BackupPurpose, Service};
+use evener_api::internal::Service;
 use evener_core::common::id::LogIndex;
 use evener_store::{
     Disk, FileDisk,
@@ -34,11 +34,11 @@ use super::{
     name::is_name,
     not_read, open_backup,
     origin::{BackupOrigin, ORIGIN},
-    source::{Source, send_with_level},
+    source::Source,
     tar_file::{TarFile, check_new, is_tar},
 };
 use crate::{
-    api::{BackupRequest, Cut},
+    api::{Ask, BackupRequest, Cut, ask},
     codes,
     error::ApiError,
 };
@@ -157,8 +157,8 @@ pub(super) async fn backup_in(
 
 /// Tells the cluster of a backup, for its verdict. The backup is good even if this fails.
 pub(super) async fn report_completed(service: &dyn Service, done: &Backup) {
-    let part = BackupRequest { last: Some(done.cut.entry), ..Default::default() };
-    drop(send_with_level(service, BackupPurpose::Completed, part).await);
+    let part = BackupRequest { last: Some(done.cut.entry), offset: BackupRequest::COMPLETED, ..Default::default() };
+    drop(ask::Backup(part).send(service).await);
 }
 
 async fn backup_to_tar(service: &dyn Service, tar: TarFile, rate: u64) -> Result<Backup, ApiError> {

@@ -115,7 +115,7 @@ async fn write(service: &dyn Service, root: &BucketDisk, options: &BackupOptions
     origin.map_or(Ok(()), |(file, content)| root.write_all(file, content)).map_err(failed)?;
     let (manifest, mut done) = copy.finish(run.condemned.clone()).await?;
     assert!(manifest.names().all(|file| !run.condemned.contains(&file)), "a late deletion would damage the backup");
-    // Earlier releases do not announce their deletions.
+    // A lifecycle rule or another program may have deleted objects without an announcement.
     root.refresh().and_then(|()| root.check_writer()).map_err(failed)?;
     if !manifest.has_files_on(root) {
         let message = format!("objects were deleted from {} during the backup", root.name());

@@ -6,7 +6,7 @@
 //!
 //! Format 2 adds the names `FIRST.VERSION.chunk` and `FIRST.VERSION.packed`, so that two versions of a chunk can exist
 //! side by side. `VERSION` is the hash in the chunk's footer or, if it has none, that of the file. A manifest without
-//! such names has format 1, which earlier releases can read.
+//! such names has format 1.
 
 use std::io;
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use evener_api::internal::{BackupPurpose, BackupStep, Rewrites, Service};
-use evener_core::common::id::{FeatureLevel, LogIndex};
+use evener_api::internal::{Rewrites, Service};
+use evener_core::common::id::LogIndex;
 use evener_store::{
     format::chunk::{chunk_file, chunk_file_bytes_max},
     recovery::verify::verify_chunk,
@@ -49,19 +49,10 @@ pub(super) struct Source<'a> {
 
 /// Asks a node what the erasures up to entry `last`, or all of them, have rewritten.
 pub(super) async fn rewrites(service: &dyn Service, last: Option<u64>) -> Result<(BackupPart, Rewrites), ApiError> {
-    let part = BackupRequest { last, ..Default::default() };
-    let part = BackupStep { purpose: BackupPurpose::Rewrites, part, level: None }.send(service).await?;
+    let request = BackupRequest { last, offset: BackupRequest::REWRITES, ..Default::default() };
+    let part = ask::Backup(request).send(service).await?;
     let found = if part.bytes.is_empty() { Ok(Rewrites::default()) } else { serde_json::from_slice(&part.bytes) };
     Ok((part, found.map_err(|error| odd(&error.to_string()))?))
-}
-
-/// Sends a request with the feature level, without which a node of the previous release reports an old client.
-pub(super) async fn send_with_level(
-    service: &dyn Service,
-    purpose: BackupPurpose,
-    part: BackupRequest,
-) -> Result<BackupPart, ApiError> {
-    BackupStep { purpose, part, level: Some(FeatureLevel::CURRENT.0.into()) }.send(service).await
 }
 
 impl<'a> Source<'a> {
@@ -144,7 +135,7 @@ impl<'a> Source<'a> {
             }
             // This also starts the repair.
             let verify = BackupRequest { verify: true, ..self.request(first) };
-            let checked = send_with_level(self.service, BackupPurpose::Copy, verify).await;
+            let checked = ask::Backup(verify).send(self.service).await;
             if !checked.is_ok_and(|part| part.verified.is_none_or(|it| it.damage.is_none())) {
                 sleep(REPAIR_WAIT).await;
             }

@@ -264,9 +264,9 @@ impl Answer<ask::Operation> for Engine {
     }
 }
 
-impl Answer<evener_api::internal::BackupStep> for Engine {
-    async fn answer(&self, step: &evener_api::internal::BackupStep) -> Result<api::BackupPart, ApiError> {
-        backup::part(self, *step).await
+impl Answer<ask::Backup> for Engine {
+    async fn answer(&self, request: &ask::Backup) -> Result<api::BackupPart, ApiError> {
+        backup::part(self, request.0).await
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use evener_api::internal::{BackupPurpose, BackupStep, Rewrites};
+use evener_api::internal::Rewrites;
 use evener_cluster::Cluster;
 use evener_core::common::id::LogIndex;
 use evener_store::{archive::Unavailable, journal::ChunkPart};
@@ -21,8 +21,8 @@ use crate::{
 const PART_BYTES_MAX: usize = 1 << 20;
 
 /// Returns the next part of a backup.
-pub(in crate::engine) async fn part(engine: &Engine, step: BackupStep) -> Result<BackupPart, ApiError> {
-    let BackupStep { purpose, part: request, .. } = step;
+pub(in crate::engine) async fn part(engine: &Engine, request: BackupRequest) -> Result<BackupPart, ApiError> {
+    let BackupRequest { chunk, offset, verify, others, .. } = request;
     let cluster = engine.cluster();
     let (last, cut) = match request.last {
         Some(last) => (LogIndex(last), None),
@@ -34,12 +34,10 @@ pub(in crate::engine) async fn part(engine: &Engine, step: BackupStep) -> Result
         }
     };
     // A new backup needs the state of its cut; any other request needs one that includes `last`.
-    let describe = || (purpose == BackupPurpose::Rewrites).then(|| rewrites(cluster, last));
+    let describe = || (offset == BackupRequest::REWRITES).then(|| rewrites(cluster, last));
     let at_cut = cut.as_ref().and_then(|_| describe());
     cluster.wait_on_disk(last).await.map_err(|error| engine.api_error(error))?;
     let (id, chunk_bytes) = (cluster.id().0, cluster.chunk_bytes());
-    // The reply repeats the offset that was sent. Only that of a copy is within the chunk.
-    let BackupRequest { chunk, offset, verify, others, .. } = step.body();
     let others = match others {
         Some(offset) => Some(verify_other_files(engine, offset).await?),
         None => None,
@@ -50,7 +48,7 @@ pub(in crate::engine) async fn part(engine: &Engine, step: BackupStep) -> Result
             ApiError::new(&codes::BAD_BODY, message).hint("ask for the chunk that `next` of the last part names")
         );
     };
-    if purpose == BackupPurpose::Completed {
+    if offset == BackupRequest::COMPLETED {
         let now = cluster.wall_time();
         engine.monitor().last_backup.merge(vec![now.0], now).await;
     }
@@ -137,7 +135,7 @@ mod tests {
     #[tokio::test]
     async fn p10_surplus_requests_are_refused_with_their_limit_and_a_retry_hint() {
         let engine = alone().await;
-        let last = part(&engine, BackupRequest::default().into()).await.unwrap().cut.map(|cut| cut.entry);
+        let last = part(&engine, BackupRequest::default()).await.unwrap().cut.map(|cut| cut.entry);
         let copy = BackupRequest { last, ..BackupRequest::default() };
         for (request, limit) in [
             (copy, "backup_reads_waiting_max = 64"),
@@ -145,12 +143,12 @@ mod tests {
             (BackupRequest { others: Some(0), ..copy }, "verifications_waiting_max = 32"),
         ] {
             // On one thread, all of them arrive before the first one runs.
-            let answers = unconstrained(join_all((0..100).map(|_| part(&engine, request.into())))).await;
+            let answers = unconstrained(join_all((0..100).map(|_| part(&engine, request)))).await;
             assert!(answers[..33].iter().all(Result::is_ok), "{request:?}");
             let refused = answers[99].as_ref().expect_err(limit);
             assert!(refused.is(&codes::OVERLOADED) && refused.message.contains(limit), "{refused}");
             assert!(refused.may_repeat() && refused.retry_after_ms.is_some(), "{refused}");
-            part(&engine, request.into()).await.expect("a retry succeeds");
+            part(&engine, request).await.expect("a retry succeeds");
         }
     }
 }
