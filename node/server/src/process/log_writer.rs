@@ -1,6 +1,9 @@
 //! Writes log lines without ever blocking the thread that logs: a reader of stderr that is stuck (`serve 2>&1 | less`,
 //! a full journal) must not freeze a node. Lines wait in a bounded queue for a separate thread. If the queue is full,
 //! lines are dropped and counted, and the count is logged once writing continues.
+//!
+//! `tracing-appender` bounds its queue in lines instead of bytes, and its guard prints to stdout if the queue is full,
+//! which blocks the shutdown behind the same stuck reader.
 
 use std::{
     collections::VecDeque,
