@@ -118,7 +118,7 @@ impl Error {
     pub(crate) fn not_upgraded(level: evener_core::common::id::FeatureLevel) -> Self {
         let why = format!(
             "this node's log is still at feature level {level}, so nothing was changed; start a majority of the voters \
-             with this build, or let this node catch up"
+             with this build, and upgrade or remove each member of the previous release; or let this node catch up"
         );
         Self::new(Class::Refused, why).reason(ErrorReason::OlderMember).retry_after(RETRY_AFTER_MIN)
     }
