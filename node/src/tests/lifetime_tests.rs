@@ -151,6 +151,31 @@ async fn a_live_process_outlasts_retention_and_an_ended_one_expires() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn p11_an_erasure_reaches_a_live_process_through_the_expired_records_of_another() {
+    async fn count(event: Raw, mut count: Process<Count>) -> Result {
+        if event.event.kind == "counted" && event.event.stream.as_deref() == Some("p/a") {
+            count.record(Counted { before: 0 })?;
+        }
+        Ok(())
+    }
+    for drop_stubs in [false, true] {
+        let node = builder().processor(Processor::new("p").on(manage));
+        let node = node.processor(Processor::new("q").on_any(count)).start().await.unwrap();
+        let readable = async || {
+            let events = node.read(Criteria::types(["counted"])).erased(Erased::Skip).await.unwrap().events;
+            Vec::from_iter(events.into_iter().filter_map(|it| it.event.stream))
+        };
+        retain(&node, drop_stubs).await;
+        send(&node, "a", [Input::Step, Input::End]).await;
+        sleep(60 * SECOND).await;
+        assert_eq!(readable().await, ["q/p/a"]);
+        node.get(Erase::stream("a").because("test")).await.unwrap();
+        sleep(SECOND).await;
+        assert!(readable().await.is_empty(), "drop_stubs = {drop_stubs}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_processes_of_a_deleted_manager_expire_after_a_further_period() {
     let node = start().await;
     retain(&node, false).await;
