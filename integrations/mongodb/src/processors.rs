@@ -71,7 +71,7 @@ pub(crate) async fn load(session: &mut Session<'_>, family: &str) -> Result<(Vec
         versions.push(Version { row, segments, set_aside });
     }
     let programs = session.all(PROGRAMS, doc! { "family": family, "ended": null }, None).await?;
-    let row = |Program { processor, program, .. }| ProgramRow { processor, program, since: LogIndex(0) };
+    let row = |Program { processor, program, .. }| ProgramRow { processor, program };
     Ok((programs.into_iter().map(row).collect(), versions))
 }
 

@@ -75,8 +75,7 @@ impl State {
     pub fn continue_resets(&mut self, index: LogIndex) {
         let is_ready = |(id, pending): &(&ProcessorId, &PendingResets)| {
             let is_ready = |processor| pending.busy_node(processor).is_none() && !pending.needs_survey(processor);
-            // A program of an earlier release, which ignores them, can join a store in PostgreSQL at any time.
-            !self.drains() || self.processors.get(id).is_some_and(is_ready)
+            self.processors.get(id).is_some_and(is_ready)
         };
         let ready: Vec<ProcessorId> = self.resets.iter().filter(is_ready).map(|(id, _)| *id).collect();
         ready.into_iter().for_each(|id| self.apply_resets(index, id));

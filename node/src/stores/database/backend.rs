@@ -123,8 +123,6 @@ pub struct Header {
 pub struct ProgramRow {
     pub processor: String,
     pub program: NodeId,
-    /// 0, except for programs of release 0.1.0.
-    pub since: LogIndex,
 }
 
 /// What a transaction changes in a family.

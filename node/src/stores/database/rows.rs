@@ -102,17 +102,9 @@ fn token_at(segment: Segment, next: Position, replay_until: Position) -> Token {
 }
 
 /// Returns the session of a program. Each program has one, with the same number.
-pub(super) fn session(processor: &str, node: NodeId, since: LogIndex) -> Session {
+pub(super) fn session(processor: &str, node: NodeId) -> Session {
     let (session, capabilities) = (SessionId(node.0), [(processor.to_owned(), vec![VERSION])].into());
-    Session { node, session, since, capabilities, weight: 1, nonce: Uuid::nil(), draining: false }
-}
-
-/// Returns whether a program knows pending resets and recalled loans.
-///
-/// Such a program registers with `since` 0, which earlier releases never write. A new column would need privileges that
-/// existing roles lack.
-pub(super) fn knows_drains(session: &Session) -> bool {
-    session.since == LogIndex(0)
+    Session { node, session, since: LogIndex(0), capabilities, weight: 1, nonce: Uuid::nil(), draining: false }
 }
 
 /// Returns the sequence of a row; `None` if it has no events.

@@ -68,7 +68,7 @@ pub struct VersionChanges {
 pub struct Draining {
     resets: Option<PendingResets>,
     recalled: Vec<(SequenceKey, Loan)>,
-    /// That of the processor. If a program of an earlier release has reset it since, these resets are outdated.
+    /// That of the processor. In rows that release 0.1.0 has reset since, these resets are outdated.
     generation: u64,
 }
 
@@ -99,7 +99,7 @@ pub(super) fn restore(Version { row, segments, set_aside }: Version, own: &Defin
     let id = id_of(&name);
     let set_aside: SharedMap<_, _> = set_aside.into_iter().filter_map(rows::sequence).collect();
     let Draining { resets: pending, mut recalled, generation } = row.draining.unwrap_or_default();
-    // A program of an earlier release leaves them behind if it ends the borrower's session.
+    // Release 0.1.0 has left them in the rows when it ended the borrower's session.
     recalled.retain(|(_, loan)| state.sessions.contains_key(&loan.node));
     state.resets.extend(pending.filter(|_| generation == resets).map(|pending| (id, pending)));
     let processor = Processor {

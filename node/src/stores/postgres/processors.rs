@@ -1,10 +1,9 @@
 //! Reads and writes the rows of processors.
 //!
 //! [`VersionRow::draining`] is the `replay` of a row `NAME/draining`, and a row `NAME/deadline` stands for
-//! [`VersionRow::has_default_deadline`]. Earlier releases ignore both. A new column would need privileges that existing
-//! roles lack.
+//! [`VersionRow::has_default_deadline`]. A new column would need privileges that existing roles lack.
 
-use evener_core::common::id::{LogIndex, NodeId};
+use evener_core::common::id::NodeId;
 use serde::de::DeserializeOwned;
 use sqlx::{Error, PgConnection};
 use uuid::Uuid;
@@ -14,16 +13,12 @@ use crate::stores::database::{CRITERIA_KEPT, Changes, ProgramRow, Version, Versi
 
 /// Reads the programs that run any version of a processor.
 pub(super) async fn programs(connection: &mut PgConnection, family: &str) -> Result<Vec<ProgramRow>, Error> {
-    let rows = sqlx::query_as::<_, (String, i64, i64)>(
-        "SELECT processor, program, since FROM evener_programs
+    let rows = sqlx::query_as::<_, (String, i64)>(
+        "SELECT processor, program FROM evener_programs
             WHERE processor IN (SELECT name FROM evener_processors WHERE family = $1)",
     );
     let rows = rows.bind(family).fetch_all(connection).await?;
-    let program = |(processor, program, since)| ProgramRow {
-        processor,
-        program: NodeId(number(program)),
-        since: LogIndex(number(since)),
-    };
+    let program = |(processor, program)| ProgramRow { processor, program: NodeId(number(program)) };
     Ok(rows.into_iter().map(program).collect())
 }
 

@@ -65,24 +65,16 @@ async fn p5_what_a_dead_owner_committed_without_reporting_it_is_a_replay() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn emits_of_a_replay_are_counted_and_a_reset_as_new_stores_them_once_all_programs_can() {
+async fn emits_of_a_replay_are_counted_and_a_reset_as_new_stores_them_once() {
     let database = Database::start().await;
     database.append(0..3, 1).await;
     let copy = async |Counted { key, nth }, emit: Emit| emit.append(format!("doubled-{key}"), [Doubled { key, nth }]);
     let store = database.store.clone().lease(LONG);
     let running = store.run(Processor::new("copying").on(copy).segments(1).start(Start::Head)).await.unwrap();
-    // An earlier release registers its programs with a `since` above 0.
-    let earlier = "INSERT INTO evener_processors (name, family) VALUES ('copying@2', 'copying');
-        INSERT INTO evener_programs (processor, program, since, expires) VALUES ('copying@2', 99, 1, 'infinity');
-        UPDATE evener_processors SET stamp = 0";
-    sqlx::raw_sql(earlier).execute(&database.pool).await.unwrap();
-    let as_new = evener::ResetOptions::default().as_new();
-    assert!(running.reset_with(BEGINNING, as_new).await.unwrap_err().is(&evener::codes::OUTDATED));
     running.reset(BEGINNING).await.unwrap();
     caught_up(&running).await;
     assert_eq!((running.emits_dropped(), database.doubled(0).await), (3, vec![]));
-    let upgraded = "UPDATE evener_processors SET stamp = 0; DELETE FROM evener_programs WHERE program = 99";
-    sqlx::raw_sql(upgraded).execute(&database.pool).await.unwrap();
+    let as_new = evener::ResetOptions::default().as_new();
     for _ in 0..2 {
         running.reset_with(BEGINNING, as_new).await.unwrap();
         caught_up(&running).await;

@@ -50,7 +50,7 @@ pub(super) async fn join(table: &Table, lease: Duration) -> Result<(NodeId, Inst
     let program = change.state.issued.node.next();
     (change.state.issued.node, change.state.issued.session) = (program, SessionId(program.0));
     change.transaction.register(table.definition(), program, lease).await?;
-    change.state.sessions.insert(program, rows::session(&table.definition().name, program, LogIndex(0)));
+    change.state.sessions.insert(program, rows::session(&table.definition().name, program));
     balance(change).await?;
     Ok((program, sent))
 }

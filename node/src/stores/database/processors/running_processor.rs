@@ -113,13 +113,7 @@ impl RunningProcessor {
                 return Err(not_cleared(&name, "its program has no hook that clears them before the replay"));
             }
             let role = state.processors.get(&self.table.id).map(|processor| processor.role).unwrap_or_default();
-            match reset_change(request, options, name, role, to)? {
-                Change::ResetAsNew(..) if !state.drains() => {
-                    let message = "a program of an earlier release runs the processor, and would deliver replays";
-                    Err(ApiError::new(&codes::OUTDATED, message).hint("upgrade all its programs first"))
-                }
-                change => Ok(change),
-            }
+            reset_change(request, options, name, role, to)
         };
         self.change_by(reset).await
     }

@@ -137,7 +137,6 @@ impl Table {
         };
         let mut state = (*before).clone();
         state.recorded = state.recorded.max(now);
-        state.drains_early = state.sessions.values().all(rows::knows_drains);
         Ok(Change { table: self, transaction, before, index: index.next(), state })
     }
 
@@ -155,13 +154,14 @@ impl Table {
     /// Reads the whole state.
     async fn read(&self, transaction: &mut dyn Transaction, header: &Header) -> Result<State, ApiError> {
         let (programs, stored) = transaction.load(self.family(), header).await?;
-        let sessions = programs.iter().map(|row| (row.program, rows::session(&row.processor, row.program, row.since)));
+        let sessions = programs.iter().map(|row| (row.program, rows::session(&row.processor, row.program)));
         let (node, epoch) = (header.last_program, header.last_epoch);
         let context = Context { tail: Tail::of(BEYOND, []), ..Context::default() };
         let mut state = State {
             cluster: self.cluster,
-            // A program of an earlier version would lose events that are not listed.
+            // The rows have no place for the state of later levels, such as events that are not listed.
             level: FeatureLevel::ABILITIES,
+            drains_early: true,
             limits: LIMITS,
             contexts: [(self.definition.context, context)].into(),
             sessions: sessions.collect(),
