@@ -147,7 +147,6 @@ use evener_server::{internal::delivery, metrics};
 pub mod node;
 pub mod prelude;
 
-mod event_store;
 #[cfg(feature = "server")]
 pub mod stores;
 

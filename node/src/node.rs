@@ -6,6 +6,7 @@
 mod append;
 mod context;
 mod decide;
+pub(crate) mod event_store;
 mod inline;
 mod listing;
 mod operate;
@@ -26,7 +27,7 @@ mod start;
 
 use std::{sync::Arc, time::Duration};
 
-use evener_api::internal::{RETRY_TIME, Service};
+use evener_api::internal::Service;
 use evener_core::{
     common::id::{ContextId, Position},
     events::{append::Appended, criteria::Criteria},
@@ -50,7 +51,6 @@ pub use evener_server::internal::node::environment::Environment;
 pub use operate::{DeadLetters, ProcessorHandle, caused_by, failed_before, of_type, sequence};
 pub use process::Process;
 pub use read::Reading;
-pub(crate) use read::limited_page;
 pub use snapshots::StreamSnapshots;
 #[cfg(feature = "server")]
 pub use start::NodeBuilder;
@@ -58,6 +58,7 @@ pub use tail::Tail;
 
 use decide::Turns;
 use embedded::Embedded;
+use event_store::EventStore;
 use inline::InlineProcessors;
 
 /// The name of the context that is used if none is named.
@@ -75,10 +76,8 @@ struct Inner {
     retry_time: Duration,
     /// The client, if this is not a node of the cluster.
     client: Option<Client>,
-    /// Whether readers check the history of their positions themselves, as those of another store must.
-    checks_history: bool,
-    /// The other store, if it is a handle on one. Its type is defined in a higher layer.
-    wrapped: Option<Arc<dyn std::any::Any + Send + Sync>>,
+    /// The other store, if it is a handle on one.
+    store: Option<Arc<dyn EventStore>>,
     /// The turns of decisions that have conflicted.
     turns: Turns,
     /// The processors for which its appends wait.
@@ -90,17 +89,7 @@ struct Inner {
 impl Inner {
     fn new(service: Arc<dyn Service>, source: String, retry_time: Duration) -> Self {
         let (turns, inline) = (Turns::default(), InlineProcessors::default());
-        Self {
-            service,
-            checks_history: false,
-            wrapped: None,
-            source,
-            retry_time,
-            client: None,
-            running: None,
-            turns,
-            inline,
-        }
+        Self { service, source, retry_time, client: None, store: None, turns, inline, running: None }
     }
 }
 
@@ -137,17 +126,8 @@ impl Node {
         Self(Arc::new(Inner::new(service, format!("/evener/{name}"), retry_time)))
     }
 
-    pub(crate) fn of_store(service: Arc<dyn Service>, store: Arc<dyn std::any::Any + Send + Sync>) -> Self {
-        let inner = Inner::new(service, "/evener/store".into(), RETRY_TIME);
-        Self(Arc::new(Inner { checks_history: true, wrapped: Some(store), ..inner }))
-    }
-
-    pub(crate) fn wrapped(&self) -> Option<&(dyn std::any::Any + Send + Sync)> {
-        self.0.wrapped.as_deref()
-    }
-
     /// Returns whether it sends its requests to remote servers.
-    pub(crate) fn is_client(&self) -> bool {
+    fn is_client(&self) -> bool {
         self.0.client.is_some()
     }
 

@@ -72,5 +72,5 @@ pub use sequence::SequenceStore;
 
 pub use crate::{
     api::{Page, Read, SaveSnapshot, SavedSnapshot},
-    event_store::{ClusterContext, EventStore},
+    node::event_store::{ClusterContext, EventStore},
 };

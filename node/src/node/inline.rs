@@ -28,7 +28,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Node, wait};
+use super::{Node, event_store::EventStore};
 use crate::{
     api::{Page, Read, ask},
     codes,
@@ -150,7 +150,7 @@ impl Node {
         let from = match definition.start {
             processor::Start::Beginning => Position(0),
             processor::Start::At(position) => position,
-            processor::Start::Head => wait::head(self, definition.context).await?,
+            processor::Start::Head => self.head(definition.context).await?,
         };
         let (name, context, criteria) = (Arc::from(definition.name), definition.context, definition.criteria);
         let starting = self.0.inline.start(&name)?;
@@ -172,7 +172,7 @@ impl Node {
         let waiting = inline.waiting();
         self.0.inline.0.lock().insert(waiting.name.clone(), Some(inline));
         // Appends that have ended since then did not wait for it.
-        if let Some(last) = wait::head(self, context).await?.0.checked_sub(1) {
+        if let Some(last) = self.head(context).await?.0.checked_sub(1) {
             waiting.until_passed(Position(last)).await?;
         }
         starting.complete();
@@ -327,7 +327,7 @@ impl Driver {
     async fn handle_present(&mut self) -> Result<(), ApiError> {
         loop {
             let begun = Instant::now();
-            let to = wait::head(&self.node, self.read.context).await?;
+            let to = self.node.head(self.read.context).await?;
             self.handle_until(to).await?;
             if begun.elapsed() < WAIT_MAX / 10 {
                 return Ok(());

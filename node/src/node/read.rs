@@ -293,7 +293,7 @@ impl Node {
 /// Returns the history that a reader begins with if its store can be replaced between two pages. That of an embedded
 /// node cannot.
 pub(super) fn initial_history(node: &Node) -> Option<History> {
-    node.0.checks_history.then_some(History::EMPTY)
+    node.0.store.is_some().then_some(History::EMPTY)
 }
 
 /// Checks a history after a page was read, and extends it to `end`.
@@ -308,7 +308,7 @@ pub(super) fn continued(
 
 /// Returns a page of a client, with at most `limit` events. A client reads everything that was requested into one page,
 /// and does not say whether the range continues beyond the limit.
-pub(crate) async fn limited_page(node: &Node, read: Read, limit: u64) -> Result<Page, ApiError> {
+pub(super) async fn limited_page(node: &Node, read: Read, limit: u64) -> Result<Page, ApiError> {
     let to = match read.to {
         Some(to) => to,
         None => {

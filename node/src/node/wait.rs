@@ -2,19 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_api::internal::{RETRIES_POLL, ReadEvents, retried};
-use evener_core::{
-    common::id::{ContextId, Position},
-    events::append::Appended,
-};
+use evener_api::internal::{RETRIES_POLL, retried};
+use evener_core::{common::id::Position, events::append::Appended};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},
 };
 
-use super::{ContextHandle, DEFAULT, Node};
+use super::{ContextHandle, DEFAULT, Node, event_store::EventStore};
 use crate::{
-    api::{AdvanceTime, AwaitHandled, Read, ask},
+    api::{AdvanceTime, AwaitHandled, ask},
     codes,
     error::ApiError,
 };
@@ -83,7 +80,7 @@ impl ContextHandle {
 pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>) -> Result<(), ApiError> {
     let head = match to {
         Some(to) => to,
-        None => head(node, node.processor(processor).status().await?.context()).await?,
+        None => node.head(node.processor(processor).status().await?.context()).await?,
     };
     loop {
         // It watches before the request, so that no later change is missed.
@@ -108,11 +105,4 @@ pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>
         }
         let _ = timeout(if watcher.is_some() { NOTICE_DELAY } else { POLL_DELAY }, waker.notified()).await;
     }
-}
-
-/// Returns the head of a context: the position after every acknowledged event.
-pub(super) async fn head(node: &Node, context: ContextId) -> Result<Position, ApiError> {
-    // A page beyond the head has it as its marker, and needs no event, which may be archived.
-    let read = Read { context, from: Position(u64::MAX >> 1), limit: Some(0), ..Read::default() };
-    Ok(node.with_stubs(ReadEvents::read(read)).await?.marker)
 }

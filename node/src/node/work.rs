@@ -4,8 +4,7 @@ use std::{mem, sync::Arc, time::Duration};
 
 use evener_api::internal::{named_contexts, own_deadline};
 use evener_core::processor::{Definition, Handler};
-use futures::future::BoxFuture;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

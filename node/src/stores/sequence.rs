@@ -31,7 +31,7 @@ use crate::{
     api::{Erased, Page, Read},
     cloudevent, codes,
     error::{ApiError, Conflict, StoredId},
-    event_store::without_stubs,
+    node::event_store::without_stubs,
 };
 
 /// The number of streams whose ends in the old store are remembered.

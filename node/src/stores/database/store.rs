@@ -29,8 +29,8 @@ use crate::{
     api::{Erased, Page, Read},
     codes,
     error::ApiError,
-    event_store::without_stubs,
     handler::Ready,
+    node::event_store::without_stubs,
     stores::{
         EventStore,
         lookup::{has_ended, refused},

@@ -13,7 +13,7 @@ use crate::{
     api::{Erased, Page, Read, SaveSnapshot, SavedSnapshot, ask},
     cloudevent,
     error::ApiError,
-    node::{Node, limited_page},
+    node::{Node, read::limited_page},
 };
 
 /// A position beyond any head, whose page has the head as its marker.
@@ -59,11 +59,13 @@ impl EventStore for Node {
     }
 
     fn cluster(&self, context: ContextId) -> Option<ClusterContext> {
-        self.store()
-            .map_or_else(|| Some(ClusterContext { node: self.clone(), context }), |store| store.cluster(context))
+        match &self.0.store {
+            Some(store) => store.cluster(context),
+            None => Some(ClusterContext { node: self.clone(), context }),
+        }
     }
 
     fn accepts(&self, event: &RawEvent) -> bool {
-        self.store().is_none_or(|store| store.accepts(event))
+        self.0.store.as_ref().is_none_or(|store| store.accepts(event))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evener_api::internal::{AnyReply, AnyRequest, Pending, ReadEvents, Service, search_decision};
+use evener_api::internal::{AnyReply, AnyRequest, Pending, RETRY_TIME, ReadEvents, Service, search_decision};
 use evener_core::events::append::{self, Appended};
 use futures::future::{join_all, ok};
 
@@ -11,7 +11,7 @@ use crate::{
     api::{Erased, Tracked, ask},
     codes,
     error::ApiError,
-    node::Node,
+    node::{Inner, Node},
 };
 
 impl Node {
@@ -32,18 +32,14 @@ impl Node {
     /// # }
     /// ```
     pub fn on(store: impl EventStore + 'static) -> Self {
-        let service = Arc::new(StoreService(Box::new(store)));
-        Self::of_store(service.clone(), service)
-    }
-
-    /// Returns the store of a handle that [`Node::on`] has made.
-    pub(super) fn store(&self) -> Option<&dyn EventStore> {
-        self.wrapped()?.downcast_ref::<StoreService>().map(|service| &*service.0)
+        let store: Arc<dyn EventStore> = Arc::new(store);
+        let inner = Inner::new(Arc::new(StoreService(store.clone())), "/evener/store".into(), RETRY_TIME);
+        Self(Arc::new(Inner { store: Some(store), ..inner }))
     }
 }
 
 /// A store that answers the requests of a node, as far as they concern events.
-struct StoreService(Box<dyn EventStore>);
+struct StoreService(Arc<dyn EventStore>);
 
 impl Service for StoreService {
     fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
