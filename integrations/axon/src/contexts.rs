@@ -3,10 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use evener::{ContextId, engine::What, integration::ask};
-use futures::{
-    StreamExt, TryStreamExt,
-    stream::{self, BoxStream},
-};
+use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::sleep;
 use tonic::{Code, Request, Response, Status};
 
@@ -16,6 +13,7 @@ use crate::{
         ContextOverview, ContextUpdate, ContextUpdateType, CreateContextRequest, DeleteContextRequest,
         GetContextRequest, ReplicationGroupOverview, context_admin_service_server::ContextAdminService,
     },
+    service::{Answer, Items},
     session::Session,
 };
 
@@ -23,9 +21,6 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The name under which the cluster appears as a replication group.
 const GROUP: &str = "default";
-
-type Items<T> = BoxStream<'static, Result<T, Status>>;
-type Answer<T> = Result<Response<T>, Status>;
 
 pub(crate) struct Service;
 

@@ -3,10 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use evener::{engine::Role, integration::gateway::Host};
-use futures::{
-    StreamExt,
-    stream::{self, BoxStream},
-};
+use futures::{StreamExt, stream};
 use tokio::{
     sync::mpsc,
     time::{sleep, timeout},
@@ -24,6 +21,7 @@ use crate::{
         RequestReconnect, platform_inbound_instruction::Request as FromClient,
         platform_outbound_instruction::Request as ToClient, platform_service_server::PlatformService,
     },
+    service::{Answer, Items},
     session::Session,
 };
 
@@ -49,12 +47,9 @@ pub(crate) struct Control {
 
 #[async_trait::async_trait]
 impl PlatformService for Control {
-    type OpenStreamStream = BoxStream<'static, Result<PlatformOutboundInstruction, Status>>;
+    type OpenStreamStream = Items<PlatformOutboundInstruction>;
 
-    async fn get_platform_server(
-        &self,
-        request: Request<ClientIdentification>,
-    ) -> Result<Response<PlatformInfo>, Status> {
+    async fn get_platform_server(&self, request: Request<ClientIdentification>) -> Answer<PlatformInfo> {
         Session::of_control(&request).await?;
         let locating = async {
             loop {
@@ -76,7 +71,7 @@ impl PlatformService for Control {
     async fn open_stream(
         &self,
         request: Request<Streaming<PlatformInboundInstruction>>,
-    ) -> Result<Response<Self::OpenStreamStream>, Status> {
+    ) -> Answer<Self::OpenStreamStream> {
         let session = Session::of_control(&request).await?;
         check_streams(self.streams.len())?;
         let (control, (outbound, mut messages)) = (self.clone(), mpsc::channel(OUTBOUND_MESSAGES_MAX));

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use evener::{ContextId, engine::Role};
-use futures::stream::BoxStream;
 use prost::Message;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status, Streaming};
@@ -27,6 +26,7 @@ use crate::{
             command_service_server::CommandService,
         },
     },
+    service::{Answer, Items},
     session::Session,
 };
 
@@ -45,12 +45,12 @@ pub(crate) struct CommandBus {
 
 #[async_trait::async_trait]
 impl CommandService for CommandBus {
-    type OpenStreamStream = BoxStream<'static, Result<CommandProviderInbound, Status>>;
+    type OpenStreamStream = Items<CommandProviderInbound>;
 
     async fn open_stream(
         &self,
         request: Request<Streaming<CommandProviderOutbound>>,
-    ) -> Result<Response<Self::OpenStreamStream>, Status> {
+    ) -> Answer<Self::OpenStreamStream> {
         let bus = self.clone();
         let leaves = |it: &CommandProviderOutbound| matches!(it.request, Some(FromHandler::Unsubscribe(_)));
         let serving =
@@ -58,7 +58,7 @@ impl CommandService for CommandBus {
         serving.await.map(Response::new)
     }
 
-    async fn dispatch(&self, request: Request<Command>) -> Result<Response<CommandResponse>, Status> {
+    async fn dispatch(&self, request: Request<Command>) -> Answer<CommandResponse> {
         let session = Session::of(&request).await?;
         session.check(Role::Append)?;
         let mut command = request.into_inner();

@@ -10,10 +10,7 @@ use std::{
 };
 
 use evener::{ContextId, engine::Role};
-use futures::{
-    FutureExt, StreamExt,
-    stream::{self, BoxStream},
-};
+use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::{
@@ -23,7 +20,7 @@ use tokio::{
 use tonic::{Request, Status, Streaming};
 
 use super::handler::Handler;
-use crate::{bounds::check_streams, hosting::Hosting, session::Session};
+use crate::{bounds::check_streams, hosting::Hosting, service::Items, session::Session};
 
 /// How long a request waits for a handler: applications do not wait until their subscriptions are acknowledged.
 const HANDLER_WAIT: Duration = Duration::from_millis(200);
@@ -96,7 +93,7 @@ impl<M: Message + Default + 'static, R: Message + Default + 'static> Handlers<M,
         request: Request<Streaming<I>>,
         leaves: fn(&I) -> bool,
         receive: impl Fn(ContextId, &Handler<M, R>, I) + Send + Sync + 'static,
-    ) -> Result<BoxStream<'static, Result<M, Status>>, Status> {
+    ) -> Result<Items<M>, Status> {
         let session = Session::of(&request).await?;
         session.check(Role::Process)?;
         self.hosting.require().await?;

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use evener::{ContextId, engine::Role};
-use futures::{
-    Stream, StreamExt,
-    stream::{self, BoxStream},
-};
+use futures::{Stream, StreamExt, stream};
 use prost::Message;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
@@ -27,10 +24,9 @@ use crate::{
         query_provider_outbound::Request as FromHandler, query_service_server::QueryService,
         subscription_query_response::Response::InitialResult,
     },
+    service::{Answer, Items},
     session::Session,
 };
-
-type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
 /// See the [module](self).
 #[derive(Clone)]
@@ -38,14 +34,11 @@ pub(crate) struct QueryBus(Arc<Subscriptions>);
 
 #[async_trait::async_trait]
 impl QueryService for QueryBus {
-    type OpenStreamStream = Responses<QueryProviderInbound>;
-    type QueryStream = Responses<QueryResponse>;
-    type SubscriptionStream = Responses<SubscriptionQueryResponse>;
+    type OpenStreamStream = Items<QueryProviderInbound>;
+    type QueryStream = Items<QueryResponse>;
+    type SubscriptionStream = Items<SubscriptionQueryResponse>;
 
-    async fn open_stream(
-        &self,
-        request: Request<Streaming<QueryProviderOutbound>>,
-    ) -> Result<Response<Self::OpenStreamStream>, Status> {
+    async fn open_stream(&self, request: Request<Streaming<QueryProviderOutbound>>) -> Answer<Self::OpenStreamStream> {
         let (bus, handlers) = (self.clone(), self.0.router.handlers.clone());
         let leaves = |it: &QueryProviderOutbound| matches!(it.request, Some(FromHandler::Unsubscribe(_)));
         let serving =
@@ -53,7 +46,7 @@ impl QueryService for QueryBus {
         serving.await.map(Response::new)
     }
 
-    async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
+    async fn query(&self, request: Request<QueryRequest>) -> Answer<Self::QueryStream> {
         let session = Session::of(&request).await?;
         session.check(Role::Read)?;
         let (query, router) = (request.into_inner(), self.0.router.clone());
@@ -72,7 +65,7 @@ impl QueryService for QueryBus {
     async fn subscription(
         &self,
         request: Request<Streaming<SubscriptionQueryRequest>>,
-    ) -> Result<Response<Self::SubscriptionStream>, Status> {
+    ) -> Answer<Self::SubscriptionStream> {
         let (opening, hosting) = (self.0.router.admission.begin_subscription(), self.0.router.handlers.hosting.clone());
         let session = Session::of(&request).await?;
         session.check(Role::Read)?;
@@ -135,6 +128,6 @@ impl QueryBus {
 }
 
 /// Checks the caller's token again before each response.
-fn checked<T>(session: Session, all: impl Stream<Item = Result<T, Status>> + Send + 'static) -> Response<Responses<T>> {
+fn checked<T>(session: Session, all: impl Stream<Item = Result<T, Status>> + Send + 'static) -> Response<Items<T>> {
     Response::new(all.map(move |response| session.check(Role::Read).and(response)).boxed())
 }

@@ -24,13 +24,13 @@ use crate::{
             event_processor_admin_service_server::EventProcessorAdminService,
         },
     },
+    service::Answer,
     session::Session,
 };
 
 const EVEN: &str = "threadNumber";
 const DISABLED: &str = "disabled";
 
-type Answer<T> = Result<Response<T>, Status>;
 type List<T> = Iter<std::vec::IntoIter<Result<T, Status>>>;
 
 /// See the [module](self).

@@ -8,8 +8,10 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::balance::{Share, plan};
-use crate::bounds::shortened;
-use crate::proto::control::{ClientIdentification, EventProcessorInfo, event_processor_info::SegmentStatus};
+use crate::{
+    bounds::shortened,
+    proto::control::{ClientIdentification, EventProcessorInfo, event_processor_info::SegmentStatus},
+};
 
 /// Smaller segments than one in this many are not listed.
 const SEGMENTS_MAX: u32 = 4_096;

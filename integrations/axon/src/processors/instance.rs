@@ -10,10 +10,12 @@ use tokio::{
 use tonic::Status;
 use uuid::Uuid;
 
-use crate::bounds::shortened;
-use crate::proto::{
-    InstructionResult,
-    control::{ClientIdentification, PlatformOutboundInstruction, platform_outbound_instruction::Request},
+use crate::{
+    bounds::shortened,
+    proto::{
+        InstructionResult,
+        control::{ClientIdentification, PlatformOutboundInstruction, platform_outbound_instruction::Request},
+    },
 };
 
 /// How long an instruction may take. A processor first finishes the events that it is handling.

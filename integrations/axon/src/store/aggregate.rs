@@ -5,11 +5,12 @@ use futures::{StreamExt, TryStreamExt, future::ok, stream};
 use prost::Message;
 use tonic::{Code, Status};
 
-use super::log::{Items, Log, local};
+use super::log::{Log, local};
 use crate::{
     error::coded,
     mapping::{event::from_stored, snapshot, text},
     proto::event::Event,
+    service::Items,
 };
 
 /// An event this close to the end of its stream is found by reading backwards, and others by bisection.

@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::{
-    log::{Items, Log, position},
+    log::{Log, position},
     time_index::TimeIndex,
     transaction::Transaction,
 };
@@ -20,9 +20,8 @@ use crate::{
         SourceEventsResponse, StreamEventsRequest, StreamEventsResponse, dcb_event_store_server::DcbEventStore,
         source_events_response::Result as Sourced,
     },
+    service::{Answer, Items},
 };
-
-type Answer<T> = Result<Response<T>, Status>;
 
 pub(super) struct Service {
     pub times: Arc<TimeIndex>,

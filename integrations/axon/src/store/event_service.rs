@@ -3,15 +3,9 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Streaming};
 
-use super::{
-    aggregate::Aggregate,
-    log::{Items, Log},
-    permits,
-    time_index::TimeIndex,
-    transaction::Transaction,
-};
+use super::{aggregate::Aggregate, log::Log, permits, time_index::TimeIndex, transaction::Transaction};
 use crate::{
     mapping::event::{from_stored, to_stored},
     proto::event::{
@@ -19,9 +13,8 @@ use crate::{
         GetFirstTokenRequest, GetLastTokenRequest, GetTokenAtRequest, ReadHighestSequenceNrRequest,
         ReadHighestSequenceNrResponse, TrackingToken, event_store_server::EventStore,
     },
+    service::{Answer, Items},
 };
-
-type Answer<T> = Result<Response<T>, Status>;
 
 pub(super) struct Service {
     pub times: Arc<TimeIndex>,

@@ -9,14 +9,11 @@ use evener::{
 use futures::{
     StreamExt, TryStreamExt,
     future::{self, Either},
-    stream::{self, BoxStream},
+    stream,
 };
 use tonic::{Request, Status};
 
-use crate::session::Session;
-
-/// A stream that ends at its first error.
-pub(super) type Items<T> = BoxStream<'static, Result<T, Status>>;
+use crate::{service::Items, session::Session};
 
 /// The events of a caller's context. It sets the context of each read.
 #[derive(Clone)]

@@ -4,8 +4,8 @@ use evener::{Criteria, event::Stored};
 use futures::{StreamExt, TryStreamExt, stream};
 use tonic::{Status, Streaming};
 
-use super::log::{Items, Log, position};
-use crate::proto::event::GetEventsRequest;
+use super::log::{Log, position};
+use crate::{proto::event::GetEventsRequest, service::Items};
 
 /// Returns the events from the token of the first request on, until the client closes its side.
 pub(super) fn follow(log: Log, requests: Streaming<GetEventsRequest>) -> Items<Stored> {

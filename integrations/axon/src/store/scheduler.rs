@@ -20,10 +20,9 @@ use crate::{
             event_scheduler_server::EventScheduler,
         },
     },
+    service::Answer,
     session::Session,
 };
-
-type Answer<T> = Result<Response<T>, Status>;
 
 pub(super) struct Service;
 

@@ -8,10 +8,7 @@ use evener::{
     error::ApiError,
     integration::ask,
 };
-use futures::{
-    StreamExt,
-    stream::{self, BoxStream},
-};
+use futures::{StreamExt, stream};
 use tokio::{sync::mpsc, time::timeout};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -28,14 +25,12 @@ use crate::{
         UpdateStreamRequest, persistent_stream_service_server::PersistentStreamService,
         reset_stream_configuration::Type as ResetTo, stream_request::Request as FromClient,
     },
+    service::{Answer, Items},
     session::Session,
 };
 
 /// How long a client may take to name its stream.
 const OPEN_WAIT: Duration = Duration::from_secs(10);
-
-type Items<T> = BoxStream<'static, Result<T, Status>>;
-type Answer<T> = Result<Response<T>, Status>;
 
 #[derive(Default)]
 pub(crate) struct Service {
