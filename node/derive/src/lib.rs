@@ -121,14 +121,14 @@ struct Body {
 
 fn of_struct(input: &DeriveInput, data: &DataStruct, attributes: &EventAttributes) -> syn::Result<Body> {
     let name = attributes.name(input.ident.span(), "an event")?;
+    let of = format!("`{}`", input.ident);
     let key = match &attributes.key {
         None => quote!(::core::option::Option::None),
         Some(key) => {
-            attributes.check_key(key, &data.fields, &format!("`{}`", input.ident))?;
+            check_key(key.span(), key, &data.fields, &of)?;
             text_of(&quote!(self.#key))
         }
     };
-    let of = format!("`{}`", input.ident);
     let tags = attributes.tags.iter().flatten().map(|tag| {
         tag.check(tag.field.span(), &data.fields, &of)?;
         let field = &tag.field;
@@ -172,7 +172,7 @@ fn of_enum(input: &DeriveInput, data: &DataEnum, attributes: &EventAttributes) -
             None => quote!(Self::#id { .. } => ::core::option::Option::None),
             Some(key) => {
                 let at = if own.key.is_some() { key.span() } else { id.span() };
-                attributes.check_key_at(at, key, &variant.fields, &format!("variant `{id}`"))?;
+                check_key(at, key, &variant.fields, &format!("variant `{id}`"))?;
                 let text = text_of(&quote!(key));
                 quote!(Self::#id { #key: key, .. } => #text)
             }
@@ -372,14 +372,10 @@ impl EventAttributes {
         }
         Ok(name.clone())
     }
+}
 
-    fn check_key(&self, key: &Member, fields: &Fields, of: &str) -> syn::Result<()> {
-        self.check_key_at(key.span(), key, fields, of)
-    }
-
-    fn check_key_at(&self, at: Span, key: &Member, fields: &Fields, of: &str) -> syn::Result<()> {
-        has_field(at, key, fields, of, "to order it by", "leave `key` out, and its stream orders it")
-    }
+fn check_key(at: Span, key: &Member, fields: &Fields, of: &str) -> syn::Result<()> {
+    has_field(at, key, fields, of, "to order it by", "leave `key` out, and its stream orders it")
 }
 
 /// Checks that an event has the field that an attribute names.
