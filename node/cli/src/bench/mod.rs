@@ -107,10 +107,7 @@ pub(crate) async fn run(options: &Options, mut report: impl FnMut(&ResultLine)) 
         let folder = folder.map_err(|error| format!("failed to create a directory for the data: {error}"))?;
         let embedded = (*count == 0).then(|| folder.path());
         let mut nodes = Nodes::new(&options.program, folder.path(), *count)?.secure(options.secure);
-        let measured = tokio::select! {
-            measured = measure_rows(options, &mut nodes, embedded, &mut results, &mut report) => measured.map(Some),
-            () = interrupt.next() => Ok(None),
-        };
+        let measured = interrupt.race(measure_rows(options, &mut nodes, embedded, &mut results, &mut report)).await;
         nodes.stop().await;
         if measured?.is_none() {
             return Ok(None);
@@ -239,10 +236,7 @@ pub(crate) async fn run_segments(
 ) -> Result<Option<SegmentsResults>, String> {
     let (mut interrupt, folder) = (Interrupt::listen(), temporary_folder()?);
     let mut nodes = Nodes::new(program, folder.path(), 4)?;
-    let measured = tokio::select! {
-        measured = segments::measure(&mut nodes, program, segments, time) => measured.map(Some),
-        () = interrupt.next() => Ok(None),
-    };
+    let measured = interrupt.race(segments::measure(&mut nodes, program, segments, time)).await;
     nodes.stop().await;
     measured
 }
@@ -266,13 +260,11 @@ async fn with_command<T>(
 ) -> Result<Option<T>, String> {
     let (mut interrupt, folder) = (Interrupt::listen(), temporary_folder()?);
     let mut nodes = Nodes::with_command(program, folder.path(), count, command)?;
-    let measured = tokio::select! {
-        measured = async {
-            nodes.start().await?;
-            measure(&mut nodes).await.map(Some)
-        } => measured,
-        () = interrupt.next() => Ok(None),
+    let run = async {
+        nodes.start().await?;
+        measure(&mut nodes).await
     };
+    let measured = interrupt.race(run).await;
     nodes.stop().await;
     measured
 }

@@ -177,7 +177,7 @@ pub(super) async fn measure(
                 wait_created(&client, name).await?;
             }
         }
-        wait_passed(load, &client, name).await?;
+        wait_passed(load.events, &client, name).await?;
         let (time, machine) = (start.elapsed().as_secs_f64(), machine.shares());
         let cpu = cpu_seconds(&processes) - cpu;
         drop(connected);
@@ -215,19 +215,19 @@ pub(super) async fn wait_created(client: &Client, name: &str) -> Result<(), Stri
     }
 }
 
-/// Waits until all segments have passed the events of the load.
-pub(super) async fn wait_passed(load: &Load, client: &Client, name: &str) -> Result<(), String> {
+/// Waits until all segments have passed this many events.
+pub(super) async fn wait_passed(events: u64, client: &Client, name: &str) -> Result<(), String> {
     let start = Instant::now();
     loop {
         let passed = passed(client, name).await?;
-        if passed >= load.events {
+        if passed >= events {
             return Ok(());
         }
         if start.elapsed() > CATCH_UP_MAX {
             return Err(format!("the processor did not catch up within {CATCH_UP_MAX:?}"));
         }
         // Each question costs the node some milliseconds, so it is asked rarely until the end is near.
-        let left = (load.events - passed) as f64 / passed.max(1) as f64;
+        let left = (events - passed) as f64 / passed.max(1) as f64;
         tokio::time::sleep(start.elapsed().mul_f64(left / 2.0).clamp(POLL_MIN, POLL_MAX)).await;
     }
 }
@@ -244,16 +244,24 @@ pub(super) async fn handled_events(nodes: &Nodes, name: &str) -> Result<u64, Str
 
 /// Appends the events of the load.
 pub(super) async fn append_all(load: &Load, client: &Client) -> Result<(), String> {
-    let starts = (0..load.events).step_by(BATCH as usize);
-    let appends = starts.map(|first| {
-        let numbers = first..load.events.min(first + BATCH);
+    append_batches(client, load.events, APPENDS, |nth| event(load, nth)).await
+}
+
+/// Appends this many events in batches, with this many appends in flight.
+pub(super) async fn append_batches(
+    client: &Client,
+    count: u64,
+    in_flight: usize,
+    event: impl Fn(u64) -> Result<evener::RawEvent, String>,
+) -> Result<(), String> {
+    let appends = (0..count).step_by(BATCH as usize).map(|first| {
+        let events: Result<Vec<_>, String> = (first..count.min(first + BATCH)).map(&event).collect();
         async move {
-            let events = numbers.map(|nth| event(load, nth)).collect::<Result<_, _>>()?;
-            let request = append::Request { request: Uuid::new_v4(), events, ..append::Request::default() };
+            let request = append::Request { request: Uuid::new_v4(), events: events?, ..append::Request::default() };
             client.append(&request).await.map(drop).map_err(|error| format!("an append failed: {error}"))
         }
     });
-    stream::iter(appends).buffer_unordered(APPENDS).try_collect().await
+    stream::iter(appends).buffer_unordered(in_flight).try_collect().await
 }
 
 fn credited(load: &Load, nth: u64) -> Credited {

@@ -7,17 +7,14 @@ use std::{
 };
 
 use evener::{
+    Criteria,
     client::Client,
     engine::{Change, What},
     prelude::{Node, Processor, Raw},
 };
-use evener_core::{
-    backoff::Backoff,
-    common::id::ContextId,
-    events::criteria::Criteria,
-    processor::{Definition, Handler, OnError, Start, sequence::Sequencing},
-};
 use tokio::task::JoinSet;
+
+use crate::harness::exec_definition;
 
 /// The hidden subcommand that is the program for `--exec`.
 const COMMAND: &str = "bench-handler";
@@ -56,18 +53,7 @@ pub(super) async fn create_for(
     criteria: Criteria,
 ) -> Result<(), String> {
     let program = program.display().to_string().replace('\'', r"'\''");
-    let definition = Definition {
-        name: name.into(),
-        context: ContextId::DEFAULT,
-        handler: Handler::Exec(format!("exec '{program}' {COMMAND}")),
-        segments,
-        start: Start::Beginning,
-        criteria,
-        sequencing: Sequencing::KeyElseStream,
-        on_error: OnError::SetAside,
-        backoff: Backoff::default(),
-        concurrency: 1,
-    };
+    let definition = exec_definition(name, format!("exec '{program}' {COMMAND}"), segments, criteria);
     let change = Change::new(What::Create(Box::new(definition.into())));
     client.get(change).await.map(drop).map_err(|error| error.to_string())
 }

@@ -101,7 +101,7 @@ async fn measure(nodes: &Nodes, name: &str, workers: usize, rate: u32, events: u
     wait_shared(&client, workers).await?;
     let begun = Instant::now();
     change(&client, What::Resume(name.into())).await?;
-    wait_passed(&load, &client, name).await?;
+    wait_passed(events, &client, name).await?;
     let time = begun.elapsed();
     match handled_events(nodes, name).await? {
         handled if handled < events => Err(format!("expected {events} events to be handled, but only {handled} were")),

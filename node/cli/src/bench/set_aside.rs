@@ -9,13 +9,11 @@ use evener::{
     handler::encode,
     prelude::{Error, Event, Processor},
 };
-use evener_core::events::append;
-use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::process::change;
+use super::process::{append_batches, change};
 use crate::harness::{MachineTime, Nodes, TimeShares, cpu_seconds};
 
 /// The processor without failures, and the one with them.
@@ -26,8 +24,6 @@ const SPREAD: u64 = 20;
 const QUEUED: u64 = 100;
 /// The healthy keys of a measurement.
 const KEYS: u64 = 990;
-/// Events per append.
-const BATCH: u64 = 500;
 /// Appends in flight.
 const APPENDS: usize = 8;
 /// Measurements of each processor; the median counts.
@@ -126,12 +122,6 @@ async fn wait_idle(nodes: &Nodes) -> f64 {
 }
 
 async fn append_all(client: &Client, events: u64, key: impl Fn(u64) -> u64) -> Result<(), String> {
-    let event =
-        |nth| encode(&Keyed { key: key(nth) }, Uuid::new_v4(), "/evener/bench", None).expect("it is plain JSON");
-    let appends = (0..events).step_by(BATCH as usize).map(|first| {
-        let events = (first..events.min(first + BATCH)).map(event).collect();
-        let request = append::Request { request: Uuid::new_v4(), events, ..append::Request::default() };
-        async move { client.append(&request).await.map(drop).map_err(|error| format!("an append failed: {error}")) }
-    });
-    stream::iter(appends).buffer_unordered(APPENDS).try_collect().await
+    let event = |nth| encode(&Keyed { key: key(nth) }, Uuid::new_v4(), "/evener/bench", None);
+    append_batches(client, events, APPENDS, |nth| event(nth).map_err(|error| error.to_string())).await
 }

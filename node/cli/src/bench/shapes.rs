@@ -104,10 +104,7 @@ pub(crate) async fn run_shapes(
                 .measure(*shape)
                 .await
         };
-        let measured = tokio::select! {
-            measured = measure => measured.map(Some),
-            () = interrupt.next() => Ok(None),
-        };
+        let measured = interrupt.race(measure).await;
         nodes.stop().await;
         if measured?.is_none() {
             return Ok(None);

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    process::{Load, wait_passed},
+    process::wait_passed,
     programs,
     stalls::{Probe, Stalls},
     temporary_folder,
@@ -102,7 +102,7 @@ async fn measure(
     let consumed: BTreeMap<u64, u64> = match tail {
         Some(tail) => tail.stop_at(after.head).await?,
         None => {
-            wait_passed(&Load { only: None, events: after.head, keys: 0, bytes: 0 }, client, PROCESSOR).await?;
+            wait_passed(after.head, client, PROCESSOR).await?;
             timed_load::read(records)?.into_iter().map(|(number, record)| (number, record.latencies[0])).collect()
         }
     };

@@ -61,17 +61,6 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    /// Planned changes of owners, and failures.
-    pub(crate) const ALL: [Self; 8] = [
-        Self::Undisturbed,
-        Self::SegmentMoved,
-        Self::RollingRestart,
-        Self::OwnerKilled,
-        Self::LeaderKilled,
-        Self::OwnerFrozen,
-        Self::LeaderFrozen,
-        Self::MachineBusy,
-    ];
     /// Planned changes of owners.
     pub(crate) const PLANNED: [Self; 3] = [Self::Undisturbed, Self::SegmentMoved, Self::RollingRestart];
 }
@@ -296,10 +285,9 @@ async fn wait_even(client: &Client, nodes: usize) -> Result<Vec<Segment>, String
         let mut counts = BTreeMap::<String, usize>::new();
         let segments = segments(client).await?;
         let states: BTreeSet<&str> = segments.iter().map(|segment| segment.state.as_str()).collect();
-        segments
-            .iter()
-            .filter_map(|segment| segment.owner.clone())
-            .for_each(|owner| *counts.entry(owner).or_default() += 1);
+        for owner in segments.iter().filter_map(|segment| segment.owner.clone()) {
+            *counts.entry(owner).or_default() += 1;
+        }
         let (most, fewest) = (counts.values().max().copied(), counts.values().min().copied());
         let even = counts.len() == nodes && most.zip(fewest).is_some_and(|(most, fewest)| most - fewest <= 1);
         if even && !states.contains("moving") && !states.contains("unowned") {
@@ -317,10 +305,6 @@ async fn segments(client: &Client) -> Result<Vec<Segment>, String> {
 }
 
 async fn leader(client: &Client) -> Result<String, String> {
-    client
-        .get(ask::ClusterStatus)
-        .await
-        .map_err(|error| error.to_string())?
-        .leader
-        .ok_or_else(|| "the cluster has no leader".into())
+    let cluster = client.get(ask::ClusterStatus).await.map_err(|error| error.to_string())?;
+    cluster.leader.ok_or_else(|| "the cluster has no leader".into())
 }

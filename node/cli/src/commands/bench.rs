@@ -6,6 +6,7 @@ mod timers;
 
 use std::{path::PathBuf, time::Duration};
 
+use clap::ValueEnum;
 use evener_core::common::limits::Limits;
 
 use super::{
@@ -229,7 +230,7 @@ impl Command {
             Self::Process(args) => args.run(None),
             Self::Replay(args) => args.run(Some(Work::Replay)),
             Self::Emit(args) => args.run(Some(Work::Emit)),
-            Self::Takeover(args) => args.run(&Scenario::ALL),
+            Self::Takeover(args) => args.run(Scenario::value_variants()),
             Self::Handover(args) => args.run(&Scenario::PLANNED),
             Self::SetAside(args) => args.run(),
             Self::Segments(args) => args.run(),
@@ -284,16 +285,14 @@ impl TakeoverArgs {
     fn run(self, all: &[Scenario]) -> Result<(), ApiError> {
         let scenarios = if self.scenarios.is_empty() { all } else { &self.scenarios };
         // On one thread: the load should leave the processors to the nodes.
-        let results = block_on(async { Ok(run_takeover(&program()?, scenarios, self.rounds).await) })?;
-        let results = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        let results = on_one_thread(run_takeover(&program()?, scenarios, self.rounds))?;
         self.output.unwrap_or(Format::Table).show(&results, || takeover_text(&results))
     }
 }
 
 impl SetAsideArgs {
     fn run(self) -> Result<(), ApiError> {
-        let results = runtime()?.block_on(run_set_aside(&program()?, self.sequences as u64, self.events as u64));
-        let results = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        let results = on_all_threads(run_set_aside(&program()?, self.sequences as u64, self.events as u64))?;
         self.output.unwrap_or(Format::Table).show(&results, || {
             let SetAsideResults { sequences, baseline_ns, set_aside_ns, machine } = results;
             let rows = [(0, baseline_ns), (sequences, set_aside_ns)].map(|(aside, time)| [count(aside), rounded(time)]);
@@ -304,8 +303,7 @@ impl SetAsideArgs {
 
 impl SegmentsArgs {
     fn run(self) -> Result<(), ApiError> {
-        let results = block_on(async { Ok(run_segments(&program()?, self.segments as u32, self.time).await) })?;
-        let results = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        let results = on_one_thread(run_segments(&program()?, self.segments as u32, self.time))?;
         self.output.unwrap_or(Format::Table).show(&results, || segments_text(&results))
     }
 }
@@ -364,10 +362,23 @@ impl ProcessArgs {
                 let _ = say(&format!("{}\n", process_text(decoding, row)));
             }
         };
-        let results = runtime()?.block_on(run_process(&load, &nodes, &program, report));
-        let results = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        let results = on_all_threads(run_process(&load, &nodes, &program, report))?;
         if is_table { Ok(()) } else { format.show(&results, String::new) }
     }
+}
+
+/// Runs a benchmark on this thread. A benchmark returns `None` if it is interrupted.
+fn on_one_thread<T>(benchmark: impl Future<Output = Result<Option<T>, String>>) -> Result<T, ApiError> {
+    block_on(async { benchmark.await.map_err(failed) })?.ok_or_else(interrupted)
+}
+
+/// Runs a benchmark as [`on_one_thread`] does, with a thread for each CPU.
+fn on_all_threads<T>(benchmark: impl Future<Output = Result<Option<T>, String>>) -> Result<T, ApiError> {
+    runtime()?.block_on(benchmark).map_err(failed)?.ok_or_else(interrupted)
+}
+
+fn failed(why: String) -> ApiError {
+    ApiError::new(&codes::HARNESS, why)
 }
 
 fn interrupted() -> ApiError {
@@ -411,11 +422,9 @@ impl Args {
                 let _ = say(&format!("{}\n", text(line)));
             }
         };
-        let measure = async {
-            run(&options, report).await.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)
-        };
+        let measure = run(&options, report);
         // Clients have one thread: they should leave the processors to the nodes.
-        let results = if embedded { runtime()?.block_on(measure) } else { block_on(measure) }?;
+        let results = if embedded { on_all_threads(measure) } else { on_one_thread(measure) }?;
         if is_table { Ok(()) } else { format.show(&results, String::new) }
     }
 }

@@ -49,7 +49,7 @@ impl Args {
         } else {
             say(&words(&report))?;
         }
-        match report.broken().first() {
+        match report.broken.first() {
             None => Ok(()),
             Some(first) => Err(broken(first, fault, &kept.unwrap_or_default())),
         }
@@ -76,7 +76,7 @@ fn words(report: &Report) -> String {
         ),
     };
     words += &format!("{}\n", report.machine);
-    match report.broken() {
+    match report.broken.as_slice() {
         [] => words + "Every promise held: nothing was lost or stored twice, and all is in order.\n",
         broken => broken.iter().fold(words + "A promise was broken:\n", |words, broken| format!("{words}  {broken}\n")),
     }

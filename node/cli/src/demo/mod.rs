@@ -16,12 +16,6 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{
-    backoff::Backoff,
-    common::id::ContextId,
-    events::criteria::Criteria,
-    processor::{self, sequence::Sequencing},
-};
 use tokio::time::{Instant, timeout};
 
 #[cfg(test)]
@@ -39,8 +33,9 @@ use self::{
     story::Story,
     view::{Stage, View},
 };
-use crate::harness::{Interrupt, MachineTime, Nodes};
+use crate::harness::{Interrupt, MachineTime, Nodes, exec_definition};
 use evener::{
+    Criteria,
     client::Client,
     engine::{Change, Read, What},
     error::ApiError,
@@ -114,10 +109,8 @@ async fn run_with_nodes(
     interrupt: &mut Interrupt,
 ) -> Result<Option<Report>, String> {
     let (client, start) = (Client::connect(&nodes.urls()).map_err(|error| error.to_string())?, Instant::now());
-    let observer = tokio::select! {
-        prepared = prepare(options, &client, folder, nodes, start) => prepared?,
-        () = interrupt.next() => return Ok(None),
-    };
+    let prepared = interrupt.race(prepare(options, &client, folder, nodes, start)).await?;
+    let Some(observer) = prepared else { return Ok(None) };
     stage.show_page(nodes);
     let (mut view, load) = (View::open(stage), Load::start(&client, start));
     let signals = async {
@@ -191,18 +184,7 @@ async fn tell_and_check(
 async fn create(options: &Options, client: &Client, handled: &Path) -> Result<(), ApiError> {
     let quote = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
     let command = format!("exec {} demo-handler {}", quote(&options.program), quote(handled));
-    let definition = processor::Definition {
-        name: PROCESSOR.into(),
-        context: ContextId::DEFAULT,
-        handler: processor::Handler::Exec(command),
-        concurrency: 1,
-        segments: evener::handler::SEGMENTS,
-        start: processor::Start::Beginning,
-        criteria: Criteria::ANY,
-        sequencing: Sequencing::KeyElseStream,
-        on_error: processor::OnError::SetAside,
-        backoff: Backoff::default(),
-    };
+    let definition = exec_definition(PROCESSOR, command, evener::handler::SEGMENTS, Criteria::ANY);
     client.get(Change::new(What::Create(Box::new(definition.into())))).await.map(drop)
 }
 

@@ -29,6 +29,7 @@ pub(crate) struct Report {
     pub(crate) kills: usize,
     /// The steps of the story that were completed.
     pub(crate) steps: Vec<&'static str>,
+    /// The violations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) broken: Vec<String>,
 }
@@ -78,12 +79,6 @@ impl Report {
     #[must_use]
     pub(crate) const fn holds(&self) -> bool {
         self.broken.is_empty()
-    }
-
-    /// Returns the violations.
-    #[must_use]
-    pub(crate) fn broken(&self) -> &[String] {
-        &self.broken
     }
 }
 

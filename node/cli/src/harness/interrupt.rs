@@ -13,6 +13,14 @@ impl Interrupt {
         Self(kinds.map(|kind| signal(kind).ok()))
     }
 
+    /// Runs `work` to its end. Returns `None` if a request comes first.
+    pub(crate) async fn race<T, E>(&mut self, work: impl Future<Output = Result<T, E>>) -> Result<Option<T>, E> {
+        tokio::select! {
+            result = work => result.map(Some),
+            () = self.next() => Ok(None),
+        }
+    }
+
     /// Waits for the next request.
     pub(crate) async fn next(&mut self) {
         let [interrupt, terminate, hangup] = &mut self.0;

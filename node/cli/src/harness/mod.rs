@@ -7,9 +7,11 @@ mod machine;
 mod nodes;
 pub(crate) mod parent_watch;
 mod port;
+mod processor;
 
 pub(crate) use interrupt::Interrupt;
 pub(crate) use keyboard::Keyboard;
 pub(crate) use machine::{MachineTime, TimeShares, cpu_seconds};
 pub(crate) use nodes::{NODE_VARIABLE, Nodes};
 pub use port::ReservedPort;
+pub(crate) use processor::exec_definition;

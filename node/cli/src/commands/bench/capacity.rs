@@ -3,15 +3,14 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
-use evener::{codes, error::ApiError};
+use evener::error::ApiError;
 
-use super::{bounded, interrupted, rounded};
+use super::{bounded, on_all_threads, on_one_thread, rounded};
 use crate::{
     bench::{Consumer, Shape, run_commands, run_scale, run_shapes, run_steady},
     commands::{
         args::measured_time,
-        block_on,
-        demo::{program, runtime},
+        demo::program,
         output::{Format, count, table},
     },
 };
@@ -108,8 +107,7 @@ pub(in crate::commands) struct CommandsArgs {
 impl CommandsArgs {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let program = self.program.map_or_else(program, Ok)?;
-        let rows = runtime()?.block_on(run_commands(&program, self.nodes, self.streams, &self.clients, self.time));
-        let rows = rows.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        let rows = on_all_threads(run_commands(&program, self.nodes, self.streams, &self.clients, self.time))?;
         self.output.unwrap_or(Format::Table).show(&rows, || {
             let rows = rows.iter().map(|it| {
                 let [clients, loads, commands] =
@@ -125,8 +123,7 @@ impl ShapesArgs {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let program = self.program.map_or_else(program, Ok)?;
         let shapes = if self.shapes.is_empty() { Shape::value_variants() } else { &self.shapes };
-        let rows = block_on(async { Ok(run_shapes(&program, shapes, self.time, self.shrink).await) })?;
-        let rows = rows.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        let rows = on_one_thread(run_shapes(&program, shapes, self.time, self.shrink))?;
         self.output.unwrap_or(Format::Table).show(&rows, || {
             let heads =
                 ["LOAD", "UNIT", "CONTROL", "LOADED", "TIMES WORSE", "REFUSALS", "ELECTIONS", "CLAIMS LOST", "PEAK MB"];
@@ -143,8 +140,7 @@ impl ShapesArgs {
 
 impl ScaleArgs {
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let rows = runtime()?.block_on(run_scale(&program()?, &self.nodes, self.rate as u32, self.time));
-        let rows = rows.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        let rows = on_all_threads(run_scale(&program()?, &self.nodes, self.rate as u32, self.time))?;
         self.output.unwrap_or(Format::Table).show(&rows, || {
             let rows = rows.iter().map(|it| {
                 [it.on.into(), it.count.to_string(), count(it.events_per_s as u64), format!("{:.2}", it.of_linear)]
@@ -158,10 +154,7 @@ impl SteadyArgs {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let program = self.program.map_or_else(program, Ok)?;
         let consumer = if self.tail { Consumer::Tail } else { Consumer::Processors(self.processors) };
-        let results = block_on(async {
-            Ok(run_steady(&program, self.nodes, consumer, self.rate as u64, self.time, self.probe).await)
-        })?;
-        let it = results.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        let it = on_one_thread(run_steady(&program, self.nodes, consumer, self.rate as u64, self.time, self.probe))?;
         self.output.unwrap_or(Format::Table).show(&it, || {
             let row = [it.cpu_us_per_event / 1_000.0, it.cores, it.entries_per_event, it.p50_ms, it.p99_ms];
             let median = if self.tail { "to tail: p50 ms" } else { "to handler: p50 ms" };

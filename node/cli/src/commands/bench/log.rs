@@ -13,7 +13,7 @@ use evener::{
 use serde::Serialize;
 use tempfile::TempDir;
 
-use super::{bounded, check_append_size, interrupted, rounded};
+use super::{bounded, check_append_size, on_all_threads, rounded};
 use crate::{
     bench::{
         ConditionResults, GrowthResults, GrowthRow, JoinResults, Load, ReadRow, run_condition, run_growth, run_join,
@@ -21,7 +21,7 @@ use crate::{
     },
     commands::{
         args::measured_time,
-        demo::{program, runtime},
+        demo::program,
         output::{Format, count, say, table},
     },
     harness::Interrupt,
@@ -115,13 +115,7 @@ impl Args {
         check_append_size(batch, bytes)?;
         let load = Load { events: events as u64, streams: streams as u64, batch: batch as u64, bytes };
         let folder = temporary_in(&self.folder.clone().unwrap_or_else(std::env::temp_dir))?;
-        let results = runtime()?.block_on(async {
-            let mut interrupt = Interrupt::listen();
-            tokio::select! {
-                results = measure(load, folder.path()) => results.map_err(|why| ApiError::new(&codes::HARNESS, why)),
-                () = interrupt.next() => Err(interrupted()),
-            }
-        })?;
+        let results = on_all_threads(async { Interrupt::listen().race(measure(load, folder.path())).await })?;
         self.output.unwrap_or(Format::Table).show(&results, || text(&results))
     }
 }

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use evener::{codes, error::ApiError};
+use evener::error::ApiError;
 
-use super::{bounded, interrupted};
+use super::{bounded, on_one_thread};
 use crate::{
     bench::run_timers,
     commands::{
         args::measured_time,
-        block_on,
         demo::program,
         output::{Format, count, table},
     },
@@ -36,8 +35,7 @@ pub(in crate::commands) struct Args {
 impl Args {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let program = program()?;
-        let rows = block_on(async { Ok(run_timers(&program, &self.pending, self.burst, self.time).await) })?;
-        let rows = rows.map_err(|error| ApiError::new(&codes::HARNESS, error))?.ok_or_else(interrupted)?;
+        let rows = on_one_thread(run_timers(&program, &self.pending, self.burst, self.time))?;
         self.output.unwrap_or(Format::Table).show(&rows, || {
             let heads = [
                 "pending",
