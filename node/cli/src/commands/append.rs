@@ -3,10 +3,9 @@
 use std::{io::Read as _, path::PathBuf};
 
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
+    common::id::{Position, Revision},
     events::{
         append::{Condition, Expect, Expected, Request},
-        context,
         criteria::{Criteria, Criterion},
         event::{DataKind, Event},
     },
@@ -22,7 +21,7 @@ use evener::{
     cloudevent, codes,
     engine::ask,
     error::ApiError,
-    internal::{AnyReply, AnyRequest},
+    internal::{AnyReply, AnyRequest, timers::context_of},
     wire,
 };
 
@@ -130,7 +129,7 @@ impl Args {
             marker: Position(marker),
         });
         Ok(Request {
-            context: self.context.as_deref().map_or(ContextId::DEFAULT, context::of),
+            context: context_of(self.context.as_ref()),
             request: cloudevent::request_id(std::slice::from_ref(&event)),
             conditions: condition.into_iter().collect(),
             expect: expect.into_iter().collect(),

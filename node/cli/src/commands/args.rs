@@ -440,9 +440,7 @@ impl ReadArgs {
             consistency: if self.local { Consistency::Local } else { Consistency::Linearizable },
         })
     }
-}
 
-impl ReadArgs {
     /// Prints a note on stderr if the read starts beyond the head: otherwise its empty output would have no
     /// explanation. Returns whether it does.
     pub(super) fn note_beyond_head(&self, head: Position) -> bool {

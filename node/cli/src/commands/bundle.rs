@@ -10,6 +10,7 @@ use evener::{
     codes,
     engine::{GetHealth, GetOverview, ListActors, ListSettings, OperationFilter, ShowTimeline, ask},
     error::ApiError,
+    internal::printable::printable,
     masking::MASK,
 };
 use flate2::{Compression, write::GzEncoder};
@@ -51,10 +52,7 @@ impl Args {
             ApiError::new(&codes::FILE, message).hint("name a new file in a directory that you can write to")
         })?;
         for (name, error) in parts.iter().filter_map(|(name, part)| Some((name, part.as_ref().err()?))) {
-            eprintln!(
-                "warning: the bundle lacks the {name}: {}",
-                evener::internal::printable::printable(&error.message)
-            );
+            eprintln!("warning: the bundle lacks the {name}: {}", printable(&error.message));
         }
         let file = file.display().to_string();
         self.server.format().show_done(&json!({"file": file}), || format!("wrote {file}\n"))

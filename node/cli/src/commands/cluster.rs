@@ -143,8 +143,7 @@ impl Command {
 }
 
 fn read_status(server: &Server) -> Result<Cluster, ApiError> {
-    let report = block_on(server.client()?.get(ask::ClusterStatus));
-    report.map(|report| *report).map_err(|error| error.doing("failed to read the status of the cluster"))
+    Ok(*server.get("failed to read the status of the cluster", ask::ClusterStatus)?)
 }
 
 fn status(server: &Server) -> Result<(), ApiError> {

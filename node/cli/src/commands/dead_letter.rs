@@ -12,8 +12,9 @@ use evener_core::{command::Selection, common::id::ComponentId};
 use super::{
     Server,
     args::{ChangeArgs, DestructiveArgs, duration, name},
-    block_on, leaderless,
+    leaderless,
     output::{count, due, maybe, some, span, table, wrapped},
+    processor::OfProcessor,
 };
 use evener::{
     client::Client,
@@ -27,13 +28,7 @@ use evener::{
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// List the sequences that a processor has set aside, with their causes
-    List {
-        /// Name of the processor
-        #[arg(value_parser = name())]
-        name: String,
-        #[command(flatten)]
-        server: Server,
-    },
+    List(OfProcessor),
     /// Show a sequence, the cause of its failure, and its events with their data
     Show {
         /// Name of the processor
@@ -49,13 +44,7 @@ pub(super) enum Command {
         server: Server,
     },
     /// Summarize why sequences are set aside: each cause once, the most frequent first
-    Why {
-        /// Name of the processor
-        #[arg(value_parser = name())]
-        name: String,
-        #[command(flatten)]
-        server: Server,
-    },
+    Why(OfProcessor),
     /// Edit the payload that handlers receive for a set-aside event
     ///
     /// The event in the log does not change; `show` prints both payloads. The failing event of a sequence is retried
@@ -66,7 +55,12 @@ pub(super) enum Command {
     ///
     /// If you changed the handler, start the new one first: restart a Rust program, or run `evener processor pause` and
     /// `resume` to restart an `--exec` command. Each node runs at most 8 copies of such a command for retries.
-    Retry(Retried),
+    Retry {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        changing: ChangeArgs,
+    },
     /// Skip the failing event of sequences, and continue with the next
     Skip(GivenUp),
     /// Drop all set-aside events of sequences without handling them
@@ -74,15 +68,6 @@ pub(super) enum Command {
     /// Set-aside events never expire automatically. To expire old sequences, run this regularly with --older-than.
     #[command(visible_alias = "expire")]
     Drop(GivenUp),
-}
-
-/// The arguments of `retry`.
-#[derive(Debug, Args)]
-pub(super) struct Retried {
-    #[command(flatten)]
-    which: Which,
-    #[command(flatten)]
-    changing: ChangeArgs,
 }
 
 /// The arguments of `skip` and `drop`.
@@ -125,13 +110,13 @@ impl Command {
     /// Runs the command.
     pub(super) fn run(self) -> Result<(), ApiError> {
         match self {
-            Self::List { name, server } => list(&name, &server),
+            Self::List(OfProcessor { name, server }) => list(&name, &server),
             Self::Show { name, sequence, component, server } => {
                 show::show(&name, &sequence, component.as_deref(), &server)
             }
-            Self::Why { name, server } => why::show(&name, &server),
+            Self::Why(OfProcessor { name, server }) => why::show(&name, &server),
             Self::Edit(edit) => edit.run(),
-            Self::Retry(Retried { which, changing }) => {
+            Self::Retry { which, changing } => {
                 let (name, action, selection) = which.describe("retry", &changing.server)?;
                 changing.change_with(&action, What::Retry(name.clone(), selection), |done| {
                     outcome_line("retry", &name, done)
@@ -242,8 +227,7 @@ async fn listed(client: &Client, name: &str, sequence: Option<&str>) -> Result<V
 }
 
 fn all_sequences(name: &str, server: &Server) -> Result<Vec<DeadLetter>, ApiError> {
-    let client = server.client()?;
-    block_on(listed(&client, name, None)).map_err(|error| error.doing("failed to list what is set aside"))
+    server.get_local("failed to list what is set aside", ask::DeadLetters(name.to_owned(), None))
 }
 
 fn list(name: &str, server: &Server) -> Result<(), ApiError> {

@@ -9,24 +9,13 @@ use evener::{
 
 use super::{Server, output::wrapped};
 
-/// Show the verdict on the cluster, and a remedy for each finding
-///
-/// Any node answers, also without a leader. The exit status is 0 only if the verdict is `ok`.
-#[derive(Debug, clap::Args)]
-pub(super) struct Args {
-    #[command(flatten)]
-    server: Server,
-}
-
-impl Args {
-    /// Shows the verdict.
-    pub(super) fn run(self) -> Result<(), ApiError> {
-        let health = self.server.get("failed to check the cluster", GetHealth::default())?;
-        self.server.format().show(&health, || text(&health))?;
-        match health.verdict.as_str() {
-            "ok" => Ok(()),
-            verdict => Err(ApiError::new(&codes::UNHEALTHY, format!("the verdict is {verdict}"))),
-        }
+/// Shows the verdict.
+pub(super) fn show(server: &Server) -> Result<(), ApiError> {
+    let health = server.get("failed to check the cluster", GetHealth::default())?;
+    server.format().show(&health, || text(&health))?;
+    match health.verdict.as_str() {
+        "ok" => Ok(()),
+        verdict => Err(ApiError::new(&codes::UNHEALTHY, format!("the verdict is {verdict}"))),
     }
 }
 

@@ -24,15 +24,11 @@ pub(super) fn segments(ids: &[u32]) -> String {
 
 /// Formats ascending numbers as ranges: `0-3, 7`.
 pub(super) fn ranges(ids: &[u32]) -> String {
-    let mut runs: Vec<(u32, u32)> = Vec::new();
-    for id in ids {
-        match runs.last_mut() {
-            Some((_, last)) if last.checked_add(1) == Some(*id) => *last = *id,
-            _ => runs.push((*id, *id)),
-        }
-    }
-    let run = |(first, last): (u32, u32)| if first == last { first.to_string() } else { format!("{first}-{last}") };
-    runs.into_iter().map(run).collect::<Vec<_>>().join(", ")
+    let run = |run: &[u32]| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    };
+    ids.chunk_by(|id, next| id.checked_add(1) == Some(*next)).map(run).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -38,7 +38,6 @@ use evener_core::{
     effects::process,
     events::{
         append::{Appended, Request},
-        context,
         event::Event,
     },
 };
@@ -66,7 +65,7 @@ use evener::{
     cloudevent, codes,
     engine::ask,
     error::ApiError,
-    internal::{AnyReply, AnyRequest, TimerImporter, printable::printable},
+    internal::{AnyReply, AnyRequest, TimerImporter, printable::printable, timers::context_of},
     stores::EventStore,
 };
 
@@ -159,7 +158,7 @@ const fn is_zero(count: &u64) -> bool {
 impl Args {
     /// Imports, and reports what was stored, even if the import ends early.
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let context = self.context.as_deref().map_or(ContextId::DEFAULT, context::of);
+        let context = context_of(self.context.as_ref());
         self.options.check()?;
         let (reader, bytes) = open(&self.file, self.options.clone())?;
         let bar = self.bar(bytes);

@@ -134,10 +134,14 @@ enum Command {
     /// Wait for a condition
     #[command(subcommand)]
     Wait(wait::Command),
-    Doctor(doctor::Args),
+    /// Show the verdict on the cluster, and a remedy for each finding
+    ///
+    /// Any node answers, also without a leader. The exit status is 0 only if the verdict is `ok`.
+    Doctor(Server),
     Top(top::Args),
     Why(why::Args),
-    Status(status::Args),
+    /// Show the status of a node and its actors
+    Status(Server),
     Actors(actors::Args),
     Timeline(timeline::Args),
     Bundle(bundle::Args),
@@ -208,7 +212,7 @@ impl Command {
             Self::Cluster(command) => command.run(),
             Self::Operations(command) => command.run(),
             Self::Wait(command) => command.run(),
-            Self::Status(args) => args.run(),
+            Self::Status(server) => status::show(&server),
             Self::Storage(args) => args.run(),
             Self::Backup(args) => args.run(),
             Self::Restore(args) => args.run(),
@@ -219,7 +223,7 @@ impl Command {
             Self::Explain(args) => args.run(),
             Self::Completions(args) => args.run(),
             Self::Man(args) => args.run(),
-            Self::Doctor(args) => args.run(),
+            Self::Doctor(server) => doctor::show(&server),
             Self::Top(args) => args.run(),
             Self::Why(args) => args.run(),
             Self::Actors(args) => args.run(),

@@ -51,9 +51,7 @@ impl Format {
             }
         }
     }
-}
 
-impl Format {
     /// Writes the answer to a completed change, as [`show`](Self::show) does. If it cannot be written, the error states
     /// that the change was made: the exit status must not look like that of a failed change.
     pub(crate) fn show_done(self, answer: &impl Serialize, words: impl Fn() -> String) -> Result<(), ApiError> {

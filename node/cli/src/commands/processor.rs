@@ -37,24 +37,12 @@ pub(super) enum Command {
     /// List processors
     List(Server),
     /// Show a processor and its segments
-    Show {
-        /// Name of the processor
-        #[arg(value_parser = name())]
-        name: String,
-        #[command(flatten)]
-        server: Server,
-    },
+    Show(OfProcessor),
     /// List the sequences with the largest share of a processor's recent events
     ///
     /// The events of a sequence are handled one after the other, so more segments or nodes do not help if one sequence
     /// has most of the events.
-    Busiest {
-        /// Name of the processor
-        #[arg(value_parser = name())]
-        name: String,
-        #[command(flatten)]
-        server: Server,
-    },
+    Busiest(OfProcessor),
     Handling(handling::Args),
     /// Create a processor
     Create(Box<Create>),
@@ -179,6 +167,16 @@ pub(super) enum Command {
     Promote(promote::Promote),
 }
 
+/// The arguments of a request that reads from a processor.
+#[derive(Debug, Args)]
+pub(super) struct OfProcessor {
+    /// Name of the processor
+    #[arg(value_parser = name())]
+    pub name: String,
+    #[command(flatten)]
+    pub server: Server,
+}
+
 /// The arguments of a change to a processor.
 #[derive(Debug, Args)]
 pub(super) struct Named {
@@ -220,8 +218,8 @@ impl Command {
     pub(super) fn run(self) -> Result<(), ApiError> {
         match self {
             Self::List(server) => list(&server),
-            Self::Show { name, server } => show(name, &server),
-            Self::Busiest { name, server } => busiest::busiest(&name, &server),
+            Self::Show(OfProcessor { name, server }) => show(name, &server),
+            Self::Busiest(OfProcessor { name, server }) => busiest::busiest(&name, &server),
             Self::Handling(args) => args.run(),
             Self::Create(create) => create.run(),
             Self::Edit(edit) => edit.run(),

@@ -2,10 +2,7 @@
 
 use std::path::PathBuf;
 
-use evener_core::{
-    common::id::{ContextId, Position},
-    events::{context, event::DataKind},
-};
+use evener_core::{common::id::Position, events::event::DataKind};
 
 use super::{
     Server,
@@ -15,6 +12,7 @@ use super::{
 use evener::{
     engine::{SaveSnapshot, ask},
     error::ApiError,
+    internal::timers::context_of,
 };
 
 /// Save a snapshot of a stream: the state that was derived from its events
@@ -51,7 +49,7 @@ impl Args {
     pub(super) fn run(self) -> Result<(), ApiError> {
         let data = json_data(self.data.as_ref(), self.data_file.as_ref())?.unwrap_or_default();
         let request = ask::SaveSnapshot(SaveSnapshot {
-            context: self.context.as_deref().map_or(ContextId::DEFAULT, context::of),
+            context: context_of(self.context.as_ref()),
             stream: self.stream,
             name: self.name,
             position: Position(self.position),

@@ -1,7 +1,7 @@
 //! `evener status`
 
 use super::{
-    Server, block_on,
+    Server,
     output::{count, maybe, span, table},
 };
 use evener::{
@@ -11,20 +11,10 @@ use evener::{
     status::ActorStatus,
 };
 
-/// Show the status of a node and its actors
-#[derive(Debug, clap::Args)]
-pub(super) struct Args {
-    #[command(flatten)]
-    server: Server,
-}
-
-impl Args {
-    /// Shows the status.
-    pub(super) fn run(self) -> Result<(), ApiError> {
-        let status = block_on(self.server.client()?.get(ask::Status));
-        let status = status.map_err(|error| error.doing("failed to read the status of the node"))?;
-        self.server.format().show(&status, || text(&status))
-    }
+/// Shows the status.
+pub(super) fn show(server: &Server) -> Result<(), ApiError> {
+    let status = server.get("failed to read the status of the node", ask::Status)?;
+    server.format().show(&status, || text(&status))
 }
 
 fn security_text(security: &Security) -> String {

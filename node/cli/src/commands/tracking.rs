@@ -1,8 +1,7 @@
 //! `evener tracking`
 
 use super::Server;
-use evener::{engine::ask, error::ApiError};
-use evener_core::{common::id::ContextId, events::context};
+use evener::{engine::ask, error::ApiError, internal::timers::context_of};
 
 /// Show how far a source has been processed, as recorded by appends
 #[derive(Debug, clap::Args)]
@@ -20,8 +19,7 @@ impl Args {
     /// Shows the recorded position.
     pub(super) fn run(self) -> Result<(), ApiError> {
         let Self { source, context, server } = self;
-        let context = context.as_deref().map_or(ContextId::DEFAULT, context::of);
-        let request = ask::Tracked(context, source);
+        let request = ask::Tracked(context_of(context.as_ref()), source);
         let tracked = server.get("failed to read the position of a source", request)?;
         server.format().show(&tracked, || match tracked.position {
             Some(position) => format!("{position}\n"),

@@ -107,40 +107,36 @@ impl Command {
     /// Waits for the condition.
     pub(super) fn run(self) -> Result<(), ApiError> {
         match self {
-            Self::Ready(wait_args) => block_on(async {
-                let client = wait_args.client()?;
-                wait_args.wait(&client, "ready", async || Ok(client.readiness().await?.into())).await
-            }),
-            Self::Alive(wait_args) => block_on(async {
-                let client = wait_args.client()?;
-                wait_args.wait(&client, "all members are alive", async || members_down(&client).await).await
-            }),
-            Self::Voters { count, wait_args } => block_on(async {
-                let client = wait_args.client()?;
-                wait_args.wait(&client, "enough members vote", async || enough_voters(&client, count).await).await
-            }),
+            Self::Ready(wait_args) => wait_args.run("ready", async |client| Ok(client.readiness().await?.into())),
+            Self::Alive(wait_args) => wait_args.run("all members are alive", members_down),
+            Self::Voters { count, wait_args } => {
+                wait_args.run("enough members vote", async |client| enough_voters(client, count).await)
+            }
             Self::CaughtUp(args) => args.run(),
             Self::Handled { first, next: Some(next), .. } if next <= first => {
                 let error = ApiError::new(&codes::USAGE, format!("there are no positions from {first} to {next}"));
                 Err(error.hint("NEXT is exclusive; leave it out for one event"))
             }
-            Self::Handled { name, first, next, context, wait_args } => block_on(async {
-                let (client, mut request) = (wait_args.client()?, AwaitHandled::default());
+            Self::Handled { name, first, next, context, wait_args } => {
+                let mut request = AwaitHandled::default();
                 (request.name, request.context, request.wait_ms) = (name, context, Some(500));
                 (request.first, request.next) = (first, next.unwrap_or(first.saturating_add(1)));
-                wait_args
-                    .wait(&client, "handled", async || Ok(client.get(request.clone()).await?.waits_for.into()))
-                    .await
-            }),
-            Self::Balanced { names, wait_args } => block_on(async {
-                let client = wait_args.client()?;
-                wait_args.wait(&client, "balanced", async || balanced(&client, &names).await).await
-            }),
+                wait_args.run("handled", async |client| Ok(client.get(request.clone()).await?.waits_for.into()))
+            }
+            Self::Balanced { names, wait_args } => {
+                wait_args.run("balanced", async |client| balanced(client, &names).await)
+            }
         }
     }
 }
 
 impl WaitArgs {
+    /// Connects, and blocks until the condition holds; `what` describes it.
+    fn run(&self, what: &str, check: impl AsyncFn(&Client) -> Result<Condition, ApiError>) -> Result<(), ApiError> {
+        let client = self.client()?;
+        block_on(self.wait(&client, what, async || check(&client).await))
+    }
+
     /// Returns a client that does not retry: the wait itself does, and reports the last reason when the time is over.
     fn client(&self) -> Result<Client, ApiError> {
         Ok(self.server_args.client()?.with_retry_time(Duration::ZERO))
@@ -211,17 +207,12 @@ async fn leaderless(client: &Client) -> Result<Option<Condition>, ApiError> {
     }
 }
 
-/// Returns the status of the cluster.
-async fn cluster(client: &Client) -> Result<Cluster, ApiError> {
-    Ok(*client.get(ask::ClusterStatus).await?)
-}
-
 /// Checks that all members are alive.
 async fn members_down(client: &Client) -> Result<Condition, ApiError> {
     if let Some(condition) = leaderless(client).await? {
         return Ok(condition);
     }
-    Ok(describe_down(&cluster(client).await?.members).into())
+    Ok(describe_down(&client.get(ask::ClusterStatus).await?.members).into())
 }
 
 fn describe_down(members: &[Member]) -> Option<String> {

@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-use evener::{ContextId, Node, Processor, Start, codes, error::ApiError, internal::logs, settings::Sources};
+use evener::{
+    ContextId, Node, Processor, Start, codes,
+    error::ApiError,
+    internal::{logs, timers::context_of},
+    settings::Sources,
+};
 use evener_brokers::{self as brokers, Broker, Inbound, Outbound, Rejected, Retried, Security};
-use evener_core::events::context;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Bridge, In, Mode, Out, Retry, Run, Sasl};
@@ -85,7 +89,7 @@ impl Retry {
     async fn run(self) -> Result<(), ApiError> {
         let mut rejected = Rejected::new(&self.name);
         (rejected.context, rejected.source, rejected.kind) =
-            (context_of(self.context.as_deref()), self.source, self.kind);
+            (context_of(self.context.as_ref()), self.source, self.kind);
         let retried = rejected.retry(&connect(&self.server)?).await;
         let Retried { stored, repeated, rejected, .. } = retried.map_err(|error| error.doing("failed to retry"))?;
         let left = rejected.iter().map(|(position, why)| serde_json::json!({"position": position.0, "reason": why}));
@@ -130,16 +134,12 @@ impl Bridge {
     }
 
     fn context(&self) -> ContextId {
-        context_of(self.context.as_deref())
+        context_of(self.context.as_ref())
     }
 }
 
 fn connect(server: &ServerArgs) -> Result<Node, ApiError> {
     Node::connect_with(server.servers(), credentials(server.ca.as_deref(), server.token_file.as_deref()))
-}
-
-fn context_of(name: Option<&str>) -> ContextId {
-    name.map_or(ContextId::DEFAULT, context::of)
 }
 
 async fn stop_signal() {

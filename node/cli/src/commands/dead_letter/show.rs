@@ -29,7 +29,7 @@ pub(super) fn show(name: &str, sequence: &str, component: Option<&str>, server: 
     let most = if server.format() == Format::Table { BEHIND_SHOWN_MAX + 1 } else { usize::MAX };
     let found = block_on(async {
         let aside = find(listed(&client, name, Some(sequence)).await?, name, sequence, component)?;
-        let context = context(&client, name).await?;
+        let context = client.get(ask::Processor(name.to_owned())).await?.context();
         let dead_letters = aside.letters.iter().take(most);
         // An event that cannot be read is left out; the others are shown.
         let events =
@@ -52,12 +52,6 @@ fn find(all: Vec<DeadLetter>, name: &str, sequence: &str, component: Option<&str
                 format!("`evener dead-letter list {name}` lists them; --sequence '' selects the one without a name");
             ApiError::new(&codes::UNKNOWN_SEQUENCE, message).hint(hint)
         })
-}
-
-/// Returns the context of the processor.
-async fn context(client: &Client, name: &str) -> Result<ContextId, ApiError> {
-    let processor = client.get(ask::Processor(name.to_owned())).await?;
-    Ok(processor.context())
 }
 
 /// Reads the event of a dead letter, as JSON.
