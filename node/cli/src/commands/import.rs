@@ -469,7 +469,7 @@ impl Import {
         let Some(entry) = batch.iter().find(|entry| self.may_fork && entry.previous.is_some()) else { return Ok(()) };
         match self.wait_reporter.watch(&self.client, forks::check(&self.client, self.context, entry, &self.name)).await
         {
-            Err(error) if error.is(&codes::FORBIDDEN) || error.is(&codes::NO_SUCH_ROUTE) => {
+            Err(error) if error.is(&codes::FORBIDDEN) => {
                 self.may_fork = false;
                 self.warn(&format!("{}: {UNCHECKED_FORK} ({error})", self.name));
                 Ok(())
