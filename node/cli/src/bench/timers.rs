@@ -6,15 +6,12 @@ use std::{
 };
 
 use evener::{
-    Criteria, RawEvent,
+    ContextId, Criteria, Position, RawEvent,
     client::Client,
     engine::{Consistency, ListTimers, Read, TimedAppend},
 };
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        time::Timestamp,
-    },
+    common::time::Timestamp,
     events::{
         append::{Condition, Request},
         event::DataKind,

@@ -2,13 +2,9 @@
 
 use std::{io::Read as _, path::PathBuf};
 
-use evener_core::{
-    common::id::{Position, Revision},
-    events::{
-        append::{Condition, Expect, Expected, Request},
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event},
-    },
+use evener_core::events::{
+    append::{Condition, Expect, Expected, Request},
+    event::{DataKind, Event},
 };
 use uuid::Uuid;
 
@@ -18,7 +14,7 @@ use super::{
     output::maybe,
 };
 use evener::{
-    cloudevent, codes,
+    Criteria, Criterion, Position, Revision, cloudevent, codes,
     engine::ask,
     error::ApiError,
     internal::{AnyReply, AnyRequest, timers::context_of},

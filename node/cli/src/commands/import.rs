@@ -34,7 +34,6 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ContextId, Position},
     effects::process,
     events::{
         append::{Appended, Request},
@@ -60,7 +59,7 @@ use super::{
     output::{count, say_json, some},
 };
 use evener::{
-    Node,
+    ContextId, Node, Position,
     client::Client,
     cloudevent, codes,
     engine::ask,

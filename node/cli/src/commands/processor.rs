@@ -11,7 +11,6 @@ mod reset;
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use evener_core::common::id::{Position, SegmentId};
 use serde_json::Value;
 
 use super::{
@@ -24,7 +23,7 @@ use super::{
     output::{count, due, maybe, some, span, table, wrapped},
 };
 use evener::{
-    codes,
+    Position, SegmentId, codes,
     engine::{Operation, Processor, Segment, SetAside, WantedBy, What, ask},
     error::ApiError,
 };

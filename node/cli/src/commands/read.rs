@@ -2,7 +2,6 @@
 
 use std::io::IsTerminal;
 
-use evener_core::common::id::Position;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -15,7 +14,7 @@ use super::{
 };
 use crate::text::truncate;
 use evener::{
-    Erased, History,
+    Erased, History, Position,
     client::Line,
     codes,
     engine::FindDecision,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use evener_core::common::id::Position;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
@@ -12,7 +11,7 @@ use super::{
     left_out::note_left_out,
     read::{Show, StubArgs},
 };
-use evener::{client::Line, codes, engine::Consistency, error::ApiError};
+use evener::{Position, client::Line, codes, engine::Consistency, error::ApiError};
 
 /// Follow new events, from the head or from --from
 #[derive(Debug, clap::Args)]

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::builder::NonEmptyStringValueParser;
 use evener::{
-    cloudevent, codes,
+    Criteria, Criterion, Position, cloudevent, codes,
     engine::{
         CancelTimer, ListDroppedTimers, ListTimers, PauseTimers, PendingTimer, ResumeTimers, TIMERS_PAGE_MAX,
         TimedAppend, TimerPage, TimerSummary,
@@ -13,10 +13,9 @@ use evener::{
     internal::timers::context_of,
 };
 use evener_core::{
-    common::{id::Position, time::Timestamp},
+    common::time::Timestamp,
     events::{
         append::{Condition, Request},
-        criteria::{Criteria, Criterion},
         event::{DataKind, Event},
         timer::{Due, NewTimer, Recurrence, TimerChange},
     },

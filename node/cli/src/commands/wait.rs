@@ -8,10 +8,7 @@ use std::{
 };
 
 use clap::Subcommand;
-use evener_core::{
-    common::id::ContextId,
-    processor::version::{full_name, split},
-};
+use evener_core::processor::version::{full_name, split};
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -20,6 +17,7 @@ use super::{
     output::say,
 };
 use evener::{
+    ContextId,
     client::Client,
     codes,
     engine::{AwaitHandled, Cluster, Consistency, Member, Processor, Worker, ask},

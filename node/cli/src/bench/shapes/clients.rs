@@ -3,20 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use evener::{
-    Credentials, Criteria, Position, RawEvent,
+    ContextId, Credentials, Criteria, Position, RawEvent, Revision,
     client::{Client, Reading},
     codes,
     engine::Read,
     error::ApiError,
     internal::ReadEvents,
 };
-use evener_core::{
-    common::id::{ContextId, Revision},
-    events::{
-        append::{Expect, Expected, Request},
-        event::DataKind,
-        read_version::ReadVersion,
-    },
+use evener_core::events::{
+    append::{Expect, Expected, Request},
+    event::DataKind,
+    read_version::ReadVersion,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;

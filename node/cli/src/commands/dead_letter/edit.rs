@@ -4,9 +4,8 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use evener_core::{
-    common::id::Position,
     events::event::DataKind,
-    processor::dead_letter::{DeadLetterEdit, Payload, SequenceKey},
+    processor::dead_letter::{Payload, SequenceKey},
 };
 
 use super::{component_id, listed};
@@ -15,7 +14,7 @@ use crate::commands::{
     args::{ChangeArgs, Server, name, number},
     block_on,
 };
-use evener::{codes, engine::What, error::ApiError};
+use evener::{DeadLetterEdit, Position, codes, engine::What, error::ApiError};
 
 /// The arguments of `edit`.
 #[derive(Debug, Args)]

@@ -2,14 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::{
-    common::id::{ContextId, Position},
-    events::event::Event,
-};
+use evener_core::events::event::Event;
 
 use super::entry::{Entry, Fingerprint};
 use evener::{
-    Erased,
+    ContextId, Erased, Position,
     client::Client,
     codes,
     engine::Read,

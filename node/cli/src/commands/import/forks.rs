@@ -4,15 +4,12 @@
 //! it. If the last stored row of this file has another successor in the log, the rows so far may be those of another
 //! file, and counting them as already present would lose them.
 
-use evener_core::{
-    common::id::{ContextId, Position},
-    events::event::Event,
-};
+use evener_core::events::event::Event;
 use uuid::Uuid;
 
 use super::{entry::Entry, mapping::derived_id, record::Record};
 use evener::{
-    Erased,
+    ContextId, Erased, Position,
     client::Client,
     cloudevent, codes,
     engine::{FindEvent, Read},

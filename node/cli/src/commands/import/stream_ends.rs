@@ -7,10 +7,7 @@ use std::{
     hash::{BuildHasher, RandomState},
 };
 
-use evener_core::{
-    common::id::{ContextId, Position, Revision},
-    events::append::{Expect, Expected},
-};
+use evener_core::events::append::{Expect, Expected};
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 
@@ -21,7 +18,7 @@ use super::{
 };
 use crate::commands::output::some;
 use evener::{
-    Erased,
+    ContextId, Erased, Position, Revision,
     client::Client,
     cloudevent, codes,
     engine::{Consistency, Read},

@@ -6,11 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use evener_core::common::id::{ContextId, Position};
-
 use super::{Condition, WaitArgs, leaderless};
 use crate::commands::{args::number, block_on, output::some, processor::aside_text};
 use evener::{
+    ContextId, Position,
     client::Client,
     codes,
     engine::{Consistency, Processor, Segment, ask},
