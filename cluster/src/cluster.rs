@@ -60,8 +60,7 @@ pub use self::{
     timers::{export::TimerSelection, import::TimerImport, records::ListedTimer, recurrence::first_due},
 };
 use crate::{
-    applied::watchers::Watcher,
-    applied::{log_clock::LogClock, recovery::AppliedState, view::Applied},
+    applied::{log_clock::LogClock, recovery::AppliedState, view::Applied, watchers::Watcher},
     config::Config,
     error::Error,
     liveness::{

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    future::Future,
     sync::{Arc, OnceLock, atomic::AtomicBool},
     time::Duration,
 };

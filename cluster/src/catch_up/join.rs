@@ -9,10 +9,9 @@ use evener_core::{
     membership::member::Member,
 };
 use evener_store::{
-    Disk, Identity, Journal,
+    Disk, Identity, Journal, OpenError,
     disk::Op,
     encoding::codec::{decode_message, encode_message},
-    error::OpenError,
     format::chunk::CHUNK_DIR,
     metadata::rejoin::Rejoin,
     recovery::identity::NODE_NAME_BYTES_MAX,

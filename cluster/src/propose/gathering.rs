@@ -1,12 +1,7 @@
 //! Proposals that are made together enter the queue of the proposer together, and so the same entry of the log. One by
 //! one, the first would be written alone, while the others are still being checked.
 
-use std::{
-    cell::RefCell,
-    future::{Future, poll_fn},
-    pin::pin,
-    task::Poll,
-};
+use std::{cell::RefCell, future::poll_fn, pin::pin, task::Poll};
 
 use evener_core::common::id::ContextId;
 

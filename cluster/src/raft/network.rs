@@ -4,7 +4,6 @@
 //! use another connection class, so that no bulk data delays them. Every request has a time limit.
 
 use std::{
-    future::Future,
     io,
     sync::{
         Arc,
