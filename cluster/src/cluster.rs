@@ -333,7 +333,7 @@ impl Cluster {
     #[must_use]
     pub fn status(&self) -> Status {
         let raft_status = self.consensus.status();
-        let applied = *self.applied_state.view.applied().borrow();
+        let applied = *self.applied().borrow();
         let learners = raft_status
             .raft_members
             .keys()
@@ -341,7 +341,7 @@ impl Cluster {
             .copied()
             .collect();
         let non_voters = {
-            let state = self.applied_state.view.state();
+            let state = self.state();
             let why = |member: &NodeId| {
                 Some((*member, non_voter_reason(*member, &raft_status, &state, self.config.voters_max)?))
             };
@@ -487,7 +487,7 @@ impl Cluster {
 
     /// Returns the display name of a member.
     pub(crate) fn name_of(&self, member: NodeId) -> String {
-        self.applied_state.view.state().name_of(member)
+        self.state().name_of(member)
     }
 
     /// Returns the display names of these members.
@@ -505,7 +505,7 @@ impl Cluster {
 
     /// Returns whether the entry that creates the cluster is applied here.
     pub(crate) fn is_bootstrapped(&self) -> bool {
-        self.is_own(&self.applied_state.view.state())
+        self.is_own(&self.state())
     }
 
     /// Returns whether a state is that of this node's cluster.

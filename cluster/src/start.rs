@@ -214,7 +214,8 @@ impl Cluster {
 
     /// Starts the tasks of a node, whose journal held this when it was opened.
     fn spawn_tasks(&self, events: mpsc::Receiver<PeerEvent>, held: Held) {
-        self.applied_state.merge_index_files();
+        // This merges the files of the index that an earlier run has left.
+        self.applied_state.write_index_files();
         self.spawn(|node| guard_task::run(node, held));
         self.spawn(members_task::run);
         self.spawn(security_task::run);

@@ -131,13 +131,8 @@ impl AppliedState {
         names.fetch_add(part(PART_NAMES as u64 / 4) as usize, Relaxed);
     }
 
-    /// Starts to merge the files of the index that an earlier run has left.
-    pub(crate) fn merge_index_files(&self) {
-        self.write_index_files();
-    }
-
     /// Starts to write the complete parts of the index.
-    fn write_index_files(&self) {
+    pub(crate) fn write_index_files(&self) {
         let index = self.index.clone();
         self.background.start(move || match index.write_files() {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => {

@@ -23,6 +23,7 @@ use crate::{
     cluster::Cluster,
     config::Config,
     error::{StartError, StartRefusal},
+    liveness::membership::raft_member,
     net::message::Kind,
     peers::{
         founding::{Founding, QUERY_TIMEOUT, RETRY_DELAY, only_cluster, query_all},
@@ -368,13 +369,8 @@ fn admit(config: &Config, incarnation: Incarnation, peer: &str) -> Admit {
 /// Creates the Raft group and the cluster, unless that was done before. Only node 1 may; its log shows whether it has.
 pub(crate) async fn bootstrap(node: &Cluster) -> Result<(), StartError> {
     let first = admit(&node.config, node.identity.incarnation, &node.peer);
-    let raft_member = crate::raft::RaftMember {
-        name: first.name.clone(),
-        peer: first.peer.clone(),
-        http: first.http.clone(),
-        incarnation: first.incarnation,
-    };
-    if let Err(why) = node.consensus.bootstrap(raft_member).await {
+    let member = Member { peer: node.peer.clone(), ..founder(&node.config, first.incarnation) };
+    if let Err(why) = node.consensus.bootstrap(raft_member(&member)).await {
         return Err(StartError::Failed(node.journal.stopped().unwrap_or(why)));
     }
     let limits = node.config.limits.at(first.level);
@@ -418,7 +414,7 @@ pub(crate) async fn announce_address(node: Cluster) {
         // If no address has changed, the leader connects by itself.
         sleep(RETRY_DELAY).await;
         let known: Vec<(NodeId, String)> = {
-            let state = node.applied_state.view.state();
+            let state = node.state();
             state.members.values().map(|member| (member.node, member.peer.clone())).collect()
         };
         // The address in the log is the current one, and a leader is known.

@@ -136,7 +136,7 @@ impl Cluster {
 
     /// Returns whether a context is known here, or an error if events cannot be appended to it.
     pub(super) fn knows_context(&self, context: ContextId) -> Result<bool, Error> {
-        let state = self.applied_state.view.state();
+        let state = self.state();
         match state.contexts.get(&context).filter(|_| self.is_own(&state)) {
             // Its head depends on other contexts, so the log would record the refusal with a position that changes.
             Some(context) if !context.merges.is_empty() => {
@@ -178,7 +178,7 @@ impl Cluster {
 
     /// Checks an append without catching up. A check that reads far back continues on a search thread.
     async fn check_here(&self, request: &Request<impl EventContent>, deadline: Instant) -> Result<Checked, Error> {
-        let limits = self.applied_state.view.state().limits;
+        let limits = self.state().limits;
         if let Some(checked) = self.check_briefly(request, &limits) {
             return Ok(checked);
         }
@@ -225,7 +225,7 @@ impl Cluster {
     /// Waits until the first entry of the log is applied here. Before that, a node that has just joined knows no
     /// contexts and no limits, and would refuse requests that the cluster accepts.
     async fn wait_bootstrapped(&self, deadline: Instant) -> Result<(), Error> {
-        let mut applied = self.applied_state.view.applied();
+        let mut applied = self.applied();
         let bootstrapped = timeout_at(deadline, applied.wait_for(|_| self.is_bootstrapped())).await;
         let late =
             || Error::new(Class::Overloaded, "this node has not received the cluster's log yet; ask another one");

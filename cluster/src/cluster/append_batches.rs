@@ -52,7 +52,7 @@ impl Cluster {
         if let Some(queued) = self.short_appends.push(request) {
             return Either::Left(queued);
         }
-        let limits = self.applied_state.view.state().limits;
+        let limits = self.state().limits;
         let is_usual = !request.is_guarded() && self.accepts_as_usual(request.context);
         Either::Right(match is_usual.then(|| self.check_briefly(request, &limits)).flatten() {
             Some(Checked::Passed(stamp)) => self.propose_alone(Group::append(request, &stamp)).boxed(),
@@ -102,7 +102,7 @@ impl Cluster {
     pub(crate) async fn propose_batches(self) {
         let _closing = Closing(self.clone());
         loop {
-            let limits = self.applied_state.view.state().limits;
+            let limits = self.state().limits;
             let (batches, in_flight) = self.short_appends.take(limits).await;
             for (mut batch, in_flight) in batches.into_iter().zip(std::iter::repeat(Arc::new(in_flight))) {
                 match self.check_batch(&mut batch) {
@@ -118,7 +118,7 @@ impl Cluster {
     /// Returns the appends of a batch that pass their check, and marks them as proposed.
     fn check_batch(&self, batch: &mut Batch) -> Option<Group> {
         let (context, history) = (batch.context, self.events.view_of(batch.context));
-        let has_same_limits = self.applied_state.view.state().limits == batch.limits;
+        let has_same_limits = self.state().limits == batch.limits;
         let is_usual = has_same_limits
             && self.accepts_as_usual(context)
             && self.proposer.has_room(batch.callers.len(), batch.appends.bytes())

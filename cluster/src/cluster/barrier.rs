@@ -103,7 +103,7 @@ impl Cluster {
     /// more then: a new member gets the log only after its admission was applied here, and each start begins a new
     /// term.
     fn leads_alone(&self) -> bool {
-        let (mark, leadership) = (*self.applied_state.view.applied().borrow(), self.leadership.borrow().clone());
+        let (mark, leadership) = (*self.applied().borrow(), self.leadership.borrow().clone());
         let leads = leadership.deciding_leader() == Some(self.me()) && leadership.term == mark.term;
         let is_alone = || self.with_state(|state, _| self.is_own(state) && state.members.keys().eq([&self.me()]));
         leads && is_alone() && self.consensus.is_alone()

@@ -66,7 +66,7 @@ impl Cluster {
 
     /// Returns the commands as the log stores them: without events that it has already.
     fn checked(&self, context: ContextId, emits: Vec<Emit>) -> Result<Vec<Command>, Error> {
-        let limits = self.applied_state.view.state().limits;
+        let limits = self.state().limits;
         let past = HistorySearch::of(context, &self.events, SHORT_CHECK_PROBES_MAX);
         let check = |mut emit: Emit| {
             let Append { events, timers, .. } = emit.append;

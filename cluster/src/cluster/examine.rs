@@ -17,7 +17,7 @@ const FOOTER_POLLS: u32 = 100;
 const FOOTER_POLL: Duration = Duration::from_millis(20);
 
 impl Cluster {
-    fn chunk(&self, first: LogIndex) -> Option<ChunkInfo> {
+    pub(crate) fn chunk(&self, first: LogIndex) -> Option<ChunkInfo> {
         self.journal.chunks().into_iter().rfind(|info| info.first == first)
     }
 

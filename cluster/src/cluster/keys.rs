@@ -20,8 +20,7 @@ impl Cluster {
     /// Returns the keys of a context.
     #[must_use]
     pub fn key_space(&self, context: ContextId) -> KeySpace {
-        let since = self.state().safeguards.requests.deletions.get(&context).map_or(LogIndex(0), |(entry, _)| *entry);
-        KeySpace { context, since }
+        KeySpace { context, since: self.deleted_at(context) }
     }
 
     /// Returns the tags for the first record of a request without events: none unless it has a key. The key of its

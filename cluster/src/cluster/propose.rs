@@ -68,7 +68,7 @@ impl Cluster {
 
     /// Returns an error if not all members understand this level.
     pub(crate) fn check_level(&self, needed: FeatureLevel) -> Result<(), Error> {
-        let level = self.applied_state.view.state().level;
+        let level = self.state().level;
         if needed <= level {
             return Ok(());
         }

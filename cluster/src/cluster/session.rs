@@ -87,7 +87,7 @@ impl Cluster {
         if self.consensus.has_lost_entries(renew.node) {
             return Renewed::LostEntries;
         }
-        let live = self.applied_state.view.state().sessions.get(&renew.node).map(|live| live.session);
+        let live = self.state().sessions.get(&renew.node).map(|live| live.session);
         self.leases.lock().renew(renew.node, renew.session, live, Instant::now())
     }
 
@@ -108,8 +108,8 @@ impl Cluster {
     fn end_session(&self, node: NodeId, session: SessionId) -> Vec<Command> {
         // The plan is made from the state after the expiry, and carries that state's generation.
         let (mut after, index) = {
-            let state = self.applied_state.view.state();
-            (state.clone(), self.applied_state.view.applied().borrow().index)
+            let state = self.state();
+            (state.clone(), self.applied().borrow().index)
         };
         let expire = Command::Expire(node, session);
         let entry = Entry { proposed: self.clock.wall(), context: ContextId::DEFAULT, commands: vec![expire.clone()] };
@@ -135,7 +135,7 @@ impl Cluster {
     /// nodes whose shares of the segments change, with their parts of [`balance::PARTS`].
     pub fn compare_loads(&self, now: Moment) -> Vec<(NodeId, u32)> {
         let (passed, live) = {
-            let state = self.applied_state.view.state();
+            let state = self.state();
             (state.passed_by_nodes(), state.sessions.keys().copied().collect())
         };
         self.loads.lock().step(now, &passed, &live)

@@ -45,7 +45,7 @@ impl Cluster {
     /// The node is the last member, or no leader could be reached. The node then stays a member.
     pub async fn leave(&self) -> Result<(), Error> {
         self.transfer_away().await;
-        let member = || self.applied_state.view.state().members.contains_key(&self.me());
+        let member = || self.state().members.contains_key(&self.me());
         // The leader may have removed this node already, once its session was over.
         match self.remove(self.me()).await {
             Err(error) if member() && self.removed.get().is_none() => return Err(error),
@@ -53,7 +53,7 @@ impl Cluster {
         }
         // This node learns of its removal only as long as it is a member of the Raft group.
         let released = async {
-            let mut applied = self.applied_state.view.applied();
+            let mut applied = self.applied();
             let _ = applied.wait_for(|_| !member()).await;
             self.until_not_needed().await;
         };
@@ -191,7 +191,7 @@ impl Cluster {
         let session = self.session.send_replace(None);
         if !self.stop.is_cancelled() {
             let resign = async {
-                let member = self.applied_state.view.state().members.contains_key(&self.me());
+                let member = self.state().members.contains_key(&self.me());
                 if let Some(session) = session.filter(|_| member) {
                     // Other nodes take over its segments at once, without waiting for its lease.
                     let _ = self.resign(session).await;
@@ -262,14 +262,13 @@ impl Cluster {
     /// Returns the notice for a node that is no longer a member: as a peer sent it, else as its own log has it.
     pub(crate) fn removal_notice(&self) -> String {
         let Identity { name, cluster, .. } = &self.identity;
-        let own =
-            || admission::removal_notice(name, *cluster, self.applied_state.view.state().removals.get(&self.me()));
+        let own = || admission::removal_notice(name, *cluster, self.state().removals.get(&self.me()));
         self.removed.get().cloned().unwrap_or_else(own)
     }
 
     /// Returns whether this node was removed, according to a peer or to the log as applied here.
     pub(crate) fn is_removed(&self) -> bool {
-        let state = self.applied_state.view.state();
+        let state = self.state();
         let seen = state.issued.node >= self.me();
         self.removed.get().is_some() || (seen && !state.members.contains_key(&self.me()))
     }

@@ -32,7 +32,7 @@ use uuid::Uuid;
 
 use super::{Cluster, append::answer_of, keys::guarded};
 use crate::{
-    error::{Error, ErrorReason},
+    error::Error,
     propose::proposal::Group,
     unique_id::{IdPurpose, unique_id},
 };
@@ -135,13 +135,7 @@ impl Cluster {
             let head = self.events.head(context);
             Attempt::Answered(Appended { first: head, next: head, repeated })
         };
-        let stamp = match self.check(&records, deadline).await {
-            Ok(Checked::Passed(stamp)) => stamp,
-            Ok(Checked::Answered(_)) => return Ok(answer(true)),
-            Err(error) if error.reason == Some(ErrorReason::OnlyStubs) => return Ok(answer(true)),
-            Ok(Checked::Refused(refusal)) => return Err(refusal.into()),
-            Err(error) => return Err(error),
-        };
+        let Some(stamp) = self.unless_stored(&records, deadline).await? else { return Ok(answer(true)) };
         let guard = match checked {
             Checked::Passed(Stamp { checked_to, heads }) => {
                 let expect = of.expect.iter().cloned().zip(heads).collect();

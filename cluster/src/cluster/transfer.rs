@@ -56,7 +56,7 @@ impl Cluster {
     pub fn successor(&self, may_lead: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let (raft_status, leader) = (self.consensus.status(), self.leadership.borrow().leader);
         let with_room: Vec<_> = raft_status.voters.iter().copied().filter(|voter| self.has_room(*voter)).collect();
-        let (state, exited) = (self.applied_state.view.state(), self.links.exited().borrow().clone());
+        let (state, exited) = (self.state(), self.links.exited().borrow().clone());
         let is_up = |node: &NodeId| !exited.contains(node) && state.sessions.contains_key(node);
         let is_not_draining = |node: &NodeId| state.sessions.get(node).is_some_and(|session| !session.draining);
         let rank = |node: &NodeId| {

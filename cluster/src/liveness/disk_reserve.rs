@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use evener_core::common::id::NodeId;
+use evener_core::{common::id::NodeId, membership::election::is_quorum};
 use evener_store::disk::Space;
 
 use crate::raft::RaftStatus;
@@ -83,9 +83,7 @@ pub(crate) fn has_majority_room(
     low: &BTreeSet<NodeId>,
     unresponsive: &BTreeSet<NodeId>,
 ) -> bool {
-    let has_room = |voter: &&NodeId| !low.contains(voter) && !unresponsive.contains(voter);
-    let enough = |quorum: &BTreeSet<NodeId>| quorum.iter().filter(has_room).count() * 2 > quorum.len();
-    raft_status.quorums.iter().all(enough)
+    is_quorum(&raft_status.quorums, |voter| !low.contains(&voter) && !unresponsive.contains(&voter))
 }
 
 /// Returns the message that refuses an append because of the disks of the nodes with these names; `room` is this node's

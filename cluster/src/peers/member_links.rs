@@ -307,10 +307,8 @@ impl Links {
     ) -> Result<Bytes, RequestError> {
         let deadline = Instant::now() + within;
         let link = match timeout_at(deadline, self.link(to, class)).await {
-            Ok(link) => link.map_err(|error| RequestError::not_sent(&error))?,
-            Err(_) => {
-                return Err(RequestError { may_have_happened: false, why: format!("node {to} is unreachable") });
-            }
+            Ok(link) => link.map_err(|error| RequestError::not_sent(error.to_string()))?,
+            Err(_) => return Err(RequestError::not_sent(format!("node {to} is unreachable"))),
         };
         call_until(deadline, &link, kind, payload).await
     }
@@ -339,10 +337,8 @@ impl Links {
         within: Duration,
     ) -> Result<Bytes, RequestError> {
         let deadline = Instant::now() + within;
-        let link = timeout_at(deadline, self.watched_link(to)).await.ok().flatten().ok_or_else(|| RequestError {
-            may_have_happened: false,
-            why: format!("no connection to node {to} is open"),
-        })?;
+        let link = timeout_at(deadline, self.watched_link(to)).await.ok().flatten();
+        let link = link.ok_or_else(|| RequestError::not_sent(format!("no connection to node {to} is open")))?;
         call_until(deadline, &link, kind, payload).await
     }
 
@@ -534,8 +530,8 @@ pub(crate) struct RequestError {
 }
 
 impl RequestError {
-    fn not_sent(error: &ConnectError) -> Self {
-        Self { may_have_happened: false, why: error.to_string() }
+    fn not_sent(why: String) -> Self {
+        Self { may_have_happened: false, why }
     }
 }
 

@@ -51,8 +51,7 @@ pub(crate) async fn run(node: Cluster) {
 
 /// Takes the next step.
 async fn lead(node: &Cluster) -> io::Result<()> {
-    let (step, leads) =
-        (node.with_state(|state, _| state.safeguards.compaction.step), node.leads() && node.is_current());
+    let (step, leads) = (node.with_state(|state, _| state.safeguards.compaction.step), node.leads_storage());
     // A baseline has this build's format, which the members of an earlier release could not read.
     let writes = leads && node.state().level >= node.config.level;
     match step {

@@ -17,7 +17,7 @@ use crate::{
 pub(crate) async fn run(node: Cluster) {
     let asking = Arc::new(Mutex::new(BTreeSet::new()));
     loop {
-        let members: BTreeSet<NodeId> = node.applied_state.view.state().members.keys().copied().collect();
+        let members: BTreeSet<NodeId> = node.state().members.keys().copied().collect();
         node.heartbeats.retain(&members);
         node.isolation.lock().retain(&members);
         // Also without an answer: the voters may have changed.

@@ -52,7 +52,7 @@ fn expired(node: &Cluster) -> Vec<(NodeId, SessionId, String)> {
     }
     let (quorums, lease, now) = (node.consensus.status().quorums, node.config.lease, Instant::now());
     let isolated = node.isolation.lock().isolated(&quorums, now);
-    let state = node.applied_state.view.state();
+    let state = node.state();
     let unrenewed = node.leases.lock().expired(&state.sessions, lease, now);
     let ended = state.sessions.values().filter_map(|live| {
         let promised =
@@ -73,7 +73,7 @@ async fn until_leading(node: &Cluster) -> Term {
         let led = leadership.wait_for(|now| now.leader == Some(node.me())).await.map(|now| now.term);
         // The channel closes when the node stops, and with it this task.
         let Ok(term) = led else { std::future::pending().await };
-        let mut applied = node.applied_state.view.applied();
+        let mut applied = node.applied();
         tokio::select! {
             _ = applied.wait_for(|applied| applied.term >= term) => return term,
             _ = leadership.wait_for(|now| !now.is_led_by(node.me(), term)) => {}
@@ -85,7 +85,7 @@ async fn until_leading(node: &Cluster) -> Term {
 pub(crate) async fn reconcile(node: Cluster) {
     loop {
         let term = until_leading(&node).await;
-        let (mut changes, mut down_since) = (node.applied_state.view.changes(), BTreeMap::new());
+        let (mut changes, mut down_since) = (node.changes(), BTreeMap::new());
         while node.leads_in(term) {
             changes.mark_unchanged();
             match step(&node, term, &dead(&node, &mut down_since)).await {
@@ -122,7 +122,7 @@ async fn step(node: &Cluster, term: Term, dead: &[NodeId]) -> Result<bool, Strin
     }
     let raft_status = node.consensus.status();
     let (step, replaced, next_level, level) = {
-        let state = node.applied_state.view.state();
+        let state = node.state();
         let step = membership::plan(node.me(), &raft_status, &state, dead, node.config.voters_max);
         let replaced = membership::replaced(&raft_status, &state);
         (step, replaced, upgrade::next_level(&state, node.config.level, &raft_status.quorums), state.level)
@@ -167,7 +167,7 @@ pub(crate) async fn on_peer_exit(node: Cluster, member: NodeId, session: Option<
         let _ = tokio::time::timeout(node.config.raft.heartbeat, succeeded).await;
     }
     let Some(session) = session else { return };
-    let is_live = || node.applied_state.view.state().sessions.get(&member).is_some_and(|live| live.session == session);
+    let is_live = || node.state().sessions.get(&member).is_some_and(|live| live.session == session);
     if node.leads() && is_live() {
         tracing::info!(%session, "the process of {} has exited; reassigning its segments", node.name_of(member));
     }

@@ -31,15 +31,13 @@ use crate::{
         message::Kind,
     },
     peers::{
-        founding::Founding,
+        founding::{Founding, query_node},
         requests::{Join, Joined, NodeInfo, TransferLeadership},
     },
     raft::Call,
     status::{STATUS_BYTES_MAX, too_long},
 };
 
-/// The time limit for asking which node is at the address of a member.
-const INFO_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest delay of an answer that tells the leader nothing new.
 const REPEATED_ANSWER_DELAY: Duration = Duration::from_millis(20);
 
@@ -224,7 +222,7 @@ fn node_info(node: &Cluster) -> NodeInfo {
         node: Some(node.me()),
         name: node.identity.name.clone(),
         leader: node.leadership.borrow().leader,
-        members: node.applied_state.view.state().members.values().cloned().collect(),
+        members: node.state().members.values().cloned().collect(),
     }
 }
 
@@ -248,9 +246,7 @@ fn start_refusal(refused: &Refused) -> StartRefusal {
 async fn has_exited(node: &Cluster, name: &str, peer: &str) -> bool {
     let member = node.state().member(name).filter(|member| member.peer == peer).map(|member| member.node);
     let Some(member) = member else { return false };
-    let answer = node.links.inquire(peer, Kind::NODE_INFO, Bytes::new(), INFO_TIMEOUT).await;
-    let info = answer.ok().and_then(|answer| decode_message::<NodeInfo>(&answer).ok());
-    info.is_none_or(|info| info.node != Some(member))
+    query_node(&node.links, peer, None).await.is_none_or(|info| info.node != Some(member))
 }
 
 /// Answers a join request: admits the node through the log, after which the leader adds it to the Raft group.
@@ -270,8 +266,7 @@ async fn join(node: &Cluster, from: &PeerIdentity, join: Join) -> Joined {
         return Joined::Retry("its cluster is being created".into());
     }
     if let Some(member) = from.node() {
-        if let Err(refused) = admission::check_member(&node.applied_state.view.state(), member, join.admit.incarnation)
-        {
+        if let Err(refused) = admission::check_member(&node.state(), member, join.admit.incarnation) {
             return Joined::Refused { reason: start_refusal(&refused), message: refused.text };
         }
         // Set before it is in the log: if all members have new addresses, there is no leader that could record them.
@@ -280,8 +275,7 @@ async fn join(node: &Cluster, from: &PeerIdentity, join: Join) -> Joined {
         if let Err(error) = node.barrier().await {
             return Joined::Retry(error.message);
         }
-        if let Err(refused) = admission::check_member(&node.applied_state.view.state(), member, join.admit.incarnation)
-        {
+        if let Err(refused) = admission::check_member(&node.state(), member, join.admit.incarnation) {
             return Joined::Refused { reason: start_refusal(&refused), message: refused.text };
         }
     }
@@ -302,7 +296,7 @@ async fn join(node: &Cluster, from: &PeerIdentity, join: Join) -> Joined {
             cluster,
             node: number,
             chunk_bytes: node.identity.chunk_bytes,
-            members: node.applied_state.view.state().members.values().cloned().collect(),
+            members: node.state().members.values().cloned().collect(),
         },
         Ok(Outcome::Refused(
             why @ (RefusalReason::Exists(_)

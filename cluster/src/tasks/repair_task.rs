@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use evener_core::common::id::LogIndex;
 use evener_store::{
-    ChunkInfo, Damage, Frame,
+    Damage, Frame,
     disk::Form,
     format::chunk::chunk_file,
     recovery::{log_match, repair::copy_file},
@@ -81,7 +81,7 @@ async fn repair(node: &Cluster, chunk: LogIndex) -> Result<(), Failure> {
     let Some(mut damage) = patch(node, chunk).await? else { return Ok(()) };
     let (mut others, mut failure) = (node.other_peers(), String::new());
     for at in &others {
-        let last = info(node, chunk).map(|info| info.last).min(node.journal.last_final());
+        let last = node.chunk(chunk).map(|info| info.last).min(node.journal.last_final());
         let Some(last) = last.filter(|last| *last >= chunk) else { break };
         // Without a limit of the rate: Raft may be waiting for the chunk, and stops the node after a minute.
         match Source::new(&node.links, at, 0).copy_chunk(&node.disk, chunk, Some(last)).await {
@@ -160,12 +160,8 @@ async fn patch(node: &Cluster, chunk: LogIndex) -> Result<Option<Damage>, Failur
     })
 }
 
-fn info(node: &Cluster, chunk: LogIndex) -> Option<ChunkInfo> {
-    node.journal.chunks().into_iter().find(|info| info.first == chunk)
-}
-
 fn is_open(node: &Cluster, chunk: LogIndex) -> bool {
-    info(node, chunk).is_some_and(|info| info.hash.is_none())
+    node.chunk(chunk).is_some_and(|info| info.hash.is_none())
 }
 
 /// The failure of the only member. It keeps running: it might not start again, and then its intact events could not be

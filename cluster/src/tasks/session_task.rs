@@ -88,7 +88,7 @@ async fn begin(node: &Cluster, nth: u64) -> Lease {
 async fn renew_until_lost(node: &Cluster, mut lease: Lease) -> &'static str {
     let length = node.config.lease;
     let mut next = Instant::now() + length / RENEWALS;
-    let (mut applied, mut leadership) = (node.applied_state.view.changes(), node.leadership());
+    let (mut applied, mut leadership) = (node.changes(), node.leadership());
     let (mut changed, mut suspended) = (LogIndex(0), node.suspended.subscribe());
     loop {
         let known = led_by(&node.leadership.borrow());
@@ -171,7 +171,7 @@ async fn news(applied: &mut watch::Receiver<Applied>, seen: LogIndex) -> LogInde
 
 /// Returns whether the session has not ended in the log, as far as it is applied here.
 fn is_live(node: &Cluster, session: SessionId) -> bool {
-    let state = node.applied_state.view.state();
+    let state = node.state();
     // The beginning of the session may not be applied here yet.
     state.issued.session < session || state.sessions.get(&node.me()).is_some_and(|live| live.session == session)
 }

@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// Checks the append of a record; returns `None` if it is stored already.
-    async fn unless_stored(&self, record: &Request, deadline: Instant) -> Result<Option<Stamp>, Error> {
+    pub(super) async fn unless_stored(&self, record: &Request, deadline: Instant) -> Result<Option<Stamp>, Error> {
         match self.check(record, deadline).await {
             Ok(Checked::Passed(stamp)) => Ok(Some(stamp)),
             Ok(Checked::Answered(_)) => Ok(None),

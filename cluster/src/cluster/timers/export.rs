@@ -91,8 +91,8 @@ impl Cluster {
     }
 
     /// Returns the entry before which records belong to a deleted context of the same name.
-    pub(super) fn deleted_at(&self, context: ContextId) -> LogIndex {
-        self.state().safeguards.requests.deletions.get(&context).map_or(LogIndex(0), |(entry, _)| *entry)
+    pub(in crate::cluster) fn deleted_at(&self, context: ContextId) -> LogIndex {
+        self.state().deleted_at(context).unwrap_or_default()
     }
 
     /// Returns the positions of the records that were stored before the event at `head`.

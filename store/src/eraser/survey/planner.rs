@@ -61,7 +61,7 @@ impl Planner {
             next: last.next(),
             schedule: state.timers.contexts.get(&context).cloned(),
             appended: state.contexts.get(&context).map_or(last, |known| known.appended),
-            deleted: state.safeguards.requests.deletions.get(&context).map(|(entry, _)| *entry),
+            deleted: state.deleted_at(context),
             renewed: state.contexts.contains_key(&ContextId::TIMERS).then(|| renewed.unwrap_or_default()),
         }
     }
