@@ -158,13 +158,6 @@ impl Cluster {
         drop(self.storage.other_readers.set(readers));
     }
 
-    /// Returns whether the log knows that this node's files have no erased bytes.
-    #[must_use]
-    pub fn is_swept(&self) -> bool {
-        let state = self.state();
-        state.storage.erasures.last().is_none_or(|erasure| !state.unswept(erasure).contains(&self.me()))
-    }
-
     /// Returns the bucket of the archive, unless this node must not use it.
     pub(crate) fn bucket(&self) -> io::Result<&Arc<dyn Bucket>> {
         let (state, own) = (self.state(), self.config.storage.bucket.as_ref());

@@ -123,12 +123,6 @@ pub struct Troubles {
 }
 
 impl Troubles {
-    /// Returns whether a node has ejected the worker with this instance number.
-    #[must_use]
-    pub fn ejects_worker(&self, instance: u32) -> bool {
-        self.nodes.values().any(|trouble| trouble.ejected_workers.contains(&instance))
-    }
-
     /// Returns the hung calls, each with its node.
     pub fn hung(&self) -> impl Iterator<Item = (NodeId, &Hung)> {
         self.nodes.iter().flat_map(|(node, trouble)| trouble.hung.iter().map(|call| (*node, call)))

@@ -149,3 +149,11 @@ async fn p10_erasures_are_refused_beyond_the_limit_of_rules() {
     }
     assert!(node.prepare_erasure("default", stream()).await.unwrap_err().message.contains("erasure_rules_max"));
 }
+
+impl crate::Cluster {
+    /// Returns whether the log knows that this node's files have no erased bytes.
+    fn is_swept(&self) -> bool {
+        let state = self.state();
+        state.storage.erasures.last().is_none_or(|erasure| !state.unswept(erasure).contains(&self.me()))
+    }
+}
