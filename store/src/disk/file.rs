@@ -7,7 +7,7 @@ use std::{
     os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     thread,
@@ -16,6 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use lru::LruCache;
+use parking_lot::Mutex;
 use rustix::{buffer::spare_capacity, fs::FlockOperation, io::Errno};
 
 use super::{Disk, Done, Op, Space, direct::DirectFile, job_queue::JobQueue, names::sync_name, platform};
@@ -296,7 +297,7 @@ impl Directory {
             Op::Write { file, offset, bytes } => self.change_file(&file)?.write_all_at(&bytes, offset),
             Op::Append { file, offset, parts } => self.append(&file, offset, &parts),
             Op::SyncData { file } => {
-                let direct = self.direct().as_ref().filter(|direct| direct.name == file).map(|it| it.file.clone());
+                let direct = self.direct.lock().as_ref().filter(|direct| direct.name == file).map(|it| it.file.clone());
                 direct.map_or_else(|| self.open_file(&file), Ok)?.sync_data()
             }
             Op::SyncDir { dir } => self.sync_dir(&dir),
@@ -336,7 +337,7 @@ impl Directory {
 
     /// Returns whether it has written the bytes.
     fn append_directly(&self, file: &str, offset: u64, parts: &[Bytes]) -> io::Result<bool> {
-        let mut last = self.direct();
+        let mut last = self.direct.lock();
         let mut direct = match last.take().filter(|direct| direct.ends_at(file, offset)) {
             Some(direct) => direct,
             None => match DirectFile::open(&self.path, file, &*self.open_file(file)?, offset) {
@@ -351,13 +352,9 @@ impl Directory {
         Ok(is_written)
     }
 
-    fn direct(&self) -> MutexGuard<'_, Option<DirectFile>> {
-        self.direct.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Opens a file to change it otherwise than by an append.
     fn change_file(&self, file: &str) -> io::Result<Arc<File>> {
-        self.direct().take_if(|direct| direct.name == file);
+        self.direct.lock().take_if(|direct| direct.name == file);
         self.open_file(file)
     }
 
@@ -369,13 +366,13 @@ impl Directory {
         if created.metadata()?.len() < preallocate {
             platform::preallocate(&created, preallocate)?;
         }
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).put(file.into(), Arc::new(created));
+        self.open.lock().put(file.into(), Arc::new(created));
         Ok(())
     }
 
     fn open_file(&self, file: &str) -> io::Result<Arc<File>> {
         // Locked throughout: a file that is replaced meanwhile must not enter the cache after it was closed.
-        let mut cached = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.open.lock();
         if let Some(opened) = cached.get(file) {
             return Ok(opened.clone());
         }
@@ -393,15 +390,15 @@ impl Directory {
 
     /// Closes a file if another program has given its name to another one, which has this metadata.
     fn close_if_replaced(&self, file: &str, named: &fs::Metadata) {
-        let opened = self.open.lock().unwrap_or_else(PoisonError::into_inner).peek(file).cloned();
+        let opened = self.open.lock().peek(file).cloned();
         if opened.is_some_and(|opened| opened.metadata().is_ok_and(|known| known.ino() != named.ino())) {
             self.close_file(file);
         }
     }
 
     fn close_file(&self, file: &str) {
-        self.direct().take_if(|direct| direct.name == file);
-        let closed = self.open.lock().unwrap_or_else(PoisonError::into_inner).pop(file);
+        self.direct.lock().take_if(|direct| direct.name == file);
+        let closed = self.open.lock().pop(file);
         // Without the lock, which the writer of the log needs: closing a removed file frees its blocks.
         drop(closed);
     }

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
         mpsc::{Receiver, Sender, TryRecvError, channel},
     },
@@ -40,7 +40,7 @@ fn poll(inbox: &Receiver<Job>, time: Duration) -> Option<Job> {
 
 /// Runs jobs one after the other. Dropping it waits for the last one.
 pub(super) struct JobQueue {
-    jobs: Option<Mutex<Sender<Job>>>,
+    jobs: Option<Sender<Job>>,
     thread: Option<JoinHandle<()>>,
     poll_micros: Arc<AtomicU64>,
 }
@@ -50,7 +50,7 @@ impl JobQueue {
         let ((jobs, inbox), poll_micros) = (channel::<Job>(), Arc::<AtomicU64>::default());
         let micros = poll_micros.clone();
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || run_all(&inbox, &micros))?;
-        Ok(Self { jobs: Some(Mutex::new(jobs)), thread: Some(thread), poll_micros })
+        Ok(Self { jobs: Some(jobs), thread: Some(thread), poll_micros })
     }
 
     /// Sets how long the thread polls for the next job before it sleeps.
@@ -61,7 +61,7 @@ impl JobQueue {
     pub(super) fn run(&self, job: Job) {
         let jobs = self.jobs.as_ref().expect("only `drop` takes the sender");
         // If the thread has panicked, the job is dropped, which its waiters notice.
-        let _ = jobs.lock().unwrap_or_else(std::sync::PoisonError::into_inner).send(job);
+        let _ = jobs.send(job);
     }
 }
 
