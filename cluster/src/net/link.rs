@@ -1,9 +1,9 @@
 //! A link: one connection over which one side sends requests and the other serves them, many at once.
 //!
-//! The connecting side holds a [`Link`]: [`Link::call`] sends a request and waits for its answer, [`Link::cast`]
-//! sends a message without an answer, and [`Link::open`] opens a stream of messages in both directions. The accepting
-//! side serves by a [`Service`] ([`serve`] for one connection, [`Server`] for all). A node that sends requests in the
-//! other direction opens its own link, so that two nodes full of each other's requests never wait for each other.
+//! The connecting side holds a [`Link`]: [`Link::call`] sends a request and waits for its answer, and [`Link::open`]
+//! opens a stream of messages in both directions. The accepting side serves by a [`Service`] ([`serve`] for one
+//! connection, [`Server`] for all). A node that sends requests in the other direction opens its own link, so that two
+//! nodes full of each other's requests never wait for each other.
 //!
 //! ```text
 //!  call ──► outbox ──► writer ═══ connection ═══► reader ──► handler ──► outbox ──► writer

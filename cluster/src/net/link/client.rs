@@ -123,15 +123,6 @@ impl Link {
         }
     }
 
-    /// Sends a message without an answer. Fails at once if the queue is full.
-    pub fn cast(&self, kind: Kind, payload: Bytes) -> Result<(), CallError> {
-        self.check_length(kind, &payload)?;
-        let room = self.shared().outbox.try_reserve(payload.len()).map_err(|LinkClosed| self.not_sent(kind))?;
-        let room = room.ok_or_else(|| self.full(kind, "link_queue_bytes_max"))?;
-        let message = Message { kind, role: Role::Cast, id: self.shared().next_id(), payload };
-        room.put(message).map_err(|LinkClosed| self.not_sent(kind))
-    }
-
     /// Opens a stream; `payload` is passed to the other side's handler. Both halves keep the link open.
     pub async fn open(&self, kind: Kind, payload: Bytes) -> Result<(StreamSender, StreamReceiver), CallError> {
         self.check_length(kind, &payload)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::{
     io::{AsyncWrite, AsyncWriteExt},
-    sync::{Semaphore, SemaphorePermit, TryAcquireError, mpsc},
+    sync::{Semaphore, SemaphorePermit, mpsc},
 };
 
 use super::{CloseReason, LINK_QUEUE_BYTES_MAX, MESSAGE_COST_MIN};
@@ -56,15 +56,6 @@ impl Outbox {
     pub(super) async fn reserve(&self, payload_bytes: usize) -> Result<Reservation<'_>, LinkClosed> {
         let room = self.room.acquire_many(cost(payload_bytes)).await.map_err(|_| LinkClosed)?;
         Ok(Reservation { outbox: self, room })
-    }
-
-    /// Reserves room if there is some now.
-    pub(super) fn try_reserve(&self, payload_bytes: usize) -> Result<Option<Reservation<'_>>, LinkClosed> {
-        match self.room.try_acquire_many(cost(payload_bytes)) {
-            Ok(room) => Ok(Some(Reservation { outbox: self, room })),
-            Err(TryAcquireError::NoPermits) => Ok(None),
-            Err(TryAcquireError::Closed) => Err(LinkClosed),
-        }
     }
 
     /// Queues a control message without room: a few bytes, one or two for each exchange that had room.

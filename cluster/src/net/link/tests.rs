@@ -197,14 +197,6 @@ async fn an_unknown_kind_is_refused_and_the_link_stays_open() {
     assert!(t.link.call(ECHO, Bytes::new(), SOON).await.is_ok());
 }
 
-#[tokio::test]
-async fn a_cast_arrives_and_its_answer_is_dropped() {
-    let t = pair();
-    t.link.cast(Kind(99), bytes("cast")).unwrap();
-    t.link.call(ECHO, bytes("call"), SOON).await.unwrap();
-    assert_eq!(*t.service.seen.lock(), [bytes("cast"), bytes("call")]);
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_call_that_times_out_drops_its_handler() {
     let t = pair();
@@ -234,7 +226,6 @@ async fn a_closed_link_fails_pending_calls_with_an_unknown_outcome() {
     }
     let error = t.link.call(ECHO, Bytes::new(), SOON).await.unwrap_err();
     assert!(matches!(error, CallError::NotSent { .. }) && !error.may_have_happened(), "{error}");
-    assert!(matches!(t.link.cast(ECHO, Bytes::new()), Err(CallError::NotSent { .. })));
     assert!(matches!(t.link.open(DOUBLE, Bytes::new()).await, Err(CallError::NotSent { .. })));
 }
 
@@ -327,13 +318,14 @@ async fn calls_over_the_limit_are_refused_by_the_caller() {
     assert_eq!(failed.iter().filter(over).count(), 1);
 }
 
-#[tokio::test]
-async fn a_full_queue_refuses_a_cast() {
+#[tokio::test(start_paused = true)]
+async fn a_full_queue_refuses_a_call() {
     let (link, _far) = half();
     let long = Bytes::from(vec![0; PAYLOAD_BYTES_MAX]);
-    let sent = (0..100).map_while(|_| link.cast(ECHO, long.clone()).ok()).count();
+    let answers = join_all((0..4).map(|_| link.call(ECHO, long.clone(), SOON))).await;
+    let sent = answers.iter().filter(|answer| matches!(answer, Err(CallError::TimedOut { .. }))).count();
     assert!((2..4).contains(&sent), "{sent}");
-    assert!(matches!(link.cast(ECHO, long), Err(CallError::Overloaded { limit: "link_queue_bytes_max", .. })));
+    assert!(matches!(answers[3], Err(CallError::Overloaded { limit: "link_queue_bytes_max", .. })));
 }
 
 #[tokio::test]
