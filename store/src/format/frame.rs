@@ -27,6 +27,8 @@ use evener_core::{
     },
 };
 
+use crate::encoding::payload::{u32_at, u64_at};
+
 /// Bytes before the payload.
 pub const FRAME_HEADER_BYTES: usize = 36;
 /// Bytes of the payload: an entry must fit one peer message and be held in memory.
@@ -242,14 +244,6 @@ fn checksum(location: FrameLocation, frame: &[u8]) -> u32 {
     head[8..16].copy_from_slice(&location.offset.to_le_bytes());
     head[16..].copy_from_slice(&frame[..4]);
     crc32c::crc32c_append(crc32c::crc32c(&head), &frame[8..])
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
-}
-
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
 #[cfg(test)]

@@ -16,7 +16,6 @@ use evener_core::{
         snapshot_context, snapshot_tag,
     },
     events::{
-        append::History,
         context,
         criteria::{Criteria, Criterion},
         event::EventContent,
@@ -29,7 +28,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{Planner, Selection, Snapshots, Survey, io_error};
 use crate::{
     encoding::{codec::EncodedEvent, payload::decode_entry},
-    events::{EventReader, history::HistorySearch, timer::from_record},
+    events::{EventReader, effects::position_of, timer::from_record},
 };
 
 /// How long after a record the entry that sets its timer is searched for, and the bytes that are read at a time.
@@ -94,7 +93,8 @@ impl Planner {
     /// `None` unless it is stored, or may be the event of a timer.
     pub fn timer_target(&self, reader: &EventReader, at: Position, id: Uuid) -> io::Result<Option<(Target, u64)>> {
         let selector = Selector::Position(at);
-        let moved = position_of(reader, self.context, id)?.map_or(Ok(None), |at| reader.get(self.context, at));
+        let moved = position_of(reader, self.context, id).map_err(io_error)?;
+        let moved = moved.map_or(Ok(None), |at| reader.get(self.context, at));
         let moved = moved.map_err(io_error)?.map(|it| it.event.given_id.unwrap_or_default());
         // Nothing tells whether an id that is not stored is that of a coming occurrence.
         let may_recur = !self.restores.is_empty() && moved.as_ref().is_none_or(|given| given.contains('@'));
@@ -240,7 +240,7 @@ impl Survey {
         let (index, of) = (&reader.index, context::of(&erasure.request.context));
         self.add_chunks(index, records(of, &plan.selector))?;
         for id in &events.ids {
-            let Some(at) = position_of(reader, of, *id)? else { continue };
+            let Some(at) = position_of(reader, of, *id).map_err(io_error)? else { continue };
             index.location(of, at)?.into_iter().for_each(|event| self.add_entry(event.index));
             let Some(stream) = reader.get(of, at).map_err(io_error)?.and_then(|it| it.event.stream) else { continue };
             let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(of)])).of_stream(&stream);
@@ -258,9 +258,4 @@ pub(super) fn records(of: ContextId, selector: &Selector) -> Selection {
     let tags = if let Selector::Tag(tag) = selector { vec![tag.clone()] } else { Vec::new() };
     let criteria = Criteria(vec![Criterion { types: vec![record::kind(of)], tags }]);
     Selection { criteria, ..Selection::by(ContextId::TIMERS, selector, Position(0)..Position(u64::MAX)) }
-}
-
-fn position_of(reader: &EventReader, context: ContextId, id: Uuid) -> io::Result<Option<Position>> {
-    let history = HistorySearch::of(context, reader, usize::MAX);
-    history.checked(history.event_id(context, id).map(|(position, _)| position)).map_err(io_error)
 }
