@@ -6,7 +6,6 @@ use std::sync::{
 use bytes::Bytes;
 use evener_core::common::id::{FeatureLevel, Incarnation};
 use futures::future::join_all;
-use parking_lot::Mutex;
 use proptest::prelude::*;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex},
@@ -33,7 +32,6 @@ const SOON: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct TestService {
     gate: Gate,
-    seen: Mutex<Vec<Bytes>>,
     running: Arc<AtomicUsize>,
 }
 
@@ -62,7 +60,6 @@ impl TestService {
 
 impl Service for TestService {
     fn handle(&self, kind: Kind, _: Arc<PeerIdentity>, payload: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
-        self.seen.lock().push(payload.clone());
         let (gate, counted) = (self.gate.0.clone(), self.counted());
         Box::pin(async move {
             let _counted = counted;
