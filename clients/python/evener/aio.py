@@ -29,8 +29,8 @@ from .transport.status import Failure
 from .typed import Types
 from .work import Handler, Reset, Sequencing, Wrap
 from .worker.declaration import Declaration
+from .worker.handlers import Handlers
 from .worker.handling import POLL_INTERVAL
-from .worker.program import Program
 from .worker.supervisor import Running, Worker
 
 log = logging.getLogger("evener")
@@ -216,11 +216,11 @@ class AsyncClient(Reader[AsyncReading]):
         is both logged and raised, because a server may await the task only at shutdown.
         """
         try:
-            program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
-            program.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
-            declaration = Declaration(self._blocking.admin, processor, create, program)
+            handlers = Handlers(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
+            handlers.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
+            declaration = Declaration(self._blocking.admin, processor, create, handlers)
             working = Worker(
-                self._servers, declaration, program, Loop(), self._load, database, worker, credits, concurrency
+                self._servers, declaration, handlers, Loop(), self._load, database, worker, credits, concurrency
             )
             await working.run_async(self._running)
         except Exception as error:

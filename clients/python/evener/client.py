@@ -28,8 +28,8 @@ from .transport.status import Failure
 from .typed import Types
 from .work import Handler, Reset, Sequencing, Wrap
 from .worker.declaration import Declaration
+from .worker.handlers import Handlers
 from .worker.handling import POLL_INTERVAL
-from .worker.program import Program
 from .worker.supervisor import Running, Worker
 
 
@@ -266,11 +266,11 @@ class Client(Reader[Reading]):
         `wrap` gets the argument of each call of a handler, and returns a context manager that surrounds the call inside
         its transaction. It sees the handler's exception, and cannot suppress it.
         """
-        program = Program(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
-        program.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
-        declaration = Declaration(self.admin, processor, create, program)
+        handlers = Handlers(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
+        handlers.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
+        declaration = Declaration(self.admin, processor, create, handlers)
         working = Worker(
-            self._servers, declaration, program, Threads(), self._load, database, worker, credits, concurrency, stop
+            self._servers, declaration, handlers, Threads(), self._load, database, worker, credits, concurrency, stop
         )
         working.run(self._running)
 

@@ -11,7 +11,7 @@ from ..error import EvenerError
 from ..servers import Server
 from ..typed import widened
 from ..values import to_json
-from .program import Program
+from .handlers import Handlers
 
 log = logging.getLogger("evener")
 
@@ -23,9 +23,9 @@ REQUEST_OPTIONS = ("dry_run", "operation", "reason", "remote", "timeout")
 class Declaration:
     """Creates a processor that is missing at the start. One that an operator deletes later stays deleted."""
 
-    def __init__(self, admin: Admin, name: str, create: Mapping[str, Any] | bool, program: Program):
-        options, implied = {} if isinstance(create, bool) else dict(create), program.declared()
-        for part in program.parts.values():
+    def __init__(self, admin: Admin, name: str, create: Mapping[str, Any] | bool, handlers: Handlers):
+        options, implied = {} if isinstance(create, bool) else dict(create), handlers.declared()
+        for part in handlers.parts.values():
             options = widened(options, part.classes)
             if options.get("criteria"):
                 options["criteria"] = [widened(item, part.classes) for item in options["criteria"]]

@@ -1,4 +1,4 @@
-"""Calling the program's functions for a node, and answering it."""
+"""Calling the worker's functions for a node, and answering it."""
 
 import asyncio
 import logging
@@ -36,7 +36,7 @@ from ..work import (
 from . import cause
 from .convoy import when_free
 from .django import DjangoConnections
-from .program import Part, Program
+from .handlers import Handlers, Part
 from .result import check_result
 from .state import Load, load_state
 from .wrapping import call_wrapped
@@ -101,9 +101,9 @@ class Handling:
     """The tasks of a worker, from all its connections."""
 
     def __init__(
-        self, program: Program, runtime: Runtime, load: Load, checkpoints: Checkpoints | None, stop: threading.Event
+        self, handlers: Handlers, runtime: Runtime, load: Load, checkpoints: Checkpoints | None, stop: threading.Event
     ):
-        self._program, self._runtime, self._load, self._checkpoints = program, runtime, load, checkpoints
+        self._handlers, self._runtime, self._load, self._checkpoints = handlers, runtime, load, checkpoints
         self._lock, self._stop = threading.Lock(), stop
         self._tasks: list[_Task] = []
         self._django = DjangoConnections(runtime)
@@ -132,7 +132,7 @@ class Handling:
         """Starts a hook of a replay."""
         name = "the hook after_replay" if hook.after else "the hook before_replay"
         task = _Task(stream, hook.number, name, Lease(), hook.segment, is_hook=True)
-        function = self._program.after_replay if hook.after else self._program.before_replay
+        function = self._handlers.after_replay if hook.after else self._handlers.before_replay
 
         async def run() -> None:
             reset = Reset(getattr(hook, "from"), hook.generation, hook.epoch, _context(hook))
@@ -155,7 +155,7 @@ class Handling:
 
         async def run() -> None:
             try:
-                part = self._program.part(asked.component)
+                part = self._handlers.part(asked.component)
                 async with self._django:
                     names = pb.SequenceNames(names=[await self._sequence_of(part, stored) for stored in asked.events])
             except BaseException as error:
@@ -239,7 +239,7 @@ class Handling:
 
     async def _handle(self, task: _Task, delivery: Any) -> Delivery | None:
         """Calls the handler, and returns its argument if it could emit."""
-        part, stored = self._program.part(delivery.component), [delivery.event, *delivery.following]
+        part, stored = self._handlers.part(delivery.component), [delivery.event, *delivery.following]
         if part.batch is None and delivery.following:
             task.is_shared = True
             task.name = f"the transaction of the events at positions {stored[0].position} to {stored[-1].position}"
@@ -247,7 +247,7 @@ class Handling:
         if part.aggregate is not None and delivery.replaying:
             return None
         for event in stored:
-            self._program.check_declared(part, event.event)
+            self._handlers.check_declared(part, event.event)
         try:
             events = [Event._of(event, part.classes) for event in stored if part.takes(event.event.type)]
         except EvenerError as undecodable:
@@ -293,10 +293,10 @@ class Handling:
 
         async def call(argument: Invocation, transaction: Any, flush: Flush | None) -> None:
             vars(argument).update(_lease=lease, transaction=transaction, processor=processor)
-            if self._program.wrap is None or function is None or task.is_hook:
+            if self._handlers.wrap is None or function is None or task.is_hook:
                 await handle(argument, flush)
             else:
-                await call_wrapped(self._program.wrap, argument, partial(handle, argument, flush), self._runtime)
+                await call_wrapped(self._handlers.wrap, argument, partial(handle, argument, flush), self._runtime)
             vars(argument).update(_has_ended=True)
             if transaction is not None and isinstance(argument, Delivery) and (argument.emitted or argument.timers):
                 raise SetAside(EMITS_WITH_DATABASE)
@@ -304,7 +304,7 @@ class Handling:
         if self._checkpoints is not None and message.HasField("save"):
             calls = [partial(call, argument) for argument in arguments]
             is_slow = await self._checkpoints.transact(processor, message.save, lease, calls, task.is_shared)
-            task.is_commit_bound = is_slow and self._program.could_share and isinstance(arguments[0], Delivery)
+            task.is_commit_bound = is_slow and self._handlers.could_share and isinstance(arguments[0], Delivery)
         else:
             for argument in arguments:
                 await call(argument, None, None)

@@ -21,8 +21,8 @@ from . import signals
 from .call import CHECK_INTERVAL
 from .connection import Connection
 from .declaration import Declaration
+from .handlers import Handlers
 from .handling import POLL_INTERVAL, Handling
-from .program import Program
 from .rows import ROW_CREDITS
 from .state import Load
 from .wrapping import check_wrap
@@ -46,7 +46,7 @@ class Worker:
         self,
         servers: Servers,
         declaration: Declaration,
-        program: Program,
+        handlers: Handlers,
         runtime: Runtime,
         load: Load,
         database: Database | None,
@@ -57,15 +57,15 @@ class Worker:
     ):
         if min(credits, concurrency) < 1:
             raise ValueError(f"`credits` is {credits} and `concurrency` is {concurrency}: both must be at least 1")
-        if program.has_managers and database is not None:
+        if handlers.has_managers and database is not None:
             raise TypeError(
                 "a processor cannot have both an `aggregate` and a `database`, because the log and the database do not "
                 "commit together; use a processor for each"
             )
-        if program.wrap is not None:
-            check_wrap(program.wrap, runtime)
-        parts, program.types = program.parts.values(), frozenset(declaration.types)
-        takes_rows = program.takes_rows and concurrency == 1 and database is None and credits >= CREDITS_FOR_ROWS_MIN
+        if handlers.wrap is not None:
+            check_wrap(handlers.wrap, runtime)
+        parts, handlers.types = handlers.parts.values(), frozenset(declaration.types)
+        takes_rows = handlers.takes_rows and concurrency == 1 and database is None and credits >= CREDITS_FOR_ROWS_MIN
         offer = pb.Offer(
             processor=declaration.name,
             types=declaration.types,
@@ -73,12 +73,12 @@ class Worker:
             concurrency=concurrency,
             row_credits=ROW_CREDITS if takes_rows else 0,
             checkpoint=database is not None,
-            shares_transactions=database is not None and program.shares_transactions,
-            hooks=program.has_hooks,
-            lacks_before_replay=program.before_replay is None,
-            own_streams=program.has_managers,
-            own_ranges=program.has_managers,
-            own_records=program.has_managers,
+            shares_transactions=database is not None and handlers.shares_transactions,
+            hooks=handlers.has_hooks,
+            lacks_before_replay=handlers.before_replay is None,
+            own_streams=handlers.has_managers,
+            own_ranges=handlers.has_managers,
+            own_records=handlers.has_managers,
             own_states={it.name: AggregateType.of(it.aggregate).snapshot or "" for it in parts if it.aggregate},
             batches={part.name: part.batch for part in parts if part.batch is not None},
             functions={part.name: part.function_name for part in parts if part.function is not None},
@@ -92,8 +92,8 @@ class Worker:
         self._checkpoints = None
         if database is not None:
             driver = driver_of(database, runtime)
-            self._checkpoints = Checkpoints(driver, runtime, isolates_calls=program.shares_transactions)
-        self._handling = Handling(program, runtime, load, self._checkpoints, self._stop)
+            self._checkpoints = Checkpoints(driver, runtime, isolates_calls=handlers.shares_transactions)
+        self._handling = Handling(handlers, runtime, load, self._checkpoints, self._stop)
         self._connections = [Connection(server, servers, offer, declaration, self._handling) for server in servers.all]
 
     def run(self, running: Running) -> None:

@@ -9,7 +9,7 @@ import { PORT_HINT, unanswered } from "../error.js";
 import type * as pb from "../messages.js";
 import type { Server } from "../server.js";
 import type { Servers } from "../servers.js";
-import type { Program } from "./program.js";
+import type { Dispatcher } from "./dispatcher.js";
 import { WorkCall } from "./relay.js";
 import { type Host, Rows } from "./rows.js";
 import { type Send, Task } from "./task.js";
@@ -24,7 +24,7 @@ const LOSS_HINT = "check the node and the network, and that nothing blocks the e
 export interface Worker {
   servers: Servers;
   creation: Creation;
-  program: Program;
+  dispatcher: Dispatcher;
   offer: pb.Offer;
   stop: AbortSignal;
 }
@@ -119,7 +119,7 @@ class Connection implements Host {
   }
 
   handle(task: Task, delivery: pb.Delivery): Promise<pb.Answer> {
-    return this.worker.program.handle(task, delivery, this.processor);
+    return this.worker.dispatcher.handle(task, delivery, this.processor);
   }
 
   answer(delivery: number, answer: pb.Answer, mayWait = false): void {
@@ -130,7 +130,7 @@ class Connection implements Host {
   }
 
   track(request: Promise<unknown>): void {
-    this.worker.program.track(request);
+    this.worker.dispatcher.track(request);
   }
 
   private readonly offer = (): void => {
@@ -142,7 +142,8 @@ class Connection implements Host {
   };
 
   private readonly receive = (response: pb.WorkResponse, waited: number): void => {
-    const [{ accepted, delivery, hook, cancel, claim, name }, { processor, worker: { program } }] = [response, this];
+    const { accepted, delivery, hook, cancel, claim, name } = response;
+    const { processor, worker: { dispatcher } } = this;
     this.checksLeft = SILENCE_MAX;
     if (delivery?.ownState) this.withState.set(delivery.delivery ?? 0, delivery);
     if (accepted) {
@@ -160,13 +161,14 @@ class Connection implements Host {
       this.withState.forEach((waiting) => (waiting.ownState = undefined));
     } else if (hook) {
       const task = this.begin({ delivery: hook.number }, 0);
-      this.start(task, program.runHook(task, hook, processor));
+      this.start(task, dispatcher.runHook(task, hook, processor));
     } else if (cancel) {
       this.tasks.get(cancel.delivery ?? 0)?.cancel(cancel.reason || "the node has cancelled the delivery");
     } else if (claim) {
-      program.track(program.claim(claim, processor).then((parts) => parts.forEach((tables) => this.send({ tables }))));
+      const claimed = dispatcher.claim(claim, processor);
+      dispatcher.track(claimed.then((parts) => parts.forEach((tables) => this.send({ tables }))));
     } else if (name) {
-      this.send({ names: program.nameSequences(name) });
+      this.send({ names: dispatcher.nameSequences(name) });
     } else {
       this.send({});
     }

@@ -12,7 +12,7 @@ import type { Timer } from "../timer.js";
 import type { Handlers, WorkerOptions } from "../work.js";
 import { deepenTraces, wellFormed } from "./cause.js";
 import { stayConnected } from "./connection.js";
-import { Program } from "./program.js";
+import { Dispatcher } from "./dispatcher.js";
 import { ROW_CREDITS } from "./rows.js";
 import { stopAtSignal } from "./signals.js";
 
@@ -28,13 +28,14 @@ export async function work(
   codec: Codec,
 ): Promise<void> {
   const { credits = CREDITS, concurrency = 1, signal } = options;
-  const program = new Program(handlers, options, codec);
+  const dispatcher = new Dispatcher(handlers, options, codec);
   const worker = wellFormed(options.worker || process.env.EVENER_WORKER || `${hostname()}:${process.pid}`);
   const identity = { processor: creation.offered, types: creation.types, worker, instance: randomInt(1, 2 ** 32) };
   // A worker that lowers `credits` may block the event loop, and events that wait in it would be late.
-  const takesRows = concurrency === 1 && credits >= CREDITS && !program.abilities.checkpoint && !program.hasBatches;
+  const takesRows =
+    concurrency === 1 && credits >= CREDITS && !dispatcher.abilities.checkpoint && !dispatcher.hasBatches;
   const limits = { credits, concurrency, rowCredits: takesRows ? ROW_CREDITS : undefined };
-  const offer = { ...identity, ...program.abilities, ...limits, heartbeats: true, cancels: true };
+  const offer = { ...identity, ...dispatcher.abilities, ...limits, heartbeats: true, cancels: true };
   const stop = new AbortController();
   const abort = () => stop.abort();
   signal?.addEventListener("abort", abort);
@@ -46,9 +47,9 @@ export async function work(
     errors.push(error);
     stop.abort();
   };
-  const shared = { servers, creation, program, offer, stop: stop.signal };
+  const shared = { servers, creation, dispatcher, offer, stop: stop.signal };
   await Promise.all(servers.all.map((server) => stayConnected(server, shared).catch(fail)));
-  await program.close();
+  await dispatcher.close();
   // Otherwise a loop around a worker that stops at once would starve the event loop.
   await nextTurn();
   for (const cleanup of cleanups) cleanup();

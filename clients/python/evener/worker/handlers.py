@@ -1,4 +1,4 @@
-"""The functions of a program, checked and prepared for its worker."""
+"""The handlers and hooks of a worker, checked and prepared."""
 
 from collections.abc import Callable
 from typing import Any
@@ -51,7 +51,7 @@ class Part:
         return not self.types or kind in self.types
 
 
-class Program:
+class Handlers:
     """The handlers and hooks of one processor."""
 
     def __init__(
@@ -92,7 +92,7 @@ class Program:
         self.shares_transactions, self.could_share = may_share and shared, may_share and not shared
 
     def part(self, name: str) -> Part:
-        """Returns the handler of a component. A program without components handles the events of all."""
+        """Returns the handler of a component. A worker without components handles the events of all."""
         if (part := self.parts.get(name) or self.parts.get("")) is not None:
             return part
         if not name and len(self.parts) == 1:

@@ -1,4 +1,4 @@
-/** The functions of a program, and how each request of a node calls them. */
+/** The functions of a worker, and how each request of a node calls them. */
 
 import { setMaxListeners } from "node:events";
 
@@ -26,7 +26,7 @@ const BATCH_EVENTS_MAX = 256;
 type Handler = EventHandler<StoredEvent, NewEvent | Timer> | BatchHandler;
 type AllHandlers = Handlers<StoredEvent, NewEvent | Timer>;
 
-export class Program {
+export class Dispatcher {
   /** The part of the offer that follows from the functions. */
   readonly abilities: pb.Offer;
   readonly hasBatches: boolean;
@@ -176,7 +176,7 @@ export class Program {
     return result;
   }
 
-  /** Returns whether a component could share transactions, and the program has neither asked for nor refused that. */
+  /** Returns whether a component could share transactions, and the worker has neither asked for nor refused that. */
   private couldShare(component?: string): boolean {
     const { shareTransactions, transactionPerEvent } = this.options;
     return shareTransactions === undefined && !transactionPerEvent && typeof this.handlerOf(component) === "function";
