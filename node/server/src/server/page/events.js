@@ -15,7 +15,7 @@ import { PAGE_ROWS, pager, table } from './table.js';
 const PREVIEW_CHARACTERS = 160;
 /** Longer types wrap, so that the other columns stay in view. */
 const TYPE_CHARACTERS_MAX = 24;
-/** The marks of dead letters expire, because one letter may replace another without a change in the counts. */
+/** The marks of dead letters expire, because one of them may replace another without a change in the counts. */
 const MARKS_AGE_MS_MAX = 15_000;
 
 /** The parameters of a read that are times, with their labels. */
@@ -81,7 +81,7 @@ async function setAside({ cluster, processors }, context, events) {
 }
 
 /** @param {Handling} handling */
-const letterMark = ({ processor: name, sequence, component }) => h('p', {},
+const deadLetterMark = ({ processor: name, sequence, component }) => h('p', {},
   badge('warning', 'set aside'), ' by ', link(href('letter', { name, sequence, component }), joined(name, component)));
 
 /** @type {import('./session.js').View} */
@@ -152,7 +152,7 @@ function results(events, aside, { context, stream, order, from, to, time_since, 
       rows.some((it) => it.type.length > TYPE_CHARACTERS_MAX)
         ? ['Type', ({ type }) => h('div.clamp', { title: type }, type), 'long'] : ['Type', (it) => it.type],
       stream ? ['Revision', (it) => it.revision, 'number'] : ['Stream', (it) => streamCell(context, it.stream), 'long'],
-      marks.size > 0 && ['Dead letter', (it) => marks.get(it.position)?.map(letterMark), 'long'],
+      marks.size > 0 && ['Dead letter', (it) => marks.get(it.position)?.map(deadLetterMark), 'long'],
       rows.some((it) => it.tags) && ['Tags', (it) => tagLinks(context, it)],
       ['Data', (it) => (it.data_erased ? badge('idle', 'erased') : h('code.clamp', {}, preview(it))), 'text'],
     ]),

@@ -4,14 +4,14 @@
 import { actorsView } from './actors.js';
 import { ApiError, messageOf } from './api.js';
 import { clusterView } from './cluster.js';
+import { deadLetterView } from './dead-letter.js';
+import { deadLettersView } from './dead-letters.js';
 import { h, render } from './dom.js';
 import { erasuresView } from './erasures.js';
 import { eventView } from './event.js';
 import { eventsView } from './events.js';
 import { findView } from './find.js';
 import { clock, joined } from './format.js';
-import { letterView } from './letter.js';
-import { lettersView } from './letters.js';
 import { loginForm } from './login.js';
 import { namesView } from './names.js';
 import { overviewView, processorsView } from './overview.js';
@@ -25,9 +25,9 @@ import { timersView } from './timers.js';
 
 const VIEWS = new Map(Object.entries({
   erasures: erasuresView, timers: timersView, streams: namesView('streams'), types: namesView('types'),
-  timeline: timelineView,
-  overview: overviewView, processors: processorsView, processor: processorView, letters: lettersView,
-  letter: letterView, events: eventsView, event: eventView, actors: actorsView, cluster: clusterView, find: findView,
+  timeline: timelineView, find: findView,
+  overview: overviewView, processors: processorsView, processor: processorView, letters: deadLettersView,
+  letter: deadLetterView, events: eventsView, event: eventView, actors: actorsView, cluster: clusterView,
 }));
 
 /** The views with the contents of events. They are not kept without a node, which alone knows what has been erased. */

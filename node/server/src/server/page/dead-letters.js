@@ -5,9 +5,9 @@
 /** @import { DeadLetter } from './types.js' */
 import { get, processorPath } from './api.js';
 import { changeButton } from './change.js';
+import { deadLetterBadge, deadLetterChange, deadLetterName, nextAttempt, selectorOf } from './dead-letter.js';
 import { h, redraw } from './dom.js';
 import { firstLine, joined, matches, number, plural } from './format.js';
-import { letterBadge, letterChange, letterName, nextAttempt, selectorOf } from './letter.js';
 import { button, card, empty, heading, link, muted, processorLink, searchBox, tabs } from './parts.js';
 import { here, href } from './route.js';
 import { may } from './session.js';
@@ -25,30 +25,30 @@ const checked = new Set();
 addEventListener('hashchange', () => checked.clear());
 
 /** @type {View} */
-export async function lettersView({ caller, overview, params }) {
+export async function deadLettersView({ caller, overview, params }) {
   const affected = overview.processors.filter((it) => it.set_aside.sequences && may(caller, 'read', it.name));
   const name = params.name ?? affected[0]?.name;
   if (!name) return () => [heading('Dead letters'), card('Sequences', null, empty('Nothing is set aside.'))];
   // Otherwise the view would switch when another processor becomes the worst.
   if (!params.name) location.replace(here({ name }));
   /** @type {DeadLetter[]} */
-  const letters = await get(`${processorPath(name)}/dead-letters`);
-  const groups = byCause(letters);
-  const mayChange = may(caller, 'operate', name) && letters.length > 0;
+  const deadLetters = await get(`${processorPath(name)}/dead-letters`);
+  const groups = byCause(deadLetters);
+  const mayChange = may(caller, 'operate', name) && deadLetters.length > 0;
   return (page) => [
     heading('Dead letters', muted(['of ', processorLink(name)]), mayChange
-      && changeButton(letterChange('Retry', name, `all sequences of ${name}`, [{ all: true }]), 'Retry all')),
+      && changeButton(deadLetterChange('Retry', name, `all sequences of ${name}`, [{ all: true }]), 'Retry all')),
     affected.some((it) => it.name !== name) && tabs(affected.map((it) =>
       [`${it.name} (${number(it.set_aside.sequences)})`, href('letters', { name: it.name }), it.name === name])),
-    letters.length > 0 && card('Causes', page.params.cause && link(here({ cause: null }), 'Show all causes'),
+    deadLetters.length > 0 && card('Causes', page.params.cause && link(here({ cause: null }), 'Show all causes'),
       paged([...groups], (rows) => table(rows, ([cause]) => cause, [
         ['Cause', ([cause, all]) =>
           h('a', { href: here({ name, cause }), 'aria-current': cause === page.params.cause }, shared(all)), 'text'],
         ['Sequences', ([, all]) => number(all.length), 'number'],
         ['Events', ([, all]) => number(all.reduce((sum, it) => sum + it.count, 0)), 'number'],
-        mayChange && ['Action', ([, all]) => retryGroup(name, all, letters), 'number'],
+        mayChange && ['Action', ([, all]) => retryGroup(name, all, deadLetters), 'number'],
       ]), CAUSE_ROWS, 'causes')),
-    sequencesCard(page, name, page.params.cause ? groups.get(page.params.cause) ?? [] : letters, mayChange),
+    sequencesCard(page, name, page.params.cause ? groups.get(page.params.cause) ?? [] : deadLetters, mayChange),
   ];
 }
 
@@ -57,15 +57,15 @@ const words = (cause) => firstLine(cause).split(/([\w-]+)/);
 
 /**
  * Groups sequences whose causes differ only in words with digits, the largest group first.
- * @param {DeadLetter[]} letters
+ * @param {DeadLetter[]} deadLetters
  */
-function byCause(letters) {
+function byCause(deadLetters) {
   /** @type {Map<string, DeadLetter[]>} */
   const groups = new Map();
-  for (const letter of letters) {
-    const pattern = words(letter.cause).map((word) => (/\d/.test(word) ? WILDCARD : word)).join('');
+  for (const deadLetter of deadLetters) {
+    const pattern = words(deadLetter.cause).map((word) => (/\d/.test(word) ? WILDCARD : word)).join('');
     if (!groups.has(pattern)) groups.set(pattern, []);
-    groups.get(pattern)?.push(letter);
+    groups.get(pattern)?.push(deadLetter);
   }
   return new Map([...groups].sort(([, a], [, b]) => b.length - a.length));
 }
@@ -79,18 +79,18 @@ const shared = (group) => group.map((it) => words(it.cause))
 
 /**
  * The API selects causes by a substring. If none selects just this group, its sequences are retried by name.
- * @type {(name: string, group: DeadLetter[], letters: DeadLetter[]) => Content}
+ * @type {(name: string, group: DeadLetter[], deadLetters: DeadLetter[]) => Content}
  */
-function retryGroup(name, group, letters) {
+function retryGroup(name, group, deadLetters) {
   const cause = shared(group).split(WILDCARD).reduce((a, b) => (a.length < b.length ? b : a));
-  const isExact = cause.trim() && letters.filter((it) => it.cause.includes(cause)).length === group.length;
+  const isExact = cause.trim() && deadLetters.filter((it) => it.cause.includes(cause)).length === group.length;
   const selectors = isExact ? [{ cause }] : group.map(selectorOf);
-  return changeButton(letterChange('Retry', name, `${plural(group.length, 'sequence')} of ${name}`, selectors));
+  return changeButton(deadLetterChange('Retry', name, `${plural(group.length, 'sequence')} of ${name}`, selectors));
 }
 
-/** @type {(page: Page, name: string, letters: DeadLetter[], mayChange: boolean) => Content} */
-function sequencesCard({ params }, name, letters, mayChange) {
-  const found = letters.filter((it) => matches(params.search, letterName(it), it.cause, it.letters[0].type));
+/** @type {(page: Page, name: string, deadLetters: DeadLetter[], mayChange: boolean) => Content} */
+function sequencesCard({ params }, name, deadLetters, mayChange) {
+  const found = deadLetters.filter((it) => matches(params.search, deadLetterName(it), it.cause, it.letters[0].type));
   /** @param {DeadLetter} it */
   const url = (it) => href('letter', { name, sequence: it.sequence, component: it.component?.name });
   /** @type {(rows: DeadLetter[], isOn: boolean) => void} */
@@ -100,7 +100,7 @@ function sequencesCard({ params }, name, letters, mayChange) {
   };
   /** @param {DeadLetter} it */
   const checkbox = (it) => h('input', {
-    type: 'checkbox', 'aria-label': `Select ${letterName(it)}`, checked: checked.has(url(it)),
+    type: 'checkbox', 'aria-label': `Select ${deadLetterName(it)}`, checked: checked.has(url(it)),
     onchange: () => check([it], !checked.has(url(it))),
   });
   /** @param {DeadLetter[]} rows */
@@ -109,15 +109,16 @@ function sequencesCard({ params }, name, letters, mayChange) {
     const subject = `${plural(chosen.length, 'sequence')} of ${name}`;
     return h('div.toolbar', {},
       button(chosen.length ? 'Select none' : 'Select this page', () => check(rows, !chosen.length)),
-      chosen.length > 0 && /** @type {const} */ (['Retry', 'Drop'])
-        .map((verb) => changeButton(letterChange(verb, name, subject, chosen), `${verb} ${chosen.length} selected`)));
+      chosen.length > 0 && /** @type {const} */ (['Retry', 'Drop']).map((verb) =>
+        changeButton(deadLetterChange(verb, name, subject, chosen), `${verb} ${chosen.length} selected`)));
   };
-  const none = empty(letters.length || params.cause ? 'No sequence matches.' : 'Nothing is set aside.');
+  const none = empty(deadLetters.length || params.cause ? 'No sequence matches.' : 'Nothing is set aside.');
   return card('Sequences', searchBox('Search sequence, cause or type'), !found.length ? none : paged(found, (rows) => [
     mayChange && toolbar(rows),
     table(rows, url, [
-      ['Sequence', (it) => h('span.inline', {}, mayChange && checkbox(it), link(url(it), letterName(it))), 'name long'],
-      ['State', letterBadge],
+      ['Sequence', (it) =>
+        h('span.inline', {}, mayChange && checkbox(it), link(url(it), deadLetterName(it))), 'name long'],
+      ['State', deadLetterBadge],
       ['Failing event', ({ letters: [first] }) => joined(first.type, number(first.position), first.edited && 'edited')],
       ['Events', (it) => number(it.count), 'number'],
       ['Attempts', (it) => it.letters[0].attempts, 'number'],

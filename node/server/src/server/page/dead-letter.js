@@ -21,10 +21,10 @@ const ABOUT = {
 };
 
 /** @param {DeadLetter} it */
-export const letterName = (it) => joined(it.unnamed ?? it.sequence, it.component?.name);
+export const deadLetterName = (it) => joined(it.unnamed ?? it.sequence, it.component?.name);
 
 /** @param {DeadLetter} it */
-export const letterBadge = (it) => (it.state === 'dead' ? badge('critical', 'dead') : badge('warning', 'retrying'));
+export const deadLetterBadge = (it) => (it.state === 'dead' ? badge('critical', 'dead') : badge('warning', 'retrying'));
 
 /** @param {DeadLetter} it */
 export const nextAttempt = (it) => joined(it.retry_at && due(it.retry_at), it.lent_to && `lent to ${it.lent_to}`);
@@ -33,7 +33,7 @@ export const nextAttempt = (it) => joined(it.retry_at && due(it.retry_at), it.le
 export const selectorOf = (it) => ({ sequence: it.sequence, component: it.component?.number });
 
 /** @type {(verb: keyof typeof ABOUT, name: string, subject: string, bodies: object[]) => Change} */
-export const letterChange = (verb, name, subject, bodies) => ({
+export const deadLetterChange = (verb, name, subject, bodies) => ({
   verb, subject, about: ABOUT[verb], destroys: verb === 'Skip' || verb === 'Drop', bodies: () => bodies,
   path: `${processorPath(name)}/dead-letters/${verb.toLowerCase()}`,
 });
@@ -46,32 +46,34 @@ async function find(name, sequence, component) {
 }
 
 /** @type {import('./session.js').View} */
-export async function letterView({ caller, params: { name = '', sequence = '', component } }) {
+export async function deadLetterView({ caller, params: { name = '', sequence = '', component } }) {
   /** @type {[DeadLetter | undefined, Processor]} */
-  const [letter, { definition: { context } }] = await Promise.all([
+  const [deadLetter, { definition: { context } }] = await Promise.all([
     find(name, sequence, component), get(processorPath(name)),
   ]);
   const back = muted(['in the ', link(href('letters', { name }), `dead letters of ${name}`)]);
-  if (!letter) return () => [heading(sequence || 'Sequence', back), notice('ok', 'This sequence is not set aside.')];
-  const [first] = letter.letters;
+  if (!deadLetter) {
+    return () => [heading(sequence || 'Sequence', back), notice('ok', 'This sequence is not set aside.')];
+  }
+  const [first] = deadLetter.letters;
   const received = first.edited ?? await readEvent(context, first.position);
   const [mayChange, mayAppend] = ['operate', 'append'].map((role) => may(caller, role, name));
-  const trace = letter.cause.trim().slice(firstLine(letter.cause).length).replace(/^[\r\n]+/, '');
+  const trace = deadLetter.cause.trim().slice(firstLine(deadLetter.cause).length).replace(/^[\r\n]+/, '');
   return () => [
-    heading(letterName(letter), [letterBadge(letter), back], mayChange && verbs(name, letter)),
-    notice('warning', h('p.verbatim', {}, firstLine(letter.cause)), muted(nextAttempt(letter))),
+    heading(deadLetterName(deadLetter), [deadLetterBadge(deadLetter), back], mayChange && verbs(name, deadLetter)),
+    notice('warning', h('p.verbatim', {}, firstLine(deadLetter.cause)), muted(nextAttempt(deadLetter))),
     trace && card('Stack trace', null, h('pre', {}, trace)),
     received && card('Payload that handlers receive',
-      [first.edited && badge('idle', 'edited'), mayChange && mayAppend && edits(name, context, letter, received)],
+      [first.edited && badge('idle', 'edited'), mayChange && mayAppend && edits(name, context, deadLetter, received)],
       payload(received)),
-    letter.attempts && card('Latest attempts', null, table(letter.attempts.toReversed(), (it) => it.failed_at, [
+    deadLetter.attempts && card('Latest attempts', null, table(deadLetter.attempts.toReversed(), (it) => it.failed_at, [
       ['Attempt', (it) => it.number],
       ['Failed', (it) => dateTime(it.failed_at)],
       ['Node', (it) => it.node],
       ['Cause', (it) => firstLine(it.cause), 'text'],
     ])),
-    card('Waiting events', muted(plural(letter.count, 'event')),
-      paged(letter.letters, (rows) => table(rows, (it) => it.position, [
+    card('Waiting events', muted(plural(deadLetter.count, 'event')),
+      paged(deadLetter.letters, (rows) => table(rows, (it) => it.position, [
         ['Position', ({ position }) => link(href('event', { context, position }), number(position)), 'name'],
         ['Type', (it) => it.type],
         ['Attempts', (it) => it.attempts, 'number'],
@@ -81,7 +83,7 @@ export async function letterView({ caller, params: { name = '', sequence = '', c
 
 /**
  * Returns a check that the failing event and its payload are still those on the page.
- * @type {(name: string, letter: DeadLetter) => () => Promise<void>}
+ * @type {(name: string, deadLetter: DeadLetter) => () => Promise<void>}
  */
 const isAsShown = (name, { sequence, component, letters: [{ position, edited }] }) => async () => {
   const now = (await find(name, sequence, component?.name))?.letters[0];
@@ -91,25 +93,26 @@ const isAsShown = (name, { sequence, component, letters: [{ position, edited }] 
   }
 };
 
-/** @type {(name: string, letter: DeadLetter) => Content} */
-function verbs(name, letter) {
-  const [subject, selectors, { position }] = [letterName(letter), [selectorOf(letter)], letter.letters[0]];
-  const check = isAsShown(name, letter);
+/** @type {(name: string, deadLetter: DeadLetter) => Content} */
+function verbs(name, deadLetter) {
+  const [subject, selectors] = [deadLetterName(deadLetter), [selectorOf(deadLetter)]];
+  const { position } = deadLetter.letters[0];
+  const check = isAsShown(name, deadLetter);
   return [
-    changeButton(letterChange('Retry', name, subject, selectors)),
-    changeButton({ ...letterChange('Skip', name, `event ${position} of ${subject}`, selectors), check }),
-    changeButton(letterChange('Drop', name, subject, selectors)),
+    changeButton(deadLetterChange('Retry', name, subject, selectors)),
+    changeButton({ ...deadLetterChange('Skip', name, `event ${position} of ${subject}`, selectors), check }),
+    changeButton(deadLetterChange('Drop', name, subject, selectors)),
   ];
 }
 
-/** @type {(name: string, context: string | undefined, letter: DeadLetter, received: Payload) => Content} */
-function edits(name, context, letter, { data, data_base64, data_erased }) {
+/** @type {(name: string, context: string | undefined, deadLetter: DeadLetter, received: Payload) => Content} */
+function edits(name, context, deadLetter, { data, data_base64, data_erased }) {
   if (data_base64 || !KEEPS_NUMBERS) return muted(prose('Edit it with `evener dead-letter edit`'));
-  const { position, edited } = letter.letters[0];
-  const selector = { ...selectorOf(letter), position };
+  const { position, edited } = deadLetter.letters[0];
+  const selector = { ...selectorOf(deadLetter), position };
   const change = {
-    ...letterChange('Edit', name, `the payload of event ${position}`, [{ ...selector, original: true }]),
-    check: isAsShown(name, letter),
+    ...deadLetterChange('Edit', name, `the payload of event ${position}`, [{ ...selector, original: true }]),
+    check: isAsShown(name, deadLetter),
   };
   const editor = { name: 'json', rows: 10, spellcheck: 'false', value: JSON.stringify(data, null, 2) };
   return [
