@@ -56,9 +56,7 @@ export class Reading<Data = any, Item = StoredEvent<Data>> implements AsyncItera
   }
 
   /** Returns all events. */
-  async all(): Promise<Item[]> {
-    const events: Item[] = [];
-    for await (const event of this) events.push(event);
-    return events;
+  all(): Promise<Item[]> {
+    return Array.fromAsync(this);
   }
 }

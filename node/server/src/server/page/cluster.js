@@ -61,12 +61,4 @@ export const workersCard = (overview, workers) => workers.length > 0 && card('Co
  * Groups connections by their worker.
  * @param {Worker[]} connections
  */
-function byWorker(connections) {
-  /** @type {Map<string, Worker[]>} */
-  const groups = new Map();
-  for (const connection of connections) {
-    const key = `${connection.processor} ${connection.name}`;
-    groups.set(key, [...groups.get(key) ?? [], connection]);
-  }
-  return [...groups];
-}
+const byWorker = (connections) => [...Map.groupBy(connections, (it) => `${it.processor} ${it.name}`)];

@@ -60,13 +60,8 @@ const words = (cause) => firstLine(cause).split(/([\w-]+)/);
  * @param {DeadLetter[]} deadLetters
  */
 function byCause(deadLetters) {
-  /** @type {Map<string, DeadLetter[]>} */
-  const groups = new Map();
-  for (const deadLetter of deadLetters) {
-    const pattern = words(deadLetter.cause).map((word) => (/\d/.test(word) ? WILDCARD : word)).join('');
-    if (!groups.has(pattern)) groups.set(pattern, []);
-    groups.get(pattern)?.push(deadLetter);
-  }
+  const groups = Map.groupBy(deadLetters, (it) =>
+    words(it.cause).map((word) => (/\d/.test(word) ? WILDCARD : word)).join(''));
   return new Map([...groups].sort(([, a], [, b]) => b.length - a.length));
 }
 
