@@ -37,7 +37,7 @@ impl Answer<FindEvent> for Engine {
         read::read(self, &Read { context, limit: Some(0), ..Read::default() }, PageSize::SMALL).await?;
         let stores = Vec::from_iter(self.cluster().state().sources_of(context).filter(|_| before.is_none()));
         let types = if source.is_none() && stores == [context] { self.some_types(context).await } else { Vec::new() };
-        let search = self.cluster().search(SearchPhase::Start, move |events| -> Result<_, ReadError> {
+        let search = self.search_events(SearchPhase::Start, move |events| {
             let (mut positions, mut rest) = (Vec::new(), None);
             for own in stores {
                 let found = match &source {
@@ -59,7 +59,7 @@ impl Answer<FindEvent> for Engine {
             positions.dedup();
             Ok(FoundEvents { positions, before: rest })
         });
-        search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)
+        search.await
     }
 }
 

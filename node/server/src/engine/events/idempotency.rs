@@ -6,10 +6,9 @@ use evener_api::internal::{
 };
 use evener_cluster::SearchPhase;
 use evener_core::common::id::ContextId;
-use evener_store::events::{Query, ReadError};
+use evener_store::events::Query;
 use uuid::Uuid;
 
-use super::read;
 use crate::{
     api::{FindDecision, FoundDecision},
     engine::local::Engine,
@@ -35,7 +34,7 @@ impl Engine {
         let context = context_of(request.context.as_ref());
         let ids = decision_request_ids(request).map(|id| self.cluster().own_record_id(context, id, 0));
         let keys = self.cluster().key_space(context);
-        let search = self.cluster().search(SearchPhase::Continue, move |events| -> Result<_, ReadError> {
+        let search = self.search_events(SearchPhase::Continue, move |events| {
             let by_id = || ids.into_iter().find_map(|id| events.with_id(ContextId::TIMERS, id).transpose()).transpose();
             // The stub of a lost record has another id, but the index knows its tags.
             let mut matching = Vec::new();
@@ -49,7 +48,7 @@ impl Engine {
             }
             Ok((by_id()?, matching))
         });
-        match search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)? {
+        match search.await? {
             (Some(record), _) => compare_with_timer(request, &record.event.source)?,
             (None, tags) if tags.is_empty() => return Ok(false),
             (None, tags) => {
@@ -64,7 +63,7 @@ impl Engine {
         let contexts: Vec<ContextId> = self
             .cluster()
             .with_state(|state, _| state.contexts.keys().copied().filter(|it| !state.is_merged(*it)).collect());
-        let search = self.cluster().search(SearchPhase::Continue, move |events| -> Result<_, ReadError> {
+        let search = self.search_events(SearchPhase::Continue, move |events| {
             for context in contexts {
                 if events.with_id(context, id)?.is_some_and(|stored| stored.event.tags.contains(&tag)) {
                     return Ok(true);
@@ -72,6 +71,6 @@ impl Engine {
             }
             Ok(false)
         });
-        search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)
+        search.await
     }
 }

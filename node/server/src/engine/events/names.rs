@@ -19,7 +19,6 @@ use evener_core::{
 };
 use evener_store::{EventReader, Stored, events::ReadError};
 
-use super::read;
 use crate::{
     api::{Change, DeadLetter, What},
     engine::local::Engine,
@@ -137,8 +136,7 @@ impl Engine {
     ) -> Result<(), ApiError> {
         if stored.event.is_erased() {
             let shown = stored.clone();
-            let found = self.cluster().search(SearchPhase::Continue, move |it| stored_stub(it, context, &shown)).await;
-            let found = found.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
+            let found = self.search_events(SearchPhase::Continue, move |it| stored_stub(it, context, &shown)).await?;
             found.into_iter().for_each(|event| stored.event = event);
         }
         Ok(())

@@ -32,6 +32,7 @@ pub(in crate::engine) use self::first_at::first_at;
 use crate::{
     api::{Consistency, Page, Read, Tracked},
     codes,
+    delivery::services::error_chain,
     engine::local::{Engine, leader},
     error::ApiError,
     model::snapshot::Snapshot,
@@ -77,11 +78,11 @@ async fn within_times(engine: &Engine, read: &Read) -> Result<Read, ApiError> {
         return Ok(read);
     }
     let resets = engine.cluster().time_resets();
-    let found = engine.cluster().search(SearchPhase::Start, move |events| {
+    let found = engine.search_events(SearchPhase::Start, move |events| {
         let place = |time: Option<Timestamp>| time.map(|time| first_at(events, &resets, context, time)).transpose();
         Ok((place(since)?, place(until)?))
     });
-    let (since, until) = found.await.map_err(|error| engine.api_error(error))?.map_err(unread)?;
+    let (since, until) = found.await?;
     read.from = read.from.max(since.unwrap_or_default());
     read.to = read.to.into_iter().chain(until).min();
     Ok(read)
@@ -193,6 +194,21 @@ pub(in crate::engine) fn check_follows_log(engine: &Engine) -> Result<(), ApiErr
 }
 
 impl Engine {
+    /// Runs a search for events, and converts its errors to those for clients.
+    pub(in crate::engine) async fn search_events<T: Send + 'static>(
+        &self,
+        phase: SearchPhase,
+        search: impl FnOnce(&EventReader) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        self.cluster().search(phase, search).await.map_err(|error| self.api_error(error))?.map_err(unread)
+    }
+
+    /// Checks that a context exists and is listed.
+    pub(in crate::engine) fn check_listed(&self, context: ContextId) -> Result<(), ApiError> {
+        let is_listed = self.cluster().state().listed_context(context).is_some();
+        if is_listed { Ok(()) } else { Err(RefusalReason::NotFound(NotFound::Context(context)).into()) }
+    }
+
     /// Updates the metrics of reads that the cluster counts.
     pub(crate) fn measure_reads(&self) {
         let (metrics, cluster) = (self.metrics(), self.cluster());
@@ -316,12 +332,6 @@ fn look(events: &EventReader, resets: &TimeResets, read: &Read, size: PageSize) 
 
 /// Converts the error of events that cannot be read from disk, with all its causes.
 pub(in crate::engine) fn unread(error: ReadError) -> ApiError {
-    let mut why = error.to_string();
-    let mut at: &dyn std::error::Error = &error;
-    while let Some(source) = at.source() {
-        why = format!("{why}: {source}");
-        at = source;
-    }
     let is_outage = evener_store::archive::Unavailable::of(&error).is_some();
-    ApiError::new(if is_outage { &codes::BUCKET } else { &codes::UNREADABLE }, why)
+    ApiError::new(if is_outage { &codes::BUCKET } else { &codes::UNREADABLE }, error_chain(&error))
 }

@@ -15,13 +15,8 @@ use evener_store::{
     events::{Query, ReadError},
 };
 
-use super::dead_letters::unnamed;
-use crate::{
-    api::BusySequence,
-    codes,
-    engine::{events::read::unread, local::Engine},
-    error::ApiError,
-};
+use super::{dead_letters::unnamed, lag::unknown};
+use crate::{api::BusySequence, codes, engine::local::Engine, error::ApiError};
 
 /// The most events that are counted, the latest ones.
 const EVENTS_MAX: usize = 16_384;
@@ -36,9 +31,7 @@ const LISTED_MAX: usize = 20;
 pub(in crate::engine) async fn list(engine: &Engine, name: &str) -> Result<Vec<BusySequence>, ApiError> {
     let (processor, head) = {
         let state = engine.cluster().state();
-        let Some(processor) = state.processor(name) else {
-            return Err(ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {name}")));
-        };
+        let processor = state.processor(name).ok_or_else(|| unknown(name))?;
         (processor.without_dead_letters(), state.head(processor.definition.context))
     };
     if processor.definition.sequencing.needs_program() {
@@ -46,8 +39,8 @@ pub(in crate::engine) async fn list(engine: &Engine, name: &str) -> Result<Vec<B
         return Err(ApiError::new(&codes::INVALID_CHANGE, why));
     }
     let definition = processor.definition.clone();
-    let counted = engine.cluster().search(SearchPhase::Start, move |events| count(events, &definition, head)).await;
-    let (counts, all) = counted.map_err(|error| engine.api_error(error))?.map_err(unread)?;
+    let (counts, all) =
+        engine.search_events(SearchPhase::Start, move |events| count(events, &definition, head)).await?;
     Ok(busiest(&processor, counts, all))
 }
 
@@ -59,15 +52,8 @@ fn count(
 ) -> Result<(BTreeMap<SequenceKey, u64>, u64), ReadError> {
     let (mut counts, mut looked, mut to, begun) = (BTreeMap::new(), 0, head, Instant::now());
     while to > Position(0) && looked < EVENTS_MAX && begun.elapsed() < TIME_MAX {
-        let query = Query {
-            context: definition.context,
-            from: Position(0),
-            to: Some(to),
-            limit: PAGE.0,
-            criteria: &definition.criteria,
-            stream: None,
-            backwards: true,
-        };
+        let Definition { context, criteria, .. } = definition;
+        let query = Query { to: Some(to), limit: PAGE.0, criteria, backwards: true, ..Query::all(*context) };
         let page = events.read_within(&query, PAGE.1)?;
         for stored in page.events.iter().filter(|it| !it.event.is_erased()) {
             for (component, policy) in definition.sequencing.components() {

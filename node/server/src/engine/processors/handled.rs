@@ -173,9 +173,7 @@ impl Engine {
             for stored in page.events.iter_mut().filter(|_| own != context) {
                 let at = stored.position;
                 let found =
-                    cluster.search(SearchPhase::Continue, move |events| events.position_in(own, context, at)).await;
-                let found =
-                    found.map_err(|error| self.api_error(error))?.map_err(|error| read::unread(error.into()))?;
+                    self.search_events(SearchPhase::Continue, move |it| Ok(it.position_in(own, context, at)?)).await?;
                 stored.position = found.ok_or_else(|| failed(name, at, "its context was not merged at that time"))?;
             }
             let state = cluster.state();

@@ -55,14 +55,13 @@ impl Answer<ShowTree> for Engine {
         let types = if is_merged { Vec::new() } else { self.some_types(context).await };
         let pending = cluster.state().timers.clone();
         read::indexed(self).await?;
-        let search = self.cluster().search(SearchPhase::Start, move |events| {
+        let search = self.search_events(SearchPhase::Start, move |events| {
             let (tree, timers, readers) = Default::default();
             let search = Search { cluster: &cluster, events, types, tree, timers, pending, readers };
             let address = if is_merged { search.find(context, id, Some(position))? } else { Some((context, position)) };
             address.map(|address| search.run(address)).transpose()
         });
-        let found = search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
-        let (mut tree, readers) = found.ok_or_else(|| no_event(position))?;
+        let (mut tree, readers) = search.await?.ok_or_else(|| no_event(position))?;
         let is_replaced =
             |name: &str| self.cluster().state().processor(name).is_some_and(|it| it.role == Role::Previous);
         let handlings = self.handlings(&readers).await;

@@ -24,10 +24,7 @@ pub use self::audit::audit_erasures;
 use crate::{
     api::{Erase, Erasure},
     codes,
-    engine::{
-        events::read,
-        local::{ANSWER_WAIT, Engine, peers},
-    },
+    engine::local::{ANSWER_WAIT, Engine, peers},
     error::ApiError,
     model::reset::time,
     text::describe::time_text,
@@ -142,9 +139,8 @@ impl Engine {
     /// Returns the position and the id of the event of an earlier erasure, if it is not there any more.
     async fn moved_event(&self, request: &Erase, context: ContextId) -> Result<Option<(Position, Uuid)>, ApiError> {
         let (Some(position), Some(id)) = (request.position, request.event) else { return Ok(None) };
-        let found = self.cluster().search(SearchPhase::Start, move |events| events.get(context, Position(position)));
-        let found = found.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
-        Ok(found.is_none_or(|stored| stored.event.id != id).then_some((Position(position), id)))
+        let found = self.search_events(SearchPhase::Start, move |events| events.get(context, Position(position)));
+        Ok(found.await?.is_none_or(|stored| stored.event.id != id).then_some((Position(position), id)))
     }
 
     /// Returns the erasure with this id. One that the state no longer lists is complete, and has its audit event.

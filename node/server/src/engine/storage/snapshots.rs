@@ -1,11 +1,7 @@
 //! Saves snapshots of streams.
 
 use evener_cluster::SearchPhase;
-use evener_core::{
-    command::{RefusalReason, reason::NotFound},
-    common::id::Position,
-    events::event::Event,
-};
+use evener_core::{common::id::Position, events::event::Event};
 
 use crate::{
     api::{Change, SaveSnapshot, SavedSnapshot, What},
@@ -56,11 +52,8 @@ async fn previous(engine: &Engine, request: &SaveSnapshot) -> Result<(Option<Eve
 /// Returns the event at the position of a snapshot.
 async fn last_included(engine: &Engine, request: &SaveSnapshot) -> Result<Option<Stored>, ApiError> {
     let (context, position) = (request.context, request.position);
-    if engine.cluster().state().listed_context(context).is_none() {
-        return Err(RefusalReason::NotFound(NotFound::Context(context)).into());
-    }
-    let found = engine.cluster().search(SearchPhase::Start, move |events| events.get(context, position));
-    found.await.map_err(|error| engine.api_error(error))?.map_err(read::unread)
+    engine.check_listed(context)?;
+    engine.search_events(SearchPhase::Start, move |events| events.get(context, position)).await
 }
 
 /// Creates the context of the snapshots, unless another request has just done so.

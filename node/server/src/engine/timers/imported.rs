@@ -20,12 +20,7 @@ use evener_store::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    codes,
-    delivery::cause_id,
-    engine::{events::read, local::Engine},
-    error::ApiError,
-};
+use crate::{codes, delivery::cause_id, engine::local::Engine, error::ApiError};
 
 /// The next events of a processor whose effects are looked for.
 const EXAMINED_EVENTS_MAX: usize = 1_024;
@@ -44,9 +39,8 @@ impl Engine {
             loop {
                 let cluster = self.cluster().clone();
                 let search =
-                    self.cluster().search(SearchPhase::Start, move |events| awaited(&cluster, events, id, restored));
-                let found = search.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
-                let Some(name) = found else { break };
+                    self.search_events(SearchPhase::Start, move |events| awaited(&cluster, events, id, restored));
+                let Some(name) = search.await? else { break };
                 if Instant::now() >= until {
                     let why = format!("processor {name} has yet to handle imported events, which may cancel timers");
                     let hint = format!("resume it, run `evener wait caught-up {name}`, and then resume the timers");

@@ -17,11 +17,7 @@ use serde_json::json;
 use crate::{
     api::{ConfirmExpiry, ConfirmedExpiry, ResetTime, TimeReset},
     codes,
-    engine::{
-        events::read::{first_at, unread},
-        local::Engine,
-        status::sampler::own_contexts,
-    },
+    engine::{events::read::first_at, local::Engine, status::sampler::own_contexts},
     error::ApiError,
     model::reset::time,
     text::describe::time_text,
@@ -63,11 +59,11 @@ impl Answer<ResetTime> for Engine {
         let ((_, to), cluster) = (self.agreed_moment().await?, self.cluster());
         let (from, resets) = (cluster.log_time(), cluster.time_resets());
         let contexts: Vec<_> = own_contexts(&cluster.state()).collect();
-        let later = cluster.search(SearchPhase::Start, move |events| {
+        let later = self.search_events(SearchPhase::Start, move |events| {
             let later = |context| first_at(events, &resets, context, to).map(|first| events.head(context).0 - first.0);
             contexts.into_iter().map(later).sum::<Result<u64, _>>()
         });
-        let events = later.await.map_err(|error| self.api_error(error))?.map_err(unread)?;
+        let events = later.await?;
         let ahead = from.since(to) > LOG_AHEAD_MAX;
         let reply = TimeReset { ahead, from: time_text(from), to: time_text(to), events };
         if ahead && !request.dry_run {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use evener_api::internal::{Answer, TimersChanged, former_types, timers::context_of};
 use evener_cluster::{ListedTimer, SearchPhase, first_due};
 use evener_core::{
-    command::{Output, RefusalReason, reason::NotFound},
+    command::Output,
     common::id::{ContextId, Position},
     events::{
         append::Request,
@@ -130,13 +130,13 @@ impl Answer<ListDroppedTimers> for Engine {
         let to = request.before.as_deref().map(str::parse).transpose().map_err(wrong)?.map(Position);
         let deleted = self.cluster().state().safeguards.requests.deletions.get(&context).map(|(entry, _)| *entry);
         let (key, criteria) = (request.key.clone(), Criteria::types([dropped::kind(context)]));
-        let found = self.cluster().search(SearchPhase::Start, move |events| {
+        let found = self.search_events(SearchPhase::Start, move |events| {
             let (context, criteria, stream) = (ContextId::TIMERS, &criteria, key.as_deref());
             let from = events.position_at(context, deleted.unwrap_or_default())?;
             let query = Query { context, from, to, limit: limit + 1, criteria, stream, backwards: true };
             events.walk(query).take(limit + 1).map(|it| without_erased_key(events, it?)).collect::<Result<Vec<_>, _>>()
         });
-        let found = found.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
+        let found = found.await?;
         let next = found.get(limit).map(|older| older.position.next().0.to_string());
         let timers = found.into_iter().take(limit).filter_map(|Stored { event, recorded, .. }| {
             let (key, due, Dropped { reason, detail }) = Dropped::from_event(event)?;
@@ -183,9 +183,7 @@ impl Engine {
             );
         }
         read::fresh(self).await.map_err(|error| error.hint("try again"))?;
-        if self.cluster().state().listed_context(context).is_none() {
-            return Err(RefusalReason::NotFound(NotFound::Context(context)).into());
-        }
+        self.check_listed(context)?;
         Ok((context, limit as usize))
     }
 

@@ -3,7 +3,6 @@
 use evener_api::internal::{Answer, timers::context_of};
 use evener_cluster::{SearchPhase, Selector, TimerImport, TimerSelection, first_due};
 use evener_core::{
-    command::{RefusalReason, reason::NotFound},
     common::id::{ContextId, FeatureLevel, LogIndex, Position},
     erasure::{Erasure, Stage, Target, snapshot_context},
     events::{append::Request, context, timer::transfer::Status},
@@ -22,10 +21,7 @@ use crate::{
     },
     codes,
     delivery::{cause_id, shown_id},
-    engine::{
-        events::{appends::AppendOptions, read},
-        local::Engine,
-    },
+    engine::{events::appends::AppendOptions, local::Engine},
     error::ApiError,
     wire::timer_line,
 };
@@ -97,8 +93,8 @@ impl Answer<ListErased> for Engine {
         let cursor = request.after.as_deref().and_then(|text| text.strip_prefix(kind)).map(pair);
         let cursor = cursor.unwrap_or(Some((first, 0))).ok_or_else(bad_cursor)?;
         let through = if matches!(search, Search::Stubs(..)) { cursor.0 } else { through.0 };
-        let found = self.cluster().search(SearchPhase::Start, move |events| search.page(events, cursor));
-        let (stubs, next) = found.await.map_err(|error| self.api_error(error))?.map_err(read::unread)?;
+        let found = self.search_events(SearchPhase::Start, move |events| search.page(events, cursor));
+        let (stubs, next) = found.await?;
         let shown = |Stored { event, .. }| {
             let id = shown_id(&event);
             ErasedEvent { id, source: event.source, event_type: event.kind, stream: event.stream }
@@ -205,8 +201,7 @@ impl Engine {
     async fn fresh_context(&self, name: Option<&String>) -> Result<ContextId, ApiError> {
         self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
         let context = context_of(name);
-        let exists = self.cluster().state().listed_context(context).is_some();
-        if exists { Ok(context) } else { Err(RefusalReason::NotFound(NotFound::Context(context)).into()) }
+        self.check_listed(context).map(|()| context)
     }
 }
 

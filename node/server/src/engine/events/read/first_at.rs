@@ -6,7 +6,6 @@ use evener_core::{
         time::Timestamp,
     },
     erasure::retention::TimeResets,
-    events::criteria::Criteria,
 };
 use evener_store::{
     EventReader,
@@ -23,8 +22,7 @@ pub(in crate::engine) fn first_at(
     let (mut low, mut high) = (Position(0), events.head(context));
     while low < high {
         let middle = Position(low.0 + (high.0 - low.0) / 2);
-        let (from, to, limit, criteria) = (middle, Some(middle.next()), 1, &Criteria::ANY);
-        let page = events.read(&Query { context, from, to, limit, criteria, stream: None, backwards: false })?;
+        let page = events.read(&Query { from: middle, to: Some(middle.next()), ..Query::all(context) })?;
         let dropped = events.dropped(context, middle);
         if page
             .events

@@ -89,7 +89,7 @@ async fn append_after(engine: &Engine, stored: &mut LogIndex) -> Result<(), ApiE
 /// Returns an erasure that the state no longer lists, and that is therefore complete.
 pub(super) async fn find(engine: &Engine, id: Uuid) -> Result<Option<Erasure>, ApiError> {
     let (context, own) = (ContextId::SYSTEM, event(engine.cluster().id(), id, Timestamp(0), &Value::Null).id);
-    let found = engine.cluster().search(SearchPhase::Start, move |events| {
+    let found = engine.search_events(SearchPhase::Start, move |events| {
         // The tag may have exceeded a limit, and the id differs in a restored cluster.
         let history = HistorySearch::new(events, 0);
         match history.checked(history.event_id(context, own))? {
@@ -99,8 +99,7 @@ pub(super) async fn find(engine: &Engine, id: Uuid) -> Result<Option<Erasure>, A
             }
         }
     });
-    let found = found.await.map_err(|error| engine.api_error(error))?.map_err(read::unread)?;
-    let Some(found) = found.filter(|stored| stored.event.kind == TYPE) else { return Ok(None) };
+    let Some(found) = found.await?.filter(|stored| stored.event.kind == TYPE) else { return Ok(None) };
     let known: Erasure = serde_json::from_slice(&found.event.data).map_err(|_| {
         ApiError::new(&codes::ERASED, format!("the erasure {id} is complete, and its record was erased"))
             .hint("nothing more was erased; a new erasure needs a new id")

@@ -49,7 +49,7 @@ pub(super) async fn of(engine: &Engine, request: &Erase) -> Result<Vec<String>, 
     known.extend(
         (timers > 0).then(|| format!("{} of restored timers would be erased, fired or not", some(timers, "event"))),
     );
-    let found = engine.cluster().search(SearchPhase::Continue, move |reader| {
+    let found = engine.search_events(SearchPhase::Continue, move |reader| {
         let snapshots = of_snapshots(&Snapshots { reader, rules: &rules, of: context }, &plan);
         // Counting them would mean reading the whole context.
         let taken = (!plan.deletes).then(|| managers.taken_by(reader, &request, (plan.prepared, plan.prepared)));
@@ -57,15 +57,10 @@ pub(super) async fn of(engine: &Engine, request: &Erase) -> Result<Vec<String>, 
         // The others are refused if a processor needs their events.
         readers.retain(|_| !matches!(plan.selector, Selector::Before(_) | Selector::BeforeSnapshot(..)));
         let missed = readers.iter().map(|processor| of_processor(reader, context, &plan, processor));
-        snapshots
-            .into_iter()
-            .chain(processes)
-            .map(Ok)
-            .chain(missed.filter_map(Result::transpose))
-            .collect::<io::Result<Vec<_>>>()
+        let all = snapshots.into_iter().chain(processes).map(Ok).chain(missed.filter_map(Result::transpose));
+        Ok(all.collect::<io::Result<Vec<_>>>()?)
     });
-    let found = found.await.map_err(|error| engine.api_error(error))?;
-    Ok([found.map_err(|error| crate::engine::events::read::unread(error.into()))?, known].concat())
+    Ok([found.await?, known].concat())
 }
 
 fn of_snapshots(snapshots: &Snapshots<'_>, plan: &ErasurePlan) -> Vec<String> {

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     codes,
     delivery::cause_id,
-    engine::{applications, events::read, local::Engine},
+    engine::{applications, local::Engine},
     error::ApiError,
 };
 
@@ -58,7 +58,7 @@ pub(super) async fn check(engine: &Engine, request: &Erase) -> Result<(), ApiErr
         .cluster()
         .with_state(|state, _| (Managers::of(state, cause_id), state.storage.rules.none_before(context)));
     let end = plan.range.end;
-    let live = search(engine, move |reader| {
+    let live = engine.search_events(SearchPhase::Continue, move |reader| {
         Ok(managers.first_live(reader, context, reader.position_at(context, erased)?.min(end)..end)?)
     });
     live.await?.map_or(Ok(()), |stream| {
@@ -71,7 +71,7 @@ pub(super) async fn check(engine: &Engine, request: &Erase) -> Result<(), ApiErr
 async fn first_behind(engine: &Engine, context: ContextId, plan: &ErasurePlan) -> Result<Option<Behind>, ApiError> {
     let (applications, plan) = (applications::readers(engine).await, plan.clone());
     let state = State::clone(&engine.cluster().state());
-    search(engine, move |reader| {
+    let search = engine.search_events(SearchPhase::Continue, move |reader| {
         for (processor, first) in state.needed_by_processors(context) {
             let first = state.awaited_from(processor).map_or(first, |added| added.min(first));
             if needs(reader, &state, (processor, first), context, &plan)? {
@@ -84,8 +84,8 @@ async fn first_behind(engine: &Engine, context: ContextId, plan: &ErasurePlan) -
             }
         }
         Ok(None)
-    })
-    .await
+    });
+    search.await
 }
 
 /// Returns whether a processor has yet to handle a readable event of a plan. It needs none before `first`.
@@ -128,12 +128,4 @@ fn candidates(
     let Some(last) = reader.location(context, Position(plan.range.end.0 - 1))? else { return Ok(start..start) };
     let end = reader.position_in(own, context, last.position)?.map(Position::next);
     Ok(start..end.map_or_else(|| reader.position_at(own, last.index), Ok)?)
-}
-
-async fn search<T: Send + 'static>(
-    engine: &Engine,
-    search: impl FnOnce(&EventReader) -> Result<T, ReadError> + Send + 'static,
-) -> Result<T, ApiError> {
-    let found = engine.cluster().search(SearchPhase::Continue, search).await;
-    found.map_err(|error| engine.api_error(error))?.map_err(read::unread)
 }
