@@ -4,7 +4,7 @@
 //! So its first report appends an event to the context `system`, and so does forgetting it. An outbound bridge has its
 //! processor instead.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
@@ -18,6 +18,7 @@ use serde_json::json;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use super::facts::seconds;
 use crate::{
     api::{Bridge, BridgeReported, ForgetBridge, ListBridges, Read, ReportBridge},
     codes,
@@ -125,7 +126,6 @@ pub(in crate::engine) async fn list(engine: &Engine, reports: &BTreeMap<NodeId, 
 }
 
 pub(in crate::engine) fn facts(bridge: &Bridge) -> BridgeFacts {
-    let seconds = |seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
     let state = match &bridge.waits_for {
         _ if bridge.state == "stopped" => BridgeState::Silent(seconds(bridge.state_seconds)),
         Some(why) => BridgeState::Waiting(seconds(bridge.state_seconds), why.clone()),

@@ -135,6 +135,6 @@ pub(super) fn failing_time(engine: &Engine, of: &processor::Processor, aside: &S
     stood.max(since_attempt.unwrap_or_default())
 }
 
-fn seconds(seconds: f64) -> Duration {
+pub(super) fn seconds(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
 }

@@ -13,7 +13,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{caller, messages::Received, read_pages};
-use crate::server::body::StreamKind;
 use crate::{
     api::{Page, Read, Role, ask},
     codes,
@@ -21,6 +20,7 @@ use crate::{
     event::PackedEvents,
     server::{
         Caller,
+        body::StreamKind,
         gate::AppendOptions,
         pages::{Pages, Wait, Written},
         traces,
@@ -170,12 +170,8 @@ impl Events for Service {
     async fn tracked(&self, request: Request<TrackedRequest>) -> Result<Response<TrackedResponse>, Status> {
         let caller = caller(&request);
         let TrackedRequest { source, context } = request.into_inner();
-        let tracked = async {
-            Ok(TrackedResponse {
-                position: caller.get(ask::Tracked(values::context(&context), source)).await?.position,
-            })
-        };
-        tracked.await.map(Response::new).map_err(|error: ApiError| status(&error))
+        let tracked = caller.get(ask::Tracked(values::context(&context), source)).await;
+        Ok(Response::new(TrackedResponse { position: tracked.map_err(|error| status(&error))?.position }))
     }
 
     async fn list_streams(&self, request: Request<ListRequest>) -> Result<Response<ListStreamsResponse>, Status> {
@@ -222,10 +218,8 @@ impl Events for Service {
     async fn head(&self, request: Request<HeadRequest>) -> Result<Response<HeadResponse>, Status> {
         let caller = caller(&request);
         let context = values::context(&request.into_inner().context);
-        head(&caller, context)
-            .await
-            .map(|head| Response::new(HeadResponse { head }))
-            .map_err(|error: ApiError| status(&error))
+        let head = head(&caller, context).await.map_err(|error| status(&error))?;
+        Ok(Response::new(HeadResponse { head }))
     }
 }
 

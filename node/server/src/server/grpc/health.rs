@@ -7,9 +7,8 @@ use tokio::time::interval;
 use tonic::{Request, Response, Status};
 
 use super::caller;
-use crate::server::body::StreamKind;
 use crate::{
-    server::Caller,
+    server::{Caller, body::StreamKind},
     wire::protobuf::{
         error::status,
         generated::health::{

@@ -10,7 +10,6 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{caller, declaration, messages::Received, own_states::OwnStates};
-use crate::server::body::StreamKind;
 use crate::{
     api::{AwaitHandled, Role},
     cloudevent::Error,
@@ -18,7 +17,7 @@ use crate::{
     error::ApiError,
     handler::{Delivery, Verdict},
     runners::remote::{self, Abilities, Reply, Task},
-    server::Caller,
+    server::{Caller, body::StreamKind},
     wire::protobuf::{
         checkpoint,
         error::status,
