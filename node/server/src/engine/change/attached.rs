@@ -1,8 +1,6 @@
 //! The settings of a processor that are not part of its definition: whether it gets stubs, and its deadline. They are
 //! recorded in the entry that creates or edits it, so that no event is handled without them.
 
-use std::time::Duration;
-
 use evener_core::{
     command::{self, Command, Outcome, WorkerChange},
     erasure::StorageChange,
@@ -17,13 +15,12 @@ use crate::{
 };
 
 /// Returns the command that has to follow this one if it gives a processor a deadline, unless the processor has it.
-pub(super) async fn deadline(
+pub(super) fn deadline(
     engine: &Engine,
     command: &command::Change,
     change: &Change,
-    deadline: Option<Duration>,
 ) -> Result<Option<Command>, ApiError> {
-    let Some(deadline) = deadline else { return Ok(None) };
+    let Some(deadline) = change.deadline else { return Ok(None) };
     let state = engine.cluster().state();
     let (known, processor) = match command {
         command::Change::Create(definition) => {

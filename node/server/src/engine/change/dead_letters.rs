@@ -5,6 +5,7 @@ use evener_core::{
     state::State,
 };
 
+use super::confirmation::is_known;
 use crate::{
     api::{Change, What},
     codes,
@@ -25,7 +26,7 @@ pub(super) fn why_not_retried(state: &State, change: &Change) -> Result<Option<S
         let hint = format!(
             "bring it back with `evener processor promote {base} --version {version}`, or reset {base} to the events"
         );
-        let is_repeated = state.operations.iter().any(|known| known.operation == change.operation);
+        let is_repeated = is_known(state, change.operation);
         // Its dead letters keep it from being promoted again until a retry is requested.
         let is_blocked = state.regressions(processor.id).next().is_some();
         return match change.what {

@@ -1,9 +1,7 @@
 //! Edits of processors and of dead letters, checked before they are proposed.
 
-use std::time::Duration;
-
 use evener_core::{
-    command,
+    command::{self, Preview},
     common::id::FeatureLevel,
     events::event::{DataKind, Event},
     processor::{
@@ -14,7 +12,7 @@ use evener_core::{
 };
 use serde_json::value::RawValue;
 
-use super::{Done, added, attached, declarations::Declarations, may_run, perform_with};
+use super::{Done, added, attached, declarations::Declarations, may_run, perform};
 use crate::{
     api::Change,
     cloudevent, codes,
@@ -33,7 +31,7 @@ pub(super) async fn declared(engine: &Engine, name: String, policy: Policy, chan
     let done = if edit == DefinitionEdit::default() {
         Done { changed: Some(0), ..Done::complete(Some("no change: an operator's edit holds".into())) }
     } else {
-        edit_processor(engine, name.clone(), (edit, Kept::default()), None, change).await?
+        edit_processor(engine, name.clone(), edit, Kept::default(), change).await?
     };
     if !change.dry_run {
         Declarations(engine).declare(&name, policy, Types::new()).await?;
@@ -45,8 +43,8 @@ pub(super) async fn declared(engine: &Engine, name: String, policy: Policy, chan
 pub(super) async fn edit_processor(
     engine: &Engine,
     name: String,
-    (named, kept): (DefinitionEdit, Kept),
-    deadline: Option<Duration>,
+    named: DefinitionEdit,
+    kept: Kept,
     change: &Change,
 ) -> Result<Done, ApiError> {
     engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
@@ -85,10 +83,10 @@ pub(super) async fn edit_processor(
         true => command::Change::EditKeeping(name, named, kept),
         false => command::Change::Edit(name, edit),
     };
-    let attached = attached::deadline(engine, &command, change, deadline).await?;
+    let attached = attached::deadline(engine, &command, change)?;
     let is_new = attached.is_some() && engine.cluster().state().repeated(change.operation, &command).is_none();
-    let mut done = perform_with(engine, command, attached, change).await?;
-    if let Some(deadline) = deadline.filter(|_| is_new) {
+    let mut done = perform(engine, command, attached, Preview::default(), change).await?;
+    if let Some(deadline) = change.deadline.filter(|_| is_new) {
         differences.push(format!("deadline changes to {}", deadline.show()));
         done.changed = Some(1);
     }

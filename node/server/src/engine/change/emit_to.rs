@@ -15,9 +15,9 @@ use crate::{api::Change, codes, engine::local::Engine, error::ApiError};
 pub(super) async fn command(
     engine: &Engine,
     definition: &Definition,
-    emit_to: Option<&str>,
     change: &Change,
 ) -> Result<Option<Command>, ApiError> {
+    let emit_to = change.emit_to.as_deref();
     if emit_to.is_some() {
         engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
     }

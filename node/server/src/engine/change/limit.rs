@@ -1,7 +1,7 @@
 //! The change of one replicated limit.
 
 use evener_core::{
-    command,
+    command::{self, Preview},
     common::{
         id::FeatureLevel,
         limits::{LimitName, Limits},
@@ -28,7 +28,7 @@ pub(super) async fn set_limit(engine: &Engine, name: &str, value: u32, change: &
         true => command::Change::SetLimit(limit.number(), value),
         false => command::Change::SetLimits(limits),
     };
-    let done = perform(engine, command, change).await?;
+    let done = perform(engine, command, None, Preview::default(), change).await?;
     let why = match change.dry_run {
         true => format!("{name} would change from {before} to {value}; nothing was changed"),
         false => format!("{name} is {value}"),

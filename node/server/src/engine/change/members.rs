@@ -7,7 +7,7 @@ use evener_core::{
     state::{ChangeKind, Goal, State},
 };
 
-use super::{Done, decide, first_node, goal_of, member, perform_previewed, reached, repeated};
+use super::{Done, decide, first_node, goal_of, member, perform, reached, repeated};
 use crate::{
     api::Change,
     codes,
@@ -47,10 +47,9 @@ pub(super) async fn leave(engine: &Engine, name: &str, preview: Preview, change:
             let first = first?;
             reached(engine, change.operation).await.map_or(first, Done::waiting)
         }
-        None => perform_previewed(engine, To::Leave(node), None, preview, change).await?,
+        None => perform(engine, To::Leave(node), None, preview, change).await?,
     };
-    let why = done.why.into_iter().chain(note).reduce(|why, note| format!("{why}; {note}"));
-    Ok(Done { why, ..done })
+    Ok(done.noting(note.as_deref()))
 }
 
 /// Refuses to remove the only voter while all members that could take its vote are down.
@@ -100,7 +99,7 @@ pub(super) async fn transfer(engine: &Engine, name: Option<&str>, change: &Chang
         };
         first?;
     } else {
-        decide(engine, lead, change).await?;
+        decide(engine, lead, None, Preview::default(), change).await?;
     }
     let decided = first_node(&engine.cluster().state(), change, ChangeKind::Lead, None).unwrap_or(to);
     let name = engine.cluster().state().name_of(decided);

@@ -19,8 +19,6 @@ mod reset;
 pub(super) mod tables;
 pub(super) mod versions;
 
-use std::time::Duration;
-
 use evener_core::{
     command::{self, Command, DeadLetterChange, Mark, Operate, Outcome, Preview, RefusalReason, reason::Existing},
     common::id::NodeId,
@@ -107,19 +105,16 @@ impl Done {
 /// Converts a change to its command and performs it.
 async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
     use command::Change as To;
-    let Change { reset, deadline, handle_added, emit_to, as_of, kept, .. } = change;
-    let preview = Preview { as_of: *as_of, ..Preview::default() };
+    let preview = Preview { as_of: change.as_of, ..Preview::default() };
     let command = match change.what.clone() {
-        What::Create(request) => return create(engine, *request, *deadline, emit_to.as_deref(), change).await,
+        What::Create(request) => return create(engine, *request, change).await,
         What::EditProcessor(name, edit) => {
             return match change.declared_policy() {
                 Some(policy) => edit::declared(engine, name, policy, change).await,
-                None => edit::edit_processor(engine, name, (edit, *kept), *deadline, change).await,
+                None => edit::edit_processor(engine, name, edit, change.kept, change).await,
             };
         }
-        What::Promote(name, promotion) => {
-            return promote::promote(engine, name, promotion, *handle_added, preview, change).await;
-        }
+        What::Promote(name, promotion) => return promote::promote(engine, name, promotion, preview, change).await,
         What::Delete(name) => To::Delete(name),
         What::Pause(name) => To::Pause(name, true),
         What::Resume(name) => To::Pause(name, false),
@@ -135,7 +130,7 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
         What::Release(name, segment) => To::Release(name, segment),
         What::Unpin(name, segment) => To::Unpin(name, segment),
         What::SkipEvent(name, segment, position) => To::SkipEvent(name, segment, position),
-        What::Reset(name, request) => return reset::reset(engine, name, &request, *reset, *as_of, change).await,
+        What::Reset(name, request) => return reset::reset(engine, name, &request, change).await,
         What::Split(name, segment) => To::Split(name, segment),
         What::Merge(name, segment) => To::Merge(name, segment),
         What::Move(name, segment, node) => {
@@ -164,7 +159,7 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
         What::Transfer(node) => return members::transfer(engine, node.as_deref(), change).await,
     };
     let note = dead_letters::why_not_retried(&engine.cluster().state(), change)?;
-    Ok(perform_previewed(engine, command, None, preview, change).await?.noting(note.as_deref()))
+    Ok(perform(engine, command, None, preview, change).await?.noting(note.as_deref()))
 }
 
 fn check_context(name: &str) -> Result<(), ApiError> {
@@ -220,23 +215,9 @@ async fn scale_between(
     }
 }
 
-/// Proposes a change and waits briefly for it to take effect.
-pub(super) async fn perform(engine: &Engine, command: command::Change, change: &Change) -> Result<Done, ApiError> {
-    perform_with(engine, command, None, change).await
-}
-
-/// Does what [`perform`] does, with a command that follows in the same entry.
-async fn perform_with(
-    engine: &Engine,
-    command: command::Change,
-    attached: impl IntoIterator<Item = Command>,
-    change: &Change,
-) -> Result<Done, ApiError> {
-    perform_previewed(engine, command, attached, Preview::default(), change).await
-}
-
-/// Does what [`perform_with`] does, for a change that may confirm a dry run.
-async fn perform_previewed(
+/// Proposes a change and waits briefly for it to take effect. The `attached` commands follow in the same entry, and
+/// the `preview` may confirm a dry run.
+async fn perform(
     engine: &Engine,
     command: command::Change,
     attached: impl IntoIterator<Item = Command>,
@@ -260,7 +241,7 @@ async fn perform_previewed(
         let state = engine.cluster().state();
         state.mark(&command).filter(|_| !confirmation::is_known(&state, change.operation))
     };
-    let done = decide_with(engine, command.clone(), attached, preview, change).await?;
+    let done = decide(engine, command.clone(), attached, preview, change).await?;
     let done = confirmation::counted(done, &command, preview.as_of, found);
     Ok(reached(engine, change.operation).await.map_or(done, Done::waiting))
 }
@@ -288,11 +269,7 @@ fn trial(what: &What, touched: u64) -> String {
 }
 
 /// Proposes a change.
-pub(super) async fn decide(engine: &Engine, command: command::Change, change: &Change) -> Result<Done, ApiError> {
-    decide_with(engine, command, None, Preview::default(), change).await
-}
-
-async fn decide_with(
+async fn decide(
     engine: &Engine,
     command: command::Change,
     attached: impl IntoIterator<Item = Command>,
@@ -443,14 +420,9 @@ fn may_run(engine: &Engine, processor: &str, handler: &Handler) -> Result<(), Ap
     Ok(())
 }
 
-async fn create(
-    engine: &Engine,
-    request: CreateRequest,
-    deadline: Option<Duration>,
-    emit_to: Option<&str>,
-    change: &Change,
-) -> Result<Done, ApiError> {
+async fn create(engine: &Engine, request: CreateRequest, change: &Change) -> Result<Done, ApiError> {
     let CreateRequest { mut definition, start_time, promote, .. } = request;
+    let emit_to = change.emit_to.as_deref();
     may_run(engine, &definition.name, &definition.handler)?;
     let known = engine.cluster().state().defined(&definition.name).is_some();
     if let (Err(unfit), false) = (definition.check_new(), known) {
@@ -460,10 +432,11 @@ async fn create(
         definition.start = Start::At(position_at(engine, definition.context, time).await?);
     }
     let name = definition.name.clone();
-    let target = emit_to::command(engine, &definition, emit_to, change).await?;
+    let target = emit_to::command(engine, &definition, change).await?;
     let command = command::Change::Create(definition.clone().into());
-    let deadline = attached::deadline(engine, &command, change, deadline).await?;
-    let done = perform_with(engine, command, Vec::from_iter(deadline.into_iter().chain(target)), change).await?;
+    let deadline = attached::deadline(engine, &command, change)?;
+    let done = perform(engine, command, Vec::from_iter(deadline.into_iter().chain(target)), Preview::default(), change)
+        .await?;
     // Another request may have created it first.
     emit_to::check(&engine.cluster().state(), &definition, emit_to)?;
     if promote && !change.dry_run { promote::after_creation(engine, &name, change, done).await } else { Ok(done) }

@@ -7,13 +7,12 @@ use evener_core::{
     processor::version::{AddedPhase, Role, full_name, split},
     state::State,
 };
-
 use uuid::Uuid;
 
-use super::{Done, added, confirmation::is_known, decide, perform_previewed, propose};
+use super::{Done, added, confirmation::is_known, decide, perform, propose, versions::describe_added};
 use crate::{
     api::{Change, OperationState, What},
-    engine::{change::versions::describe_added, local::Engine},
+    engine::local::Engine,
     error::ApiError,
     model::promotion::Promotion,
 };
@@ -23,10 +22,10 @@ pub(super) async fn promote(
     engine: &Engine,
     name: String,
     mut promotion: Promotion,
-    handle_added: bool,
     preview: Preview,
     change: &Change,
 ) -> Result<Done, ApiError> {
+    let handle_added = change.handle_added;
     if handle_added {
         engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
     }
@@ -80,8 +79,7 @@ async fn replace(
 ) -> Result<Done, ApiError> {
     let previous = engine.cluster().state().processor(split(&name).0).map(|processor| processor.id);
     let is_repeated = is_known(&engine.cluster().state(), change.operation);
-    let done =
-        perform_previewed(engine, command::Change::Promote(name, promotion.into()), None, preview, change).await?;
+    let done = perform(engine, command::Change::Promote(name, promotion.into()), None, preview, change).await?;
     if change.dry_run || is_repeated || done.state != OperationState::Done || done.changed != Some(1) {
         return Ok(done);
     }
@@ -107,7 +105,8 @@ pub(super) async fn after_creation(
     let operation = Uuid::new_v5(&change.operation, b"promote");
     let what = What::Promote(name.to_owned(), Promotion::default());
     let promote = command::Change::Promote(name.to_owned(), Promotion::default().into());
-    let promoted = decide(engine, promote, &Change { operation, what, ..change.clone() }).await;
+    let promoted =
+        decide(engine, promote, None, Preview::default(), &Change { operation, what, ..change.clone() }).await;
     let why = match promoted {
         Ok(_) => "it replaces the current version once it has caught up".to_owned(),
         Err(error) if error.may_repeat() => return Err(error),

@@ -26,7 +26,7 @@ use super::{
     Done,
     confirmation::is_known,
     losses::{EXPIRY, is_retained},
-    perform_previewed, position_at, tables,
+    perform, position_at, tables,
 };
 use crate::{
     api::Change,
@@ -36,7 +36,7 @@ use crate::{
         local::{ANSWER_WAIT, Engine},
     },
     error::ApiError,
-    model::reset::{ResetOptions, ResetRequest, ResetTarget},
+    model::reset::{ResetRequest, ResetTarget},
 };
 
 /// Maximum number of events that a dry run counts: a few seconds of reading.
@@ -66,10 +66,9 @@ pub(super) async fn reset(
     engine: &Engine,
     name: String,
     request: &ResetRequest,
-    options: ResetOptions,
-    as_of: Option<Mark>,
     change: &Change,
 ) -> Result<Done, ApiError> {
+    let Change { reset: options, as_of, .. } = *change;
     let to = match reset_target(&request.to, options)? {
         ResetTarget::Known(to) => to,
         ResetTarget::At(time) => {
@@ -82,7 +81,7 @@ pub(super) async fn reset(
     };
     let role = engine.cluster().state().processor(&name).map(|processor| processor.role).unwrap_or_default();
     let command = reset_change(request.clone(), options, name.clone(), role, to)?;
-    tables::check_cleared(engine, &name, to, options, change).await?;
+    tables::check_cleared(engine, &name, to, change).await?;
     let marks = match command {
         _ if has_database(engine, &name) => EFFECTS,
         command::Change::ResetAsNew(..) => AS_NEW,
@@ -92,7 +91,7 @@ pub(super) async fn reset(
     let is_new = !change.dry_run && !is_known(&engine.cluster().state(), change.operation);
     let skipped = if is_new { skipped(engine, &name, to, as_of).await } else { Touched::default() };
     let preview = Preview { as_of, skipped: skipped.skipped };
-    let mut done = perform_previewed(engine, command, None, preview, change).await?;
+    let mut done = perform(engine, command, None, preview, change).await?;
     if !change.dry_run {
         if skipped.skipped > 0 && done.changed != Some(0) {
             done = done.noting(Some(&format!("it skips {}", skipped.events(skipped.skipped))));
@@ -117,8 +116,7 @@ pub(super) async fn reset(
         let is_reported = |epoch: Epoch| reported.iter().any(|still| still.epoch == epoch.0 && still.state == STALLED);
         let is_stalled = |record: &&SegmentRecord| record.stalled.is_some() || is_reported(record.claim.epoch);
         let stalled = processor(engine, &name)?.segments.values().filter(is_stalled).count();
-        let plural = if stalled == 1 { "" } else { "s" };
-        let why = format!("{stalled} stalled segment{plural} would continue; nothing was changed");
+        let why = format!("{} would continue; nothing was changed", some(stalled as u64, "stalled segment"));
         return Ok(Done { changed: Some(stalled as u64), why: Some(why), ..done });
     }
     let touched = touched(engine, &name, to, done.as_of).await?;
@@ -208,8 +206,7 @@ impl Touched {
             effect += &format!(", and miss the dropped events before position {first}");
         }
         if self.edited > 0 {
-            let plural = if self.edited == 1 { "" } else { "s" };
-            effect += &format!(", and forget {} edited payload{plural}", self.edited);
+            effect += &format!(", and forget {}", some(self.edited as u64, "edited payload"));
         }
         format!("it would {effect}; nothing was changed")
     }

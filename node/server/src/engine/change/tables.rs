@@ -15,7 +15,7 @@ use crate::{
     api::Change,
     engine::local::{ANSWER_WAIT, Engine},
     error::ApiError,
-    model::reset::{ResetOptions, not_cleared},
+    model::reset::not_cleared,
 };
 
 /// Asks a member whether its programs of a processor clear their tables. The answer is that of [`clears_here`].
@@ -25,16 +25,10 @@ struct Question {
 }
 
 /// Checks that a reset delivers no event to tables that still have its rows.
-pub(super) async fn check_cleared(
-    engine: &Engine,
-    name: &str,
-    to: ResetTo,
-    options: ResetOptions,
-    change: &Change,
-) -> Result<(), ApiError> {
+pub(super) async fn check_cleared(engine: &Engine, name: &str, to: ResetTo, change: &Change) -> Result<(), ApiError> {
     let asked = engine.cluster().with_state(|state, _| {
         let processor = state.processor(name).filter(|_| !is_known(state, change.operation));
-        let processor = processor.filter(|it| reset_needs_hook(options, state, it.id, to))?;
+        let processor = processor.filter(|it| reset_needs_hook(change.reset, state, it.id, to))?;
         let handler = &processor.definition.handler;
         let able = state.sessions.values().filter(|session| match handler {
             Handler::Remote => session.workers(processor.id) > 0,
