@@ -14,12 +14,11 @@
 use std::{collections::BTreeSet, io, num::NonZeroUsize, path::Path, sync::Arc};
 
 use evener_api::internal::Service;
-use evener_cluster::restore::RestorePoint;
 use evener_core::common::time::Timestamp;
 use evener_store::{Disk, archive::Bucket, disk::Op};
 
 use super::{
-    Backup, BackupOptions, BackupOutcome, OpenBackup, Report, Restore, RestoreOptions, RestoreOutcome,
+    Backup, BackupOptions, BackupOutcome, OpenBackup, Report, RestoreOptions, RestoreOutcome,
     bucket_disk::{BucketDisk, WRITER, run_of},
     create::{Copy, Medium, not_written, report_completed, unnamed},
     location::Location,
@@ -240,23 +239,7 @@ pub fn verify(bucket: Arc<dyn Bucket>, name: Option<&str>) -> Result<Report, Api
 ///
 /// # Errors
 ///
-/// Those of [`restore`](fn@super::restore), or the bucket fails.
-pub fn restore(
-    bucket: Arc<dyn Bucket>,
-    name: Option<&str>,
-    data: &Path,
-    to: RestorePoint,
-    paused: bool,
-) -> Result<Restore, ApiError> {
-    let options = RestoreOptions { to, paused, ..RestoreOptions::default() };
-    restore_with_options(bucket, name, data, &options).map(|outcome| outcome.restore)
-}
-
-/// Does what [`restore`] does, with all options.
-///
-/// # Errors
-///
-/// The same, or the disk is too small.
+/// Those of [`restore`](fn@super::restore), the bucket fails, or the disk is too small.
 pub fn restore_with_options(
     bucket: Arc<dyn Bucket>,
     name: Option<&str>,

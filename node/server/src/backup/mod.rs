@@ -51,9 +51,7 @@ pub use kept::backup_and_keep;
 pub use options::{BackupOptions, BackupOutcome};
 pub use repair_source::RepairSource;
 pub use report::{Damage, Positions, Report};
-pub use restore::{
-    Restore, RestoreDetails, RestoreOptions, RestoreOutcome, restore, restore_with, restore_with_options,
-};
+pub use restore::{Restore, RestoreDetails, RestoreOptions, RestoreOutcome, restore, restore_with_options};
 pub use tar_file::is_tar;
 pub use verify::{verify, verify_with};
 

@@ -140,22 +140,7 @@ pub(super) enum Target<'t> {
 /// The backup is damaged, incomplete, or of a newer version, it ends before the point, or the directory is not empty.
 /// Nothing is written then.
 pub fn restore(backup: &Path, data: &Path, to: RestorePoint, paused: bool) -> Result<Restore, ApiError> {
-    restore_with(backup, Archive::default(), data, to, paused)
-}
-
-/// Does what [`restore`](fn@restore) does, and reads a node's archived chunks from `archive`.
-///
-/// # Errors
-///
-/// The same, or archived chunks cannot be read.
-pub fn restore_with(
-    backup: &Path,
-    archive: Archive,
-    data: &Path,
-    to: RestorePoint,
-    paused: bool,
-) -> Result<Restore, ApiError> {
-    let options = RestoreOptions { to, paused, archive, ..RestoreOptions::default() };
+    let options = RestoreOptions { to, paused, ..RestoreOptions::default() };
     restore_with_options(backup, data, &options).map(|outcome| outcome.restore)
 }
 
