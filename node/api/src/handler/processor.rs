@@ -58,6 +58,21 @@ type StoreOf<S> = Arc<dyn Fn(&S) -> Option<Arc<dyn Store>> + Send + Sync>;
 #[must_use = "a processor does nothing until a node runs it"]
 pub struct Processor<S = ()> {
     definition: Definition,
+    options: Options,
+    handlers: Vec<BoundHandler<S>>,
+    /// The handler of batches.
+    batch: Option<BoundBatch<S>>,
+    hooks: Hooks<S>,
+    /// The databases of its handlers, and of the hook that prepares a replay.
+    stores: Vec<StoreOf<S>>,
+    concurrency: usize,
+    /// Its components, each as a processor of this name. Then it has no handlers of its own.
+    components: Vec<Self>,
+}
+
+/// The parts of a processor that do not depend on the type of its state.
+#[derive(Default)]
+struct Options {
     start: Start,
     /// The contexts that must exist: the name of each, and the contexts that it merges.
     contexts: Vec<(String, Vec<String>)>,
@@ -65,16 +80,10 @@ pub struct Processor<S = ()> {
     tags: Vec<String>,
     /// The types that its handlers take.
     event_types: Vec<EventType>,
-    handlers: Vec<BoundHandler<S>>,
-    /// The handler of batches.
-    batch: Option<BoundBatch<S>>,
     /// Whether another handler of batches was set before it.
     has_other_batch: bool,
     /// Whether a handler takes [`Emit`](super::Emit).
     emits: bool,
-    hooks: Hooks<S>,
-    /// The databases of its handlers, and of the hook that prepares a replay.
-    stores: Vec<StoreOf<S>>,
     /// Whether `no_replay` was called before any handler was added.
     no_replay_of_nothing: bool,
     /// Whether none of its handlers is called for replayed events.
@@ -88,15 +97,12 @@ pub struct Processor<S = ()> {
     sequence: Option<SequenceFunction>,
     /// Decides about events that fail, if the program does.
     decide: Option<FailurePolicy>,
-    concurrency: usize,
     /// `None` unless the program has chosen.
     shares_transactions: Option<bool>,
     deadline: Option<Duration>,
     emit_to: Option<String>,
     /// The outermost comes first.
     wrappers: Vec<super::wrap::Wrapper>,
-    /// Its components, each as a processor of this name. Then it has no handlers of its own.
-    components: Vec<Self>,
 }
 
 impl<S: Clone + Send + Sync + 'static> Processor<S> {
@@ -124,34 +130,14 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             on_error: OnError::SetAside,
             backoff: Backoff::default(),
         };
-        let (start, types, tags, handlers) = (Start::Beginning, Vec::new(), Vec::new(), Vec::new());
-        let (batch, contexts, hooks, no_replay_of_nothing, emits_in_replay) =
-            (None, Vec::new(), Hooks::NONE, false, false);
         Self {
             definition,
-            start,
-            contexts,
-            types,
-            tags,
-            event_types: Vec::new(),
-            handlers,
-            batch,
-            has_other_batch: false,
-            emits: false,
-            hooks,
+            options: Options::default(),
+            handlers: Vec::new(),
+            batch: None,
+            hooks: Hooks::NONE,
             stores: Vec::new(),
-            no_replay_of_nothing,
-            no_replay_of_all: false,
-            emits_in_replay,
-            promotes: false,
-            stubs: false,
-            sequence: None,
-            decide: None,
-            shares_transactions: None,
             concurrency: 1,
-            deadline: None,
-            emit_to: None,
-            wrappers: Vec::new(),
             components: Vec::new(),
         }
     }
@@ -258,8 +244,8 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             }
         });
         self.stores.push(Arc::new(|state: &S| H::Args::store(state)));
-        self.event_types.push(EventType::of::<E>());
-        self.has_other_batch |= self.batch.is_some();
+        self.options.event_types.push(EventType::of::<E>());
+        self.options.has_other_batch |= self.batch.is_some();
         self.batch = Some(BoundBatch { names: Some(E::READS), call, no_replay: false });
         self
     }
@@ -270,7 +256,8 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             // In a replay, a process manager would meet old events with the state that followed them.
             (handler.loader, handler.no_replay) = (Args::loader(), Args::loader().is_some());
         }
-        Self { emits: self.emits || Args::emits(), ..self }
+        self.options.emits |= Args::emits();
+        self
     }
 
     /// Adds a handler of this event type or family.
@@ -279,7 +266,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         E: Event,
         C: Fn(E, &Delivery, &S) -> Result<BoxFuture<'static, Result>> + Send + Sync + 'static,
     {
-        self.event_types.push(EventType::of::<E>());
+        self.options.event_types.push(EventType::of::<E>());
         self.bind(Some(E::READS), store, move |delivery, state, number| {
             if delivery.stored.is_erased() {
                 return Ok((std::future::ready(Ok(())).boxed(), false));
@@ -312,7 +299,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         match (self.handlers.last_mut(), &mut self.batch) {
             (Some(handler), _) => handler.no_replay = true,
             (None, Some(batch)) => batch.no_replay = true,
-            (None, None) => self.no_replay_of_nothing = true,
+            (None, None) => self.options.no_replay_of_nothing = true,
         }
         self
     }
@@ -321,14 +308,14 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// were emitted before the reset are not appended again, even if the handlers would write them differently now:
     /// their ids are derived from the handled event. Use this for handlers that emit more than they did before.
     pub fn emit_in_replay(mut self) -> Self {
-        self.emits_in_replay = true;
+        self.options.emits_in_replay = true;
         self
     }
 
     /// Delivers the stubs of erased events to the handlers of [`on_any`](Self::on_any), which recognize them by
     /// `event.is_erased()`. By default they are passed over. Typed handlers never get one, since it has no payload.
     pub fn with_stubs(mut self) -> Self {
-        self.stubs = true;
+        self.options.stubs = true;
         self
     }
 
@@ -405,7 +392,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// extends its [`Deadline`](super::Deadline), and the next attempt has a higher epoch. By default it is 30 s; see
     /// also [`no_deadline`](Self::no_deadline). In a node, `evener processor edit --deadline` overrides it.
     pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.deadline = Some(deadline.clamp(*DEADLINES.start(), *DEADLINES.end()));
+        self.options.deadline = Some(deadline.clamp(*DEADLINES.start(), *DEADLINES.end()));
         self
     }
 
@@ -435,7 +422,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// });
     /// ```
     pub fn on_failure(mut self, decide: impl Fn(Error, u32, &LogEvent) -> Error + Send + Sync + 'static) -> Self {
-        self.decide = Some(Arc::new(decide));
+        self.options.decide = Some(Arc::new(decide));
         self
     }
 
@@ -465,7 +452,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         sequence: impl Fn(&LogEvent) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
         self.definition.sequencing = Sequencing::Function(name.into());
-        self.sequence = Some(Arc::new(sequence));
+        self.options.sequence = Some(Arc::new(sequence));
         self
     }
 
@@ -498,7 +485,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// Promotes this version once it has caught up. By default an operator promotes it with `evener processor promote`.
     /// An operator can also switch back to the previous version, and starting a node does not undo that.
     pub fn promote_when_caught_up(mut self) -> Self {
-        self.promotes = true;
+        self.options.promotes = true;
         self
     }
 
@@ -510,7 +497,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
 
     /// Sets where it starts when it is created: by default at [`Start::Beginning`].
     pub fn start(mut self, start: Start) -> Self {
-        self.start = start;
+        self.options.start = start;
         self
     }
 
@@ -518,7 +505,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// it does not exist.
     pub fn context(mut self, name: &str) -> Self {
         self.definition.context = evener_core::events::context::of(name);
-        self.contexts = vec![(name.into(), Vec::new())];
+        self.options.contexts = vec![(name.into(), Vec::new())];
         self
     }
 
@@ -537,9 +524,9 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         let sources: Vec<String> = names.into_iter().map(Into::into).collect();
         let merged = sources.join("+");
         self.definition.context = context::of(&merged);
-        self.contexts = sources.iter().map(|source| (source.clone(), Vec::new())).collect();
+        self.options.contexts = sources.iter().map(|source| (source.clone(), Vec::new())).collect();
         if sources.len() > 1 {
-            self.contexts.push((merged, sources));
+            self.options.contexts.push((merged, sources));
         }
         self
     }
@@ -547,13 +534,13 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// Adds event types to those of its handlers. By default none, so that a processor with [`on_any`](Self::on_any)
     /// receives all.
     pub fn types<T: Into<String>>(mut self, types: impl IntoIterator<Item = T>) -> Self {
-        self.types.extend(types.into_iter().map(Into::into));
+        self.options.types.extend(types.into_iter().map(Into::into));
         self
     }
 
     /// Restricts it to events that have all these tags; by default there is no restriction.
     pub fn tags<T: Into<String>>(mut self, tags: impl IntoIterator<Item = T>) -> Self {
-        self.tags.extend(tags.into_iter().map(Into::into));
+        self.options.tags.extend(tags.into_iter().map(Into::into));
         self
     }
 }

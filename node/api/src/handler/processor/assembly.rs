@@ -11,7 +11,7 @@ use evener_core::{
     },
 };
 
-use super::Processor;
+use super::{Options, Processor};
 use crate::{
     handler::{
         Runner, checkpoint::Store, deadline::UNLIMITED, event::EventType, function_runner::FunctionRunner,
@@ -24,7 +24,7 @@ impl Processor {
     /// Returns whether a handler can emit events.
     #[doc(hidden)]
     pub fn emits(&self) -> bool {
-        self.emits || self.components.iter().any(Self::emits)
+        self.options.emits || self.components.iter().any(Self::emits)
     }
 
     /// Returns the request to create it in the cluster, and the runner of its handlers.
@@ -40,7 +40,7 @@ impl Processor {
         self.check(!components.is_empty())?;
         components.iter().try_for_each(|component| component.check(false))?;
         let parts = || [&self].into_iter().chain(&components);
-        let event_types = || parts().flat_map(|part| &part.event_types).copied();
+        let event_types = || parts().flat_map(|part| &part.options.event_types).copied();
         event_types().for_each(EventType::register);
         if parts().flat_map(Self::names).all(|names| names.is_some()) {
             self.warn_of_undeclared_tags(event_types());
@@ -50,12 +50,13 @@ impl Processor {
             return Err(Incomplete::Checkpoint(self.definition.name));
         }
         let store = stores.into_iter().flatten().next();
-        if store.is_some() && parts().any(|part| part.emits) {
+        if store.is_some() && parts().any(|part| part.options.emits) {
             return Err(Incomplete::EmitAndCheckpoint(self.definition.name));
         }
         self.check_concurrency(store.is_some(), parts().any(|part| part.batch.is_some()))?;
-        let criteria = Arc::new(criteria(self.types.clone(), self.tags.clone(), parts().flat_map(Self::names)));
-        let (mut definition, start, promote) = (self.definition.clone(), self.start.clone(), self.promotes);
+        let criteria =
+            Arc::new(criteria(self.options.types.clone(), self.options.tags.clone(), parts().flat_map(Self::names)));
+        let (mut definition, start) = (self.definition.clone(), self.options.start.clone());
         definition.criteria = Criteria::clone(&criteria);
         let name = definition.name.clone();
         if !components.is_empty() {
@@ -64,10 +65,10 @@ impl Processor {
             definition.sequencing = Sequencing::Components(all);
         }
         let request = start.create(definition).map_err(|error| Incomplete::Start(name, error.message))?;
-        let (emits_in_replay, stubs) = (self.emits_in_replay, self.stubs);
-        let shares = components.iter().chain([&self]).filter_map(|part| part.shares_transactions).min();
-        let (decide, concurrency, deadline) = (self.decide.clone(), self.concurrency, self.deadline);
-        let (emit_to, wrappers) = (self.emit_to.take(), take(&mut self.wrappers));
+        let Options { promotes: promote, emits_in_replay, stubs, deadline, .. } = self.options;
+        let shares = components.iter().chain([&self]).filter_map(|part| part.options.shares_transactions).min();
+        let (decide, concurrency) = (self.options.decide.clone(), self.concurrency);
+        let (emit_to, wrappers) = (self.options.emit_to.take(), take(&mut self.options.wrappers));
         let runner = |part: Self| {
             let runner = part.runner(store.clone(), emits_in_replay).of_program(criteria.clone());
             let runner = wrappers.iter().rev().fold(runner, FunctionRunner::wrapped);
@@ -83,7 +84,7 @@ impl Processor {
     fn warn_of_undeclared_tags(&self, types: impl Iterator<Item = EventType>) {
         let Some(names) = types.map(|of| (of.tag_names)()).collect::<Option<Vec<_>>>() else { return };
         let declared = names.concat();
-        for tag in self.tags.iter().filter(|tag| !is_declared(tag, &declared)) {
+        for tag in self.options.tags.iter().filter(|tag| !is_declared(tag, &declared)) {
             tracing::warn!(
                 processor = self.definition.name,
                 tag,
@@ -97,14 +98,16 @@ impl Processor {
     /// Checks its own handlers. If it has components, it has none.
     fn check(&self, has_components: bool) -> Result<(), Incomplete> {
         let name = || self.definition.name.clone();
-        let is_sequenced = self.sequence.is_some() || self.definition.sequencing != Sequencing::default();
+        let is_sequenced = self.options.sequence.is_some() || self.definition.sequencing != Sequencing::default();
         let names_components = matches!(self.definition.sequencing, Sequencing::Components(_));
         match &self.batch {
-            _ if self.no_replay_of_nothing => Err(Incomplete::NoReplay(name())),
+            _ if self.options.no_replay_of_nothing => Err(Incomplete::NoReplay(name())),
             None if has_components && self.handlers.is_empty() && !is_sequenced => Ok(()),
             _ if has_components || names_components => Err(Incomplete::ComponentsAndOthers(name())),
             None if self.handlers.is_empty() => Err(Incomplete::NoHandler(name())),
-            Some(_) if !self.handlers.is_empty() || self.has_other_batch => Err(Incomplete::BatchAndOthers(name())),
+            Some(_) if !self.handlers.is_empty() || self.options.has_other_batch => {
+                Err(Incomplete::BatchAndOthers(name()))
+            }
             _ => Ok(()),
         }
     }
@@ -136,12 +139,12 @@ impl Processor {
     }
 
     fn runner(mut self, store: Option<Arc<dyn Store>>, emits_in_replay: bool) -> FunctionRunner {
-        if self.no_replay_of_all {
+        if self.options.no_replay_of_all {
             self.handlers.iter_mut().for_each(|handler| handler.no_replay = true);
             self.batch.iter_mut().for_each(|batch| batch.no_replay = true);
         }
         let runner = FunctionRunner::new(self.handlers, self.batch, self.hooks, store, emits_in_replay);
-        runner.sequenced_by(self.sequence)
+        runner.sequenced_by(self.options.sequence)
     }
 }
 
@@ -157,7 +160,7 @@ pub fn needs_segments(processor: &Processor) -> Option<&'static str> {
     if processor.handlers.iter().any(|handler| handler.loader.is_some()) {
         return Some("handlers with a `Process`");
     }
-    if processor.sequence.is_some() {
+    if processor.options.sequence.is_some() {
         return Some("a function that names the sequences of its events");
     }
     processor.stores.iter().any(|store| store(&()).is_some()).then_some("handlers with a `Checkpoint`")
@@ -166,7 +169,7 @@ pub fn needs_segments(processor: &Processor) -> Option<&'static str> {
 /// Returns the time for one attempt in a worker, if it is set.
 #[must_use]
 pub fn own_deadline(processor: &Processor) -> Option<std::time::Duration> {
-    processor.deadline.map(|deadline| deadline.min(*DEADLINES.end()))
+    processor.options.deadline.map(|deadline| deadline.min(*DEADLINES.end()))
 }
 
 /// Returns whether a processor has components with sequencing policies of their own.
@@ -179,7 +182,7 @@ pub fn has_components(processor: &Processor) -> bool {
 /// that it merges.
 #[must_use]
 pub fn named_contexts(processor: &Processor) -> &[(String, Vec<String>)] {
-    &processor.contexts
+    &processor.options.contexts
 }
 
 /// Returns the criteria of the handlers. A handler of every event matches all events, unless types were set.
@@ -203,14 +206,14 @@ impl<S> Processor<S> {
     /// Lets an attempt take any time instead of having a [deadline](Self::deadline), so that a handler that hangs waits
     /// for an operator. A worker gets the longest deadline, 24 hours.
     pub fn no_deadline(mut self) -> Self {
-        self.deadline = Some(UNLIMITED);
+        self.options.deadline = Some(UNLIMITED);
         self
     }
 
     /// Sets the context of the events and timers that its handlers emit, which is created if necessary. By default it
     /// is the processor's own, or `default` if that is a merged one. Only another version can change it.
     pub fn emit_to(mut self, context: impl Into<String>) -> Self {
-        self.emit_to = Some(context.into());
+        self.options.emit_to = Some(context.into());
         self
     }
 
@@ -234,7 +237,7 @@ impl<S> Processor<S> {
     where
         F: Future<Output = crate::handler::Result> + Send + 'static,
     {
-        self.wrappers.push(Arc::new(move |next| Box::pin(wrapper(next))));
+        self.options.wrappers.push(Arc::new(move |next| Box::pin(wrapper(next))));
         self
     }
 
@@ -244,14 +247,14 @@ impl<S> Processor<S> {
     /// The handlers of all components must neither read their rows through another connection, nor rely on the end of
     /// their transaction, as `SET LOCAL`, `now()` and deferred constraints do.
     pub fn share_transactions(mut self) -> Self {
-        self.shares_transactions.get_or_insert(true);
+        self.options.shares_transactions.get_or_insert(true);
         self
     }
 
     /// Gives each event a transaction of its own, as by default, even with
     /// [`share_transactions`](Self::share_transactions). `evener why` then does not suggest sharing.
     pub fn transaction_per_event(mut self) -> Self {
-        self.shares_transactions = Some(false);
+        self.options.shares_transactions = Some(false);
         self
     }
 
@@ -259,7 +262,7 @@ impl<S> Processor<S> {
     #[doc(hidden)]
     pub fn in_context(mut self, context: evener_core::common::id::ContextId) -> Self {
         self.definition.context = context;
-        self.contexts.clear();
+        self.options.contexts.clear();
         self
     }
 }

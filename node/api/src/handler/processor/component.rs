@@ -92,7 +92,7 @@ impl<S: Clone + Send + Sync + 'static> Component<S> {
     /// Excludes it from replays: after `evener processor reset`, none of its handlers is called for events that it had
     /// passed before.
     pub fn no_replay(mut self) -> Self {
-        self.0.no_replay_of_all = true;
+        self.0.options.no_replay_of_all = true;
         self
     }
 

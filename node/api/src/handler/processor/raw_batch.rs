@@ -21,7 +21,7 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
                 Err(error) => Box::pin(std::future::ready(Err(error))),
             }
         });
-        self.has_other_batch |= self.batch.is_some();
+        self.options.has_other_batch |= self.batch.is_some();
         self.batch = Some(BoundBatch { names: None, call, no_replay: false });
         self
     }
