@@ -2,7 +2,7 @@
 
 use super::{
     change::operation_id,
-    query::{Query, push},
+    query::{Query, push_some},
 };
 use crate::{api::OperationFilter, error::ApiError};
 
@@ -23,18 +23,10 @@ pub(super) fn parse(text: &str) -> Result<OperationFilter, ApiError> {
 /// Encodes a query.
 pub(super) fn write(filter: &OperationFilter) -> String {
     let mut query = String::new();
-    let (before, limit) = (filter.before.map(|id| id.to_string()), filter.limit.map(|limit| limit.to_string()));
-    let fields = [
-        ("processor", filter.processor.as_ref()),
-        ("node", filter.node.as_ref()),
-        ("kind", filter.kind.as_ref()),
-        ("before", before.as_ref()),
-        ("limit", limit.as_ref()),
-    ];
-    for (name, value) in fields {
-        if let Some(value) = value {
-            push(&mut query, name, value);
-        }
-    }
+    push_some(&mut query, "processor", filter.processor.as_ref());
+    push_some(&mut query, "node", filter.node.as_ref());
+    push_some(&mut query, "kind", filter.kind.as_ref());
+    push_some(&mut query, "before", filter.before);
+    push_some(&mut query, "limit", filter.limit);
     query
 }

@@ -1,9 +1,9 @@
 //! The body of `POST /processors/{name}/promote`.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use super::fields::{rest, value};
-use crate::{error::ApiError, model::promotion::Promotion};
+pub(super) use super::fields::{rest as read, value as write};
+use crate::model::promotion::Promotion;
 
 pub(super) const HANDLE_ADDED: &str = "handle_added";
 
@@ -21,18 +21,4 @@ pub(super) struct Fields {
 /// Returns the field of the option if it is set.
 pub(super) fn option(handle_added: bool) -> Option<(String, Value)> {
     handle_added.then(|| (HANDLE_ADDED.to_owned(), Value::Bool(true)))
-}
-
-/// Reads a promotion.
-///
-/// # Errors
-///
-/// A field is unknown, or has a value that it cannot have.
-pub(super) fn read(fields: Map<String, Value>) -> Result<Promotion, ApiError> {
-    rest(fields)
-}
-
-/// Writes a promotion.
-pub(super) fn write(promotion: &Promotion) -> Map<String, Value> {
-    value(promotion)
 }

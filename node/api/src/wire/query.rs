@@ -105,6 +105,13 @@ pub fn push(query: &mut String, name: &str, value: &str) {
     push_list(query, name, std::slice::from_ref(&value));
 }
 
+/// Adds a parameter to a query if it has a value.
+pub(super) fn push_some(query: &mut String, name: &str, value: Option<impl ToString>) {
+    if let Some(value) = value {
+        push(query, name, &value.to_string());
+    }
+}
+
 /// Adds a list to a query, each of its values encoded.
 pub fn push_list(query: &mut String, name: &str, values: &[impl AsRef<str>]) {
     for (n, value) in values.iter().enumerate() {

@@ -12,7 +12,7 @@ use evener_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::query::{Query, bad, push, push_list};
+use super::query::{Query, bad, push, push_list, push_some};
 use crate::{
     api::{Consistency, Erased, Read, ReadEvents},
     codes,
@@ -113,26 +113,16 @@ pub fn to_query(read: &Read) -> String {
         push(&mut query, "context", &read.context.to_string());
     }
     push(&mut query, "from", &read.from.to_string());
-    for (name, value) in [("to", read.to.map(|to| to.0)), ("limit", read.limit)] {
-        if let Some(value) = value {
-            push(&mut query, name, &value.to_string());
-        }
-    }
-    for (name, value) in [("since", read.since), ("until", read.until)] {
-        if let Some(value) = value {
-            push(&mut query, name, &time_text(value));
-        }
-    }
+    push_some(&mut query, "to", read.to.map(|to| to.0));
+    push_some(&mut query, "limit", read.limit);
+    push_some(&mut query, "since", read.since.map(time_text));
+    push_some(&mut query, "until", read.until.map(time_text));
     if let Some(item) = read.criteria.0.first() {
-        for (name, values) in [("types", &item.types), ("tags", &item.tags)] {
-            push_list(&mut query, name, values);
-        }
+        push_list(&mut query, "types", &item.types);
+        push_list(&mut query, "tags", &item.tags);
     }
-    for (name, value) in [("stream", &read.stream), ("snapshot", &read.snapshot)] {
-        if let Some(value) = value {
-            push(&mut query, name, value);
-        }
-    }
+    push_some(&mut query, "stream", read.stream.as_ref());
+    push_some(&mut query, "snapshot", read.snapshot.as_ref());
     if read.backwards {
         push(&mut query, "backwards", "true");
     }

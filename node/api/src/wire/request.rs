@@ -135,7 +135,7 @@ impl Call {
     }
 
     fn with(mut self, parameter: &str, text: Option<String>) -> Self {
-        text.iter().for_each(|text| query::push(&mut self.query, parameter, text));
+        query::push_some(&mut self.query, parameter, text);
         self
     }
 }

@@ -2,7 +2,8 @@
 
 use serde_json::{Map, Value};
 
-use super::fields::{rest, take_flag, value};
+use super::fields::take_flag;
+pub(super) use super::fields::{rest as read, value as write};
 use crate::{
     error::ApiError,
     model::reset::{ResetOptions, ResetRequest},
@@ -38,14 +39,4 @@ pub(super) fn options(
 ) -> impl Iterator<Item = (String, Value)> {
     let flags = [("as_new", as_new), ("producer_time", producer_time), ("tables_cleared", tables_cleared)];
     flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name.to_owned(), Value::Bool(true)))
-}
-
-/// Reads the other fields of a reset.
-pub(super) fn read(fields: Map<String, Value>) -> Result<ResetRequest, ApiError> {
-    rest(fields)
-}
-
-/// Writes a reset without its options.
-pub(super) fn write(reset: &ResetRequest) -> Map<String, Value> {
-    value(reset)
 }
