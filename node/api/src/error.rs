@@ -96,7 +96,7 @@ pub struct StoredId {
 }
 
 impl StoredId {
-    /// Returns whether this is the id of `event`. Older servers do not send the source.
+    /// Returns whether this is the id of `event`. An id without a source matches every source.
     #[must_use]
     pub fn is(&self, event: &Event) -> bool {
         let same = |name: &str| event.given_id.as_deref() == Some(name);

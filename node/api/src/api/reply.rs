@@ -20,8 +20,7 @@ mod cluster;
 mod sequences;
 mod status;
 
-pub use backup::Rewrites;
-pub use backup::{BackupPart, Cut, VerifiedChunk, VerifiedFiles};
+pub use backup::{BackupPart, Cut, Rewrites, VerifiedChunk, VerifiedFiles};
 pub use cluster::{Cluster, Worker, count_workers};
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};
 pub use status::{Security, Status, security_risks};

@@ -1,12 +1,11 @@
 //! Runs against runners that record their calls.
 
-use evener_core::common::id::Position;
-use evener_core::common::id::SegmentId;
+use evener_core::common::id::{Position, SegmentId};
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::{handler::Handlers, handler::sample::delivery};
+use crate::handler::{Handlers, sample::delivery};
 
 struct Nowhere;
 
