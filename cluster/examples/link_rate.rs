@@ -19,7 +19,7 @@ use evener_cluster::{
     message::Kind,
     transport::{BoxFuture, TcpTransport, Transport},
 };
-use evener_core::common::id::{FeatureLevel, Incarnation};
+use evener_core::common::{FeatureLevel, Incarnation};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const PAYLOAD_BYTES: usize = 200;

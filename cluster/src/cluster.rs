@@ -37,10 +37,7 @@ use std::{
 
 use evener_core::{
     balance::Loads,
-    common::{
-        id::{ClusterId, LogIndex, NodeId, SessionId, Term},
-        time::Timestamp,
-    },
+    common::{ClusterId, LogIndex, NodeId, SessionId, Term, Timestamp},
     delivery::interest::Interest,
     state::State,
 };

@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
     command::RefusalReason,
-    common::{
-        id::{ClusterId, FeatureLevel},
-        limits::Limits,
-    },
+    common::{ClusterId, FeatureLevel, Limits},
 };
 use evener_store::index::{FILTER_BYTES_MAX, PART_EVENTS};
 use uuid::Uuid;
@@ -92,11 +89,11 @@ pub struct Storage {
     /// A hash of where the node runs, which tells it from a node on a snapshot of its disk.
     pub place: u32,
     /// When the data directory was created, if the file system records that.
-    pub created: Option<evener_core::common::time::Timestamp>,
+    pub created: Option<evener_core::common::Timestamp>,
     /// How long a compaction waits for a member that is not ready.
     pub compaction_wait: Duration,
     /// Returns the id by which emitted events name an event of a context.
-    pub cause_id: fn(evener_core::common::id::ContextId, &evener_core::events::event::Event) -> Uuid,
+    pub cause_id: fn(evener_core::common::ContextId, &evener_core::events::Event) -> Uuid,
 }
 
 impl Default for Storage {

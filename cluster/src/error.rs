@@ -4,7 +4,7 @@ use std::{error::Error as _, time::Duration};
 
 use evener_core::{
     command::RefusalReason,
-    common::id::NodeId,
+    common::NodeId,
     events::append::{OnlyStubs, Refusal},
 };
 use evener_store::{archive::Unavailable, events::ReadError};
@@ -115,7 +115,7 @@ impl Error {
     }
 
     /// Returns the error of a request that came before the log, at this level, was upgraded to this build.
-    pub(crate) fn not_upgraded(level: evener_core::common::id::FeatureLevel) -> Self {
+    pub(crate) fn not_upgraded(level: evener_core::common::FeatureLevel) -> Self {
         let why = format!(
             "this node's log is still at feature level {level}, so nothing was changed; start a majority of the voters \
              with this build, and upgrade or remove each member of the previous release; or let this node catch up"

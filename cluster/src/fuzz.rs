@@ -5,11 +5,7 @@ use std::{io::Cursor, time::Duration};
 use bytes::{Bytes, BytesMut};
 use evener_core::{
     command::{Admit, canonical::samples::outcomes},
-    common::{
-        fuzz::Decoder,
-        id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId},
-        time::Timestamp,
-    },
+    common::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId, Timestamp, fuzz::Decoder},
     membership::member::Member,
 };
 use evener_store::{

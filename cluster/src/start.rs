@@ -7,7 +7,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ClusterId, Incarnation, NodeId},
+    common::{ClusterId, Incarnation, NodeId},
     membership::election::{
         ElectionStatus,
         guard::{Held, VoteGuard},

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use evener_core::common::id::{ClusterId, LogIndex, NodeId, Position, SessionId};
+use evener_core::common::{ClusterId, LogIndex, NodeId, Position, SessionId};
 
 pub use crate::{
     liveness::{

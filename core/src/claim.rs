@@ -18,10 +18,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::{
-    id::{Epoch, LogIndex, NodeId},
-    time::Timestamp,
-};
+use crate::common::{Epoch, LogIndex, NodeId, Timestamp};
 
 /// The right to move the token of a segment. Invariant C3: one owner per segment and epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

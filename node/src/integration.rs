@@ -27,7 +27,7 @@ pub mod cloudevent {
         wire::binding::append as append_of_message,
     };
     #[doc(inline)]
-    pub use evener_core::events::event::DataKind;
+    pub use evener_core::events::DataKind;
 }
 
 /// An event store with processors in any database that has transactions. `DatabaseStore` has all the rules; a database

@@ -29,8 +29,8 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::Service;
 use evener_core::{
-    common::id::{ContextId, Position},
-    events::{append::Appended, criteria::Criteria},
+    common::{ContextId, Position},
+    events::{Criteria, append::Appended},
 };
 
 use crate::{

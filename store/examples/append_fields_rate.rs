@@ -7,10 +7,10 @@
 use std::{fs, hint::black_box, time::Instant};
 
 use evener_core::{
-    common::id::Position,
+    common::Position,
     events::{
+        DataKind, Event,
         append::{Request, Stamp},
-        event::{DataKind, Event},
     },
 };
 use evener_store::encoding::{

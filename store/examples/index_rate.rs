@@ -8,14 +8,10 @@ use std::{hint::black_box, sync::Arc, time::Instant};
 use bytes::Bytes;
 use evener_core::{
     command::{Command, Entry, Outcome},
-    common::{
-        id::{ClusterId, ContextId, LogIndex, Position, Term},
-        time::Timestamp,
-    },
+    common::{ClusterId, ContextId, LogIndex, Position, Term, Timestamp},
     events::{
+        Criteria, Criterion, DataKind, Event,
         append::{Append, Appended},
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event},
     },
 };
 use evener_store::{

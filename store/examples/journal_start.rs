@@ -5,10 +5,7 @@
 
 use std::{error::Error, fs, sync::Arc, sync::mpsc::channel, time::Instant};
 
-use evener_core::common::{
-    id::{ContextId, LogIndex, Position, Term},
-    time::Timestamp,
-};
+use evener_core::common::{ContextId, LogIndex, Position, Term, Timestamp};
 use evener_store::{ApplyResult, FileDisk, Frame, FrameKind, Journal, JournalSettings};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use thiserror::Error;
 
 /// Why a data directory was not opened.

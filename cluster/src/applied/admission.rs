@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use evener_core::{
-    common::id::{ClusterId, FeatureLevel, Incarnation, NodeId},
+    common::{ClusterId, FeatureLevel, Incarnation, NodeId},
     membership::removal::Removal,
     state::State,
 };

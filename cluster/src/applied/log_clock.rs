@@ -12,10 +12,7 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    common::{
-        id::{LogIndex, Term},
-        time::Timestamp,
-    },
+    common::{LogIndex, Term, Timestamp},
     erasure::retention::Ages,
     membership::clocks::{self, CLOCK_OFF_MAX, LOG_AHEAD_MAX},
 };
@@ -181,7 +178,7 @@ impl Clock for LogClock {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::{command::Entry, common::id::ContextId};
+    use evener_core::{command::Entry, common::ContextId};
 
     use super::*;
     use crate::net::sim_wire::SimClock;

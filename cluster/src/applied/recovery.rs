@@ -12,12 +12,9 @@ use std::{
 
 use evener_core::{
     command::{Change, Command, Entry, Operate, Outcome},
-    common::{
-        id::{ClusterId, ContextId, LogIndex, NodeId},
-        time::Timestamp,
-    },
+    common::{ClusterId, ContextId, LogIndex, NodeId, Timestamp},
     erasure::{StorageChange, loss::LossChange},
-    events::event::EventContent,
+    events::EventContent,
 };
 use evener_store::{
     ApplyResult, Checkpoint, Disk, Identity, Journal, OpenError, Recovered,
@@ -416,11 +413,11 @@ const SETTLE_WAIT: Duration = Duration::from_secs(10);
 mod tests {
     use evener_core::{
         command::{Admit, Bootstrap},
-        common::id::{FeatureLevel, Position, Term},
+        common::{FeatureLevel, Position, Term},
         events::{
+            Event,
             append::{Append, Request, Stamp},
             context,
-            event::Event,
         },
     };
     use evener_store::disk::MemoryDisk;

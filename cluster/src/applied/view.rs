@@ -6,9 +6,9 @@ use std::io;
 use bytes::Bytes;
 use evener_core::{
     command::{Entry, Outcome},
-    common::id::{ContextId, LogIndex, Position, Term},
+    common::{ContextId, LogIndex, Position, Term},
     erasure::compaction::Step,
-    events::{append::Appended, event::EventContent},
+    events::{EventContent, append::Appended},
     membership::log_match::Digests,
     state::State,
 };

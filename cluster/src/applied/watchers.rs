@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use evener_core::{
     command::{Command, Entry, Outcome},
-    common::id::{LogIndex, Position},
+    common::{LogIndex, Position},
     delivery::interest::{Interest, Interests, WatcherId},
-    events::{append::Appended, event::EventContent},
+    events::{EventContent, append::Appended},
     state::State,
 };
 use evener_store::index::Index;

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use evener_core::common::id::ClusterId;
+use evener_core::common::ClusterId;
 use evener_store::{
     Damage, Identity,
     encoding::codec::{decode_message, encode_message},
@@ -99,7 +99,7 @@ pub(crate) struct Answer {
 impl Question {
     /// Returns the question whether a chunk is damaged at its beginning.
     #[cfg(test)]
-    pub(crate) fn about_chunk(cluster: ClusterId, chunk: evener_core::common::id::LogIndex) -> Self {
+    pub(crate) fn about_chunk(cluster: ClusterId, chunk: evener_core::common::LogIndex) -> Self {
         Self { cluster, file: evener_store::format::chunk::chunk_file(chunk), offset: 0, lost: None }
     }
 

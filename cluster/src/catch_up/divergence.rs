@@ -8,7 +8,7 @@
 use std::io;
 
 use evener_core::{
-    common::id::{LogIndex, NodeId},
+    common::{LogIndex, NodeId},
     membership::log_match::diverged_by,
 };
 use evener_store::{FrameKind, Journal, state::checkpoint};

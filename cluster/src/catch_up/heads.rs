@@ -5,7 +5,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::{
     Disk,
     disk::Form,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, time::Duration};
 use bytes::Bytes;
 use evener_core::{
     command::{Admit, Bootstrap, Command, Outcome, RefusalReason},
-    common::id::{ClusterId, Incarnation, NodeId},
+    common::{ClusterId, Incarnation, NodeId},
     membership::member::Member,
 };
 use evener_store::{

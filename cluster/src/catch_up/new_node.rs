@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 
-use evener_core::{common::id::LogIndex, membership::log_match::Placement};
+use evener_core::{common::LogIndex, membership::log_match::Placement};
 use evener_store::{
     Disk,
     rebuild::derived,

@@ -6,7 +6,7 @@ mod to_baseline;
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use evener_core::{
-    common::id::{LogIndex, Term},
+    common::{LogIndex, Term},
     membership::{election::guard::Held, log_match::Placement},
 };
 use evener_store::{

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::{Incarnation, NodeId},
+    common::{Incarnation, NodeId},
     membership::election::guard::Held,
 };
 use evener_store::{Disk, Journal, metadata::rejoin::Rejoin};

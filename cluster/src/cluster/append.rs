@@ -10,16 +10,12 @@ use evener_core::{
         Outcome, RefusalReason,
         reason::{Invalid, NotFound},
     },
-    common::{
-        id::{ContextId, LogIndex, Position},
-        limits::Limits,
-    },
+    common::{ContextId, Limits, LogIndex, Position},
     events::{
+        EventContent, ReadVersion,
         append::{self, Appended, Checked, Refusal, Request, Stamp},
         context,
-        event::EventContent,
         idempotency::key_tag,
-        read_version::ReadVersion,
     },
 };
 use evener_store::events::{

@@ -7,10 +7,10 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use evener_core::{
     command::{Command, Outcome},
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     events::{
+        EventContent,
         append::{Append, Appended, Checked, Request},
-        event::EventContent,
     },
 };
 use futures::future::{self, BoxFuture, Either, FutureExt};

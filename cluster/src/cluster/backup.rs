@@ -3,10 +3,7 @@
 use std::{collections::BTreeMap, io};
 
 use evener_core::{
-    common::{
-        id::{FeatureLevel, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{FeatureLevel, LogIndex, Position, Timestamp},
     erasure::compaction::Step,
 };
 use evener_store::{

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::encoding::codec;
 use parking_lot::Mutex;
 use tokio::{

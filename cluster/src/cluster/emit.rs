@@ -2,13 +2,10 @@
 
 use evener_core::{
     command::{Command, Emit, Outcome, commands_of},
-    common::{
-        id::{ContextId, LogIndex},
-        limits::Limits,
-    },
+    common::{ContextId, Limits, LogIndex},
     events::{
+        Event,
         append::{self, Append, Checked, History, Refusal, Request},
-        event::Event,
         timer::TimerChange,
     },
 };

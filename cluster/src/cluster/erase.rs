@@ -5,7 +5,7 @@ use std::time::Duration;
 pub use evener_core::erasure::requests::Selector;
 use evener_core::{
     command::{Command, Outcome},
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     erasure::{
         Erase, RULES_MAX, StorageChange, Target,
         requests::{ERASURES_PENDING_MAX, Mark},

@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    common::id::LogIndex,
+    common::LogIndex,
     erasure::ownership::{Examination, ObjectId, OwnershipChange, Unrecorded},
 };
 use evener_store::{ChunkInfo, format::chunk::is_full};

@@ -3,15 +3,12 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Timestamp},
     erasure::{
         retention::{Hold, lateness_max},
         snapshot_context, snapshot_tag,
     },
-    events::{criteria::Criteria, timer::record},
+    events::{Criteria, timer::record},
 };
 use evener_store::{
     events::Query,

@@ -12,7 +12,7 @@ use std::io;
 
 use bytes::Bytes;
 use evener_core::{
-    common::{hash::xxh64, id::Term},
+    common::{Term, hash::xxh64},
     erasure::{
         StorageChange,
         ownership::{Dispute, Fence, Markers, ObjectId, OwnershipChange, Site, Unrecorded},

@@ -2,10 +2,10 @@
 
 use evener_core::{
     command::Command,
-    common::id::{ContextId, FeatureLevel, LogIndex, Position},
+    common::{ContextId, FeatureLevel, LogIndex, Position},
     events::{
+        EventContent,
         append::{Append, Checked, Condition, Request, Stamp},
-        event::EventContent,
         idempotency::{KeySpace, key_tag},
         timer::{Effect, Guard, TimerChange},
         tracking::Tracking,

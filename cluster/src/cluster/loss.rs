@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io, ops::Bound, time::Duration};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     erasure::{
         ChunkCopies, ChunkRecord, Object, StorageChange,
         loss::LossChange,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use evener_core::common::id::NodeId;
+use evener_core::common::NodeId;
 use futures::future::BoxFuture;
 
 use super::Cluster;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io, mem, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::LogIndex,
+    common::LogIndex,
     erasure::{
         Object, StorageChange,
         ownership::{ObjectId, OwnershipChange, Unrecorded},

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evener_core::{
     command::{Command, Outcome},
-    common::id::{ContextId, FeatureLevel, LogIndex},
+    common::{ContextId, FeatureLevel, LogIndex},
     events::append::Refusal,
 };
 

@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use evener_core::{common::id::LogIndex, events::read_version::ReadVersion};
+use evener_core::{common::LogIndex, events::ReadVersion};
 use tokio::time::timeout;
 
 use super::Cluster;

@@ -2,7 +2,7 @@
 
 use evener_core::{
     command::{Command, Outcome},
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     erasure::{
         StorageChange,
         compaction::{CompactionChange, SEALING},

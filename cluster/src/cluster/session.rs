@@ -5,10 +5,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use evener_core::{
     balance::{self, BalanceView, Loads},
     command::{Assign, Command, Entry},
-    common::{
-        id::{ContextId, NodeId, SessionId},
-        time::{Moment, Timestamp},
-    },
+    common::{ContextId, Moment, NodeId, SessionId, Timestamp},
     state::State,
 };
 use evener_store::encoding::codec;

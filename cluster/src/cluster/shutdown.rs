@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration
 
 use evener_core::{
     command::{Command, Outcome},
-    common::id::NodeId,
+    common::NodeId,
     membership::election::is_quorum,
 };
 use evener_store::Identity;

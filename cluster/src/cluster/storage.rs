@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position, Term},
+    common::{ContextId, LogIndex, Position, Term},
     erasure::{
         ChunkRecord, Object, StorageChange,
         ownership::{Dispute, ObjectId, OwnershipChange},

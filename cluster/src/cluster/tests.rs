@@ -36,11 +36,8 @@ use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use evener_core::{
     command::Command,
-    common::{
-        id::{ContextId, Position},
-        time::Timestamp,
-    },
-    events::{append::Request, event::Event},
+    common::{ContextId, Position, Timestamp},
+    events::{Event, append::Request},
 };
 use evener_store::{
     Disk,

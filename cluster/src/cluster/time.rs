@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_core::{
-    common::{id::NodeId, time::Timestamp},
+    common::{NodeId, Timestamp},
     erasure::{
         StorageChange,
         retention::{RetentionChange, TimeResets},

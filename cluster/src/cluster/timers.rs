@@ -14,10 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use evener_core::{
     command::{Command, Outcome, commands_of},
-    common::{
-        id::{ContextId, FeatureLevel, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, FeatureLevel, LogIndex, Position, Timestamp},
     erasure::compaction::DROPPED_TYPE,
     events::{
         append::{Append, Appended, Checked, Refusal, Request, Stamp},

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_core::common::id::{NodeId, Term};
+use evener_core::common::{NodeId, Term};
 use evener_store::encoding::codec;
 
 use super::Cluster;

@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use evener_core::{common::id::NodeId, membership::election::is_quorum};
+use evener_core::{common::NodeId, membership::election::is_quorum};
 use evener_store::disk::Space;
 
 use crate::raft::RaftStatus;

@@ -30,10 +30,7 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use evener_core::{
-    common::{
-        id::{LogIndex, NodeId, Term},
-        time::Timestamp,
-    },
+    common::{LogIndex, NodeId, Term, Timestamp},
     membership::{clocks, election::guard::Held, log_match::Digest},
 };
 use parking_lot::Mutex;

@@ -18,7 +18,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes};
-use evener_core::common::id::{NodeId, SessionId};
+use evener_core::common::{NodeId, SessionId};
 use tokio::time::Instant;
 
 use super::leadership::last_agreed;

@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::common::id::{NodeId, Term};
+use evener_core::common::{NodeId, Term};
 use tokio::time::Instant;
 
 use crate::raft::RaftStatus;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    common::id::{LogIndex, NodeId},
+    common::{LogIndex, NodeId},
     membership::{
         member::Member,
         voters::{Eligible, Rank, choose, odd},

@@ -11,7 +11,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    common::id::{NodeId, SessionId, Term},
+    common::{NodeId, SessionId, Term},
     membership::session::Session,
 };
 use serde::{Deserialize, Serialize};

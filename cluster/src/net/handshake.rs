@@ -29,7 +29,7 @@ use std::{io, time::Duration};
 
 use evener_core::{
     access::principal::Principal,
-    common::id::{ClusterId, FeatureLevel, Incarnation, NodeId},
+    common::{ClusterId, FeatureLevel, Incarnation, NodeId},
     state::upgrade,
 };
 use tokio::{

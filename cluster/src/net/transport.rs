@@ -9,7 +9,7 @@ pub mod tcp;
 
 use std::{io, time::Duration};
 
-use evener_core::common::time::Timestamp;
+use evener_core::common::Timestamp;
 pub use futures::future::BoxFuture;
 use tokio::{
     io::{AsyncRead, AsyncWrite},

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use evener_core::common::id::{LogIndex, Position};
+use evener_core::common::{LogIndex, Position};
 use evener_store::{
     Disk, Frame, Identity, Journal, JournalSettings, OpenError,
     format::{

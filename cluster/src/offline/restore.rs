@@ -17,10 +17,7 @@ use std::{
 
 use evener_core::{
     command::{Change, Command, Entry, Operate, Outcome},
-    common::{
-        id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, Position, SegmentId, Term},
-        time::Timestamp,
-    },
+    common::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, Position, SegmentId, Term, Timestamp},
     erasure::{StorageChange, retention::RetentionChange},
     events::append::Appended,
     processor::{Handler, Processor},

@@ -1,6 +1,6 @@
 //! Finds where the search for a time begins, in a log whose time was reset.
 
-use evener_core::common::{id::LogIndex, time::Timestamp};
+use evener_core::common::{LogIndex, Timestamp};
 use evener_store::{Disk, OpenError, recovery::verify::verify_log_after, state::baseline::Baseline};
 
 use super::replay::Replay;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::common::id::{LogIndex, Position};
+use evener_core::common::{LogIndex, Position};
 use evener_store::{
     Checkpoint, Damage, Disk, Frame, Identity, JournalSettings, OpenError, TornWrite,
     format::frame::FrameLocation,

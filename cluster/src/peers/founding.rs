@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::{ClusterId, Incarnation, NodeId},
+    common::{ClusterId, Incarnation, NodeId},
     membership::member::Member,
 };
 use evener_store::{

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::common::id::{NodeId, SessionId};
+use evener_core::common::{NodeId, SessionId};
 use futures::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::{

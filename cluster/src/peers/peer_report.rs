@@ -11,7 +11,7 @@
 
 use bytes::{Buf, Bytes};
 use evener_core::{
-    common::id::{ClusterId, NodeId, Term},
+    common::{ClusterId, NodeId, Term},
     membership::election::{ElectionStatus, guard::Held},
 };
 use evener_store::encoding::codec::{decode_message, encode_message};
@@ -56,7 +56,7 @@ impl PeerReport {
 
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn sample() -> Self {
-        use evener_core::common::id::LogIndex;
+        use evener_core::common::LogIndex;
         let election_status = ElectionStatus {
             end: Some((Term(5), LogIndex(6))),
             committed: Some(LogIndex(7)),

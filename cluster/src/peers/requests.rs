@@ -3,7 +3,7 @@
 
 use evener_core::{
     command::Admit,
-    common::id::{ClusterId, LogIndex, NodeId},
+    common::{ClusterId, LogIndex, NodeId},
     membership::member::Member,
 };
 use serde::{Deserialize, Serialize};

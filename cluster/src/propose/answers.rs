@@ -39,7 +39,7 @@ pub(crate) fn drop_on(runtime: &Handle, callers: usize, answers: impl Send + 'st
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::{ContextId, LogIndex};
+    use evener_core::common::{ContextId, LogIndex};
     use tokio::runtime::Builder;
 
     use super::*;

@@ -3,7 +3,7 @@
 
 use std::{cell::RefCell, future::poll_fn, pin::pin, task::Poll};
 
-use evener_core::common::id::ContextId;
+use evener_core::common::ContextId;
 
 use super::proposal::Proposal;
 
@@ -61,7 +61,7 @@ mod tests {
 
     use evener_core::{
         command::Command,
-        common::id::{NodeId, SessionId},
+        common::{NodeId, SessionId},
     };
 
     use super::*;

@@ -8,10 +8,10 @@ use std::sync::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use evener_core::{
     command::{Command, Outcome},
-    common::id::{ContextId, LogIndex, NodeId},
+    common::{ContextId, LogIndex, NodeId},
     events::{
+        EventContent,
         append::{Request, Stamp},
-        event::EventContent,
     },
 };
 use evener_store::encoding::payload::EncodedCommand;

@@ -9,11 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    common::{
-        fairness::Tenant,
-        id::{FeatureLevel, NodeId},
-        spacing::Spacing,
-    },
+    common::{FeatureLevel, NodeId, fairness::Tenant, spacing::Spacing},
     state::upgrade,
 };
 use evener_store::{

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use evener_core::common::id::{ContextId, NodeId};
+use evener_core::common::{ContextId, NodeId};
 
 use super::proposal::{Proposal, ProposalResult};
 
@@ -106,7 +106,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::{command::Command, common::id::FeatureLevel};
+    use evener_core::{command::Command, common::FeatureLevel};
 
     use super::*;
     use crate::propose::proposal::Group;

@@ -11,13 +11,10 @@ use std::{
 };
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex},
-        limits::Limits,
-    },
+    common::{ContextId, Limits, LogIndex},
     events::{
+        Event, EventContent,
         append::{self, Appended, Request},
-        event::{Event, EventContent},
     },
 };
 use evener_store::encoding::payload::UncheckedAppends;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::common::id::{LogIndex, NodeId, Term};
+use evener_core::common::{LogIndex, NodeId, Term};
 use parking_lot::Mutex;
 
 /// The acknowledged entries of all followers.

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     command::Outcome,
-    common::id::{LogIndex, NodeId, Term},
+    common::{LogIndex, NodeId, Term},
     membership::election::ElectionStatus,
 };
 use evener_store::journal::Journal;

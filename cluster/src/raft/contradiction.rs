@@ -1,7 +1,7 @@
 //! Requests of a leader that contradict what this node knows for certain. Only a majority that has lost data sends
 //! them, so openraft does not check for them.
 
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 use evener_store::{Journal, recovery::log_match::is_same_frame};
 use openraft::raft::AppendEntriesRequest;
 

@@ -4,7 +4,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use evener_core::{
-    common::id::{LogIndex, NodeId, Term},
+    common::{LogIndex, NodeId, Term},
     membership::election::{
         LogEnd,
         guard::{Objection, VoteGuard},

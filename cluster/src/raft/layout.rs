@@ -23,7 +23,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use evener_core::common::id::{ContextId, Incarnation, NodeId, Term};
+use evener_core::common::{ContextId, Incarnation, NodeId, Term};
 use openraft::{
     EntryPayload,
     entry::RaftEntry,

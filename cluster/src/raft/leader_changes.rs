@@ -1,6 +1,6 @@
 //! Changes of the leader or of the group's membership, which are far rarer than appends.
 
-use evener_core::common::id::{NodeId, Term};
+use evener_core::common::{NodeId, Term};
 use openraft::{async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics, type_config::alias::WatchReceiverOf};
 use tokio::sync::watch;
 

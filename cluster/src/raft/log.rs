@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::common::id::{ContextId, LogIndex, NodeId, Term};
+use evener_core::common::{ContextId, LogIndex, NodeId, Term};
 use evener_store::{Frame, FrameKind, Journal};
 use futures::{Stream, stream};
 use openraft::{

@@ -12,7 +12,7 @@ use std::{collections::VecDeque, io, sync::Arc};
 use bytes::Bytes;
 use evener_core::{
     command::{Entry, Outcome},
-    common::id::{LogIndex, Term},
+    common::{LogIndex, Term},
     erasure::compaction::COMPACTED,
 };
 use evener_store::{

@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::common::id::{LogIndex, NodeId, Term};
+use evener_core::common::{LogIndex, NodeId, Term};
 use futures::{Stream, StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use openraft::{
     OptionalSend, RaftNetworkFactory,

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::common::id::{LogIndex, NodeId, Term};
+use evener_core::common::{LogIndex, NodeId, Term};
 use openraft::{Instant, ServerState, errors::Fatal};
 
 use super::types::{Membership, RaftMember, Types};

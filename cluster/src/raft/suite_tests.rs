@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evener_core::common::id::{ClusterId, NodeId};
+use evener_core::common::{ClusterId, NodeId};
 use evener_store::disk::{DiskImage, MemoryDisk};
 use openraft::{
     StorageError,

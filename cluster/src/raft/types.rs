@@ -9,7 +9,7 @@ use std::fmt;
 use bytes::Bytes;
 use evener_core::{
     command::Outcome,
-    common::id::{ContextId, Incarnation, LogIndex, Term},
+    common::{ContextId, Incarnation, LogIndex, Term},
 };
 use openraft::{impls::leader_id_std, type_config::alias};
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use evener_core::{
-    common::id::LogIndex,
+    common::LogIndex,
     erasure::{
         StorageChange,
         retention::{Mark, RetentionChange, measure_interval},

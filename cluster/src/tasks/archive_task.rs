@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
-    common::id::LogIndex,
+    common::LogIndex,
     erasure::{Stage, StorageChange},
 };
 use tokio::time::{Instant, sleep};

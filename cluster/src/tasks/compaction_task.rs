@@ -4,7 +4,7 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     erasure::{
         StorageChange,
         compaction::{BASELINE_END, BASELINE_PART, BaselineLocation, CompactionChange, Floor, Floors, SEALING, Step},

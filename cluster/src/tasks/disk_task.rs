@@ -3,7 +3,7 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use evener_core::common::id::{LogIndex, NodeId};
+use evener_core::common::{LogIndex, NodeId};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{

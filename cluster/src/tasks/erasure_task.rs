@@ -3,9 +3,9 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     erasure::{ChunkCopies, Stage, Storage, StorageChange, loss::LossChange},
-    events::{append::Request, event::Event},
+    events::{Event, append::Request},
     state::State,
 };
 use evener_store::eraser::{Managers, Survey, may_concern};

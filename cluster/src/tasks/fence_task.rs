@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
-    common::id::{LogIndex, Term},
+    common::{LogIndex, Term},
     erasure::{
         StorageChange,
         ownership::{Dispute, Markers, ObjectId, OwnershipChange},

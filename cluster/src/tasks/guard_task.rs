@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use evener_core::{common::id::NodeId, membership::election::guard::Held};
+use evener_core::{common::NodeId, membership::election::guard::Held};
 use evener_store::metadata::lost_tail::LostTail;
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use evener_core::common::id::{NodeId, Term};
+use evener_core::common::{NodeId, Term};
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 

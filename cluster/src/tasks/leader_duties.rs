@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     command::Command,
-    common::id::{NodeId, SessionId, Term},
+    common::{NodeId, SessionId, Term},
     state::upgrade,
 };
 use tokio::time::{Instant, sleep};

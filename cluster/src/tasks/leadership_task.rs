@@ -4,7 +4,7 @@
 
 use std::{mem, sync::atomic::Ordering::Relaxed};
 
-use evener_core::common::id::{NodeId, Term};
+use evener_core::common::{NodeId, Term};
 use tokio::{
     task::JoinHandle,
     time::{Instant, timeout_at},

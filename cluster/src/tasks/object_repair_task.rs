@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io, time::Duration};
 
 use evener_core::{
     backoff::doubled,
-    common::id::LogIndex,
+    common::LogIndex,
     erasure::{
         StorageChange,
         loss::LossChange,

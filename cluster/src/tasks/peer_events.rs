@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, mem};
 
-use evener_core::common::id::NodeId;
+use evener_core::common::NodeId;
 use tokio::{sync::mpsc, task::JoinHandle};
 
 use super::leader_duties;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::{
     Damage, Frame,
     disk::Form,

@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     erasure::{Erase, Stage, StorageChange, Target, live::LiveChange, retention::RetentionChange},
 };
 use evener_store::events::process::live::search;

@@ -1,6 +1,6 @@
 //! Stops a node whose credentials do not fit its cluster, so that a secure cluster never falls back to plaintext.
 
-use evener_core::{common::id::ClusterId, state::State};
+use evener_core::{common::ClusterId, state::State};
 
 use crate::{cluster::Cluster, config::Config};
 

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use evener_core::{
     command::{Begin, Command, Outcome, RefusalReason},
-    common::id::{LogIndex, NodeId, SessionId, Term},
+    common::{LogIndex, NodeId, SessionId, Term},
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};

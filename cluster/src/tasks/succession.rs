@@ -2,7 +2,7 @@
 //! [`evener_core::membership::election::succession`].
 
 use evener_core::{
-    common::id::{NodeId, Term},
+    common::{NodeId, Term},
     membership::election::{
         is_quorum,
         succession::{Step, Succession, Survey},

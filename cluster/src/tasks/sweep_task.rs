@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, io, sync::atomic::Ordering::Relaxed};
 
 use evener_core::{
-    common::id::LogIndex,
+    common::LogIndex,
     erasure::{ChunkRecord, Object, Stage, Storage, StorageChange, ownership::ObjectId},
 };
 use evener_store::{

@@ -7,13 +7,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Timestamp},
     events::{
+        Event,
         append::{Append, Checked, Refusal, Request},
-        event::Event,
         timer::{Effect, FiringRank, dropped::Dropped, renames::Renames},
     },
 };
@@ -283,7 +280,7 @@ fn unreached(append: &Append, earlier: &[Append]) -> Option<Dropped> {
 }
 
 const fn last_rank(time: Timestamp) -> FiringRank {
-    (time, evener_core::common::id::Position(u64::MAX))
+    (time, evener_core::common::Position(u64::MAX))
 }
 
 /// Returns the append of each timer in turn, or of as many of the first ones as fit into a page.

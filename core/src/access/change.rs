@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{AccessToken, Authority, Sha256};
-use crate::common::{id::Incarnation, time::Timestamp};
+use crate::common::{Incarnation, Timestamp};
 
 /// A change of tokens, invitations or keys. The order of the variants is part of the log's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

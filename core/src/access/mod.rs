@@ -12,7 +12,7 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::{id::Incarnation, time::Timestamp};
+use crate::common::{Incarnation, Timestamp};
 
 pub use change::{AccessChange, AccessRefusal};
 pub use grant::{Grant, GrantError, Role};

@@ -10,7 +10,7 @@ use super::{BalanceView, Candidate, going, place::Board, targets::Demand};
 use crate::{
     claim::{Claim, Motion},
     command::Move,
-    common::id::{FeatureLevel, NodeId, ProcessorId, SegmentId},
+    common::{FeatureLevel, NodeId, ProcessorId, SegmentId},
     membership::session::Session,
     state::State,
 };

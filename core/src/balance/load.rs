@@ -17,10 +17,7 @@ use super::{
 use crate::{
     backoff::doubled,
     claim::Motion,
-    common::{
-        id::{NodeId, Position, ProcessorId, SegmentId},
-        time::Moment,
-    },
+    common::{Moment, NodeId, Position, ProcessorId, SegmentId},
     processor::{Processor, SegmentRecord},
     state::State,
 };

@@ -24,10 +24,7 @@ use alloc::{
 use crate::{
     claim::{Claim, Motion},
     command::Move,
-    common::{
-        id::{NodeId, ProcessorId, SegmentId},
-        time::Timestamp,
-    },
+    common::{NodeId, ProcessorId, SegmentId, Timestamp},
     membership::session::Session,
     processor::Processor,
     state::State,

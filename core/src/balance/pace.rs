@@ -4,10 +4,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
-use crate::common::{
-    id::{NodeId, Position, ProcessorId, SegmentId},
-    time::Moment,
-};
+use crate::common::{Moment, NodeId, Position, ProcessorId, SegmentId};
 
 /// A segment is behind if it has not passed an event that was stored this long ago.
 const BEHIND: Duration = Duration::from_secs(10);

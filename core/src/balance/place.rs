@@ -3,7 +3,7 @@
 use alloc::{collections::VecDeque, vec, vec::Vec};
 
 use super::{Candidate, ProcessorClaims, going, targets::Demand};
-use crate::{claim::Motion, common::time::Timestamp};
+use crate::{claim::Motion, common::Timestamp};
 
 /// The segments of one processor and the nodes they are assigned to. Nodes and segments are numbered from 0.
 pub(super) struct Board {

@@ -4,10 +4,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use core::fmt;
 
 use super::{BalanceView, ProcessorClaims, plan};
-use crate::common::{
-    id::{NodeId, ProcessorId, SegmentId},
-    time::Timestamp,
-};
+use crate::common::{NodeId, ProcessorId, SegmentId, Timestamp};
 
 /// A segment without an owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,10 +12,7 @@ use super::{
     targets::{Demand, targets},
 };
 use crate::{
-    common::{
-        id::{NodeId, ProcessorId},
-        time::Timestamp,
-    },
+    common::{NodeId, ProcessorId, Timestamp},
     processor::Processor,
     state::State,
 };

@@ -22,9 +22,8 @@ use crate::{
         subject::Subject,
     },
     common::{
-        hash::Hasher,
-        id::{ComponentId, ContextId, NodeId, Position, ProcessorId, SegmentId},
-        limits::{EventPart, InvalidLimits, LimitExceeded, Measured},
+        ComponentId, ContextId, EventPart, InvalidLimits, LimitExceeded, Measured, NodeId, Position, ProcessorId,
+        SegmentId, hash::Hasher,
     },
     events::append::{Appended, Expected, Refusal},
     processor::dead_letter::SequenceKey,
@@ -73,8 +72,8 @@ macro_rules! numbers {
 }
 
 numbers! {
-    u64: NodeId, Position, crate::common::id::Revision;
-    u64: crate::common::id::SessionId, crate::common::id::Term, crate::common::time::Timestamp;
+    u64: NodeId, Position, crate::common::Revision;
+    u64: crate::common::SessionId, crate::common::Term, crate::common::Timestamp;
     u32: ContextId, ProcessorId, SegmentId;
     u16: ComponentId;
 }

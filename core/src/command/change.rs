@@ -7,12 +7,8 @@ use uuid::Uuid;
 
 use crate::{
     access::principal::Principal,
-    common::{
-        id::{ComponentId, NodeId, Position, SegmentId, Term},
-        limits::{LimitExceeded, Limits, Measured},
-        time::Timestamp,
-    },
-    events::criteria::Criteria,
+    common::{ComponentId, LimitExceeded, Limits, Measured, NodeId, Position, SegmentId, Term, Timestamp},
+    events::Criteria,
     processor::{
         Definition, DefinitionEdit, Kept,
         dead_letter::{DeadLetterEdit, SequenceKey, SetAside},

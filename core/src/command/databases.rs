@@ -5,7 +5,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::id::{Epoch, Position},
+    common::{Epoch, Position},
     segment::{Positions, Segment},
 };
 

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use super::SequenceLease;
 use crate::{
-    common::id::{Epoch, NodeId, Position, ProcessorId, SegmentId, SessionId},
-    events::{append::Append, event::Event, timer::TimerChange},
+    common::{Epoch, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    events::{Event, append::Append, timer::TimerChange},
     processor::dead_letter::SequenceKey,
 };
 

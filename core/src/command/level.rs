@@ -2,7 +2,7 @@
 
 use super::{Change, Command, Operate};
 use crate::{
-    common::id::FeatureLevel,
+    common::FeatureLevel,
     events::{
         append::Append,
         timer::{Effect, Record},

@@ -8,18 +8,13 @@ use uuid::Uuid;
 use crate::{
     access::AccessChange,
     common::{
-        id::{
-            ClusterId, ContextId, Epoch, FeatureLevel, Generation, Incarnation, LogIndex, NodeId, Position,
-            ProcessorId, SegmentId, SessionId, Term,
-        },
-        limits::{LimitExceeded, Limits, Measured},
-        time::Timestamp,
+        ClusterId, ContextId, Epoch, FeatureLevel, Generation, Incarnation, LimitExceeded, Limits, LogIndex, Measured,
+        NodeId, Position, ProcessorId, SegmentId, SessionId, Term, Timestamp,
     },
     erasure::StorageChange,
     events::{
+        Criteria, Event,
         append::{Append, Appended, Refusal},
-        criteria::Criteria,
-        event::Event,
     },
     processor::{
         dead_letter::{Failure, SequenceKey},

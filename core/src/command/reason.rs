@@ -10,9 +10,8 @@ use crate::{
     access::AccessRefusal,
     command::subject::{ChangeKind, Subject},
     common::{
-        id::{ClusterId, ComponentId, ContextId, NodeId, Position, ProcessorId, SegmentId},
-        limits::{InvalidLimits, LimitExceeded, LimitName},
-        time::Timestamp,
+        ClusterId, ComponentId, ContextId, InvalidLimits, LimitExceeded, LimitName, NodeId, Position, ProcessorId,
+        SegmentId, Timestamp,
     },
     processor::sequence::Sequencing,
 };

@@ -5,7 +5,7 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::id::{NodeId, Position, SegmentId},
+    common::{NodeId, Position, SegmentId},
     processor::dead_letter::SequenceKey,
 };
 

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{Receipts, Repair};
 use crate::{
-    common::id::{ContextId, NodeId, ProcessorId, SessionId},
+    common::{ContextId, NodeId, ProcessorId, SessionId},
     processor::{
         blame::{Crash, Trouble},
         declaration::{Policy, Types},

@@ -12,7 +12,7 @@ macro_rules! limits {
     (@stored $default:literal $before:literal) => { $before };
     ($($(#[doc = $about:literal])+ $number:literal $variant:ident $name:ident = $default:literal
         $(if not stored $before:literal)? in $least:literal..=$most:literal;)*) => {
-        /// See the [module](self).
+        /// The replicated limits, which bound everything that `apply` does.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub struct Limits {
             $($(#[doc = $about])+ pub $name: u32,)*

@@ -4,13 +4,15 @@ pub mod fairness;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 pub mod hash;
-pub mod id;
+mod id;
 pub mod json_pointer;
-pub mod limits;
+mod limits;
 pub mod name;
 pub mod plural;
 pub mod rfc3339;
 pub mod shared_map;
 pub mod shell;
 pub mod spacing;
-pub mod time;
+mod time;
+
+pub use self::{id::*, limits::*, time::*};

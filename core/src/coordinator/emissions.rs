@@ -10,7 +10,7 @@ use core::mem;
 use super::Room;
 use crate::{
     command::{DeadLetterMove, Emission, Handled},
-    common::id::{Epoch, Position, SegmentId},
+    common::{Epoch, Position, SegmentId},
     processor::dead_letter::SequenceKey,
     segment_worker::Emitted,
 };

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Bounds, Coordinator, Effect, ProcessorView, owned_segment::OwnedSegment};
 use crate::{
-    common::{id::Position, time::Moment},
+    common::{Moment, Position},
     processor::dead_letter::truncate,
     segment::{Segment, SegmentSet},
     segment_worker::{EventNames, Work},

@@ -9,10 +9,7 @@ use super::Effect;
 use crate::{
     backoff::doubled,
     command::Command,
-    common::{
-        id::{Epoch, Generation, NodeId, Position, ProcessorId, SegmentId, SessionId},
-        time::Moment,
-    },
+    common::{Epoch, Generation, Moment, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::replay::{Committed, HookDone, ReplayPhase},
 };
 

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::{Bounds, Effect, ProcessorView, WorkerId, outbox::Outbox};
 use crate::{
     command::{DeadLetterMove, SequenceLease},
-    common::time::Moment,
+    common::Moment,
     processor::dead_letter::SequenceKey,
     segment_worker::{Report, SetAsideSequences},
 };

@@ -6,10 +6,7 @@ use core::time::Duration;
 use super::{hook::Hook, processor_view::ProcessorView};
 use crate::{
     command::{Emission, Progress, Stale},
-    common::{
-        id::{Epoch, LogIndex, NodeId, Position, SegmentId},
-        time::Moment,
-    },
+    common::{Epoch, LogIndex, Moment, NodeId, Position, SegmentId},
     segment::SegmentSet,
     segment_worker::{Report, SetAsideSequences, Settings, Work},
 };

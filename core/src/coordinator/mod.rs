@@ -50,10 +50,7 @@ use self::{
 use crate::{
     claim::Motion,
     command::{RefusalReason, Stale},
-    common::{
-        id::{Position, ProcessorId, SegmentId},
-        time::Moment,
-    },
+    common::{Moment, Position, ProcessorId, SegmentId},
     processor::dead_letter::SequenceKey,
     segment_worker::{EventNames, Report, SetAsideSequence, SetAsideSequences},
 };

@@ -23,10 +23,7 @@ use super::{Room, emissions::Emissions};
 use crate::{
     backoff::doubled,
     command::{DeadLetterMove, Emission, reason::LimitReached},
-    common::{
-        id::{Epoch, Position, SegmentId},
-        time::Moment,
-    },
+    common::{Epoch, Moment, Position, SegmentId},
     processor::dead_letter::SequenceKey,
     segment_worker::Report,
 };

@@ -8,10 +8,7 @@ use core::time::Duration;
 use crate::{
     claim::Motion,
     command::{DeadLetterMove, Emission, reason::LimitReached},
-    common::{
-        id::{Epoch, Position, SegmentId},
-        time::Moment,
-    },
+    common::{Epoch, Moment, Position, SegmentId},
     processor::dead_letter::{Failure, SequenceKey},
     segment::{Segment, token::Token},
     segment_worker::{EventNames, Report, SetAsideSequences, Work},

@@ -7,10 +7,7 @@ use super::{Bounds, Hook};
 use crate::{
     claim::Motion,
     command::SequenceLease,
-    common::{
-        id::{Epoch, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId},
-        time::{Moment, Timestamp},
-    },
+    common::{Epoch, Generation, LogIndex, Moment, NodeId, Position, ProcessorId, SegmentId, Timestamp},
     processor::{
         Definition, Processor, SegmentRecord,
         dead_letter::{DeadLetterQueue, Loan, SequenceKey, WaitsFor},

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::{Coordinator, Effect, Room, owned_segment::Phase};
 use crate::{
     command::{Emission, Progress, TokenMove},
-    common::{id::Position, time::Moment},
+    common::{Moment, Position},
 };
 
 /// The number of handled events from which on progress does not wait, because a crash repeats them.

@@ -25,10 +25,7 @@ use proptest::{collection, option, prelude::*};
 use self::test_cluster::{BATCH, Faults, NODES, Step, TestCluster};
 use crate::{
     command::{Change, DeadLetterChange},
-    common::{
-        id::{FeatureLevel, NodeId, Position, SegmentId},
-        limits::Limits,
-    },
+    common::{FeatureLevel, Limits, NodeId, Position, SegmentId},
     processor::{OnError, SegmentRecord},
 };
 

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use crate::common::time::Moment;
+use crate::common::Moment;
 
 /// One event, in the unit in which the allowance grows.
 const EVENT: u64 = 1_000_000;

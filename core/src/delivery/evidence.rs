@@ -35,10 +35,7 @@ use self::{
     workers::Exited,
 };
 use crate::{
-    common::{
-        id::{Generation, NodeId, Position, ProcessorId},
-        time::Moment,
-    },
+    common::{Generation, Moment, NodeId, Position, ProcessorId},
     processor::{
         blame::{ANNOUNCED_MAX, Attempted, FAILURES_MIN, PlaceId, Refusal, Sign, Trouble},
         dead_letter::SequenceKey,

@@ -12,15 +12,8 @@ use alloc::{
 };
 
 use crate::{
-    common::{
-        hash::xxh64,
-        id::{ContextId, LogIndex, Position, ProcessorId},
-    },
-    events::{
-        conceal::is_concealed,
-        criteria::{Criteria, Criterion},
-        event::EventContent,
-    },
+    common::{ContextId, LogIndex, Position, ProcessorId, hash::xxh64},
+    events::{Criteria, Criterion, EventContent, conceal::is_concealed},
     processor::version::Role,
     state::State,
 };
@@ -305,7 +298,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        events::{event::Event, merge::Source},
+        events::{Event, merge::Source},
         state::Context,
     };
 

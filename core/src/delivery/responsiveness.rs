@@ -10,7 +10,7 @@
 
 use core::time::Duration;
 
-use crate::{backoff::doubled, common::time::Moment};
+use crate::{backoff::doubled, common::Moment};
 
 /// The shortest and the longest rest. The first one is twice the deadline.
 const REST_MIN: Duration = Duration::from_secs(5);

@@ -7,7 +7,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    common::id::{Epoch, NodeId, Position, ProcessorId, SegmentId},
+    common::{Epoch, NodeId, Position, ProcessorId, SegmentId},
     segment_worker::Work,
     state::State,
 };

@@ -64,7 +64,7 @@ pub use self::{
 pub use crate::command::{Receipts, Repair};
 use crate::{
     command::DeadLetterMove,
-    common::id::{ClusterId, Epoch, Position},
+    common::{ClusterId, Epoch, Position},
     processor::{Processor, dead_letter::SetAside, replay::Committed},
     segment::Segment,
     segment_worker::Report,

@@ -10,7 +10,7 @@ use alloc::{string::String, vec, vec::Vec};
 
 use crate::{
     effects::process::{self, EmitOrigin},
-    events::event::Event,
+    events::Event,
 };
 
 /// The most steps that one handler may take in a chain: `own_steps_max`.

@@ -12,10 +12,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     command::Output,
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     events::{
-        causation,
-        event::Event,
+        Event, causation,
         timer::{Setter, TimerChange, record},
     },
 };

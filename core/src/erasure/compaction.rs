@@ -17,10 +17,7 @@ use core::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::{
-        id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, NodeId, Position, ProcessorId, Timestamp},
     processor::dead_letter::Payload,
 };
 

@@ -13,11 +13,8 @@ use uuid::Uuid;
 
 use super::{ChunkRecord, Spans};
 use crate::{
-    common::{
-        hash::xxh64,
-        id::{ContextId, LogIndex, Position, ProcessorId},
-    },
-    events::{criteria::Criteria, event::EventContent},
+    common::{ContextId, LogIndex, Position, ProcessorId, hash::xxh64},
+    events::{Criteria, EventContent},
 };
 
 /// The types of the events in the context `system` that quote a cause.

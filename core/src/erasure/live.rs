@@ -13,10 +13,7 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::{
-    id::{ContextId, LogIndex, Position, ProcessorId},
-    shared_map::SharedMap,
-};
+use crate::common::{ContextId, LogIndex, Position, ProcessorId, shared_map::SharedMap};
 
 /// The spared processes of a cluster from which on retention waits: `spared_processes_max`. Each one has a rule.
 pub const SPARED_PROCESSES_MAX: usize = 500_000;

@@ -15,8 +15,8 @@ use uuid::Uuid;
 
 use super::ownership::{Examination, ObjectId};
 use crate::{
-    common::id::{ContextId, LogIndex, NodeId, Position},
-    events::event::EventContent,
+    common::{ContextId, LogIndex, NodeId, Position},
+    events::EventContent,
 };
 
 /// The context of the frames of a stand-in. No name has this number, or the next one below it.

@@ -37,11 +37,8 @@ pub use self::{
     spans::Spans,
 };
 use crate::{
-    common::{
-        id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
-        time::Timestamp,
-    },
-    events::event::EventContent,
+    common::{ContextId, LogIndex, NodeId, Position, ProcessorId, Timestamp},
+    events::EventContent,
 };
 
 /// The completed erasures that the state lists.
@@ -195,7 +192,7 @@ pub enum StorageChange {
     Loss(loss::LossChange),
 }
 
-/// The replicated state that [`SAFEGUARDS`](crate::common::id::FeatureLevel::SAFEGUARDS) adds. Below that level it has
+/// The replicated state that [`SAFEGUARDS`](crate::common::FeatureLevel::SAFEGUARDS) adds. Below that level it has
 /// its default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Safeguards {

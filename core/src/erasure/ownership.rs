@@ -20,7 +20,7 @@ use alloc::{
 use serde::{Deserialize, Serialize};
 
 use super::{ChunkCopies, ChunkRecord};
-use crate::common::id::{ClusterId, FeatureLevel, LogIndex, NodeId, Term};
+use crate::common::{ClusterId, FeatureLevel, LogIndex, NodeId, Term};
 
 /// The most fences that the state lists.
 pub const FENCES_KEPT: usize = 64;

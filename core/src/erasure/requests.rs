@@ -23,11 +23,7 @@ pub use self::{
     snapshot::TakenAt,
 };
 use super::{Erasure, Target};
-use crate::common::{
-    hash::Hasher,
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
-};
+use crate::common::{ContextId, LogIndex, Position, Timestamp, hash::Hasher};
 
 /// The most erasures that are unfinished or lack their audit events. Further ones have to wait.
 pub const ERASURES_PENDING_MAX: usize = 16_384;

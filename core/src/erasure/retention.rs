@@ -20,10 +20,7 @@ pub use self::{
     ages::{Ages, Mark},
     time_resets::{TimeReset, TimeResets},
 };
-use crate::common::{
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
-};
+use crate::common::{ContextId, LogIndex, Position, Timestamp};
 
 /// The most [readers](Reader) that the log remembers.
 pub const READERS_MAX: usize = 8_192;

@@ -12,11 +12,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use self::concealment::CONCEALMENT;
 use super::{Erasure, Target};
 use crate::{
-    common::{
-        id::{ContextId, LogIndex},
-        shared_map::SharedMap,
-    },
-    events::{conceal::is_concealed, context, event::EventContent, timer::record},
+    common::{ContextId, LogIndex, shared_map::SharedMap},
+    events::{EventContent, conceal::is_concealed, context, timer::record},
 };
 
 /// The rules from which on no more streams, tags or single events are erased. Every checkpoint has all of them.

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::id::LogIndex;
+use crate::common::LogIndex;
 
 /// At most `MAX` ranges of entries, sorted and with both ends included. If more are needed, the smallest gaps are
 /// closed: so it has every entry that was added, and perhaps others.

@@ -15,10 +15,7 @@ use uuid::Uuid;
 
 use self::effect::Effect;
 use crate::{
-    common::{
-        id::{ContextId, LogIndex, Position, Revision},
-        limits::{LimitExceeded, LimitName, Limits, Measured},
-    },
+    common::{ContextId, LimitExceeded, LimitName, Limits, LogIndex, Measured, Position, Revision},
     events::{
         criteria::{Criteria, Criterion},
         event::{Event, EventContent},
@@ -140,7 +137,7 @@ pub struct Append<E = Event> {
     pub tracking: Option<Tracking>,
     /// What it does to timers if it is stored.
     pub timers: Option<Box<Effect>>,
-    /// The entry of its [read version](crate::events::read_version), if it confirms a load.
+    /// The entry of its [read version](crate::events::ReadVersion), if it confirms a load.
     pub loaded: Option<LogIndex>,
 }
 

@@ -6,7 +6,7 @@
 
 use core::fmt;
 
-use crate::common::{hash, id::ContextId, name};
+use crate::common::{ContextId, hash, name};
 
 /// The contexts that every cluster has from the beginning. They cannot be deleted.
 pub const FIXED: [ContextId; 2] = [ContextId::DEFAULT, ContextId::SYSTEM];
@@ -37,7 +37,7 @@ impl core::error::Error for Error {}
 /// Returns the context that has this name or this number. It need not exist.
 ///
 /// ```
-/// # use evener_core::{common::id::ContextId, events::context};
+/// # use evener_core::{common::ContextId, events::context};
 /// assert_eq!(context::of("system"), ContextId::SYSTEM);
 /// assert_eq!(context::of("1"), ContextId::SYSTEM);
 /// assert_ne!(context::of("orders"), context::of("invoices"));

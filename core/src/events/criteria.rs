@@ -6,7 +6,7 @@ use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::limits::{CONDITIONS_BYTES_MAX, LimitExceeded, LimitName, Limits, Measured},
+    common::{CONDITIONS_BYTES_MAX, LimitExceeded, LimitName, Limits, Measured},
     events::{
         conceal::{concealed, is_concealed, is_same},
         event::Event,

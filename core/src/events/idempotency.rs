@@ -10,7 +10,7 @@ use alloc::{format, string::String, vec, vec::Vec};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     events::{
         append::Condition,
         criteria::{Criteria, Criterion},

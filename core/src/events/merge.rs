@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::id::{ContextId, Position};
+use crate::common::{ContextId, Position};
 
 /// A range of a context whose events a merged context has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

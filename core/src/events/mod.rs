@@ -4,13 +4,15 @@ pub mod append;
 pub mod causation;
 pub mod conceal;
 pub mod context;
-pub mod criteria;
-pub mod event;
+mod criteria;
+mod event;
 pub mod idempotency;
 pub mod merge;
 #[cfg(any(test, feature = "testing"))]
 pub mod naive;
-pub mod read_version;
+mod read_version;
 pub mod tail;
 pub mod timer;
 pub mod tracking;
+
+pub use self::{criteria::*, event::*, read_version::*};

@@ -5,7 +5,7 @@ use std::{string::String, vec::Vec};
 use uuid::Uuid;
 
 use crate::{
-    common::id::{ContextId, Position, Revision},
+    common::{ContextId, Position, Revision},
     events::{
         append::{Appended, Expected, History, Refusal, Request},
         criteria::Criterion,

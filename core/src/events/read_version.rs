@@ -1,14 +1,14 @@
-//! A read version: the point in the log that an unconfirmed load has seen, so that the append of a decision can confirm
-//! it. The protocol calls it `basis`.
-//!
-//! The conditions of that append find the events that the load has missed. They do not find what changes a load without
-//! adding events: an erasure, dropped stubs, or a restore. The read version does.
+//! The read version of a decision.
 
 use core::{fmt, str::FromStr};
 
-use crate::common::id::{ClusterId, LogIndex};
+use crate::common::{ClusterId, LogIndex};
 
-/// See the [module](self).
+/// The point in the log that an unconfirmed load has seen, so that the append of a decision can confirm it.
+/// The protocol calls it `basis`.
+///
+/// The conditions of that append find the events that the load has missed. They do not find what changes a load without
+/// adding events: an erasure, dropped stubs, or a restore. The read version does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadVersion {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    common::id::Position,
+    common::Position,
     events::{
         conceal::is_concealed,
         criteria::{Criteria, Matcher},
@@ -108,7 +108,7 @@ impl Bucket {
 pub struct TailEntry {
     /// Its id.
     pub id: Uuid,
-    /// The digest of its content; 0 from [`FeatureLevel::RECHECKS`](crate::common::id::FeatureLevel::RECHECKS) on.
+    /// The digest of its content; 0 from [`FeatureLevel::RECHECKS`](crate::common::FeatureLevel::RECHECKS) on.
     pub digest: u64,
     /// Its stream.
     pub stream: Option<String>,

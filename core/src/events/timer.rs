@@ -35,11 +35,7 @@ pub use self::{
 };
 pub use crate::events::append::effect::{Effect, Guard, Record, Seen};
 use crate::{
-    common::{
-        id::{ContextId, Position},
-        limits::{LimitExceeded, LimitName, Limits, Measured},
-        time::Timestamp,
-    },
+    common::{ContextId, LimitExceeded, LimitName, Limits, Measured, Position, Timestamp},
     events::{
         append::{self, Condition, Expect, Refusal, Request},
         event::Event,

@@ -5,7 +5,7 @@ use alloc::{collections::BTreeMap, string::String};
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::limits::{LimitExceeded, LimitName, Limits, Measured};
+use crate::common::{LimitExceeded, LimitName, Limits, Measured};
 
 /// The position up to which a source is processed with an append.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

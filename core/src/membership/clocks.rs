@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::common::time::Timestamp;
+use crate::common::Timestamp;
 
 /// A clock that differs from the group's by more than this is off.
 pub const CLOCK_OFF_MAX: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use alloc::{collections::BTreeSet, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::id::{LogIndex, NodeId, Term};
+use crate::common::{LogIndex, NodeId, Term};
 
 /// The last entry of a log; `None` for an empty log. Of two logs, the one with the greater end is more up to date.
 pub type LogEnd = Option<(Term, LogIndex)>;

@@ -6,7 +6,7 @@
 //! The log does not record the host. A node first shows that it is a candidate, then asks all nodes that have a
 //! session, and becomes the host only if [`choose`] still names it. Of two candidates, at least one sees the other.
 
-use crate::common::id::SessionId;
+use crate::common::SessionId;
 
 /// What a node that has a session says of itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

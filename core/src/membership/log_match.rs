@@ -7,7 +7,7 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
-    common::id::{LogIndex, NodeId},
+    common::{LogIndex, NodeId},
     membership::election::is_quorum,
 };
 

@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::id::{FeatureLevel, Incarnation, NodeId};
+use crate::common::{FeatureLevel, Incarnation, NodeId};
 
 /// What the cluster knows of a node, whether it is active or not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

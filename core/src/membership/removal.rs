@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::time::Timestamp;
+use crate::common::Timestamp;
 
 /// The number of removals that are remembered, the latest ones: of earlier ones it is only known that they were
 /// members.

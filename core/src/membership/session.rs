@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::{
     command::Announcement,
-    common::id::{LogIndex, NodeId, ProcessorId, SessionId},
+    common::{LogIndex, NodeId, ProcessorId, SessionId},
 };
 
 /// The capability of a process that runs the programs of `exec` handlers. No processor can have this name.

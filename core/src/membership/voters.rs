@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::common::id::NodeId;
+use crate::common::NodeId;
 
 /// A member that may vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -24,7 +24,7 @@ pub use self::{
     attempt::{Attempted, PlaceId, Refusal, Sign},
     suspects::{CRASHES_MAX, Call, Crash, NOTES_MAX, Precaution, Suspects, is_crashing_place},
 };
-use crate::common::id::{Epoch, NodeId, Position, SegmentId};
+use crate::common::{Epoch, NodeId, Position, SegmentId};
 
 /// The number of sequences that fail without a success before their events are in doubt.
 pub const FAILURES_MIN: usize = 5;

@@ -9,11 +9,8 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::{
-        id::{ComponentId, Epoch, NodeId, Position},
-        time::Timestamp,
-    },
-    events::event::DataKind,
+    common::{ComponentId, Epoch, NodeId, Position, Timestamp},
+    events::DataKind,
 };
 
 pub use attempt::{ATTEMPTS_KEPT, Attempt};

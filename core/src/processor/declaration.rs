@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     backoff::Backoff,
-    events::criteria::Criteria,
+    events::Criteria,
     processor::{Definition, DefinitionEdit, OnError},
 };
 

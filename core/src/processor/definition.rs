@@ -7,12 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     backoff::Backoff,
-    common::{
-        hash,
-        id::{ContextId, Position},
-        name,
-    },
-    events::criteria::Criteria,
+    common::{ContextId, Position, hash, name},
+    events::Criteria,
     processor::{
         sequence::{Sequencing, component},
         version,

@@ -5,10 +5,7 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::{
-        id::{LogIndex, Position, ProcessorId},
-        time::Timestamp,
-    },
+    common::{LogIndex, Position, ProcessorId, Timestamp},
     processor::dead_letter::SequenceKey,
 };
 

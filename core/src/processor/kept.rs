@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::{Definition, DefinitionEdit, Handler, webhook};
-use crate::events::criteria::{Criteria, Criterion};
+use crate::events::{Criteria, Criterion};
 
 /// The parts of an edit's `criteria` and `handler` that the operator has not named, and that keep their values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

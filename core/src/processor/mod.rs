@@ -26,12 +26,7 @@ use self::{
 };
 use crate::{
     claim::Claim,
-    common::{
-        id::{Epoch, Generation, LogIndex, Position, ProcessorId, SegmentId},
-        limits::Limits,
-        shared_map::SharedMap,
-        time::Timestamp,
-    },
+    common::{Epoch, Generation, Limits, LogIndex, Position, ProcessorId, SegmentId, Timestamp, shared_map::SharedMap},
     segment::{
         Positions, Segment,
         token::{Item, Token},

@@ -6,8 +6,8 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::id::{ContextId, LogIndex, Position, ProcessorId},
-    events::{criteria::Criteria, event::Event},
+    common::{ContextId, LogIndex, Position, ProcessorId},
+    events::{Criteria, Event},
     segment::{Positions, Segment},
 };
 

@@ -23,10 +23,7 @@ use alloc::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::{
-        id::{Epoch, Generation, NodeId, Position, ProcessorId, SessionId},
-        time::Timestamp,
-    },
+    common::{Epoch, Generation, NodeId, Position, ProcessorId, SessionId, Timestamp},
     processor::dead_letter::{DeadLetterQueue, SequenceKey},
     segment::Segment,
 };

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{backoff::doubled, common::time::Moment};
+use crate::{backoff::doubled, common::Moment};
 
 /// The numbers of segments between which a processor is scaled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

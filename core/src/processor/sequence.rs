@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use self::component::Component;
 use crate::{
     common::{hash::Hasher, json_pointer},
-    events::event::{DataKind, Event, EventContent},
+    events::{DataKind, Event, EventContent},
     processor::dead_letter::truncate,
 };
 

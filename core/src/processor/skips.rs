@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{common::id::Position, processor::replay::Span, segment::Segment};
+use crate::{common::Position, processor::replay::Span, segment::Segment};
 
 /// The latest skips that are remembered for each processor: `skips_max`.
 pub const SKIPS_MAX: usize = 1_024;

@@ -19,11 +19,8 @@ use core::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::{
-        id::{Generation, Position},
-        time::Timestamp,
-    },
-    events::{criteria::Criteria, event::Event},
+    common::{Generation, Position, Timestamp},
+    events::{Criteria, Event},
     segment::Positions,
 };
 

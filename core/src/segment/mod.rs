@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 pub use self::positions::Positions;
-use crate::common::id::SegmentId;
+use crate::common::SegmentId;
 
 /// A segment: all hashes with `hash & mask == id`. The mask is `2^k - 1`, and `id <= mask`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 use super::Segment;
-use crate::common::id::Position;
+use crate::common::Position;
 
 /// Positions of parts, which may overlap: a hash has the highest position of the parts that hold it, or 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,7 +17,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::id::Position,
+    common::Position,
     segment::{Positions, Segment},
 };
 

@@ -3,10 +3,7 @@
 use super::{EventNames, FLOOD_REST, Fault, FaultKind, Flood, Phase, SetAsideSequence, Work, Worker};
 use crate::{
     command::DeadLetterMove,
-    common::{
-        id::{Epoch, SegmentId},
-        time::Moment,
-    },
+    common::{Epoch, Moment, SegmentId},
     processor::{
         OnError,
         dead_letter::{Failure, NO_HANDLER_WAIT, truncate},

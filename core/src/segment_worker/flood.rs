@@ -7,7 +7,7 @@
 use alloc::collections::BTreeSet;
 use core::{mem::take, time::Duration};
 
-use crate::common::time::Moment;
+use crate::common::Moment;
 
 /// The time in which sequences are counted. A segment is flooded if more than a tenth of them fail and do not recover.
 pub const FLOOD_WINDOW: Duration = Duration::from_secs(60);

@@ -7,10 +7,7 @@ use super::sequences::SetAsideSequences;
 use crate::{
     backoff::Backoff,
     command::{DeadLetterMove, Output, SequenceLease},
-    common::{
-        id::{Epoch, Position, SegmentId},
-        time::Moment,
-    },
+    common::{Epoch, Moment, Position, SegmentId},
     processor::{
         OnError,
         dead_letter::{Found, SequenceKey},

@@ -37,10 +37,7 @@ pub use self::{
 };
 use crate::{
     command::DeadLetterMove,
-    common::{
-        id::{ComponentId, Epoch, Position, SegmentId},
-        time::Moment,
-    },
+    common::{ComponentId, Epoch, Moment, Position, SegmentId},
     processor::{
         OnError,
         dead_letter::{Found, SequenceKey},

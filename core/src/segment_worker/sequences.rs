@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use crate::{
     command::SequenceLease,
-    common::{id::Position, time::Moment},
+    common::{Moment, Position},
     processor::dead_letter::SequenceKey,
 };
 

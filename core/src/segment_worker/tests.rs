@@ -9,8 +9,8 @@ use super::*;
 use crate::{
     backoff::Backoff,
     command::SequenceLease,
-    common::{hash, id::ComponentId},
-    events::event::Event,
+    common::{ComponentId, hash},
+    events::Event,
 };
 
 const T0: Moment = Moment(1_000_000);

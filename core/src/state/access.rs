@@ -11,10 +11,7 @@ use crate::{
         REVOCATIONS_MAX, Sha256, TOKEN_NAME_BYTES_MAX, TOKENS_MAX,
     },
     command::{Outcome, RefusalReason},
-    common::{
-        id::{Incarnation, LogIndex, NodeId},
-        name,
-    },
+    common::{Incarnation, LogIndex, NodeId, name},
 };
 
 impl State {

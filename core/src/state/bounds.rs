@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use crate::{
     command::{Admit, Begin, Change, Operate, Selection},
-    common::limits::{LimitExceeded, LimitName, Limits, Measured},
+    common::{LimitExceeded, LimitName, Limits, Measured},
     membership::session::processors_in,
     processor::{
         Definition, Handler,

@@ -9,10 +9,7 @@ use crate::{
         Outcome, RefusalReason,
         reason::{Invalid, LimitReached, NotFound},
     },
-    common::{
-        id::{ContextId, FeatureLevel, LogIndex, Position},
-        limits::LimitName,
-    },
+    common::{ContextId, FeatureLevel, LimitName, LogIndex, Position},
     events::{
         context::{self, FIXED},
         merge::Source,

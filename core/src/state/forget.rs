@@ -4,7 +4,7 @@ use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::State;
 use crate::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     processor::{
         Processor,
         dead_letter::{DeadLetterQueue, SequenceKey, SetAside},

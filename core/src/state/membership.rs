@@ -11,10 +11,7 @@ use crate::{
         Admit, Assign, Begin, Outcome, RefusalReason,
         reason::{Existing, Invalid, LimitReached, NotFound},
     },
-    common::{
-        id::{FeatureLevel, LogIndex, NodeId, SessionId},
-        limits::LimitName,
-    },
+    common::{FeatureLevel, LimitName, LogIndex, NodeId, SessionId},
     membership::{
         member::Member,
         removal::{REMOVALS_MAX, Removal},

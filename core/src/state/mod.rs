@@ -18,20 +18,14 @@ use crate::{
         reason::{Existing, Invalid, NotFound},
     },
     common::{
-        hash,
-        id::{
-            ClusterId, ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId,
-            SessionId, Term,
-        },
-        limits::Limits,
-        shared_map::SharedMap,
-        time::Timestamp,
+        ClusterId, ContextId, Epoch, FeatureLevel, Generation, Limits, LogIndex, NodeId, Position, ProcessorId,
+        SegmentId, SessionId, Term, Timestamp, hash, shared_map::SharedMap,
     },
     effects::checkpoint::{Expected, Restored},
     erasure::{Safeguards, Storage, live::LiveProcesses, loss::Losses},
     events::{
+        EventContent,
         append::{self, Append, Appended, Refusal},
-        event::EventContent,
         merge::{self, Source},
         tail::Tail,
         timer::{Timers, renames::Renames},

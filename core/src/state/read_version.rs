@@ -1,7 +1,7 @@
-//! When the [read version](crate::events::read_version) of a decision is out of date.
+//! When the [read version](crate::events::ReadVersion) of a decision is out of date.
 
 use super::State;
-use crate::{common::id::LogIndex, events::read_version::ReadVersion};
+use crate::{common::LogIndex, events::ReadVersion};
 
 impl State {
     /// Returns whether the events that a load has seen may have changed since.

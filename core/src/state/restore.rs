@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::{State, exists};
 use crate::{
     command::{Outcome, reason::Existing},
-    common::id::{ClusterId, Epoch, FeatureLevel, LogIndex, NodeId},
+    common::{ClusterId, Epoch, FeatureLevel, LogIndex, NodeId},
     effects::checkpoint::Restored,
     status::timeline::{Happening, Timeline},
 };

@@ -15,10 +15,7 @@ use crate::{
         Outcome, RefusalReason,
         reason::{Invalid, NotFound},
     },
-    common::{
-        id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
-        limits::{LimitExceeded, LimitName, Measured},
-    },
+    common::{ContextId, FeatureLevel, LimitExceeded, LimitName, LogIndex, Measured, NodeId, Position},
     erasure::{ChunkRecord, Erase, Erasure, Stage, StorageChange, Target},
     events::context,
     processor::Processor,

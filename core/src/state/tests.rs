@@ -38,12 +38,8 @@ use crate::{
     command::{
         Admit, Begin, Bootstrap, Change, Command, DeadLetterMove, Entry, HandOver, Operate, Outcome, SequenceLease,
     },
-    common::{
-        id::{ClusterId, ContextId, FeatureLevel, Incarnation, LogIndex, NodeId, SessionId},
-        limits::Limits,
-        time::Timestamp,
-    },
-    events::criteria::Criteria,
+    common::{ClusterId, ContextId, FeatureLevel, Incarnation, Limits, LogIndex, NodeId, SessionId, Timestamp},
+    events::Criteria,
     membership::session::RUNS_PROGRAMS,
     processor::{
         Definition, Handler, OnError, Processor, Start,

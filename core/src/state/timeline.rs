@@ -10,7 +10,7 @@ use crate::{
         Outcome,
         subject::{ChangeKind, Subject},
     },
-    common::id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId, Term},
+    common::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId, Term},
     status::timeline::{At, Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Route},
 };
 

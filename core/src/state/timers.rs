@@ -8,16 +8,12 @@ use core::ops::Bound;
 use super::{Context, State};
 use crate::{
     command::{Outcome, RefusalReason, reason::LimitReached},
-    common::{
-        id::{ContextId, FeatureLevel, LogIndex, Position},
-        limits::{LimitExceeded, LimitName, Measured},
-        time::Timestamp,
-    },
+    common::{ContextId, FeatureLevel, LimitExceeded, LimitName, LogIndex, Measured, Position, Timestamp},
     erasure::{Erase, Erasure, Target},
     events::{
+        Event, EventContent,
         append::{self, Append, Appended, Refusal},
         context,
-        event::{Event, EventContent},
         timer::{
             Effect, Guard, Pending, Record, Seen, TIMERS_MAX, TIMERS_RESERVE, clock, record,
             renames::{RENAMES_MAX, Rename},

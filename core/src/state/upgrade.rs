@@ -8,7 +8,7 @@ use alloc::collections::BTreeSet;
 
 use crate::{
     command::{Change, Command, Operate},
-    common::id::{FeatureLevel, NodeId},
+    common::{FeatureLevel, NodeId},
     membership::election::is_quorum,
     state::State,
 };
@@ -52,7 +52,7 @@ pub fn next_level(state: &State, build: FeatureLevel, quorums: &[BTreeSet<NodeId
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{common::id::Incarnation, membership::member::Member};
+    use crate::{common::Incarnation, membership::member::Member};
 
     /// Returns the next level of a log whose members have these levels. The first three vote.
     fn next(log: u16, members: &[u16]) -> Option<u16> {

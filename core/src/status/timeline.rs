@@ -14,10 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     access::principal::Principal,
     command::subject::{ChangeKind, Subject},
-    common::{
-        id::{LogIndex, NodeId, ProcessorId, SegmentId, Term},
-        time::Timestamp,
-    },
+    common::{LogIndex, NodeId, ProcessorId, SegmentId, Term, Timestamp},
     processor::blame::TRIAL_TIME,
 };
 

@@ -16,7 +16,7 @@ use evener::{
     stores::{Copied, EventStore},
 };
 use evener_core::{
-    common::limits::Limits,
+    common::Limits,
     events::{append::Condition, tracking::Tracking},
 };
 use futures::{StreamExt, TryStreamExt};

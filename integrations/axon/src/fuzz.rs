@@ -1,7 +1,7 @@
 //! The decoders of the events that Axon applications send, for fuzz tests.
 
 use evener::{Position, Revision, event::Stored};
-use evener_core::common::{fuzz::Decoder, time::Timestamp};
+use evener_core::common::{Timestamp, fuzz::Decoder};
 use prost::Message;
 
 use crate::{

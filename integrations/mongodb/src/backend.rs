@@ -13,7 +13,7 @@ use evener::{
     },
 };
 use evener_core::{
-    common::id::{NodeId, Position},
+    common::{NodeId, Position},
     processor::{Definition, version::split},
 };
 use mongodb::{

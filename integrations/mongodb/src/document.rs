@@ -2,11 +2,8 @@
 
 use evener::event::Stored;
 use evener_core::{
-    common::{
-        id::{ContextId, Position, Revision},
-        time::Timestamp,
-    },
-    events::event::{DataKind, Event, EventContent},
+    common::{ContextId, Position, Revision, Timestamp},
+    events::{DataKind, Event, EventContent},
 };
 use mongodb::bson::{self, Binary, DateTime, Document, doc, spec::BinarySubtype};
 use serde::Deserialize;

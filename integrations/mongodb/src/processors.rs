@@ -7,7 +7,7 @@ use std::{io, time::Duration};
 
 use evener::integration::database::{CRITERIA_KEPT, Changes, Header, ProgramRow, Version, VersionChanges, VersionRow};
 use evener_core::{
-    common::id::{Epoch, LogIndex, NodeId, Position},
+    common::{Epoch, LogIndex, NodeId, Position},
     processor::{Definition, version::split},
 };
 use mongodb::{

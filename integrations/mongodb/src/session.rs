@@ -2,7 +2,7 @@
 
 use std::borrow::BorrowMut;
 
-use evener_core::common::id::{ContextId, Position};
+use evener_core::common::{ContextId, Position};
 use futures::TryStreamExt;
 use mongodb::{
     ClientSession, Collection, Database,

@@ -33,14 +33,8 @@ use std::{borrow::Cow, convert::identity};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    common::{
-        id::{Position, Revision},
-        time::Timestamp,
-    },
-    events::{
-        append,
-        event::{DataKind, Event, EventContent, GivenId},
-    },
+    common::{Position, Revision, Timestamp},
+    events::{DataKind, Event, EventContent, GivenId, append},
 };
 use serde_json::value::RawValue;
 use sha1::{Digest as _, Sha1};

@@ -11,10 +11,10 @@ use evener_core::{
         RefusalReason,
         reason::{Existing, Invalid, NotFound},
     },
-    common::{id::Position, limits::LimitExceeded},
+    common::{LimitExceeded, Position},
     events::{
+        Event,
         append::{OnlyStubs, Refusal},
-        event::Event,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -335,7 +335,7 @@ impl From<RefusalReason> for ApiError {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::{common::id::Revision, events::append::Expected};
+    use evener_core::{common::Revision, events::append::Expected};
     use serde_json::json;
 
     use super::*;

@@ -24,11 +24,8 @@ pub use crate::{aggregate, codes, error, event, handler, status};
 #[doc(hidden)]
 pub use crate::{client, cloudevent, text::masking, trace, wire};
 pub use evener_core::{
-    common::id::{ContextId, Epoch, Position, Revision, SegmentId},
-    events::{
-        criteria::{Criteria, Criterion},
-        event::Event as RawEvent,
-    },
+    common::{ContextId, Epoch, Position, Revision, SegmentId},
+    events::{Criteria, Criterion, Event as RawEvent},
     processor::{
         DefinitionEdit, OnError,
         dead_letter::DeadLetterEdit,

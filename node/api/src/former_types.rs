@@ -2,10 +2,7 @@
 //! names](evener_core::events::timer::renames). It is a string or an array of strings. A node records the names for its
 //! timers, and no store keeps the attribute.
 
-use evener_core::events::{
-    event::{Event, EventContent},
-    timer::renames::Rename,
-};
+use evener_core::events::{Event, EventContent, timer::renames::Rename};
 use serde::Deserialize;
 
 /// The name of the attribute.

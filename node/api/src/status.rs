@@ -8,7 +8,7 @@ pub(crate) mod suspicion;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use evener_core::common::{id::ProcessorId, time::Timestamp};
+use evener_core::common::{ProcessorId, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -5,10 +5,10 @@
 use std::sync::OnceLock;
 
 use evener_core::{
-    common::limits::Limits,
+    common::Limits,
     events::{
+        Event,
         append::{self, Appended, Request},
-        event::Event,
     },
 };
 use tracing::{Span, field::Empty};

@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{backoff::Backoff, common::limits::Limits};
+use evener_core::{backoff::Backoff, common::Limits};
 use harness::{http, progress, redelivered, test_cluster};
 use progress::Progress;
 use serde_json::{Value, json};

@@ -10,11 +10,8 @@ use evener::{
     },
 };
 use evener_core::{
-    common::id::Position,
-    events::{
-        criteria::{Criteria, Criterion},
-        event::DataKind,
-    },
+    common::Position,
+    events::{Criteria, Criterion, DataKind},
 };
 use futures::future::try_join_all;
 use uuid::Uuid;

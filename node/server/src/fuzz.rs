@@ -3,7 +3,7 @@
 
 use axum::http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use evener_api::internal::{AnyRequest, ReadEvents, TABLE, Verb};
-use evener_core::common::{fuzz::Decoder, id::Position, time::Timestamp};
+use evener_core::common::{Position, Timestamp, fuzz::Decoder};
 
 use crate::{
     api::Change,

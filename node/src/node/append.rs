@@ -4,11 +4,10 @@ use std::future::IntoFuture;
 
 use evener_api::internal::NAMED_SOURCE;
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
+    common::{ContextId, Position, Revision},
     events::{
+        Criteria, ReadVersion,
         append::{Appended, Condition, Expect, Expected, Request},
-        criteria::Criteria,
-        read_version::ReadVersion,
         timer::TimerChange,
         tracking::Tracking,
     },

@@ -1,8 +1,8 @@
 //! The handle on a context.
 
 use evener_core::{
-    common::id::Position,
-    events::{append::Appended, context, criteria::Criteria},
+    common::Position,
+    events::{Criteria, append::Appended, context},
 };
 
 use super::{

@@ -17,8 +17,8 @@ use std::{
 
 use evener_api::internal::{inline, needs_fingerprint};
 use evener_core::{
-    common::id::Position,
-    events::{append::Appended, read_version::ReadVersion},
+    common::Position,
+    events::{ReadVersion, append::Appended},
 };
 use futures::future::join;
 

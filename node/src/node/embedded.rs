@@ -4,11 +4,11 @@ use std::{ops::Deref, path::Path, sync::Arc};
 
 use evener_api::internal::{Pending, RETRY_TIME};
 use evener_core::{
-    common::id::Position,
+    common::Position,
     delivery::interest::Interest,
     events::{
+        ReadVersion,
         append::{Appended, Request},
-        read_version::ReadVersion,
     },
 };
 use evener_server::internal::{

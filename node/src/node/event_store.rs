@@ -6,7 +6,7 @@ mod node;
 use std::sync::Arc;
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::append::{self, Appended},
 };
 use futures::future::BoxFuture;

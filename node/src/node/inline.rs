@@ -12,12 +12,11 @@ use evener_api::internal::{
 };
 use evener_core::{
     backoff::Backoff,
-    common::id::{ContextId, Epoch, Generation, Position, SegmentId},
+    common::{ContextId, Epoch, Generation, Position, SegmentId},
     events::{
+        Criteria, Event as RawEvent,
         append::{Appended, Request as AppendRequest},
         context,
-        criteria::Criteria,
-        event::Event as RawEvent,
     },
     processor,
 };

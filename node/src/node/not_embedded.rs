@@ -4,10 +4,10 @@ use std::{future::Ready, sync::Arc};
 
 use evener_api::internal::Pending;
 use evener_core::{
-    common::id::Position,
+    common::Position,
     events::{
+        ReadVersion,
         append::{Appended, Request},
-        read_version::ReadVersion,
     },
 };
 use tokio::{sync::Notify, time::Instant};

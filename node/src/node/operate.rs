@@ -4,10 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use evener_core::{
     command::Selection,
-    common::{
-        id::{ComponentId, Position, SegmentId},
-        time::Timestamp,
-    },
+    common::{ComponentId, Position, SegmentId, Timestamp},
     processor::{DefinitionEdit, dead_letter::DeadLetterEdit},
 };
 

@@ -4,9 +4,9 @@ use std::{any::Any, fmt, ops::Deref, sync::Arc, time::Duration};
 
 use evener_api::internal::{Loader, OwnStream, Service};
 use evener_core::{
-    common::id::Position,
+    common::Position,
     effects::process::END_TYPE,
-    events::{context, event::Event as RawEvent},
+    events::{Event as RawEvent, context},
 };
 use futures::future::BoxFuture;
 

@@ -4,8 +4,8 @@ use std::{future::IntoFuture, time::SystemTime};
 
 use evener_api::internal::{PageSize, ReadEvents, continue_history};
 use evener_core::{
-    common::id::{ContextId, Position},
-    events::{criteria::Criteria, read_version::ReadVersion},
+    common::{ContextId, Position},
+    events::{Criteria, ReadVersion},
 };
 use futures::{
     FutureExt,

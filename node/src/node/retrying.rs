@@ -2,7 +2,7 @@
 
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Retry, Service};
 use evener_core::{
-    common::limits::Limits,
+    common::Limits,
     events::append::{self, Appended},
 };
 use tokio::time::Instant;

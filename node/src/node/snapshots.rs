@@ -1,8 +1,8 @@
 //! The handle on the snapshots of a stream.
 
 use evener_core::{
-    common::id::{ContextId, Position},
-    events::{context, criteria::Criteria, event::DataKind},
+    common::{ContextId, Position},
+    events::{Criteria, DataKind, context},
 };
 use serde::Serialize;
 

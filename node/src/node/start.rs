@@ -321,7 +321,7 @@ mod tests {
     use std::{sync::Arc, time::Duration};
 
     use evener_cluster::sim_wire::SimClock;
-    use evener_core::common::time::Timestamp;
+    use evener_core::common::Timestamp;
     use parking_lot::Mutex;
 
     use super::*;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use evener_api::internal::ReadEvents;
-use evener_core::{common::id::Position, events::criteria::Criteria};
+use evener_core::{common::Position, events::Criteria};
 use futures::{FutureExt, Stream, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio::task::JoinError;

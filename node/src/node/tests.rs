@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use evener_api::internal::{AnyReply, AnyRequest, Pending, RETRY_TIME, ReadEvents};
 use evener_core::{
     command::Selection,
-    common::{id::SegmentId, time::Timestamp},
+    common::{SegmentId, Timestamp},
     events::append::{self, Appended, Expected},
 };
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::{RETRIES_POLL, retried};
-use evener_core::{common::id::Position, events::append::Appended};
+use evener_core::{common::Position, events::append::Appended};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},

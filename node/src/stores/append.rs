@@ -5,13 +5,8 @@ pub use evener_core::events::append::{
     check_with_stubs, within,
 };
 use evener_core::{
-    common::id::{Position, Revision},
-    events::{
-        append as core,
-        event::{Event, EventContent},
-        tail::Tail,
-        tracking::Tracking,
-    },
+    common::{Position, Revision},
+    events::{Event, EventContent, append as core, tail::Tail, tracking::Tracking},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

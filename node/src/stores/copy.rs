@@ -5,7 +5,7 @@ pub(crate) mod timers;
 
 use evener_api::internal::{check_history, continue_history};
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     effects::process,
     events::{
         append::{Appended, Request},

@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::append::{self, Appended},
 };
 use futures::future::BoxFuture;

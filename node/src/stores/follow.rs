@@ -10,7 +10,7 @@ use std::{
 
 use evener_api::internal::{continue_history, extend_history};
 use evener_core::{
-    common::{hash::xxh64, id::Position},
+    common::{Position, hash::xxh64},
     events::{append::Request, tracking::Tracking},
 };
 use futures::{

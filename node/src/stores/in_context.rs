@@ -1,7 +1,7 @@
 //! A store whose requests are all about one context of another store.
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::append::{self, Appended},
 };
 use futures::future::BoxFuture;

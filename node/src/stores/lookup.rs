@@ -1,7 +1,7 @@
 //! Questions about the events of any store, answered by reading them.
 
 use evener_core::{
-    common::id::{ContextId, Revision},
+    common::{ContextId, Revision},
     events::append::{Condition, Refusal, Request},
 };
 use evener_server::internal::given_ids;

@@ -17,7 +17,7 @@ mod url;
 use std::{fmt, sync::Arc, time::Duration};
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::append::{self as appends, Appended},
 };
 use futures::future::BoxFuture;

@@ -13,10 +13,10 @@ mod numbers;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
+    common::{ContextId, Position, Revision},
     events::{
+        Criteria,
         append::{Appended, Condition, Expected, Refusal, Request},
-        criteria::Criteria,
     },
 };
 use futures::future::BoxFuture;

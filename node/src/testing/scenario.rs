@@ -3,7 +3,7 @@
 use std::{fmt::Debug, future::IntoFuture, time::Duration};
 
 use evener_api::internal::Encoded;
-use evener_core::events::{append::Request, criteria::Criteria};
+use evener_core::events::{Criteria, append::Request};
 use futures::future::BoxFuture;
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evener_core::{
     command::{Change, Command, Entry, Operate},
-    common::id::{ClusterId, ContextId, FeatureLevel, LogIndex},
+    common::{ClusterId, ContextId, FeatureLevel, LogIndex},
     state::{Context, State as LogState},
 };
 use tokio::time::sleep;

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU32, Ordering::SeqCst},
 };
 
-use evener_core::events::event::Event as RawEvent;
+use evener_core::events::Event as RawEvent;
 
 use super::Node;
 use crate::{ResetAt, ResetRequest, event::Stored, prelude::*};

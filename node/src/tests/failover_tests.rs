@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_api::internal::text::describe::time_text;
-use evener_core::{command::Selection, common::id::ComponentId};
+use evener_core::{command::Selection, common::ComponentId};
 use sqlx::{AssertSqlSafe, Sqlite, SqlitePool, sqlite::SqlitePoolOptions};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;

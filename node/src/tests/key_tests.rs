@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use evener_api::internal::decision_request_ids;
 use evener_cluster::sim_wire::{Settings, SimClock, SimNet};
 use evener_core::{
-    common::time::Timestamp,
+    common::Timestamp,
     events::{append::Request, timer::TimerChange},
 };
 use evener_store::{

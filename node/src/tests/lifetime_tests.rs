@@ -11,7 +11,7 @@ use std::{
 use evener_cluster::sim_wire::{Settings, SimClock, SimNet};
 use evener_core::{
     command::{Change, Command, Operate, WorkerChange},
-    common::time::Timestamp,
+    common::Timestamp,
     events::context,
     processor::Definition,
 };

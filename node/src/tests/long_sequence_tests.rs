@@ -10,7 +10,7 @@ use std::{
 
 use evener_core::{
     command::{Change, Command, Operate},
-    common::limits::Limits,
+    common::Limits,
 };
 use sqlx::{Sqlite, SqlitePool, sqlite::SqlitePoolOptions};
 use uuid::Uuid;

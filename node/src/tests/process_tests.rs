@@ -153,7 +153,7 @@ async fn a_manager_that_waits_behind_a_refused_dead_letter_can_be_reset() {
     }
     let node = Node::ephemeral().processor(Processor::new("p").on(refuse).segments(1)).start().await.unwrap();
     let cluster = node.running().unwrap().cluster.clone();
-    let limits = evener_core::common::limits::Limits { sequences_max: 1, ..cluster.state().limits };
+    let limits = evener_core::common::Limits { sequences_max: 1, ..cluster.state().limits };
     let change = evener_core::command::Change::SetLimits(limits);
     let set = evener_core::command::Operate { operation: uuid::Uuid::nil(), principal: None, reason: None, change };
     cluster.propose(evener_core::command::Command::Operate(set)).await.unwrap();

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU32, Ordering::SeqCst},
 };
 
-use evener_core::{common::id::SegmentId, processor::OnError};
+use evener_core::{common::SegmentId, processor::OnError};
 
 use super::{Node, sequence};
 use crate::{api::ask, codes, node::Any, prelude::*};

@@ -43,11 +43,7 @@ async fn react(stored: Raw, emit: Emit) -> Result {
         "many" => emit.append_raw(vec![event("one"); TREE_EFFECTS_MAX + 1]),
         "large" => {
             let data = vec![0; 4_190_000 - 300];
-            emit.append_raw([RawEvent {
-                data,
-                data_kind: evener_core::events::event::DataKind::Binary,
-                ..event("full")
-            }]);
+            emit.append_raw([RawEvent { data, data_kind: evener_core::events::DataKind::Binary, ..event("full") }]);
         }
         _ => {}
     }

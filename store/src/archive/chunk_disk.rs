@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, io, ops::Range, sync::Arc, time::Duration};
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use parking_lot::{Mutex, RwLock};
 
 pub use crate::format::packed::Packed;

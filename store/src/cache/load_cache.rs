@@ -19,7 +19,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use hashbrown::{HashMap, hash_map::Entry};
 use parking_lot::Mutex;
 

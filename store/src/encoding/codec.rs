@@ -26,7 +26,7 @@ use bincode::{
     error::{DecodeError as BincodeError, EncodeError},
 };
 use bytes::Bytes;
-use evener_core::events::event::{DataKind, Event, EventContent, GivenId};
+use evener_core::events::{DataKind, Event, EventContent, GivenId};
 use serde::{Serialize, de::DeserializeOwned};
 
 mod encoded_event;
@@ -36,7 +36,7 @@ pub(crate) use encoded_event::{blank_event, borrow_event, event_names, event_par
 
 /// Bytes of an encoded entry of the log, checked before an entry is proposed.
 pub const ENTRY_BYTES_MAX: usize = 5 << 20;
-/// The same below [`LARGE_APPENDS`](evener_core::common::id::FeatureLevel::LARGE_APPENDS), and at any level the bytes
+/// The same below [`LARGE_APPENDS`](evener_core::common::FeatureLevel::LARGE_APPENDS), and at any level the bytes
 /// of a command's body, which does not have its events.
 pub const SMALL_ENTRY_BYTES_MAX: usize = 1 << 20;
 /// Bytes of a message between peers. This is also the limit of decoders of entries, so that every build reads entries

@@ -17,13 +17,10 @@
 use bytes::Bytes;
 use evener_core::{
     command::{Command, Entry},
-    common::{
-        id::{ContextId, LogIndex, Position, Revision},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Revision, Timestamp},
     events::{
+        Event, EventContent,
         append::{Append, Condition, Expect, Request, Stamp},
-        event::{Event, EventContent},
     },
 };
 use prefetch_index::prefetch_index;

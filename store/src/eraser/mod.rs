@@ -9,16 +9,12 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position, ProcessorId},
+    common::{ContextId, LogIndex, Position, ProcessorId},
     erasure::{
         ChunkCopies, ChunkRecord, Copies, Rules, Storage, compaction::Compacted, loss::is_lost, reported_failure,
         snapshot_context, snapshot_of,
     },
-    events::{
-        criteria::{Criteria, Criterion},
-        event::EventContent,
-        timer::record,
-    },
+    events::{Criteria, Criterion, EventContent, timer::record},
     state::State,
 };
 

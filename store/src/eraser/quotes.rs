@@ -6,9 +6,9 @@
 use std::{collections::BTreeSet, io, ops::Range};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     erasure::{ChunkCopies, Key, Rules, Storage, failure_criteria, reported_failure},
-    events::event::EventContent,
+    events::EventContent,
 };
 
 use super::{Eraser, Survey, survey::Selection};

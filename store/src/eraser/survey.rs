@@ -15,13 +15,9 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     erasure::{ChunkCopies, Erasure, Key, Spans, Storage, Target, snapshot_context, snapshot_tag},
-    events::{
-        context,
-        criteria::Criteria,
-        event::{Event, EventContent},
-    },
+    events::{Criteria, Event, EventContent, context},
 };
 
 pub use self::{

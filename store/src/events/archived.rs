@@ -6,7 +6,7 @@ use std::{
     ops::{ControlFlow, Range},
 };
 
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 
 use super::{
     EventReader, FETCH_GAP_MAX,

@@ -11,10 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::common::{
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
-};
+use evener_core::common::{ContextId, LogIndex, Position, Timestamp};
 use parking_lot::{Condvar, Mutex};
 
 use super::{LogEvent, ReadError};

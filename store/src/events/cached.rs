@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evener_core::common::id::ContextId;
+use evener_core::common::ContextId;
 
 use super::{EventReader, ReadError};
 use crate::{

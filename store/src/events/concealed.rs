@@ -1,6 +1,6 @@
 //! The tags and keys that erasures [conceal](evener_core::events::conceal).
 
-use evener_core::common::id::{ContextId, Position};
+use evener_core::common::{ContextId, Position};
 
 use super::{EventReader, ReadError};
 use crate::{encoding::codec::borrow_event, index::Names};

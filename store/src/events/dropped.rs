@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
+    common::{ContextId, Position, Revision},
     erasure::compaction::DROPPED_TYPE,
-    events::{criteria::Criteria, event::Event},
+    events::{Criteria, Event},
 };
 use uuid::Uuid;
 

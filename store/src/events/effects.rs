@@ -4,12 +4,11 @@
 use std::cmp::Ordering;
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position, ProcessorId},
+    common::{ContextId, LogIndex, Position, ProcessorId},
     effects::process::EmitOrigin,
     events::{
+        Criteria, Criterion, Event,
         append::{History, Request},
-        criteria::{Criteria, Criterion},
-        event::Event,
         timer::{Due, NewTimer, Pending, TimerChange, record},
     },
     state::State,

@@ -1,7 +1,7 @@
 //! Fetches events from the journal by their locations: adjacent frames together, and long entries in parts.
 
 use bytes::Bytes;
-use evener_core::common::id::{ContextId, LogIndex};
+use evener_core::common::{ContextId, LogIndex};
 
 use super::{
     EventReader, FETCH_BYTES_MAX, FETCH_GAP_MAX, PageBuilder, ReadError, Stored, archived::Downloads,

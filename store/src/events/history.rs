@@ -13,13 +13,9 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
+    common::{ContextId, Position, Revision},
     erasure::compaction::DROPPED_TYPE,
-    events::{
-        append::History,
-        criteria::Criterion,
-        event::{Event, EventContent},
-    },
+    events::{Criterion, Event, EventContent, append::History},
 };
 use smallvec::SmallVec;
 use uuid::Uuid;
@@ -164,7 +160,7 @@ impl History for HistorySearch<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use evener_core::events::event::Event;
+    use evener_core::events::Event;
 
     use super::*;
     use crate::{

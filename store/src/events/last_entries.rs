@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use parking_lot::Mutex;
 
 /// The entries that are kept. Each holds the memory of one read of the log, about a megabyte at most.

@@ -8,11 +8,8 @@ use std::{
 };
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
-    events::event::{DataKind, Event},
+    common::{ContextId, LogIndex, Position, Timestamp},
+    events::{DataKind, Event},
     processor::sequence::Sequencing,
     segment_worker::EventNames,
 };

@@ -4,7 +4,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use evener_core::common::id::{ContextId, LogIndex};
+use evener_core::common::{ContextId, LogIndex};
 
 use crate::{
     cache::load_cache::{self, Key},
@@ -110,8 +110,8 @@ mod tests {
     use std::sync::Arc;
 
     use evener_core::{
-        common::id::{ClusterId, ContextId, Position},
-        events::event::{DataKind, Event},
+        common::{ClusterId, ContextId, Position},
+        events::{DataKind, Event},
     };
 
     use super::*;

@@ -30,14 +30,8 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, Position, Revision},
-        time::Timestamp,
-    },
-    events::{
-        criteria::{Criteria, Matcher},
-        event::Event,
-    },
+    common::{ContextId, LogIndex, Position, Revision, Timestamp},
+    events::{Criteria, Event, Matcher},
 };
 
 use self::{

@@ -9,10 +9,7 @@
 use std::{fmt, io, iter};
 
 use bytes::Bytes;
-use evener_core::common::{
-    id::{ContextId, Position, Revision},
-    time::Timestamp,
-};
+use evener_core::common::{ContextId, Position, Revision, Timestamp};
 
 use super::Stored;
 use crate::{
@@ -210,7 +207,7 @@ impl Packer {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::events::event::Event;
+    use evener_core::events::Event;
     use proptest::{collection::vec, option, prelude::*};
 
     use super::*;

@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 
-use evener_core::common::id::ContextId;
+use evener_core::common::ContextId;
 
 use super::{
     EventReader, FETCH_GAP_MAX,
@@ -52,11 +52,8 @@ pub(super) mod tests {
     use std::{collections::HashMap, io, ops::Range, sync::Arc};
 
     use evener_core::{
-        common::id::{ClusterId, Position},
-        events::{
-            criteria::{Criteria, Criterion},
-            event::{DataKind, Event},
-        },
+        common::{ClusterId, Position},
+        events::{Criteria, Criterion, DataKind, Event},
     };
     use parking_lot::Mutex;
 

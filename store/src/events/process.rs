@@ -5,12 +5,10 @@ pub mod live;
 use std::{collections::BTreeSet, io};
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     effects::process::{self, AsOf, CHANGE_TIME_MAX, END_TYPE, EmitOrigin, LATE_EXTENSION, START_EXTENSION},
     events::{
-        causation,
-        criteria::{Criteria, Criterion},
-        event::Event,
+        Criteria, Criterion, Event, causation,
         timer::{Schedule, record},
     },
 };

@@ -1,8 +1,8 @@
 //! Reads the records of timers.
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
-    events::event::Event,
+    common::{ContextId, LogIndex, Position},
+    events::Event,
 };
 
 use super::{EventReader, FETCH_BYTES_MAX, PAGE_BYTES_MAX, ReadError};

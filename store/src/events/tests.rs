@@ -1,4 +1,4 @@
-use evener_core::events::{event::DataKind, merge::Source};
+use evener_core::events::{DataKind, merge::Source};
 use proptest::prelude::*;
 
 use super::*;
@@ -52,7 +52,7 @@ fn in_turn(count: usize) -> Log {
 fn p10_a_page_without_matches_ends_after_a_bounded_search_and_can_be_continued() {
     // No event matches, so the journal is not read.
     let reader = EventReader::new(in_turn(2).journal(), in_turn(2 * PAGE_PROBES_MAX).index());
-    let item = evener_core::events::criteria::Criterion { types: vec![], tags: vec!["even".into(), "odd".into()] };
+    let item = evener_core::events::Criterion { types: vec![], tags: vec!["even".into(), "odd".into()] };
     let criteria = Criteria(vec![item; 3]);
     for backwards in [false, true] {
         let mut query = Query { criteria: &criteria, backwards, ..all(0) };
@@ -164,8 +164,7 @@ proptest! {
 fn a_read_without_matches_returns_a_marker() {
     let reader = reader(&large(6, 2, 1));
     let page = |query: Query<'_>| reader.read(&query).unwrap();
-    let nothing =
-        Criteria(vec![evener_core::events::criteria::Criterion { types: vec!["never".into()], tags: vec![] }]);
+    let nothing = Criteria(vec![evener_core::events::Criterion { types: vec!["never".into()], tags: vec![] }]);
     let found = page(Query { criteria: &nothing, ..all(0) });
     assert_eq!((found.events.len(), found.next, found.marker, found.more), (0, Position(6), Position(6), false));
     let found = page(Query { criteria: &nothing, backwards: true, ..all(0) });

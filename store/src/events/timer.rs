@@ -5,11 +5,10 @@ use std::io;
 
 use evener_core::{
     command::Command,
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        Criteria, Event,
         append::{Append, Expect, Refusal, Request, Stamp},
-        criteria::Criteria,
-        event::Event,
         timer::{Recurrence, TimerChange, record, revisions, transfer},
     },
 };
@@ -111,10 +110,10 @@ impl StoredTimer {
 #[cfg(test)]
 mod tests {
     use evener_core::{
-        common::time::Timestamp,
+        common::Timestamp,
         events::{
+            DataKind,
             append::{Condition, Expected},
-            event::DataKind,
             timer::{Due, NewTimer},
         },
     };

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use evener_core::common::id::{ContextId, LogIndex, Position};
+use evener_core::common::{ContextId, LogIndex, Position};
 
 use super::{EventReader, LogEvent, Query, ReadError, Stored};
 use crate::index::{EventLocation, Wanted};

@@ -2,10 +2,7 @@
 
 use std::ops::Range;
 
-use evener_core::common::{
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
-};
+use evener_core::common::{ContextId, LogIndex, Position, Timestamp};
 
 use crate::encoding::varint::{self, InvalidVarint};
 

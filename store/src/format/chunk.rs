@@ -18,7 +18,7 @@
 
 use std::io;
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use crate::{
     disk::{Disk, Op},

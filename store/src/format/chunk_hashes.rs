@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::format::frame::FrameLocation;

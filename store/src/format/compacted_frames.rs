@@ -11,7 +11,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 
 use crate::{
     encoding::varint,

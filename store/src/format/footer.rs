@@ -27,10 +27,7 @@
 
 use std::ops::Range;
 
-use evener_core::common::{
-    id::{ContextId, LogIndex, Position, Term},
-    time::Timestamp,
-};
+use evener_core::common::{ContextId, LogIndex, Position, Term, Timestamp};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{

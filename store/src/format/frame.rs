@@ -20,7 +20,7 @@
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::{ContextId, LogIndex, Term},
+    common::{ContextId, LogIndex, Term},
     erasure::{
         compaction::{BASELINE_END, COMPACTED, SEALING},
         loss::{LOST, LOST_END},

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use crate::{
     disk::{BLOCK_BYTES, Disk},

@@ -3,7 +3,7 @@
 use std::io;
 
 use evener_core::{
-    common::id::{LogIndex, Term},
+    common::{LogIndex, Term},
     erasure::compaction::{BASELINE_END, SEALING},
 };
 

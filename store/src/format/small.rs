@@ -185,7 +185,7 @@ pub(crate) fn put_sized(bytes: &[u8], out: &mut Vec<u8>) {
 /// The golden bytes of small files, readable forever.
 #[cfg(test)]
 mod golden {
-    use evener_core::common::id::{ClusterId, Incarnation, LogIndex, NodeId, Term};
+    use evener_core::common::{ClusterId, Incarnation, LogIndex, NodeId, Term};
     use uuid::Uuid;
 
     use super::*;

@@ -25,10 +25,7 @@ use std::{
     },
 };
 
-use evener_core::common::{
-    id::{ClusterId, ContextId, LogIndex, Position, Term},
-    time::Timestamp,
-};
+use evener_core::common::{ClusterId, ContextId, LogIndex, Position, Term, Timestamp};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 

@@ -18,7 +18,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ClusterId, ContextId, LogIndex, Position},
+    common::{ClusterId, ContextId, LogIndex, Position},
     erasure::compaction::{Compaction, Floors, first_position},
 };
 

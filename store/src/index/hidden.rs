@@ -3,17 +3,14 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Timestamp},
     erasure::{
         Rules,
         loss::{LOST_SOURCE, is_lost},
         retention::TimeResets,
         snapshot_context,
     },
-    events::event::EventContent,
+    events::EventContent,
 };
 use parking_lot::RwLock;
 

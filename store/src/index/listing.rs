@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, io, ops::Range};
 
-use evener_core::common::id::{ContextId, Position};
+use evener_core::common::{ContextId, Position};
 
 use super::{
     CompletePart, Index,

@@ -3,14 +3,8 @@
 use std::{collections::BTreeMap, hash::BuildHasher, io, sync::Arc};
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
-    events::{
-        causation,
-        event::{Event, EventContent},
-    },
+    common::{ContextId, LogIndex, Position, Timestamp},
+    events::{Event, EventContent, causation},
 };
 use hashbrown::DefaultHashBuilder;
 use parking_lot::Mutex;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     events::merge::{self, Source},
 };
 

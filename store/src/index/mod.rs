@@ -18,12 +18,9 @@ use std::{
 
 use evener_core::{
     command::{Entry, Outcome},
-    common::{
-        id::{ContextId, LogIndex, Position, Revision},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Revision, Timestamp},
     erasure::compaction::Compaction,
-    events::{append::Appended, event::EventContent},
+    events::{EventContent, append::Appended},
 };
 use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 

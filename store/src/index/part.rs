@@ -3,7 +3,7 @@
 
 use std::io;
 
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 
 use super::{
     name::Name,

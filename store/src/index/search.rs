@@ -2,7 +2,7 @@
 
 use std::{io, ops::Range};
 
-use evener_core::common::id::{ContextId, Position};
+use evener_core::common::{ContextId, Position};
 
 use super::{EventLocation, Index, Wanted};
 

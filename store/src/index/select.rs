@@ -7,8 +7,8 @@
 use std::io;
 
 use evener_core::{
-    common::id::{ContextId, Position},
-    events::criteria::{Criteria, Criterion},
+    common::{ContextId, Position},
+    events::{Criteria, Criterion},
 };
 
 use super::{

@@ -7,7 +7,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::SeqCst},
 };
 
-use evener_core::common::id::{ContextId, Position, Revision};
+use evener_core::common::{ContextId, Position, Revision};
 use parking_lot::RwLock;
 
 use super::{

@@ -1,12 +1,8 @@
 mod listing;
 
 use evener_core::{
-    common::id::{ClusterId, ContextId, Position, Revision},
-    events::{
-        append::History,
-        criteria::{Criteria, Criterion},
-        event::Event,
-    },
+    common::{ClusterId, ContextId, Position, Revision},
+    events::{Criteria, Criterion, Event, append::History},
 };
 use proptest::prelude::*;
 use uuid::Uuid;

@@ -3,8 +3,8 @@
 use std::io;
 
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
-    events::{criteria::Criterion, event::Event},
+    common::{ContextId, Position, Revision},
+    events::{Criterion, Event},
 };
 use smallvec::SmallVec;
 use uuid::Uuid;

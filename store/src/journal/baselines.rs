@@ -2,7 +2,7 @@
 
 use std::{io, ops::Range};
 
-use evener_core::{common::id::LogIndex, erasure::compaction::BASELINE_END};
+use evener_core::{common::LogIndex, erasure::compaction::BASELINE_END};
 
 use super::Journal;
 use crate::{

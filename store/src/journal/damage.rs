@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, sync::Arc};
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use super::{Inner, Journal};
 use crate::{

@@ -23,7 +23,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 use parking_lot::Mutex;
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use super::Journal;
 use crate::{format::chunk::chunk_file, log::Phase};

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use super::{Inner, Journal};
 use crate::{

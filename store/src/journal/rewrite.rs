@@ -2,7 +2,7 @@
 
 use std::io;
 
-use evener_core::{common::id::LogIndex, erasure::compaction::Compacted};
+use evener_core::{common::LogIndex, erasure::compaction::Compacted};
 use parking_lot::RecursiveRwLockReadGuard;
 use xxhash_rust::xxh3::Xxh3;
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io};
 
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Inner, Journal};

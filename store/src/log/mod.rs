@@ -7,7 +7,7 @@ pub(crate) mod writer;
 
 use std::collections::VecDeque;
 
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 
 use crate::format::{
     chunk::{CHUNK_HEADER_BYTES, is_full},

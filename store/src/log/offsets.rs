@@ -11,7 +11,7 @@
 
 use std::{io, ops::Range, sync::Arc};
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use parking_lot::Mutex;
 
 use crate::{

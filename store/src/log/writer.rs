@@ -22,7 +22,7 @@
 use std::{collections::VecDeque, io, mem};
 
 use bytes::Bytes;
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 
 use crate::{
     disk::{Done, Op},

@@ -5,7 +5,7 @@
 //! before such a tail is cut off, and the mark stays until a leader has caught the node up. Meanwhile
 //! [`evener_core::membership::election::guard`] restricts its votes.
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use crate::{
     disk::{Disk, Op},

@@ -1,7 +1,7 @@
 //! The mark of a data directory that has lost acknowledged entries. It may have lost votes too, so its node must never
 //! vote under its number again: it joins as a new member, and keeps the part of the log that it has.
 
-use evener_core::common::id::Incarnation;
+use evener_core::common::Incarnation;
 use uuid::Uuid;
 
 use crate::{

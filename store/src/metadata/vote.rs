@@ -4,7 +4,7 @@
 use std::io;
 
 use bytes::Bytes;
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 
 use crate::{
     disk::{Disk, Op},

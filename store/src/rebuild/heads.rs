@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use bytes::Bytes;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use crate::{
     archive::{Bucket, wait_for_reply},

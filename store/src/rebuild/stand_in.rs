@@ -13,18 +13,12 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     command::Command,
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Timestamp},
     erasure::{
         compaction::{BASELINE_END, SEALING},
         loss::{LOST, LOST_END, stub_id},
     },
-    events::{
-        append::Append,
-        event::{DataKind, Event},
-    },
+    events::{DataKind, Event, append::Append},
 };
 use xxhash_rust::xxh3::Xxh3;
 

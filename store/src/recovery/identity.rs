@@ -3,7 +3,7 @@
 
 use std::io;
 
-use evener_core::common::id::{ClusterId, Incarnation, NodeId};
+use evener_core::common::{ClusterId, Incarnation, NodeId};
 use uuid::Uuid;
 
 use crate::{
@@ -109,7 +109,7 @@ impl Identity {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::LogIndex;
+    use evener_core::common::LogIndex;
 
     use super::*;
     use crate::disk::MemoryDisk;

@@ -4,7 +4,7 @@
 use std::io;
 
 use evener_core::{
-    common::id::LogIndex,
+    common::LogIndex,
     membership::log_match::{Comparison, Placement},
 };
 

@@ -28,7 +28,7 @@ pub mod verify;
 
 use std::io;
 
-use evener_core::common::id::{ClusterId, LogIndex};
+use evener_core::common::{ClusterId, LogIndex};
 
 use crate::{
     disk::{Disk, Op, SECTOR_BYTES},

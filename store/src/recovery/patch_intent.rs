@@ -5,7 +5,7 @@
 
 use std::{io, ops::Range};
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use crate::disk::Disk;
 

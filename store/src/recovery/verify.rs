@@ -7,7 +7,7 @@
 use std::io;
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position, Term},
+    common::{ContextId, LogIndex, Position, Term},
     erasure::compaction::Compacted,
 };
 use xxhash_rust::xxh3::Xxh3;

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, io, ops::RangeBounds};
 
 use evener_core::{
     command::Command,
-    common::id::{ContextId, LogIndex, Position, Term},
+    common::{ContextId, LogIndex, Position, Term},
     erasure::{
         StorageChange,
         compaction::{BASELINE_END, BASELINE_PART, BaselineLocation, Compacted, CompactionChange, Quote, Quoted},

@@ -8,10 +8,7 @@ use std::io;
 
 use bytes::Bytes;
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, Position, Term},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Term, Timestamp},
     erasure::Safeguards,
     state::State,
 };

@@ -4,11 +4,7 @@
 use bytes::Bytes;
 use evener_core::{
     command::{Command, Entry},
-    common::{
-        fuzz::Decoder,
-        id::{ClusterId, ContextId, Incarnation, LogIndex, NodeId, Position, Term},
-        time::Timestamp,
-    },
+    common::{ClusterId, ContextId, Incarnation, LogIndex, NodeId, Position, Term, Timestamp, fuzz::Decoder},
     state::State,
 };
 use uuid::Uuid;

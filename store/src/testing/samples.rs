@@ -14,17 +14,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use evener_core::{
     command::{Command, Emit, Entry, Handled, Outcome},
-    common::{
-        id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Term},
-        time::Timestamp,
-    },
+    common::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Term, Timestamp},
     erasure::{
         ChunkRecord, Copies, Erase, Erasure, Key, Object, Rules, Safeguards, Stage, Storage, StorageChange, Target,
     },
     events::{
+        Criteria, Criterion, DataKind, Event,
         append::{Append, Appended},
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event},
     },
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};

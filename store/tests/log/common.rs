@@ -7,10 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::common::{
-    id::{ContextId, LogIndex, Position, Term},
-    time::Timestamp,
-};
+use evener_core::common::{ContextId, LogIndex, Position, Term, Timestamp};
 use evener_store::{ApplyResult, Done, Frame, FrameKind, disk::Scheduler};
 
 /// Returns a frame with two events and a payload derived from its index.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use crate::common::{ManualScheduler, Rng};
 use bytes::Bytes;
 use evener_core::{
-    common::id::{LogIndex, Position, Term},
+    common::{LogIndex, Position, Term},
     erasure::compaction::SEALING,
 };
 use evener_store::{

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 
 use crate::common::{ManualScheduler, apply_result, frame_of, frames};
 use bytes::Bytes;
-use evener_core::common::id::{ClusterId, ContextId, Incarnation, LogIndex, NodeId, Term};
+use evener_core::common::{ClusterId, ContextId, Incarnation, LogIndex, NodeId, Term};
 use evener_store::{
     ApplyResult, Checkpoint, Identity, Journal, JournalSettings, OpenError, Recovered,
     disk::{Disk, DiskImage, FaultyDisk, Op, SECTOR_BYTES},

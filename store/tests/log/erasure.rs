@@ -9,15 +9,9 @@ use std::{
 use bytes::Bytes;
 use evener_core::{
     command::{Command, Entry},
-    common::{
-        id::{ContextId, LogIndex, Position, Term},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Term, Timestamp},
     erasure::{Key, Storage},
-    events::{
-        append::Append,
-        event::{DataKind, Event},
-    },
+    events::{DataKind, Event, append::Append},
 };
 use evener_store::{
     ApplyResult, ChunkDisk, Damage, Disk, EventReader, Frame, FrameKind, Journal, JournalSettings,

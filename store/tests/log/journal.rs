@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::common::{ManualScheduler, apply_result, frame, frame_of, frames, wait_for};
 use bytes::Bytes;
-use evener_core::common::id::{ContextId, LogIndex, Position, Term};
+use evener_core::common::{ContextId, LogIndex, Position, Term};
 use evener_store::{
     Checkpoint, ChunkInfo, Disk, Done, FileDisk, Frame, FrameKind, Journal, JournalSettings, OpenError,
     disk::{DiskImage, FaultyDisk, MemoryDisk, Op},

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::common::ManualScheduler;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::{
     Frame, Journal, JournalSettings,
     disk::{Disk, DiskImage, FaultyDisk, Op},

@@ -10,7 +10,7 @@ use std::{
 
 use crate::common::{ManualScheduler, apply_result, frame, frames};
 use bytes::Bytes;
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 use evener_store::{
     Checkpoint, Journal, JournalSettings, OpenError,
     disk::{Disk, DiskImage, FaultyDisk},

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::common::{ManualScheduler, apply_result, frames};
-use evener_core::common::id::{LogIndex, Position};
+use evener_core::common::{LogIndex, Position};
 use evener_store::{
     Journal, JournalSettings,
     disk::{Disk, DiskImage, FaultyDisk, Op},

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_cluster::Cluster;
 use evener_core::{
     command::{Change, DeadLetterChange, Selection},
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::context,
     processor::sequence::Sequencing,
 };

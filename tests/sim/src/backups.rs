@@ -15,7 +15,7 @@ use evener_cluster::{
 };
 use evener_core::{
     command::Change,
-    common::id::{ClusterId, ContextId, Incarnation, Position},
+    common::{ClusterId, ContextId, Incarnation, Position},
     events::context,
 };
 use evener_store::{

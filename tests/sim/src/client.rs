@@ -5,11 +5,10 @@ use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{Class, Cluster, Error};
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
+    common::{ContextId, Position, Revision},
     events::{
+        Criteria, Criterion, DataKind, Event,
         append::{Appended, Condition, Expect, Expected, Refusal, Request},
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event},
     },
 };
 use evener_store::events::Query;

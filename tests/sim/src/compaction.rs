@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_cluster::{Cluster, Error};
 use evener_core::{
     command::Change,
-    common::id::{ContextId, Position, Revision},
+    common::{ContextId, Position, Revision},
     erasure::{
         StorageChange,
         compaction::{CompactionChange, Step},
     },
-    events::{append::Request, context, event::Event},
+    events::{Event, append::Request, context},
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};

@@ -18,8 +18,8 @@ use evener::{
 use evener_core::{
     backoff::Backoff,
     command::{Change, DeadLetterChange, Selection},
-    common::{hash, id::NodeId},
-    events::{append::Request, context, event::Event},
+    common::{NodeId, hash},
+    events::{Event, append::Request, context},
     processor::{Definition, OnError, Processor, dead_letter::WaitsFor},
     state::State,
 };
@@ -199,7 +199,7 @@ impl Trial<'_> {
         self.book.lock().fault = None;
         if self.kind == FaultKind::CrashingEvent {
             let segment =
-                evener_core::common::id::SegmentId((hash::sequence(key_of(CRASHING).as_bytes()) % SEGMENTS) as u32);
+                evener_core::common::SegmentId((hash::sequence(key_of(CRASHING).as_bytes()) % SEGMENTS) as u32);
             let change =
                 if self.on_error == OnError::Stop { Change::Release(NAME.into(), segment) } else { retry(CRASHING) };
             operators::propose(self.context, rng, change, u64::MAX).await;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener::internal::checkpoint::{AnyTransaction, Cause, ClaimRule, CommitError, Store, Tables};
 use evener_core::{
-    common::id::Position,
+    common::Position,
     effects::checkpoint::{Changes, Record, Row, Save},
     segment::Segment,
 };

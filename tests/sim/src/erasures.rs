@@ -17,9 +17,9 @@ use evener::internal::backup::in_bucket;
 use evener_cluster::{Cluster, Error, Selector};
 use evener_core::{
     command::{Change, DeadLetterChange, Selection},
-    common::id::{FeatureLevel, Position},
+    common::{FeatureLevel, Position},
     erasure::{COMPLETED_KEPT, Erase, Stage, StorageChange, Target, snapshot_tag},
-    events::{context, event::Event},
+    events::{Event, context},
     processor::dead_letter::DeadLetterEdit,
 };
 use evener_store::archive::{BucketFault, MemoryBucket};

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     processor::{Definition, OnError, version::Role},
     state::State,
 };

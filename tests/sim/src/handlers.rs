@@ -10,8 +10,8 @@ use evener::{
 };
 use evener_core::{
     backoff::Backoff,
-    common::id::{ContextId, Epoch, NodeId, SegmentId},
-    events::criteria::Criteria,
+    common::{ContextId, Epoch, NodeId, SegmentId},
+    events::Criteria,
     processor::{Definition, Handler, OnError, Start, sequence::Sequencing},
 };
 use futures::future::BoxFuture;

@@ -2,7 +2,7 @@
 //! that finds damage would start a repair.
 
 use bytes::Bytes;
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 use evener_store::{
     Disk, Frame,
     format::{

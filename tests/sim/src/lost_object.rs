@@ -7,13 +7,9 @@ use std::{sync::Arc, time::Duration};
 use evener_cluster::{Cluster, Error, Loss, Selector, verify::verify_directory};
 use evener_core::{
     command::{Change, Command, Operate},
-    common::id::{ContextId, FeatureLevel, LogIndex},
+    common::{ContextId, FeatureLevel, LogIndex},
     erasure::{Erase, Stage, StorageChange},
-    events::{
-        append::Request,
-        context,
-        event::{DataKind, Event},
-    },
+    events::{DataKind, Event, append::Request, context},
 };
 use evener_store::{
     Disk,

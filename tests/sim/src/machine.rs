@@ -23,10 +23,7 @@ use evener_cluster::{
     sim_wire::{SimClock, SimHost, SimNet},
     transport::{BoxFuture, BoxedStream, Listener, Transport},
 };
-use evener_core::common::{
-    id::{FeatureLevel, NodeId},
-    time::Timestamp,
-};
+use evener_core::common::{FeatureLevel, NodeId, Timestamp};
 use evener_store::{
     Identity,
     disk::{Disk, DiskImage, FaultyDisk, GarbledSector, Op},

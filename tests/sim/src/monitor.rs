@@ -8,7 +8,7 @@ use std::{
 
 use evener_cluster::Cluster;
 use evener_core::{
-    common::id::{Epoch, LogIndex, NodeId},
+    common::{Epoch, LogIndex, NodeId},
     state::State,
 };
 use evener_store::{

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evener_core::{
     command::{Change, Command, DeadLetterChange, Operate, Outcome, Preview, Selection},
-    common::id::{FeatureLevel, NodeId, Position, SegmentId},
+    common::{FeatureLevel, NodeId, Position, SegmentId},
     processor::{
         DefinitionEdit, Processor,
         replay::ResetTo,

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use evener_core::common::id::FeatureLevel;
+use evener_core::common::FeatureLevel;
 
 use super::{case::Case, fault_kind::FaultKind, sim_rng::SimRng};
 

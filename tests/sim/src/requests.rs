@@ -11,7 +11,7 @@ use evener::{
 };
 use evener_core::{
     command::Change,
-    common::id::{FeatureLevel, Position},
+    common::{FeatureLevel, Position},
     events::{
         append::{Condition, Request},
         context,

@@ -16,7 +16,7 @@ use evener_cluster::{
     restore::NewCluster,
     sim_wire::{Settings, SimNet},
 };
-use evener_core::common::id::{ClusterId, ContextId, Incarnation};
+use evener_core::common::{ClusterId, ContextId, Incarnation};
 use evener_store::{
     Disk,
     archive::{Archive, BucketFault, LateBucket, MemoryBucket},

@@ -6,16 +6,12 @@ use std::time::Duration;
 use evener_cluster::{Cluster, Error};
 use evener_core::{
     command::Change,
-    common::id::Position,
+    common::Position,
     erasure::{
         StorageChange,
         retention::{Confirmation, RetentionChange},
     },
-    events::{
-        append::Request,
-        context,
-        event::{DataKind, Event},
-    },
+    events::{DataKind, Event, append::Request, context},
     membership::clocks::LOG_AHEAD_MAX,
 };
 use parking_lot::Mutex;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use evener_cluster::{Cluster, Config};
 use evener_core::{
     command::{Change, Command, Operate},
-    common::id::ContextId,
+    common::ContextId,
 };
 use tokio::{
     runtime::{Builder, RngSeed},

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use evener::engine::{Ask, ask};
 use evener_core::{
     balance,
-    common::id::{FeatureLevel, LogIndex, Position, ProcessorId},
+    common::{FeatureLevel, LogIndex, Position, ProcessorId},
     erasure::Stage,
     membership::clocks,
     processor::{Processor, version::Role},

@@ -5,13 +5,12 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use evener_cluster::{Class, Cluster, Error, Selector};
 use evener_core::{
     command::Change,
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     erasure::{Erase, Stage, StorageChange},
     events::{
+        Criteria, DataKind, Event,
         append::{Condition, Request},
         context,
-        criteria::Criteria,
-        event::{DataKind, Event},
         timer::{Due, NewTimer, Schedule, TimerChange},
     },
 };

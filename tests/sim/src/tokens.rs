@@ -5,7 +5,7 @@ use std::time::Duration;
 use evener_core::{
     access::{AccessChange, AccessRefusal, AccessToken, Grant},
     command::{Command, Outcome, RefusalReason},
-    common::time::Timestamp,
+    common::Timestamp,
 };
 use tokio::time::sleep;
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_core::common::id::NodeId;
+use evener_core::common::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::{

@@ -13,7 +13,7 @@ use evener_cluster::Cluster;
 use evener_core::{
     backoff::Backoff,
     command::{Change, Command, Operate},
-    common::id::{Epoch, Generation, NodeId, Position, ProcessorId},
+    common::{Epoch, Generation, NodeId, Position, ProcessorId},
     processor::Definition,
     state::State,
 };

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use evener::{Node, client::Client, codes, engine::Consistency};
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        Criteria, Criterion, Event,
         append::{Condition, Request},
-        criteria::{Criteria, Criterion},
-        event::Event,
     },
 };
 use evener_tests::test_cluster::TestCluster;

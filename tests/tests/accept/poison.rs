@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use evener_core::{backoff::Backoff, common::limits::Limits};
+use evener_core::{backoff::Backoff, common::Limits};
 use evener_tests::{
     receipt,
     test_cluster::{Handled, TIMEOUT, TestCluster, balanced_over, handled_events, now_us, pause},

@@ -8,7 +8,7 @@ use std::{
 
 use evener_core::{
     command::{Change, Command, Entry, Operate},
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
 };
 use evener_store::{
     FileDisk, Frame, FrameKind, Journal, JournalSettings, encoding::payload::encode_entry, format::chunk::chunk_first,

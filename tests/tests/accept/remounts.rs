@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::{
     Journal, JournalSettings, disk::FileDisk, format::chunk::chunk_file, metadata::lost_tail::LostTail,
 };

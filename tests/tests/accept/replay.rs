@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 use evener_tests::test_cluster::{Handled, TestCluster, balanced_over, handled_events};
 
 use super::{EVENER, RECORD};

@@ -1,7 +1,7 @@
 //! A read that loses its server.
 
 use evener::{client::Line, engine::Read};
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 use evener_tests::test_cluster::TestCluster;
 
 use super::EVENER;

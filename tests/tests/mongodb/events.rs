@@ -6,7 +6,7 @@ use evener::{
     ContextId, Criteria, Position, RawEvent, Revision, codes,
     stores::{EventStore, InContext, Read},
 };
-use evener_core::{common::time::Timestamp, events::event::DataKind};
+use evener_core::{common::Timestamp, events::DataKind};
 use evener_mongodb::MongoStore;
 use futures::future::join_all;
 use mongodb::{

@@ -8,7 +8,7 @@ use evener::{
     prelude::*,
     stores::{EventStore, InContext, Read, append::Request},
 };
-use evener_core::events::{event::DataKind, tracking::Tracking};
+use evener_core::events::{DataKind, tracking::Tracking};
 use futures::TryStreamExt;
 use mongodb::bson::{Document, doc};
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use evener::{Node, RawEvent};
-use evener_core::events::event::DataKind;
+use evener_core::events::DataKind;
 use evener_tests::{
     progress::Progress,
     test_cluster::{TestCluster, pause},

@@ -7,7 +7,7 @@ use evener::{
     internal::backup::{RestoreOptions, in_bucket, on_disks::restore_from_bucket_with},
 };
 use evener_cluster::restore::NewCluster;
-use evener_core::common::id::{ClusterId, Incarnation};
+use evener_core::common::{ClusterId, Incarnation};
 use evener_store::{
     archive::{BucketFault, MemoryBucket},
     disk::MemoryDisk,

@@ -4,7 +4,7 @@ use std::fs;
 
 use clap::{Arg, Command};
 use evener::{codes, settings::TABLE};
-use evener_core::common::limits::Limits;
+use evener_core::common::Limits;
 
 use crate::{deploy, findings, top};
 

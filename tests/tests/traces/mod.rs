@@ -5,7 +5,7 @@ mod receiver;
 
 use std::{fs, path::Path};
 
-use evener_core::common::limits::Limits;
+use evener_core::common::Limits;
 use evener_tests::test_cluster::TestCluster;
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use receiver::{Receiver, id};

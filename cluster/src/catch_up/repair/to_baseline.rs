@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::{LogIndex, Term},
+    common::{LogIndex, Term},
     membership::election::guard::Held,
 };
 use evener_store::{

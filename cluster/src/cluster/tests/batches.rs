@@ -2,7 +2,7 @@
 
 use evener_core::{
     command::{Change, Operate},
-    common::limits::Limits,
+    common::Limits,
     events::append::{Appended, Condition, Refusal},
 };
 use uuid::Builder;

@@ -1,7 +1,7 @@
 //! Clocks that stop or are wrong.
 
 use evener_core::{
-    common::id::SessionId,
+    common::SessionId,
     events::timer::{Due, NewTimer, TimerChange},
 };
 

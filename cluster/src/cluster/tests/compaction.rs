@@ -8,14 +8,14 @@ mod with_timers;
 
 use evener_core::{
     command::{Change, Operate, Outcome},
-    common::id::{Incarnation, Revision},
+    common::{Incarnation, Revision},
     erasure::{
         Erase, Stage, StorageChange,
         compaction::{CompactionChange, DROPPED_TYPE, Floor, SEALING, Step},
     },
     events::{
+        Criteria,
         append::{Condition, Expect, Expected},
-        criteria::Criteria,
     },
 };
 use evener_store::{
@@ -322,7 +322,7 @@ async fn no_baseline_is_written_while_an_older_member_could_not_read_it() {
     let mixed = |config: &mut Config| {
         local(config);
         if config.name == "n1" {
-            config.level = evener_core::common::id::FeatureLevel::PREVIOUS;
+            config.level = evener_core::common::FeatureLevel::PREVIOUS;
         }
     };
     let mut cluster = TestCluster::dropping(61, 3, mixed).await;

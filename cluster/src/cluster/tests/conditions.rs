@@ -1,9 +1,6 @@
 //! P10: conditions that search far back have a budget, and the longest ones delay only each other.
 
-use evener_core::events::{
-    append::Condition,
-    criteria::{Criteria, Criterion},
-};
+use evener_core::events::{Criteria, Criterion, append::Condition};
 
 use super::*;
 use crate::error::ErrorReason;

@@ -1,6 +1,6 @@
 //! P8: damage that no copy of a sealed chunk repairs: in the open chunk, in the other files, and on a majority.
 
-use evener_core::events::criteria::{Criteria, Criterion};
+use evener_core::events::{Criteria, Criterion};
 use evener_store::{ChunkInfo, disk::Op, events::Query, format::chunk::chunk_file};
 
 use super::*;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::{Class, Cluster, Config, ErrorReason, StartError, resends};
 use evener_core::{
     command::{Command, Outcome},
-    common::id::{ClusterId, ContextId, NodeId, Position},
+    common::{ClusterId, ContextId, NodeId, Position},
 };
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;

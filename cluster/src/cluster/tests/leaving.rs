@@ -1,6 +1,6 @@
 //! Members whose machines are switched off as soon as the cluster says that it does not need them.
 
-use evener_core::common::id::NodeId;
+use evener_core::common::NodeId;
 
 use super::{elections::slow_syncs, *};
 

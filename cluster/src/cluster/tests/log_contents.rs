@@ -2,10 +2,10 @@
 
 use evener_core::{
     command::{Change, Operate, Outcome, RefusalReason},
-    common::id::FeatureLevel,
+    common::FeatureLevel,
     events::{
+        Criteria, Criterion,
         append::{Append, Condition, Refusal},
-        criteria::{Criteria, Criterion},
     },
 };
 use evener_store::encoding::{

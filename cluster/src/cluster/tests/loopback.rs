@@ -7,10 +7,10 @@ use crate::{
     transport::{SystemClock, TcpTransport},
 };
 use evener_core::{
-    common::id::{ContextId, LogIndex, NodeId, Position, Revision},
+    common::{ContextId, LogIndex, NodeId, Position, Revision},
     events::{
+        Event,
         append::{Expect, Expected, Request},
-        event::Event,
     },
     state::State,
 };

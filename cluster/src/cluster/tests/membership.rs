@@ -1,6 +1,6 @@
 //! Nodes that join, leave, are removed, or come back with another directory.
 
-use evener_core::common::id::{FeatureLevel, NodeId};
+use evener_core::common::{FeatureLevel, NodeId};
 use evener_store::disk::Op;
 
 use super::{elections::slow_syncs, *};

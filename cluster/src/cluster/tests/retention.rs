@@ -1,7 +1,7 @@
 //! No clock deletes data (P9), and the log's time can be reset.
 
 use evener_core::{
-    common::id::FeatureLevel,
+    common::FeatureLevel,
     erasure::{
         StorageChange,
         retention::{Confirmation, Hold, RetentionChange},

@@ -6,7 +6,7 @@ use evener_core::{
     command::{Change, Operate},
     common::fairness::Tenant,
     delivery::interest::Interest,
-    events::{context, criteria::Criteria},
+    events::{Criteria, context},
 };
 use futures::{FutureExt, future::try_join_all};
 use tokio::sync::Notify;

@@ -8,10 +8,10 @@ use crate::{
     transport::{BoxFuture, BoxedStream, Listener, Transport},
 };
 use evener_core::{
-    common::time::Timestamp,
+    common::Timestamp,
     events::{
+        Event,
         append::{Appended, Request},
-        event::Event,
     },
 };
 use evener_store::disk::{DiskImage, FaultyDisk, Scheduler};

@@ -1,6 +1,6 @@
 //! Upgrades with a full stop, from builds that are older than the previous release.
 
-use evener_core::{command::Outcome, common::id::FeatureLevel};
+use evener_core::{command::Outcome, common::FeatureLevel};
 
 use super::*;
 use crate::error::ErrorReason;

@@ -3,16 +3,12 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    common::{
-        id::{ContextId, FeatureLevel, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, FeatureLevel, Position, Timestamp},
     effects::process::CHANGE_TIME_MAX,
     events::{
+        Criteria, Event,
         append::Appended,
         causation::{self, CAUSATION},
-        criteria::Criteria,
-        event::Event,
         timer::{Due, Effect, NewTimer, Seen, TimerChange, record},
     },
 };

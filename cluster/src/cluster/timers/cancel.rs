@@ -5,7 +5,7 @@
 
 use evener_core::{
     command::{Command, Outcome, RefusalReason},
-    common::id::ContextId,
+    common::ContextId,
     events::{
         append::{Append, Checked, Request, Stamp},
         timer::{self, Effect, Guard, Seen, TimerChange},

@@ -5,7 +5,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use evener_core::{
     command::Command,
-    common::time::Timestamp,
+    common::Timestamp,
     events::{
         append::Append,
         timer::{Due, Effect, TimerChange, clock},

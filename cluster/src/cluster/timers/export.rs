@@ -3,16 +3,12 @@
 use std::{ops::Range, time::Duration};
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Timestamp},
     erasure::Rules,
     events::{
+        Criteria, Event,
         append::Request,
         conceal::concealed,
-        criteria::Criteria,
-        event::Event,
         timer::{
             Due, NewTimer, Schedule, record,
             renames::Renames,

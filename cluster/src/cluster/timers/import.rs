@@ -8,10 +8,7 @@ use std::{
 
 use evener_core::{
     command::Outcome,
-    common::{
-        id::{ContextId, LogIndex, Position, Revision},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Revision, Timestamp},
     effects::process::EmitOrigin,
     events::{
         append::{Append, Expected, Refusal},

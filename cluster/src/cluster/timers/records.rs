@@ -3,10 +3,10 @@
 use std::{ops::Bound, sync::Arc};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     events::{
+        Event,
         append::Append,
-        event::Event,
         timer::{
             Effect, Pending, Seen,
             dropped::{self, Dropped},

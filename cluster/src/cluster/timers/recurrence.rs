@@ -5,9 +5,9 @@ use croner::{
     parser::{CronParser, FixedTimeRule, Seconds, Year},
 };
 use evener_core::{
-    common::time::Timestamp,
+    common::Timestamp,
     events::{
-        event::Event,
+        Event,
         timer::{CRON_BYTES_MAX, DUE_MAX, Due, INTERVAL_MIN, Recurrence, occurrence_id},
     },
 };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use evener_core::{
     command::Outcome,
-    common::id::{ContextId, FeatureLevel},
+    common::{ContextId, FeatureLevel},
     events::{
         append::Append,
         timer::{

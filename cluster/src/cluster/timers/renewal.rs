@@ -4,13 +4,12 @@
 use std::{collections::BTreeSet, ops::Bound};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     erasure::Erase,
     events::{
+        Criteria, Event,
         append::{Append, Checked, Refusal, Request},
         context,
-        criteria::Criteria,
-        event::Event,
         timer::{Effect, Pending, Schedule, dropped::Dropped, record},
         tracking::Tracking,
     },

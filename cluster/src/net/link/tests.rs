@@ -4,7 +4,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use evener_core::common::id::{FeatureLevel, Incarnation};
+use evener_core::common::{FeatureLevel, Incarnation};
 use futures::future::join_all;
 use proptest::prelude::*;
 use tokio::{

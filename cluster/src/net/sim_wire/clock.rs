@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::common::time::Timestamp;
+use evener_core::common::Timestamp;
 use tokio::time::Instant;
 
 use crate::net::transport::Clock;

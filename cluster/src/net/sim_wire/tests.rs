@@ -194,7 +194,7 @@ async fn ports_and_hosts_are_distinguished() {
 
 #[tokio::test(start_paused = true)]
 async fn a_clock_follows_the_paused_one_and_may_be_wrong() {
-    use evener_core::common::time::Timestamp;
+    use evener_core::common::Timestamp;
 
     use crate::net::transport::Clock;
     let clock = SimClock::new(Timestamp(1_000));

@@ -7,7 +7,7 @@ use std::{io, sync::Arc};
 
 use evener_core::{
     command::Command,
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     erasure::{
         StorageChange,
         compaction::{BASELINE_END, BASELINE_PART, COMPACTED, CompactionChange, Floor, Floors, SEALING},

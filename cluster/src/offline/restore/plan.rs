@@ -7,9 +7,9 @@ use std::{
 
 use evener_core::{
     command::Entry,
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     erasure::Target,
-    events::event::EventContent,
+    events::EventContent,
     state::State,
 };
 use evener_store::{

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, io, time::Duration};
 use bytes::Bytes;
 use evener_core::{
     command::Command,
-    common::id::{FeatureLevel, LogIndex},
+    common::{FeatureLevel, LogIndex},
     erasure::{
         ChunkRecord, Object, StorageChange,
         ownership::{ObjectId, OwnershipChange},

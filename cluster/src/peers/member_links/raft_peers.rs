@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use evener_core::common::id::NodeId;
+use evener_core::common::NodeId;
 use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
 use tokio_util::task::AbortOnDropHandle;
 

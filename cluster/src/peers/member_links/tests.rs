@@ -1,4 +1,4 @@
-use evener_core::common::id::{FeatureLevel, Incarnation};
+use evener_core::common::{FeatureLevel, Incarnation};
 use futures::future::BoxFuture;
 
 use super::*;

@@ -7,7 +7,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use evener_core::common::id::{ClusterId, ContextId};
+use evener_core::common::{ClusterId, ContextId};
 use evener_store::disk::{DiskImage, FaultyDisk};
 use futures::{FutureExt, future::BoxFuture, stream::BoxStream};
 use openraft::{entry::RaftEntry, raft::VoteResponse};

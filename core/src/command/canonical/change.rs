@@ -6,8 +6,8 @@ use super::{Canonical, list, number};
 use crate::{
     backoff::Backoff,
     command::{Change, DeadLetterChange, Selection},
-    common::limits::Limits,
-    events::event::DataKind,
+    common::Limits,
+    events::DataKind,
     processor::{
         Definition, DefinitionEdit, Handler, Kept, OnError, Start,
         dead_letter::{DeadLetterEdit, Payload},

@@ -8,15 +8,8 @@ use crate::{
     access::AccessRefusal,
     backoff::Backoff,
     command::{Change, DeadLetterChange, Selection, subject::ChangeKind},
-    common::{
-        id::{ClusterId, Revision, SegmentId, SessionId, Term},
-        limits::{LimitName, Limits},
-        time::Timestamp,
-    },
-    events::{
-        criteria::{Criteria, Criterion},
-        event::DataKind,
-    },
+    common::{ClusterId, LimitName, Limits, Revision, SegmentId, SessionId, Term, Timestamp},
+    events::{Criteria, Criterion, DataKind},
     processor::{
         Definition, DefinitionEdit, Handler, OnError, Start,
         dead_letter::{DeadLetterEdit, Payload},

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Canonical, list, number};
 use crate::{
-    events::criteria::{Criteria, Criterion},
+    events::{Criteria, Criterion},
     processor::sequence::{Component, SequencedBy, Sequencing},
 };
 

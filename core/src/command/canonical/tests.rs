@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     command::Change,
-    common::id::Term,
+    common::Term,
     processor::{DefinitionEdit, Kept},
 };
 

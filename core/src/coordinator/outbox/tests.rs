@@ -7,10 +7,7 @@ use proptest::{collection, prelude::*};
 use super::*;
 use crate::{
     command::SequenceLease,
-    common::{
-        id::{ComponentId, Epoch, SegmentId},
-        limits::LimitName,
-    },
+    common::{ComponentId, Epoch, LimitName, SegmentId},
     coordinator::Bounds,
     processor::dead_letter::Failure,
 };

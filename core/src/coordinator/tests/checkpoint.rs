@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     command::{Change, Outcome},
-    common::{id::Position, limits::Limits},
+    common::{Limits, Position},
     processor::{OnError, replay::ResetTo, sequence::Sequencing},
 };
 

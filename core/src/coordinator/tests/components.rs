@@ -13,10 +13,7 @@ use super::{
 };
 use crate::{
     command::{Change, Outcome},
-    common::{
-        id::{ComponentId, SegmentId},
-        limits::Limits,
-    },
+    common::{ComponentId, Limits, SegmentId},
     processor::{
         Handler, OnError,
         replay::ResetTo,

@@ -9,7 +9,7 @@ use std::{
 
 use crate::{
     command::SequenceLease,
-    common::id::{Epoch, NodeId, SegmentId},
+    common::{Epoch, NodeId, SegmentId},
     processor::{Processor, dead_letter::SequenceKey},
     segment::Segment,
 };

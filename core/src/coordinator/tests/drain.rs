@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     command::{Change, DeadLetterChange},
-    common::{id::Position, limits::Limits},
+    common::{Limits, Position},
     processor::{OnError, replay::ResetTo},
 };
 

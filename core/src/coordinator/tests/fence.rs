@@ -8,11 +8,7 @@ use super::{
     test_cluster::{Faults, NODES, TestCluster},
 };
 use crate::{
-    common::{
-        hash,
-        id::{NodeId, SegmentId},
-        limits::Limits,
-    },
+    common::{Limits, NodeId, SegmentId, hash},
     processor::OnError,
     segment::Segment,
 };

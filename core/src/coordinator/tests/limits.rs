@@ -6,10 +6,7 @@ use super::{
 };
 use crate::{
     command::{Change, DeadLetterMove},
-    common::{
-        id::FeatureLevel,
-        limits::{LimitName, Limits},
-    },
+    common::{FeatureLevel, LimitName, Limits},
     coordinator::{Halt, STALLED},
     processor::OnError,
 };

@@ -10,10 +10,7 @@ use super::{
 };
 use crate::{
     command::{Change, DeadLetterChange, Outcome, Selection},
-    common::{
-        id::{Epoch, FeatureLevel, NodeId, SegmentId},
-        limits::Limits,
-    },
+    common::{Epoch, FeatureLevel, Limits, NodeId, SegmentId},
     processor::{
         OnError,
         dead_letter::{DeadLetterEdit, Loan},

@@ -9,10 +9,7 @@ use super::{
     test_cluster::{Faults, TestCluster},
 };
 use crate::{
-    common::{
-        id::{NodeId, Position, SegmentId},
-        limits::Limits,
-    },
+    common::{Limits, NodeId, Position, SegmentId},
     processor::{OnError, dead_letter::DeadLetter},
 };
 

@@ -14,10 +14,7 @@ use super::{
 };
 use crate::{
     command::{Change, Outcome},
-    common::{
-        hash,
-        id::{ComponentId, Epoch, FeatureLevel, Position},
-    },
+    common::{ComponentId, Epoch, FeatureLevel, Position, hash},
     processor::{OnError, dead_letter::SequenceKey, replay::ResetTo},
 };
 

@@ -10,10 +10,7 @@ use super::{
 };
 use crate::{
     command::{Change, Outcome},
-    common::{
-        id::{NodeId, Position, SegmentId},
-        limits::Limits,
-    },
+    common::{Limits, NodeId, Position, SegmentId},
     processor::{DefinitionEdit, OnError},
 };
 

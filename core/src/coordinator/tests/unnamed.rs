@@ -5,7 +5,7 @@ use super::{
     test_cluster::{Faults, NODES, Step, TestCluster},
 };
 use crate::{
-    common::{id::FeatureLevel, limits::Limits},
+    common::{FeatureLevel, Limits},
     processor::OnError,
 };
 

@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::Ejection;
 use crate::{
     backoff::doubled,
-    common::{id::NodeId, time::Moment},
+    common::{Moment, NodeId},
     processor::{
         Processor,
         blame::{EXITS_MIN, TRIAL_TIME, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX},

@@ -2,7 +2,7 @@
 
 use super::{Evidence, GONE, LOST_STREAK_TIME, STREAK_MAX, place::Entry};
 use crate::{
-    common::{id::NodeId, time::Moment},
+    common::{Moment, NodeId},
     processor::{Processor, dead_letter::WaitsFor},
     state::{Routed, State},
 };

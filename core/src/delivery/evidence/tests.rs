@@ -3,7 +3,7 @@
 use std::{format, vec::Vec};
 
 use super::{RetryDecision::*, *};
-use crate::{common::id::ComponentId, processor::blame::Blame};
+use crate::{common::ComponentId, processor::blame::Blame};
 
 /// A place at which each call takes a millisecond.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::{Evidence, Failed, RetryDecision};
 use crate::{
-    common::time::Moment,
+    common::Moment,
     processor::blame::{Attempted, PlaceId},
     segment_worker::{EventNames, Fault, FaultKind, Input, Work, Worker},
 };

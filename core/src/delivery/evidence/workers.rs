@@ -6,7 +6,7 @@ use core::{net::IpAddr, time::Duration};
 
 use super::{Ejection, Evidence, GONE, LOSS_REMEMBERED, STREAK_MAX, place::PlaceEvidence};
 use crate::{
-    common::time::Moment,
+    common::Moment,
     processor::blame::{EXITS_MIN, PlaceId},
 };
 

@@ -10,7 +10,7 @@ use super::{
     Changes, ClaimError, Expected, Record, Repair, Retried, Row, SourceLog, cut, is_passed, once_unlisted, valid_next,
 };
 use crate::{
-    common::id::{Epoch, Position},
+    common::{Epoch, Position},
     processor::Processor,
     segment::{Positions, Segment},
 };

@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use crate::common::time::Moment;
+use crate::common::Moment;
 
 /// How long a segment repeats a transaction that has only conflicts, before it shows as stalled.
 pub const CONFLICTS_TIME_MAX: Duration = Duration::from_secs(10);

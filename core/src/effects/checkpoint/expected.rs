@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Receipts, Row, SourceLog, valid_next};
 use crate::{
-    common::id::{Epoch, Position},
+    common::{Epoch, Position},
     processor::{
         Processor,
         replay::{Committed, ResetTo, Span},

@@ -4,7 +4,7 @@
 use alloc::collections::BTreeMap;
 use core::{ops::RangeInclusive, time::Duration};
 
-use crate::common::id::{Position, SegmentId};
+use crate::common::{Position, SegmentId};
 
 /// The most events that share a transaction. PostgreSQL slows down beyond this many savepoints in one.
 pub const SHARED_EVENTS_MAX: usize = 64;
@@ -69,7 +69,7 @@ impl Suspects {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{common::time::Moment, effects::checkpoint::Contention};
+    use crate::{common::Moment, effects::checkpoint::Contention};
 
     #[test]
     fn only_the_recent_transactions_show_whether_commits_take_the_time() {

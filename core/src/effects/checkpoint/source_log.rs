@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClaimError, Expected, Row};
 use crate::{
-    common::id::{ClusterId, ContextId, Epoch, Position},
+    common::{ClusterId, ContextId, Epoch, Position},
     processor::Processor,
     segment::Segment,
 };

@@ -5,7 +5,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::{Record, Row};
 use crate::{
-    common::id::Position,
+    common::Position,
     processor::{
         Processor,
         replay::{Committed, Span},

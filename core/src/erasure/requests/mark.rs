@@ -9,10 +9,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::common::{
-    id::{ClusterId, LogIndex, Position},
-    time::Timestamp,
-};
+use crate::common::{ClusterId, LogIndex, Position, Timestamp};
 
 /// The events that existed when an erasure was requested. Operators store its text, so that cannot change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,9 +103,9 @@ impl fmt::Display for Mark {
 mod tests {
     use super::*;
     use crate::{
-        common::id::ContextId,
+        common::ContextId,
         erasure::requests::Selector,
-        events::event::{Event, EventContent},
+        events::{Event, EventContent},
     };
 
     const GOLDEN: &str = "a-2-0-1-14-9-5-2-0000000000000007";

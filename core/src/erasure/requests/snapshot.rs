@@ -3,8 +3,8 @@
 use alloc::{format, string::String};
 
 use crate::{
-    common::id::{Position, Revision},
-    events::event::{Event, EventContent},
+    common::{Position, Revision},
+    events::{Event, EventContent},
 };
 
 /// The last event that a snapshot includes, as its extensions describe it.

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::id::LogIndex;
+use crate::common::LogIndex;
 
 /// Marks are dropped if that lowers no age by more than one part in this many. So their number is logarithmic.
 const PRECISION: u64 = 512;

@@ -4,10 +4,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::{
-    id::{ContextId, LogIndex, Position},
-    time::Timestamp,
-};
+use crate::common::{ContextId, LogIndex, Position, Timestamp};
 
 /// All resets, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,9 +5,9 @@
 
 use super::{Key, Rules};
 use crate::{
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     erasure::{Erasure, Target, requests::Selector, snapshot_context},
-    events::{append::Condition, conceal::concealed, context, event::EventContent, timer::record},
+    events::{EventContent, append::Condition, conceal::concealed, context, timer::record},
 };
 
 /// The number under which the rules of all contexts are kept.
@@ -102,9 +102,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        common::time::Timestamp,
+        common::Timestamp,
         erasure::{Erase, Stage},
-        events::event::Event,
+        events::Event,
     };
 
     fn erase(rules: &mut Rules, entry: u64, target: Target) {

@@ -5,10 +5,7 @@ use alloc::{string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 use super::{Condition, Expect};
-use crate::common::{
-    id::{ContextId, LogIndex, Position, Revision},
-    time::Timestamp,
-};
+use crate::common::{ContextId, LogIndex, Position, Revision, Timestamp};
 
 /// What an append does to timers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,10 +6,7 @@ use uuid::Uuid;
 
 use super::{DataKind, Event, HYPHENATED};
 use crate::{
-    common::{
-        hash,
-        limits::{EventPart, LimitExceeded, LimitName, Limits, Measured},
-    },
+    common::{EventPart, LimitExceeded, LimitName, Limits, Measured, hash},
     events::conceal::concealed,
 };
 

@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use crate::common::time::Timestamp;
+use crate::common::Timestamp;
 
 /// The longest step that needs no operator: `clock_step_max`. It covers a long weekend.
 pub const CLOCK_STEP_MAX: Duration = Duration::from_secs(5 * 86_400);

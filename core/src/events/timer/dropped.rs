@@ -18,10 +18,7 @@ use alloc::{
 use uuid::Uuid;
 
 use crate::{
-    common::{
-        id::{ContextId, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, Position, Timestamp},
     events::{
         append::Refusal,
         event::{DataKind, Event},

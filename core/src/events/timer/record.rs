@@ -26,7 +26,7 @@ use uuid::Uuid;
 
 use super::{Recurrence, Setter, TimerChange};
 use crate::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
         causation,
         event::{DataKind, Event, EventContent},

@@ -4,7 +4,7 @@
 use alloc::{format, string::String};
 use core::time::Duration;
 
-use crate::common::time::Timestamp;
+use crate::common::Timestamp;
 
 /// The shortest interval: `timer_interval_min`.
 pub const INTERVAL_MIN: Duration = Duration::from_secs(1);

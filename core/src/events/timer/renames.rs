@@ -6,7 +6,7 @@ use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 pub use crate::events::append::effect::Rename;
-use crate::{common::id::LogIndex, events::append::Condition};
+use crate::{common::LogIndex, events::append::Condition};
 
 /// The most renames of a context: `renames_max`.
 pub const RENAMES_MAX: u32 = 4_096;

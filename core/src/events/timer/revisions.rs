@@ -1,7 +1,7 @@
 //! Expected revisions that outlast dropped stubs. A stream whose events are all dropped begins again at revision 0, so
 //! a timer counts the events of its streams itself.
 
-use crate::{common::id::Revision, events::append::Expected};
+use crate::{common::Revision, events::append::Expected};
 
 /// Returns the number of events in a stream with this last revision.
 #[must_use]

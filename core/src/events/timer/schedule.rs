@@ -5,11 +5,7 @@ use core::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::{
-    id::{ContextId, LogIndex, Position},
-    shared_map::SharedMap,
-    time::Timestamp,
-};
+use crate::common::{ContextId, LogIndex, Position, Timestamp, shared_map::SharedMap};
 
 /// The replicated state of timers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,10 +18,7 @@ use uuid::Uuid;
 
 use super::{Due, NewTimer, TimerChange, record};
 use crate::{
-    common::{
-        id::{ContextId, LogIndex, Revision},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Revision, Timestamp},
     events::{
         criteria::{Criteria, Criterion},
         event::Event,

@@ -14,7 +14,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::{ElectionStatus, LogEnd, is_quorum};
-use crate::common::id::{LogIndex, NodeId, Term};
+use crate::common::{LogIndex, NodeId, Term};
 
 /// What a node has learned since its start.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use alloc::collections::BTreeMap;
 use core::{cmp::Reverse, time::Duration};
 
 use super::{ElectionStatus, is_quorum};
-use crate::common::id::{NodeId, Term};
+use crate::common::{NodeId, Term};
 
 /// The answers of the voters that could be reached, this node among them.
 pub type Survey = BTreeMap<NodeId, ElectionStatus>;

@@ -2,7 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::common::{id::Position, time::Moment};
+use crate::common::{Moment, Position};
 
 /// A place, as one node knows it. The number of a worker is its instance, or a greater one if it has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

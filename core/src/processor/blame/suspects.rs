@@ -20,10 +20,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    common::{
-        id::{Generation, LogIndex, NodeId, Position, SessionId},
-        time::Timestamp,
-    },
+    common::{Generation, LogIndex, NodeId, Position, SessionId, Timestamp},
     processor::Processor,
     segment::Segment,
 };

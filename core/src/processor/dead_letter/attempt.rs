@@ -6,7 +6,7 @@ use core::mem;
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, SetAside, truncate};
-use crate::common::{id::NodeId, time::Timestamp};
+use crate::common::{NodeId, Timestamp};
 
 /// The most attempts that a sequence remembers, the latest ones.
 pub const ATTEMPTS_KEPT: usize = 8;

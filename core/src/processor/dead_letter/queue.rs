@@ -7,7 +7,7 @@ use core::{fmt, iter};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
 use super::{DeadLetter, Payload};
-use crate::common::id::Position;
+use crate::common::Position;
 
 #[cfg(test)]
 mod tests;

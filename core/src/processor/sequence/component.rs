@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{SequencedBy, Sequencing};
 use crate::{
-    common::{hash, id::ComponentId, name},
+    common::{ComponentId, hash, name},
     segment::Segment,
 };
 

@@ -4,7 +4,7 @@ use core::ops::Bound;
 
 use crate::{
     access::{Grant, Role},
-    common::id::ContextId,
+    common::ContextId,
     events::context,
     processor::{Processor, version::split},
     state::State,

@@ -7,7 +7,7 @@ use crate::{
         Outcome,
         reason::{Invalid, NotFound},
     },
-    common::id::{LogIndex, NodeId},
+    common::{LogIndex, NodeId},
     membership::session::Session,
     state::{State, invalid, not_found},
 };

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 
 use crate::{
     command::{Change, DeadLetterChange, Mark, Selection, canonical::Canonical},
-    common::{hash::xxh64, id::Position},
+    common::{Position, hash::xxh64},
     processor::{
         Processor,
         dead_letter::{DeadLetterEdit, DeadLetterQueue, SequenceKey, SetAside},

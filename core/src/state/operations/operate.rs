@@ -14,9 +14,7 @@ use crate::{
         reason::{Existing, Invalid, LimitReached, NotFound},
     },
     common::{
-        id::{Epoch, FeatureLevel, Generation, LogIndex, Position, ProcessorId, SegmentId},
-        limits::LimitName,
-        shared_map::SharedMap,
+        Epoch, FeatureLevel, Generation, LimitName, LogIndex, Position, ProcessorId, SegmentId, shared_map::SharedMap,
     },
     processor::{
         Definition, Handler, Processor, SegmentRecord, Start,
@@ -489,7 +487,7 @@ fn fresh(
     id: ProcessorId,
     definition: &Definition,
     start: Position,
-    created: crate::common::time::Timestamp,
+    created: crate::common::Timestamp,
     changed: LogIndex,
 ) -> Processor {
     // Each component has segments of its own.

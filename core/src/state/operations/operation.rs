@@ -13,10 +13,7 @@ use crate::{
         reason::Existing,
         subject::{ChangeKind, Subject},
     },
-    common::{
-        id::{LogIndex, NodeId},
-        time::Timestamp,
-    },
+    common::{LogIndex, NodeId, Timestamp},
     processor::{
         dead_letter::{DeadLetterEdit, SequenceKey},
         version::full_name,

@@ -5,7 +5,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 
 use crate::{
     command::{Outcome, reason::NotFound},
-    common::id::{FeatureLevel, LogIndex, ProcessorId},
+    common::{FeatureLevel, LogIndex, ProcessorId},
     processor::{
         Processor,
         replay::{Committed, Replay, ReplayPhase},

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use crate::{
     claim::Motion,
     command::{Change, Outcome, RefusalReason, reason::NotFound},
-    common::id::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    common::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::{
         Handler, Processor,
         blame::{ANNOUNCED_MAX, Crash, Hung, Trouble, Troubles},

@@ -2,7 +2,7 @@
 
 use crate::{
     command::{Outcome, RefusalReason},
-    common::id::{FeatureLevel, LogIndex, Position, ProcessorId},
+    common::{FeatureLevel, LogIndex, Position, ProcessorId},
     effects::checkpoint::{Expected, Receipts, Repair},
     processor::{
         SegmentRecord,

@@ -6,9 +6,9 @@
 use alloc::{format, string::String};
 
 use crate::{
-    common::id::{ComponentId, Position},
+    common::{ComponentId, Position},
     erasure::{compaction::DROPPED_TYPE, loss::LOST_SOURCE},
-    events::event::Event,
+    events::Event,
     processor::{
         Processor, SegmentRecord, Stall,
         dead_letter::{SequenceKey, SetAside},

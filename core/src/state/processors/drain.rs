@@ -6,7 +6,7 @@ use alloc::{borrow::Cow, vec::Vec};
 use crate::{
     claim::Claim,
     command::{Outcome, RefusalReason},
-    common::id::{FeatureLevel, LogIndex, NodeId, ProcessorId},
+    common::{FeatureLevel, LogIndex, NodeId, ProcessorId},
     processor::{
         Handler, Processor,
         replay::{PENDING_RESETS_MAX, PendingResets, Reset, ResetTo, Surveyed},

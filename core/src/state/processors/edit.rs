@@ -7,10 +7,7 @@ use crate::{
         Change, Outcome, RefusalReason, Selection,
         reason::{Invalid, NotFound},
     },
-    common::{
-        id::LogIndex,
-        limits::{LimitExceeded, LimitName, Limits, Measured},
-    },
+    common::{LimitExceeded, LimitName, Limits, LogIndex, Measured},
     erasure::blank_edit,
     processor::{
         DefinitionEdit, Handler, Kept, Processor,

@@ -3,8 +3,8 @@
 use alloc::{string::String, vec::Vec};
 
 use crate::{
-    common::id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
-    events::criteria::Criteria,
+    common::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    events::Criteria,
     processor::{
         Processor,
         past::{DELETED_PROCESSORS_MAX, FORMER_CRITERIA_MAX, FirstDeadLetters, Former, Past, Reached},

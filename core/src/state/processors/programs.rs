@@ -5,8 +5,8 @@
 
 use crate::{
     command::canonical::Canonical,
-    common::id::FeatureLevel,
-    events::criteria::Criteria,
+    common::FeatureLevel,
+    events::Criteria,
     processor::{Definition, Handler},
     state::State,
 };

@@ -4,10 +4,7 @@ use alloc::{borrow::Cow, collections::BTreeMap, string::String};
 
 use crate::{
     command::{Outcome, RefusalReason, reason::Invalid},
-    common::{
-        id::{FeatureLevel, LogIndex, Position, ProcessorId},
-        time::Timestamp,
-    },
+    common::{FeatureLevel, LogIndex, Position, ProcessorId, Timestamp},
     processor::{
         Handler, Processor,
         dead_letter::{DeadLetterQueue, SequenceKey, SetAside},

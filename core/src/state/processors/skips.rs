@@ -1,8 +1,8 @@
 //! Keeps the [`Skips`] of each processor.
 
 use crate::{
-    common::id::{FeatureLevel, Position, ProcessorId},
-    events::criteria::Criteria,
+    common::{FeatureLevel, Position, ProcessorId},
+    events::Criteria,
     processor::{
         Processor,
         dead_letter::SequenceKey,

@@ -9,10 +9,7 @@ use crate::{
         Outcome,
         reason::{Invalid, NotFound},
     },
-    common::{
-        id::{FeatureLevel, LogIndex, Position, ProcessorId},
-        time::Timestamp,
-    },
+    common::{FeatureLevel, LogIndex, Position, ProcessorId, Timestamp},
     processor::{
         Processor,
         dead_letter::{DeadLetter, DeadLetterQueue, SequenceKey, SetAside, WaitsFor},

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use crate::{
     command::{Announcement, DeadLetterMove, Outcome, RefusalReason, WorkerChange, reason::NotFound},
-    common::id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
+    common::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
     processor::{
         Processor, Stall,
         dead_letter::Failure,

@@ -4,7 +4,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 
 use crate::{
     command::{Advance, DeadLetterMove, HandOver, Outcome, Progress, RefusalReason, Stale, reason::NotFound},
-    common::id::{LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
+    common::{LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::Processor,
     state::State,
 };

@@ -7,11 +7,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 use crate::{
     claim::{Claim, Cooldown, CooldownCause},
     command::{DeadLetterMove, RefusalReason, SequenceLease, reason::LimitReached},
-    common::{
-        id::{Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
-        limits::{LimitName, Limits},
-        time::Timestamp,
-    },
+    common::{Epoch, FeatureLevel, LimitName, Limits, LogIndex, NodeId, Position, ProcessorId, SegmentId, Timestamp},
     processor::{
         OnError, Processor, SegmentRecord, Stall,
         dead_letter::{

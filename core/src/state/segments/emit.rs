@@ -2,10 +2,10 @@
 
 use crate::{
     command::{Emit, Handled, Outcome, RefusalReason},
-    common::id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    common::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
     events::{
+        EventContent,
         append::{Append, Appended},
-        event::EventContent,
     },
     state::State,
 };

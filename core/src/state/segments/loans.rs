@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::{
-    common::id::{LogIndex, NodeId, ProcessorId, SegmentId},
+    common::{LogIndex, NodeId, ProcessorId, SegmentId},
     processor::dead_letter::{Loan, SequenceKey, WaitsFor},
     state::State,
 };

@@ -16,10 +16,7 @@ use crate::{
         Outcome, RefusalReason,
         reason::{Invalid, LimitReached, NotFound},
     },
-    common::{
-        id::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId},
-        limits::{LimitName, Limits},
-    },
+    common::{FeatureLevel, LimitName, Limits, LogIndex, NodeId, ProcessorId, SegmentId},
     processor::{Processor, Reshape, SegmentRecord},
     segment::token::Error,
     state::{State, invalid, not_found, processor_not_found},

@@ -6,7 +6,7 @@ use core::{mem, time::Duration};
 use super::OUTDATED;
 use crate::{
     command::{Outcome, reason::Invalid},
-    common::id::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
+    common::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
     erasure::compaction::{BaselineLocation, CompactionChange, Floor, Floors, Quote, Quoted, Step, first_position},
     processor::dead_letter::{DeadLetterQueue, Payload},
     state::{State, invalid},

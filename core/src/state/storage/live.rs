@@ -5,7 +5,7 @@ use alloc::{sync::Arc, vec::Vec};
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    common::id::{ContextId, FeatureLevel, LogIndex},
+    common::{ContextId, FeatureLevel, LogIndex},
     effects::process::manager_of,
     erasure::{
         Erase, Erasure, Target,
@@ -155,7 +155,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::{common::time::Timestamp, erasure::StorageChange, events::event::Event, state::Context};
+    use crate::{common::Timestamp, erasure::StorageChange, events::Event, state::Context};
 
     const OWN: ContextId = ContextId::DEFAULT;
 

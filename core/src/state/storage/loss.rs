@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    common::id::{LogIndex, NodeId},
+    common::{LogIndex, NodeId},
     erasure::{Stage, compaction::Step, loss::LossChange, ownership::ObjectId},
     state::State,
 };

@@ -6,10 +6,7 @@ use core::mem;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    common::{
-        id::{FeatureLevel, LogIndex},
-        time::Timestamp,
-    },
+    common::{FeatureLevel, LogIndex, Timestamp},
     erasure::{
         ChunkCopies,
         ownership::{DELETED_KEPT, Examination, FENCES_KEPT, ObjectId, Ownership, OwnershipChange, Unrecorded},

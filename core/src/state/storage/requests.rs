@@ -4,7 +4,7 @@ use uuid::Uuid;
 
 use crate::{
     command::Outcome,
-    common::id::{ContextId, FeatureLevel, LogIndex},
+    common::{ContextId, FeatureLevel, LogIndex},
     erasure::{
         COMPLETED_KEPT, Erasure, Stage, Target,
         requests::{ERASURES_PENDING_MAX, ErasurePlan, RequestsChange},

@@ -6,10 +6,7 @@ use core::time::Duration;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Timestamp},
     erasure::retention::{Mark, READERS_MAX, Reader, RetentionChange, TimeReset, TimeResets},
     events::merge::Source,
     state::State,

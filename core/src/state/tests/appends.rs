@@ -8,14 +8,10 @@ use uuid::Uuid;
 use super::Log;
 use crate::{
     command::{Command, Outcome},
-    common::{
-        id::{ContextId, FeatureLevel, Position, Revision},
-        limits::Limits,
-    },
+    common::{ContextId, FeatureLevel, Limits, Position, Revision},
     events::{
+        Criteria, Criterion, Event,
         append::{Append, Appended, Checked, Condition, Expect, Expected, Refusal, Request, check},
-        criteria::{Criteria, Criterion},
-        event::Event,
         naive::NaiveHistory,
     },
 };

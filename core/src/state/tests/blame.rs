@@ -12,10 +12,7 @@ use crate::{
         Assign, Change, Command, DeadLetterChange, DeadLetterMove, Outcome, Selection, SequenceLease, TokenMove,
         WorkerChange,
     },
-    common::{
-        id::{NodeId, Position, SessionId},
-        time::Moment,
-    },
+    common::{Moment, NodeId, Position, SessionId},
     delivery::evidence::{Ejection, Evidence, Failed, RetryDecision},
     processor::{
         blame::{Attempted, Call, Crash, Hung, PlaceId, Precaution, TRIAL_TIME, Trouble, is_crashing_place},
@@ -443,7 +440,7 @@ fn p6_a_deciding_call_waits_for_a_quiet_time_unless_the_clock_was_set_back() {
     let (suspects, crashed) = (&log.state.troubles[&log.processor().id].suspects, log.state.recorded);
     let times = [0, 4, 10].map(|seconds| crashed.after(Duration::from_secs(seconds)));
     let delay = |now| suspects.delay(Duration::from_secs(10), now).as_secs();
-    assert_eq!((times.map(delay), delay(crate::common::time::Timestamp(0))), ([10, 6, 0], 0));
+    assert_eq!((times.map(delay), delay(crate::common::Timestamp(0))), ([10, 6, 0], 0));
 }
 
 #[test]
@@ -470,7 +467,7 @@ fn only_a_repeated_crash_delays_the_takeover() {
 
 #[test]
 fn a_hung_call_is_cancelled_only_by_an_operator_or_a_deadline() {
-    let changes: [fn(crate::common::id::SegmentId) -> Change; 5] = [
+    let changes: [fn(crate::common::SegmentId) -> Change; 5] = [
         |segment| Change::Release("p".into(), segment),
         |segment| Change::Move("p".into(), segment, NodeId(2)),
         |segment| Change::SkipEvent("p".into(), segment, Position(0)),

@@ -5,14 +5,10 @@ use std::string::ToString;
 use super::*;
 use crate::{
     command::{DeadLetterChange, RefusalReason, Selection, reason::Invalid},
-    common::{
-        id::{ComponentId, Position, SegmentId},
-        limits::LimitName,
-    },
+    common::{ComponentId, LimitName, Position, SegmentId},
     events::{
+        Criterion, Event,
         append::{Checked, Condition, Expect, Expected, Refusal, Request, check},
-        criteria::Criterion,
-        event::Event,
         naive::NaiveHistory,
     },
     processor::{replay::ResetTo, sequence::Component},
@@ -143,7 +139,7 @@ fn p3_events_stored_under_a_bare_uuid_are_recognized() {
         |event: Event| Command::Append(crate::events::append::Append { events: vec![event], ..Default::default() });
     assert!(matches!(log.apply(command(stored(1))), Outcome::Appended(_)));
     assert_eq!(log.apply(command(given(1, "s", &id(1)))), Outcome::AppendRefused(Refusal::Retry));
-    log.state.level = crate::common::id::FeatureLevel::MANY_SEQUENCES;
+    log.state.level = crate::common::FeatureLevel::MANY_SEQUENCES;
     assert!(matches!(log.apply(command(stored(2))), Outcome::Appended(_)));
     let again = log.apply(command(given(2, "s", &id(2))));
     assert!(matches!(again, Outcome::Appended(crate::events::append::Appended { repeated: true, .. })), "{again:?}");

@@ -10,16 +10,16 @@ use crate::{
     command::{
         Advance, Assign, Change, Command, Emit, HandOver, Handled, Move, Outcome, Progress, RefusalReason, TokenMove,
     },
-    common::id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
+    common::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
     effects::checkpoint::{Checkpoint, ClaimError, Row, SourceLog},
-    events::event::Event,
+    events::Event,
 };
 
 pub(super) fn events(log: &mut Log, n: u64) {
     for _ in 0..n {
         let id = uuid::Uuid::from_u128(u128::from(log.index) << 32);
         let event = Event { id, kind: "t".into(), ..Event::default() };
-        let checked_to = log.state.head(crate::common::id::ContextId::DEFAULT);
+        let checked_to = log.state.head(crate::common::ContextId::DEFAULT);
         let append = crate::events::append::Append { checked_to, events: vec![event], ..Default::default() };
         assert!(matches!(log.apply(Command::Append(append)), Outcome::Appended(_)));
     }
@@ -135,7 +135,7 @@ fn p4_an_owner_that_regains_its_claim_emits_nothing_under_the_old_epoch() {
         let append = crate::events::append::Append { checked_to: head, events: vec![event], ..Default::default() };
         Command::Emit(Emit { node: NodeId(1), session, processor, handled, append })
     };
-    let head_and_token = |log: &Log| (log.state.head(crate::common::id::ContextId::DEFAULT), token(log, 0));
+    let head_and_token = |log: &Log| (log.state.head(crate::common::ContextId::DEFAULT), token(log, 0));
     assert_eq!(log.apply(emit(old)), Outcome::Refused(RefusalReason::Fenced));
     assert_eq!(head_and_token(&log), (head, Position(0)));
     log.apply(emit(epoch(&log, 0)));
@@ -183,7 +183,7 @@ fn p4_an_owner_that_regains_its_claim_moves_nothing_under_the_old_epoch() {
 fn p4_a_former_owner_does_not_claim_the_rows_of_a_later_epoch() {
     let (log, old) = regained_claim();
     let (segment, latest) = (log.processor().segments[&SegmentId(0)].segment, epoch(&log, 0));
-    let cluster = crate::common::id::ClusterId::default();
+    let cluster = crate::common::ClusterId::default();
     let claim = |epoch, written| {
         let rows = [Row { part: segment, epoch: written, next: Position(3), cluster }];
         Checkpoint::new(segment, epoch)

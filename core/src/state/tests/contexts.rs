@@ -10,11 +10,11 @@ use crate::{
         RefusalReason,
         reason::{Invalid, NotFound},
     },
-    common::{id::Position, limits::LimitName},
+    common::{LimitName, Position},
     events::{
+        Event,
         append::{Append, Appended, Request, Stamp},
         context,
-        event::Event,
     },
     state::contexts::MERGED_RANGES_MAX,
 };

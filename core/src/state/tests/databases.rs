@@ -5,7 +5,7 @@ use std::{vec, vec::Vec};
 use super::{Log, OnError, dead_letters};
 use crate::{
     command::{Command, Outcome, RefusalReason, TokenMove, WorkerChange},
-    common::id::{Epoch, Position},
+    common::{Epoch, Position},
     effects::checkpoint::{Doubt, RETRIED_MAX, Receipts, Record, Row, SKIPPED_MAX, Shortfall, SourceLog, compare},
     processor::replay::{ResetTo, Span},
     segment::Segment,

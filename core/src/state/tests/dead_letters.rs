@@ -8,12 +8,8 @@ use crate::{
         Advance, Assign, Change, Command, DeadLetterChange, DeadLetterMove, Move, Outcome, Progress, RefusalReason,
         Selection, SequenceLease, TokenMove,
     },
-    common::{
-        hash,
-        id::{ComponentId, ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, SegmentId},
-        limits::LimitName,
-    },
-    events::{append::Append, event::Event},
+    common::{ComponentId, ContextId, Epoch, FeatureLevel, LimitName, LogIndex, NodeId, Position, SegmentId, hash},
+    events::{Event, append::Append},
     processor::dead_letter::{Failure, Loan, SequenceKey, WaitsFor},
 };
 

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     command::{Change, Command, Outcome, RefusalReason},
-    common::id::{Epoch, FeatureLevel, Position},
+    common::{Epoch, FeatureLevel, Position},
     processor::replay::{Committed, PENDING_RESETS_MAX, ReplayPhase, ResetTo, SURVEY_SPANS_MAX, Span},
     segment::Segment,
 };

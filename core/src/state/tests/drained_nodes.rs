@@ -15,7 +15,7 @@ use crate::{
         Assign, Change, Command, DeadLetterMove, HandOver, Outcome, SequenceLease,
         reason::{Invalid, NotFound},
     },
-    common::id::{ClusterId, LogIndex, NodeId, SegmentId},
+    common::{ClusterId, LogIndex, NodeId, SegmentId},
     coordinator::ProcessorView,
     state::{Goal, invalid, not_found},
 };

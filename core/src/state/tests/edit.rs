@@ -11,14 +11,8 @@ use crate::{
         Change, DeadLetterMove, Outcome, RefusalReason, SequenceLease, TokenMove,
         reason::{Invalid, NotFound},
     },
-    common::{
-        id::{FeatureLevel, Position},
-        limits::{LimitExceeded, LimitName, Limits, Measured},
-    },
-    events::{
-        criteria::{Criteria, Criterion},
-        event::DataKind,
-    },
+    common::{FeatureLevel, LimitExceeded, LimitName, Limits, Measured, Position},
+    events::{Criteria, Criterion, DataKind},
     processor::{
         DefinitionEdit, Handler,
         dead_letter::{DeadLetterEdit, Failure, Payload, WaitsFor},
@@ -231,7 +225,7 @@ fn a_replay_does_not_count_as_the_delivery_of_events_that_an_edit_has_added() {
         log.drain();
         pass_all(&mut log);
         select(&mut log, &["a"]);
-        let event = crate::events::event::Event { kind: "b".into(), ..Default::default() };
+        let event = crate::events::Event { kind: "b".into(), ..Default::default() };
         let former = log.state.formerly_selected(log.processor());
         assert_eq!(former.iter().any(|it| it.contains(0, Position(1), &event)), as_new);
     }

@@ -12,15 +12,12 @@ use super::{
 };
 use crate::{
     command::{Change, Command, DeadLetterChange, DeadLetterMove, Outcome, RefusalReason, Selection},
-    common::id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
+    common::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
     erasure::{
         COMPLETED_KEPT, ChunkRecord, Erase, Object, Rules, Stage, StorageChange, Target, blank_edit,
         requests::RequestsChange,
     },
-    events::{
-        append::Append,
-        event::{DataKind, Event},
-    },
+    events::{DataKind, Event, append::Append},
     processor::dead_letter::DeadLetterEdit,
 };
 

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     balance::plan,
     command::{Change, Command, DeadLetterMove},
-    common::id::{FeatureLevel, NodeId, Position, SegmentId},
+    common::{FeatureLevel, NodeId, Position, SegmentId},
     membership::session::TAKES_SEGMENTS,
 };
 

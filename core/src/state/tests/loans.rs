@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     command::{Change, Command, DeadLetterChange, DeadLetterMove, Outcome, RefusalReason, Selection, SequenceLease},
-    common::id::{Epoch, FeatureLevel, NodeId, Position},
+    common::{Epoch, FeatureLevel, NodeId, Position},
     processor::dead_letter::Loan,
 };
 

@@ -5,7 +5,7 @@ use std::{string::ToString, vec};
 use super::{dead_letters::*, *};
 use crate::{
     command::{DeadLetterChange, Mark, Preview, RefusalReason, Selection},
-    common::id::Position,
+    common::Position,
     processor::dead_letter::DeadLetterEdit,
 };
 
@@ -85,7 +85,7 @@ fn golden_marks() {
         dead_letters(DeadLetterChange::Drop),
         edit,
         Change::Delete("p".into()),
-        Change::SkipEvent("p".into(), crate::common::id::SegmentId(0), Position(0)),
+        Change::SkipEvent("p".into(), crate::common::SegmentId(0), Position(0)),
         Change::Promote("p".into(), crate::processor::version::Promote::default()),
         Change::Leave(NodeId(2)),
     ];

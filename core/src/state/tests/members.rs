@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     claim::Motion,
     command::{Assign, Move, RefusalReason, reason::Invalid},
-    common::id::{FeatureLevel, Incarnation, SegmentId, Term},
+    common::{FeatureLevel, Incarnation, SegmentId, Term},
     membership::{removal::REMOVALS_MAX, session::RUNS_PROGRAMS},
     processor::{Definition, Handler},
     state::Goal,

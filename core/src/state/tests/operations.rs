@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     access::principal::Principal,
     command::{RefusalReason, canonical::samples, reason::Existing},
-    common::id::SegmentId,
+    common::SegmentId,
     state::{ChangeKind, Subject},
 };
 

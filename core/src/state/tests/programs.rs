@@ -7,8 +7,8 @@ use proptest::{collection::vec, prelude::*};
 use super::{Log, OnError, begin};
 use crate::{
     command::{Begin, Change, Command},
-    common::id::NodeId,
-    events::criteria::{Criteria, Criterion},
+    common::NodeId,
+    events::{Criteria, Criterion},
     processor::Definition,
 };
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     access::{AccessChange, AccessToken, Grant, Role},
     command::RefusalReason,
-    common::id::Position,
+    common::Position,
     erasure::{
         COMPLETED_KEPT, Erase, Erasure, Safeguards, Stage, StorageChange, Target,
         requests::{ERASURES_PENDING_MAX, ErasurePlan, Mark, RequestsChange, Selector},

@@ -11,7 +11,7 @@ use crate::{
         Change, Command, DeadLetterMove, Outcome, RefusalReason, TokenMove,
         reason::{Invalid, NotFound},
     },
-    common::id::{Epoch, FeatureLevel, Generation, LogIndex, Position, SegmentId},
+    common::{Epoch, FeatureLevel, Generation, LogIndex, Position, SegmentId},
     delivery::interest::{Interest, Interests},
     effects::checkpoint::{Checkpoint, Row, SourceLog},
     processor::{
@@ -62,7 +62,7 @@ pub(super) fn phase(log: &Log) -> Option<ReplayPhase> {
 pub(super) fn hook_done(log: &mut Log, node: u64, phase: ReplayPhase) -> Outcome {
     let (session, processor) = (log.session(node).unwrap(), log.processor().id);
     let generation = log.processor().generation;
-    let node = crate::common::id::NodeId(node);
+    let node = crate::common::NodeId(node);
     log.apply(Command::HookDone(HookDone { node, session, processor, generation, phase }))
 }
 
@@ -140,12 +140,12 @@ fn nothing_moves_until_the_hook_of_a_replay_has_run() {
 fn a_hook_of_an_earlier_reset_does_not_count() {
     let mut log = passed();
     reset(&mut log, ResetTo::Beginning);
-    let (node, session) = (crate::common::id::NodeId(1), log.session(1).unwrap());
+    let (node, session) = (crate::common::NodeId(1), log.session(1).unwrap());
     let (processor, generation) = (log.processor().id, log.processor().generation);
     reset(&mut log, ResetTo::Beginning);
     let done = HookDone { node, session, processor, generation, phase: ReplayPhase::Preparing };
     assert_eq!(log.apply(Command::HookDone(done)), Outcome::Refused(RefusalReason::Outdated));
-    let ended = crate::common::id::SessionId(session.0 + 100);
+    let ended = crate::common::SessionId(session.0 + 100);
     let done = HookDone { session: ended, generation: Generation(2), ..done };
     assert_eq!(log.apply(Command::HookDone(done)), Outcome::Refused(RefusalReason::Fenced));
     assert_eq!(phase(&log), Some(ReplayPhase::Preparing));

@@ -5,7 +5,7 @@ use std::vec::Vec;
 use super::{Log, OnError, dead_letters::set_up};
 use crate::{
     command::{Change, Outcome, RefusalReason, reason::Invalid},
-    common::id::{Position, SegmentId},
+    common::{Position, SegmentId},
 };
 
 fn split(segment: impl Into<Option<u32>>) -> Change {

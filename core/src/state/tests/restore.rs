@@ -3,7 +3,7 @@
 use super::{claims::events, *};
 use crate::{
     command::{Assign, Move},
-    common::id::{Epoch, Position, SegmentId},
+    common::{Epoch, Position, SegmentId},
     effects::checkpoint::{Checkpoint, ClaimError, Record, Row, SourceLog},
     processor::replay::ResetTo,
     segment::Segment,

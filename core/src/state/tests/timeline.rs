@@ -11,7 +11,7 @@ use crate::{
     balance::plan,
     claim::Motion,
     command::{Assign, Change, Command, DeadLetterMove, HandOver, Outcome, WorkerChange},
-    common::id::{FeatureLevel, NodeId, Position, SegmentId, Term},
+    common::{FeatureLevel, NodeId, Position, SegmentId, Term},
     processor::blame::Trouble,
     status::timeline::{Happening, Timeline},
 };

@@ -5,12 +5,12 @@ use std::string::ToString;
 use super::*;
 use crate::{
     command::{Emit, Handled, RefusalReason, reason::Invalid},
-    common::id::{Position, SegmentId},
+    common::{Position, SegmentId},
     erasure::{StorageChange, live::LiveChange},
     events::{
+        Event,
         append::Append,
         context,
-        event::Event,
         timer::{Effect, Guard, Record, Seen},
     },
     state::invalid,
@@ -43,7 +43,7 @@ fn set(log: &mut Log, name: &str, due: u64, record: fn(Position, LogIndex) -> Re
     log.apply(Command::Emit(Emit { node: NodeId(1), session: log.session(1).unwrap(), processor, handled, append }))
 }
 
-fn epoch_of(log: &Log, name: &str) -> crate::common::id::Epoch {
+fn epoch_of(log: &Log, name: &str) -> crate::common::Epoch {
     log.state.processor(name).unwrap().segments[&SegmentId(0)].claim.epoch
 }
 

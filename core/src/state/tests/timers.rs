@@ -5,11 +5,11 @@ use core::ops::Bound;
 use super::*;
 use crate::{
     command::RefusalReason,
-    common::id::Position,
+    common::Position,
     erasure::{Erase, StorageChange, Target},
     events::{
+        Event,
         append::{Append, Condition, Refusal},
-        event::Event,
         timer::{
             Effect, Guard, Pending, Record, Seen, record,
             renames::{RENAMES_MAX, Rename},

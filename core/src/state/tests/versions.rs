@@ -13,10 +13,7 @@ use crate::{
         Advance, Assign, Change, Command, DeadLetterMove, HandOver, Move, Outcome, Progress, RefusalReason, TokenMove,
         reason::{Existing, Invalid, NotFound},
     },
-    common::{
-        hash,
-        id::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId},
-    },
+    common::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, hash},
     processor::{
         Definition, Handler, Start,
         replay::ResetTo,

@@ -15,7 +15,7 @@ use crate::{
         Announcement, Change, Command, DeadLetterMove, Entry, Operate, Outcome, RefusalReason, SequenceLease,
         WorkerChange,
     },
-    common::id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, SessionId},
+    common::{ContextId, FeatureLevel, LogIndex, NodeId, Position, SessionId},
     processor::{Definition, DefinitionEdit, Handler, dead_letter::Failure},
 };
 

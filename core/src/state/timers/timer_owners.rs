@@ -2,10 +2,7 @@
 
 use crate::{
     command::{Emit, Handled},
-    common::{
-        hash,
-        id::{ContextId, FeatureLevel, LogIndex, ProcessorId},
-    },
+    common::{ContextId, FeatureLevel, LogIndex, ProcessorId, hash},
     events::timer::Effect,
     processor::{Processor, version::split},
     state::State,

@@ -1,7 +1,7 @@
 //! Events of the aggregate store, to and from their stored form.
 
 use evener::{RawEvent, event::Stored, integration::cloudevent};
-use evener_core::events::event::DataKind;
+use evener_core::events::DataKind;
 use jiff::Timestamp;
 use serde_json::Value;
 use uuid::Uuid;

@@ -1,7 +1,7 @@
 //! A snapshot is one of Evener's own, of the aggregate's stream. Its data is the protobuf message that was sent.
 
 use evener::{ContextId, Position, engine::SaveSnapshot};
-use evener_core::events::event::DataKind;
+use evener_core::events::DataKind;
 use prost::Message;
 
 use crate::proto::event::Event;

@@ -2,7 +2,7 @@
 
 use evener::engine::TimedAppend;
 use evener_core::{
-    common::time::Timestamp,
+    common::Timestamp,
     events::{
         append,
         timer::{Due, NewTimer, TimerChange},

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use evener::{ContextId, Position, engine::Read};
-use evener_core::common::time::Timestamp;
+use evener_core::common::Timestamp;
 use futures::TryStreamExt;
 use parking_lot::Mutex;
 use tonic::Status;

@@ -2,7 +2,7 @@
 
 use evener::{Criteria, engine::Role, protocol::Reserved};
 use evener_core::{
-    common::limits::{LimitExceeded, LimitName, Limits, Measured},
+    common::{LimitExceeded, LimitName, Limits, Measured},
     events::append::{Appended, Condition},
 };
 use prost::Message;

@@ -8,7 +8,7 @@ use evener::{
 };
 use evener_core::{
     backoff::Backoff,
-    events::criteria::Criterion,
+    events::Criterion,
     processor::{Definition, Handler, OnError, Start},
 };
 use percent_encoding::percent_decode_str;

@@ -82,7 +82,7 @@ pub(super) fn to_sequencing(policy: SequencingPolicy) -> Result<Sequencing, Stri
     let words: Vec<_> = [policy.policy_name].into_iter().chain(policy.parameter).collect();
     let function = serde_json::Value::from(&words[..]).to_string();
     // This also bounds the depth of fallbacks.
-    if function.len() > evener_core::common::limits::Limits::DEFAULT.name_bytes_max as usize {
+    if function.len() > evener_core::common::Limits::DEFAULT.name_bytes_max as usize {
         return Err("the sequencing policy and its parameters exceed name_bytes_max".into());
     }
     Ok(match Policy::parse(&words)? {

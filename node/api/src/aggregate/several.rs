@@ -1,6 +1,6 @@
 //! Functions that decide on several aggregates, each of which is derived from the events with one tag.
 
-use evener_core::events::criteria::Criterion;
+use evener_core::events::Criterion;
 
 use super::{Aggregate, Decision};
 use crate::{

@@ -1,6 +1,6 @@
 //! Requests that know the type of their reply: `node.get(ask::Contexts)` returns the contexts.
 
-use evener_core::{common::id::ContextId, events::append};
+use evener_core::{common::ContextId, events::append};
 use uuid::Uuid;
 
 use super::Service;

@@ -1,6 +1,6 @@
 //! An event whose texts and payload stay in the message that brought it.
 
-use evener_core::events::event::{DataKind, EventContent, GivenId};
+use evener_core::events::{DataKind, EventContent, GivenId};
 use uuid::Uuid;
 
 /// An event without extensions and with few tags. It takes no memory of its own.

@@ -1,6 +1,6 @@
 //! The requests and replies by which bridges to brokers appear in the status and the verdict.
 
-use evener_core::common::id::ContextId;
+use evener_core::common::ContextId;
 use serde::{Deserialize, Serialize};
 
 /// What a running bridge reports of itself, every few seconds.

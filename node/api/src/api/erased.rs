@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use evener_core::{common::id::Position, erasure::compaction::DROPPED_TYPE, events::event::EventContent};
+use evener_core::{common::Position, erasure::compaction::DROPPED_TYPE, events::EventContent};
 use serde::{Deserialize, Serialize};
 
 use super::{Page, Read, TimeRange};

@@ -1,6 +1,6 @@
 //! The requests and replies for erasures.
 
-use evener_core::{common::id::Position, erasure::requests::Mark};
+use evener_core::{common::Position, erasure::requests::Mark};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

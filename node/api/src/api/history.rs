@@ -8,10 +8,7 @@
 use std::{fmt, str::FromStr};
 
 use evener_core::{
-    common::{
-        hash::xxh64,
-        id::{ContextId, Position},
-    },
+    common::{ContextId, Position, hash::xxh64},
     erasure::compaction::DROPPED_TYPE,
 };
 
@@ -173,7 +170,7 @@ impl FromStr for History {
 mod tests {
     use std::future::ready;
 
-    use evener_core::{common::time::Timestamp, events::event::Event};
+    use evener_core::{common::Timestamp, events::Event};
 
     use super::*;
     use crate::event::Stored;

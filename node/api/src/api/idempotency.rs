@@ -13,10 +13,7 @@ use std::collections::BTreeSet;
 use evener_core::{
     effects::process::EmitOrigin,
     erasure::compaction::DROPPED_TYPE,
-    events::{
-        criteria::{Criteria, Criterion},
-        idempotency::KEY_TAG,
-    },
+    events::{Criteria, Criterion, idempotency::KEY_TAG},
 };
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -1,6 +1,6 @@
 //! A read or a tail with all its options.
 
-use evener_core::events::read_version::ReadVersion;
+use evener_core::events::ReadVersion;
 
 use super::{Erased, Page, PageSize, Read, TimeRange, history::History};
 use crate::{error::ApiError, event::PackedEvents};

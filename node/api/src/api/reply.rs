@@ -1,7 +1,7 @@
 //! The replies of a node. The field names are part of the contract.
 
 use evener_core::{
-    common::id::{ComponentId, ContextId, Position},
+    common::{ComponentId, ContextId, Position},
     events::context,
 };
 use serde::{Deserialize, Serialize};

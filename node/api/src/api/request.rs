@@ -5,11 +5,8 @@ use std::time::Duration;
 use evener_core::{
     access::principal::Principal,
     command::Mark,
-    common::{
-        id::{ContextId, Position},
-        time::Timestamp,
-    },
-    events::criteria::Criteria,
+    common::{ContextId, Position, Timestamp},
+    events::Criteria,
     processor::{DefinitionEdit, Kept, declaration::Policy},
 };
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 
 use super::DeadLetter;
 use crate::{codes, error::ApiError};

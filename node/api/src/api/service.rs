@@ -1,7 +1,7 @@
 //! The one form in which requests travel through handles, clients, the gate and the engine.
 
 use evener_core::{
-    common::limits::Limits,
+    common::Limits,
     events::append::{self, Appended},
 };
 use futures::future::BoxFuture;

@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use evener_core::{
-    common::{id::Position, rfc3339, time::Timestamp},
-    events::event::EventContent,
+    common::{Position, Timestamp, rfc3339},
+    events::EventContent,
     processor::Definition,
 };
 

@@ -1,11 +1,11 @@
 //! The requests and replies of timers.
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        Event,
         append::{self, Appended},
         context,
-        event::Event,
         timer::{Due, TIMER_KEY_BYTES_MAX, TimerChange},
     },
 };

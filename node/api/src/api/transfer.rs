@@ -13,7 +13,7 @@ pub struct ExportTimers {
     pub stream: Option<String>,
     /// Only those whose events match these criteria, as in a read.
     #[schemars(with = "Option<Vec<serde_json::Value>>")]
-    pub criteria: Option<evener_core::events::criteria::Criteria>,
+    pub criteria: Option<evener_core::events::Criteria>,
     /// The position before which the events were exported; by default the head.
     pub head: Option<u64>,
     /// The `next` of the previous page.

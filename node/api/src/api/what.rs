@@ -3,7 +3,7 @@
 
 use evener_core::{
     command::Selection,
-    common::id::{Position, SegmentId},
+    common::{Position, SegmentId},
     processor::{DefinitionEdit, dead_letter::DeadLetterEdit},
     state::ChangeKind,
 };

@@ -5,8 +5,8 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::Position,
-    events::{append::Appended, read_version::ReadVersion},
+    common::Position,
+    events::{ReadVersion, append::Appended},
 };
 use futures::{FutureExt, StreamExt, channel::mpsc};
 use http_body_util::{Full, StreamBody};

@@ -31,10 +31,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        ReadVersion,
         append::{self, Appended},
-        read_version::ReadVersion,
     },
 };
 use futures::future::try_join_all;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use evener_core::{common::id::Position, events::read_version::ReadVersion};
+use evener_core::{common::Position, events::ReadVersion};
 use tokio::time::timeout;
 
 use super::{

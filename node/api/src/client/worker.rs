@@ -13,7 +13,7 @@ use std::{
 
 use evener_core::{
     backoff::doubled,
-    common::id::{Epoch, Generation, Position, SegmentId},
+    common::{Epoch, Generation, Position, SegmentId},
     coordinator::Hook,
     effects::process::AsOf,
     processor::{replay::ReplayPhase, sequence::Sequencing},

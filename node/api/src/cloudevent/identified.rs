@@ -1,9 +1,6 @@
 //! An event with the id that it is stored under, without a change of the event.
 
-use evener_core::events::{
-    append::Request,
-    event::{DataKind, Event, EventContent, GivenId},
-};
+use evener_core::events::{DataKind, Event, EventContent, GivenId, append::Request};
 use uuid::Uuid;
 
 use super::{derived_id, request_id};
@@ -85,7 +82,7 @@ impl EventContent for Identified<'_> {
 #[cfg(test)]
 mod tests {
     use evener_core::{
-        common::id::ContextId,
+        common::ContextId,
         events::{
             append::{Condition, Expect, Expected, Stamp},
             tracking::Tracking,

@@ -1,6 +1,6 @@
 //! Extension attributes that their producer probably meant as something else.
 
-use evener_core::events::event::{DataKind, Event};
+use evener_core::events::{DataKind, Event};
 
 use super::{Error, read::misspelt};
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use evener_core::events::event::{DataKind, Event};
+use evener_core::events::{DataKind, Event};
 use serde::{
     Deserializer,
     de::{self, Deserialize, MapAccess, Visitor},

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use evener_core::{
-    common::{id::ContextId, rfc3339},
-    events::event::{DataKind, EventContent},
+    common::{ContextId, rfc3339},
+    events::{DataKind, EventContent},
 };
 
 use super::{DATA_DEPTH_MAX, Error, read::NAMES, strings};

@@ -8,7 +8,7 @@ use std::{mem::take, net::Ipv6Addr};
 
 use evener_core::{
     common::rfc3339,
-    events::event::{DataKind, Event},
+    events::{DataKind, Event},
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 

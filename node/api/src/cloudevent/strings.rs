@@ -1,7 +1,7 @@
 //! The characters that strings of an event must not contain. CloudEvents forbids control characters and noncharacters
 //! in values of its type String, which all context attributes have.
 
-use evener_core::events::event::{EventContent, GivenId};
+use evener_core::events::{EventContent, GivenId};
 
 use super::Error;
 

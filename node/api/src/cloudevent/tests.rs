@@ -1,7 +1,7 @@
 //! Tests of parsing, encoding, and errors.
 
 use super::{rules::depth, *};
-use evener_core::events::event::EventContent;
+use evener_core::events::EventContent;
 
 fn refused(json: &str) -> String {
     from_json(json).expect_err("must be refused").to_string()

@@ -4,7 +4,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use evener_core::{
     command::SequenceLease,
-    common::id::{NodeId, Position},
+    common::{NodeId, Position},
     processor::{Processor, dead_letter::SequenceKey},
     segment_worker::{Fault, FaultKind, TRY_DEAD_LETTERS_MAX},
 };

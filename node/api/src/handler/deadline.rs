@@ -15,7 +15,7 @@ use std::{
 
 use evener_core::{
     command::DEADLINES,
-    common::id::Position,
+    common::Position,
     processor::blame::{Attempted, PlaceId, Sign},
 };
 use parking_lot::Mutex;

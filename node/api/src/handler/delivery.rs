@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    common::id::{Epoch, Generation, SegmentId},
-    events::event::Event as RawEvent,
+    common::{Epoch, Generation, SegmentId},
+    events::Event as RawEvent,
     processor::replay::ReplayPhase,
 };
 use futures::future::BoxFuture;

@@ -7,8 +7,8 @@ use std::{
 
 use evener_core::{
     command::Output,
-    common::id::Position,
-    events::{event::Event as RawEvent, timer::TimerChange},
+    common::Position,
+    events::{Event as RawEvent, timer::TimerChange},
 };
 use parking_lot::Mutex;
 use uuid::Uuid;

@@ -5,8 +5,8 @@ mod event_type;
 use std::{borrow::Cow, fmt::Display, ops::Deref, sync::Arc};
 
 use evener_core::{
-    common::id::Position,
-    events::event::{DataKind, Event as RawEvent},
+    common::Position,
+    events::{DataKind, Event as RawEvent},
 };
 use serde::{Serialize, de::DeserializeOwned, ser::Error as _};
 use uuid::Uuid;

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use evener_core::common::{
-    id::{Epoch, Position, Revision, SegmentId},
-    time::Timestamp,
-};
+use evener_core::common::{Epoch, Position, Revision, SegmentId, Timestamp};
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 

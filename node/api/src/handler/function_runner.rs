@@ -9,7 +9,7 @@ use std::{
 };
 
 use evener_core::{
-    events::criteria::{Criteria, Criterion},
+    events::{Criteria, Criterion},
     processor::{dead_letter::truncate, replay::ReplayPhase, sequence::PAYLOAD_NAME_BYTES_MAX},
 };
 use futures::{FutureExt, future::BoxFuture};

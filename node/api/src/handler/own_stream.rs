@@ -10,7 +10,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::LogIndex, effects::process::AsOf, processor::sequence::Sequencing, segment_worker::EventNames,
+    common::LogIndex, effects::process::AsOf, processor::sequence::Sequencing, segment_worker::EventNames,
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -11,7 +11,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::SegmentId,
+    common::SegmentId,
     processor::replay::{Committed, ReplayPhase},
 };
 use futures::FutureExt;

@@ -10,8 +10,8 @@ use std::{fmt, sync::Arc, time::Duration};
 use evener_core::{
     backoff::Backoff,
     command::DEADLINES,
-    common::id::ContextId,
-    events::{context, criteria::Criteria},
+    common::ContextId,
+    events::{Criteria, context},
     processor::{self, Definition, OnError, sequence::Sequencing, version},
 };
 use futures::{FutureExt, future::BoxFuture};

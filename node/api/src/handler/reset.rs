@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evener_core::{
-    common::id::{Generation, Position},
+    common::{Generation, Position},
     coordinator::Hook,
     processor::replay::ReplayPhase,
 };

@@ -13,7 +13,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::Position,
+    common::Position,
     effects::checkpoint::{conflict_wait, next_shared},
     processor::OnError,
     segment_worker::{Fault, FaultKind, Work},

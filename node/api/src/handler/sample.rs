@@ -3,11 +3,8 @@
 use std::sync::Arc;
 
 use evener_core::{
-    common::{
-        id::{Epoch, Position, SegmentId},
-        time::Timestamp,
-    },
-    events::event::Event,
+    common::{Epoch, Position, SegmentId, Timestamp},
+    events::Event,
 };
 
 use super::Delivery;

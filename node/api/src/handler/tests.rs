@@ -7,14 +7,8 @@ use std::sync::{
 
 use evener_cluster::transport::SystemClock;
 use evener_core::{
-    common::{
-        id::{Epoch, SegmentId},
-        time::Timestamp,
-    },
-    events::{
-        criteria::{Criteria, Criterion},
-        event::DataKind,
-    },
+    common::{Epoch, SegmentId, Timestamp},
+    events::{Criteria, Criterion, DataKind},
 };
 use uuid::Uuid;
 

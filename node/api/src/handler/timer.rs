@@ -3,14 +3,10 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use evener_core::{
-    common::{
-        id::{Position, Revision},
-        time::Timestamp,
-    },
+    common::{Position, Revision, Timestamp},
     events::{
+        Criteria, Event as RawEvent,
         append::{Condition, Expect, Expected},
-        criteria::Criteria,
-        event::Event as RawEvent,
         timer::{Due, NewTimer, Recurrence, TimerChange},
     },
 };

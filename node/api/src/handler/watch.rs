@@ -12,10 +12,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::common::{
-    id::{Epoch, SegmentId},
-    time::Timestamp,
-};
+use evener_core::common::{Epoch, SegmentId, Timestamp};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::{sync::Notify, time::Instant};

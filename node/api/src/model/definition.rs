@@ -4,11 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     backoff::Backoff,
-    common::id::ContextId,
-    events::{
-        context,
-        criteria::{Criteria, Criterion},
-    },
+    common::ContextId,
+    events::{Criteria, Criterion, context},
     processor::{
         self, Definition, Handler, OnError,
         sequence::{Sequencing, component},
@@ -370,7 +367,7 @@ fn wrong(message: &str) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::time::Timestamp;
+    use evener_core::common::Timestamp;
 
     use super::*;
 

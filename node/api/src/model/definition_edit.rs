@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    events::criteria::{Criteria, Criterion},
+    events::{Criteria, Criterion},
     processor::{DefinitionEdit, Kept, OnError},
 };
 use serde::{Deserialize, Serialize};

@@ -2,11 +2,7 @@
 
 use evener_core::{
     command::Change,
-    common::{
-        id::{Position, ProcessorId},
-        rfc3339,
-        time::Timestamp,
-    },
+    common::{Position, ProcessorId, Timestamp, rfc3339},
     processor::{replay::ResetTo, version::Role},
     state::State,
 };

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    common::id::ComponentId,
+    common::ComponentId,
     processor::sequence::{SequencedBy, Sequencing},
 };
 use serde::{Deserialize, Serialize};

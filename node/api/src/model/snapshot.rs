@@ -16,13 +16,9 @@
 //! | data | what was derived |
 
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
+    common::{ContextId, Position, Revision},
     erasure::requests::TakenAt,
-    events::{
-        context,
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event},
-    },
+    events::{Criteria, Criterion, DataKind, Event, context},
 };
 use serde::de::DeserializeOwned;
 

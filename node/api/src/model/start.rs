@@ -1,7 +1,7 @@
 //! Where a new processor starts, and the request to create one.
 
 use evener_core::{
-    common::{id::Position, time::Timestamp},
+    common::{Position, Timestamp},
     processor::{self, Definition},
 };
 use serde::{Deserialize, Serialize};

@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use evener_core::{
-    common::{
-        id::{Epoch, Position, SegmentId},
-        time::Moment,
-    },
+    common::{Epoch, Moment, Position, SegmentId},
     effects::checkpoint::{CommitBound, Contention, Receipts, Suspects},
 };
 use parking_lot::Mutex;

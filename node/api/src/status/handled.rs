@@ -4,10 +4,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 
 use evener_core::{
-    common::{
-        hash::xxh64,
-        id::{Generation, ProcessorId},
-    },
+    common::{Generation, ProcessorId, hash::xxh64},
     state::State,
 };
 use tokio::sync::Notify;

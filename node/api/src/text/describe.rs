@@ -7,11 +7,7 @@ use evener_core::{
         RefusalReason,
         reason::{Existing, Invalid, LimitReached, NotFound},
     },
-    common::{
-        id::Position,
-        limits::{EventPart, InvalidLimits, LimitExceeded, LimitName, Measured},
-        time::Timestamp,
-    },
+    common::{EventPart, InvalidLimits, LimitExceeded, LimitName, Measured, Position, Timestamp},
     coordinator::Halt,
     events::append::{Expected, Refusal},
     processor::{

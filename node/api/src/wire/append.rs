@@ -1,11 +1,11 @@
 //! An append in JSON.
 
 use evener_core::{
-    common::id::{ContextId, Revision},
+    common::{ContextId, Revision},
     events::{
+        Event,
         append::{Condition, Expect, Expected, Request},
         context,
-        event::Event,
         tracking::Tracking,
     },
 };

@@ -201,7 +201,7 @@ impl Object {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::events::event::{DataKind, Event};
+    use evener_core::events::{DataKind, Event};
     use hyper::http::{HeaderName, HeaderValue};
 
     use super::*;

@@ -1,7 +1,7 @@
 //! Changes in JSON. Each may have an operation id, a reason, and a dry-run flag.
 
 use evener_core::{
-    common::id::{Position, SegmentId},
+    common::{Position, SegmentId},
     processor::Kept,
 };
 use serde::Deserialize;

@@ -3,8 +3,8 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    common::id::{ComponentId, Position},
-    events::event::DataKind,
+    common::{ComponentId, Position},
+    events::DataKind,
     processor::dead_letter::{DeadLetterEdit, Payload, SequenceKey},
 };
 use serde::{Deserialize, Serialize};

@@ -1,14 +1,8 @@
 //! The selection of events to read, as a query and as a body.
 
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        time::Timestamp,
-    },
-    events::{
-        context,
-        criteria::{Criteria, Criterion},
-    },
+    common::{ContextId, Position, Timestamp},
+    events::{Criteria, Criterion, context},
 };
 use serde::{Deserialize, Serialize};
 

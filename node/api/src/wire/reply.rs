@@ -1,6 +1,6 @@
 //! Replies in JSON, except for pages of events, which are streamed line by line.
 
-use evener_core::{common::id::Position, events::append::Appended};
+use evener_core::{common::Position, events::append::Appended};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::backup;

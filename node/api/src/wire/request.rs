@@ -1,7 +1,7 @@
 //! The requests of all verbs over HTTP.
 
 use evener_core::{
-    common::id::{ContextId, FeatureLevel},
+    common::{ContextId, FeatureLevel},
     events::context,
 };
 use serde_json::Value;

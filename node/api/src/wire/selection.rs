@@ -1,6 +1,6 @@
 //! The selection of a processor's set-aside sequences for a change, in JSON.
 
-use evener_core::{command::Selection, common::id::ComponentId};
+use evener_core::{command::Selection, common::ComponentId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -2,8 +2,8 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    common::id::{ContextId, Position},
-    events::{context, event::DataKind},
+    common::{ContextId, Position},
+    events::{DataKind, context},
 };
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
@@ -96,7 +96,7 @@ fn with_data(mut fields: serde_json::Value, shape: &str, kind: DataKind, data: &
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::Revision;
+    use evener_core::common::Revision;
 
     use super::*;
 

@@ -2,11 +2,10 @@
 
 use evener_core::{
     command::Selection,
-    common::id::{ComponentId, ContextId, Position, Revision, SegmentId},
+    common::{ComponentId, ContextId, Position, Revision, SegmentId},
     events::{
+        Criteria, Criterion, DataKind,
         append::{self, Condition, Expect, Expected},
-        criteria::{Criteria, Criterion},
-        event::DataKind,
         tracking::Tracking,
     },
     processor::{
@@ -144,7 +143,7 @@ fn samples() -> Vec<AnyRequest> {
         AnyRequest::SaveSnapshot(ask::SaveSnapshot(snapshot(DataKind::Json, br#"{"cents": 1.10}"#))),
         AnyRequest::SaveSnapshot(ask::SaveSnapshot(snapshot(DataKind::Binary, &[0, 255]))),
         AnyRequest::Tracked(ask::Tracked(Default::default(), name())),
-        AnyRequest::Tracked(ask::Tracked(evener_core::common::id::ContextId::SYSTEM, name())),
+        AnyRequest::Tracked(ask::Tracked(evener_core::common::ContextId::SYSTEM, name())),
         AnyRequest::Operation(ask::Operation(Uuid::from_u128(3))),
         AnyRequest::Backup(ask::Backup(BackupRequest::default())),
         AnyRequest::Backup(ask::Backup(BackupRequest {

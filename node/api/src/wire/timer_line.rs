@@ -9,7 +9,7 @@
 //! `TIMER` is an item of `timers` in `POST /timers`.
 
 use evener_core::{
-    common::id::{LogIndex, Revision},
+    common::{LogIndex, Revision},
     events::timer::{
         Due, TimerChange,
         transfer::{Anchors, Status, Transferred},

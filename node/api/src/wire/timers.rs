@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_core::{
-    common::time::Timestamp,
+    common::Timestamp,
     events::{
         append::Condition,
         timer::{Due, NewTimer, Recurrence, TimerChange},
@@ -165,7 +165,7 @@ impl TimerBody {
 
 /// Returns an event as a CloudEvent.
 #[must_use]
-pub fn event_json(event: &evener_core::events::event::Event) -> Box<RawValue> {
+pub fn event_json(event: &evener_core::events::Event) -> Box<RawValue> {
     RawValue::from_string(cloudevent::to_json(event)).expect("a checked event is written as valid JSON")
 }
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 use evener::{Criteria, Criterion, Node, Position, codes, error::ApiError};
-use evener_core::common::limits::CONDITIONS_BYTES_MAX;
+use evener_core::common::CONDITIONS_BYTES_MAX;
 use rand::{SeedableRng, rngs::SmallRng};
 use serde::Serialize;
 use tokio::task::JoinSet;

@@ -7,7 +7,7 @@ use evener::{
     error::ApiError,
     settings::{OperatingSettings, Settings},
 };
-use evener_core::events::event::DataKind;
+use evener_core::events::DataKind;
 use futures::{StreamExt, TryStreamExt, stream};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use uuid::Builder;

@@ -11,7 +11,7 @@ use evener::{
     engine::{Change, What, ask},
     handler::SEGMENTS,
 };
-use evener_core::{common::id::ContextId, events::context};
+use evener_core::{common::ContextId, events::context};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::{task::JoinSet, time::sleep};

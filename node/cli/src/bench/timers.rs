@@ -11,10 +11,10 @@ use evener::{
     engine::{Consistency, ListTimers, Read, TimedAppend},
 };
 use evener_core::{
-    common::time::Timestamp,
+    common::Timestamp,
     events::{
+        DataKind,
         append::{Condition, Request},
-        event::DataKind,
         timer::{Due, NewTimer, TimerChange},
     },
 };

@@ -3,8 +3,8 @@
 use std::{io::Read as _, path::PathBuf};
 
 use evener_core::events::{
+    DataKind, Event,
     append::{Condition, Expect, Expected, Request},
-    event::{DataKind, Event},
 };
 use uuid::Uuid;
 

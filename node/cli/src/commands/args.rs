@@ -10,14 +10,8 @@ use std::{
 use clap::Args;
 use evener_core::{
     command::Mark,
-    common::{
-        id::{ContextId, Position},
-        time::Timestamp,
-    },
-    events::{
-        context,
-        criteria::{Criteria, Criterion},
-    },
+    common::{ContextId, Position, Timestamp},
+    events::{Criteria, Criterion, context},
 };
 use uuid::Uuid;
 

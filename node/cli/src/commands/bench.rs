@@ -7,7 +7,7 @@ mod timers;
 use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
-use evener_core::common::limits::Limits;
+use evener_core::common::Limits;
 
 use super::{
     args::measured_time,

@@ -5,7 +5,7 @@ mod leave;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use evener_core::common::limits::Limits;
+use evener_core::common::Limits;
 
 use super::{
     Server,

@@ -7,7 +7,7 @@ mod why;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{ArgGroup, Args, Subcommand};
-use evener_core::{command::Selection, common::id::ComponentId};
+use evener_core::{command::Selection, common::ComponentId};
 
 use super::{
     Server,
@@ -269,7 +269,7 @@ fn text(name: &str, dead_letters: &[DeadLetter]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::Position;
+    use evener_core::common::Position;
     use uuid::Uuid;
 
     use super::*;

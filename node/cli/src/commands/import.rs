@@ -36,8 +36,8 @@ use std::{
 use evener_core::{
     effects::process,
     events::{
+        Event,
         append::{Appended, Request},
-        event::Event,
     },
 };
 use indicatif::{ProgressBar, ProgressStyle};

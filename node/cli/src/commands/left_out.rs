@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_core::{common::id::ContextId, events::context};
+use evener_core::{common::ContextId, events::context};
 
 use super::{args::ReadArgs, output::some};
 use evener::{

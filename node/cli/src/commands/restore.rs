@@ -3,10 +3,7 @@
 use std::path::PathBuf;
 
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        shell::quoted,
-    },
+    common::{ContextId, Position, shell::quoted},
     events::context,
 };
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use evener_core::{common::id::Position, events::event::DataKind};
+use evener_core::{common::Position, events::DataKind};
 
 use super::{
     Server,

@@ -13,10 +13,10 @@ use evener::{
     internal::timers::context_of,
 };
 use evener_core::{
-    common::time::Timestamp,
+    common::Timestamp,
     events::{
+        DataKind, Event,
         append::{Condition, Request},
-        event::{DataKind, Event},
         timer::{Due, NewTimer, Recurrence, TimerChange},
     },
 };

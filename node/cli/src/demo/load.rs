@@ -9,10 +9,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::events::{
-    append,
-    event::{DataKind, Event},
-};
+use evener_core::events::{DataKind, Event, append};
 use parking_lot::Mutex;
 use tokio::{
     sync::watch,

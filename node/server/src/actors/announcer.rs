@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_core::{
     balance::{Layout, Quotas},
     command::{Command, WorkerChange},
-    common::id::{NodeId, ProcessorId, SessionId},
+    common::{NodeId, ProcessorId, SessionId},
     erasure::StorageChange,
     membership::session::Session,
     processor::{Handler, Processor},

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_core::{
     balance::{CHECK_EVERY, MOVES_MAX, PARTS, plan},
     command::{Assign, Command},
-    common::{id::NodeId, time::Moment},
+    common::{Moment, NodeId},
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{sync::OwnedSemaphorePermit, task::JoinSet};

@@ -6,10 +6,7 @@ use evener_api::internal::Blocker;
 use evener_core::{
     backoff::doubled,
     command::{Command, HandOver, Outcome},
-    common::{
-        id::{Epoch, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
-        time::Moment,
-    },
+    common::{Epoch, LogIndex, Moment, NodeId, Position, ProcessorId, SegmentId, SessionId},
     coordinator::{Coordinator, Effect, Halt, Hook, Input, PREPARING, ProcessorView, STALLED, SegmentStatus, WorkerId},
     processor::{Definition, Handler, Processor},
     segment::{Segment, SegmentSet},

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_cluster::{Class, Error, ErrorReason};
 use evener_core::{
     command::{Advance, Command, Emission, Emit, Outcome, Progress, RefusalReason, Stale, WorkerChange, commands_of},
-    common::id::{ContextId, LogIndex, ProcessorId, SegmentId, SessionId},
+    common::{ContextId, LogIndex, ProcessorId, SegmentId, SessionId},
     events::append::Append,
 };
 use futures::{
@@ -276,7 +276,7 @@ mod tests {
 
     use evener_core::{
         command::{DeadLetterMove, RefusalReason},
-        common::id::{ComponentId, Epoch, Position, ProcessorId, SegmentId},
+        common::{ComponentId, Epoch, Position, ProcessorId, SegmentId},
         processor::dead_letter::SequenceKey,
     };
 

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{backoff::doubled, common::id::ProcessorId};
+use evener_core::{backoff::doubled, common::ProcessorId};
 use futures::FutureExt;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
 use tokio::sync::OwnedSemaphorePermit;

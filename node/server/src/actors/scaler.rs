@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_core::{
     claim::Motion,
     command::{Change, Command, Operate, Outcome},
-    common::id::{ContextId, Position, ProcessorId},
+    common::{ContextId, Position, ProcessorId},
     processor::{
         Processor, SegmentRecord,
         scale::{CHECK_EVERY, Observation, Scale, Scaler as Machine, Scaling},

@@ -9,10 +9,7 @@ use std::{
 use evener_api::internal::{MissingComponent, NextDeadLetter, SegmentCheckpoint};
 use evener_core::{
     command::SequenceLease,
-    common::{
-        id::{ComponentId, ContextId, Epoch, Position, ProcessorId, SegmentId},
-        time::Moment,
-    },
+    common::{ComponentId, ContextId, Epoch, Moment, Position, ProcessorId, SegmentId},
     coordinator::{self, WorkerId},
     processor::{Processor, dead_letter::SequenceKey, sequence::Sequencing},
     segment::Segment,

@@ -6,9 +6,9 @@ use evener_api::internal::Handlers;
 use evener_cluster::transport::{Clock, SystemClock};
 use evener_core::{
     command::{Change, Command, Operate},
-    common::{id::ContextId, time::Timestamp},
+    common::{ContextId, Timestamp},
     coordinator::Input,
-    events::{append, event::Event},
+    events::{Event, append},
 };
 use futures::future::BoxFuture;
 use ractor::Message;

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
     command::{Change, Command, DeadLetterChange, Operate, Selection, WorkerChange},
-    common::id::{ProcessorId, SessionId},
+    common::{ProcessorId, SessionId},
     delivery::evidence::Ejection,
     processor::{
         Processor,

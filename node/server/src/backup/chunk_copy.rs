@@ -3,7 +3,7 @@
 use std::{io, iter, sync::Arc, thread};
 
 use bytes::Bytes;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::{
     ChunkDisk, Disk, Done, Frame,
     archive::Archive,

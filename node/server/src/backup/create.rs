@@ -13,7 +13,7 @@ use std::{
 };
 
 use evener_api::internal::Service;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::{
     Disk, FileDisk,
     archive::chunk_disk::pack,

@@ -1,6 +1,6 @@
 //! The manifest of a backup, for fuzz tests.
 
-use evener_core::common::{fuzz::Decoder, id::LogIndex};
+use evener_core::common::{LogIndex, fuzz::Decoder};
 use evener_store::{disk::MemoryDisk, format::chunk::chunk_file};
 use uuid::Uuid;
 

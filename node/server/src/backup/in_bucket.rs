@@ -14,7 +14,7 @@
 use std::{collections::BTreeSet, io, num::NonZeroUsize, path::Path, sync::Arc};
 
 use evener_api::internal::Service;
-use evener_core::common::time::Timestamp;
+use evener_core::common::Timestamp;
 use evener_store::{Disk, archive::Bucket, disk::Op};
 
 use super::{

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use evener_api::internal::Service;
 use evener_cluster::restore::NewCluster;
-use evener_core::common::time::Timestamp;
+use evener_core::common::Timestamp;
 use evener_store::{Disk, archive::Bucket};
 
 use super::{

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::Disk;
 use jiff::Timestamp;
 

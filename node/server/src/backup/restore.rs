@@ -11,10 +11,7 @@ use std::{
 use evener_cluster::restore::{
     self, Losses, NewCluster, Plan, RestoreError, RestorePoint, Restored, RestoredProcessor,
 };
-use evener_core::common::{
-    id::{ClusterId, FeatureLevel, Incarnation},
-    time::Timestamp,
-};
+use evener_core::common::{ClusterId, FeatureLevel, Incarnation, Timestamp};
 use evener_store::{
     ChunkDisk, Disk, FileDisk,
     archive::{Archive, Bucket, wait_for_reply, waiting},

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use evener_api::internal::{Rewrites, Service};
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::{
     format::chunk::{chunk_file, chunk_file_bytes_max},
     recovery::verify::verify_chunk,

@@ -15,11 +15,8 @@ use evener::{Node, Processor, Raw, State, node::Environment};
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service};
 use evener_cluster::{sim_wire, transport::PausableClock, verify::verify_directory};
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        time::Timestamp,
-    },
-    events::event::{DataKind, Event},
+    common::{ContextId, Position, Timestamp},
+    events::{DataKind, Event},
 };
 use evener_store::{
     Disk,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
-    common::time::Moment,
+    common::Moment,
     delivery::evidence::Evidence,
     processor::blame::{Attempted, PlaceId},
     segment_worker::{Input, Worker},

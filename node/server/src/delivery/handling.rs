@@ -15,10 +15,7 @@ use evener_api::internal::{
 };
 use evener_core::{
     command::SequenceLease,
-    common::{
-        id::{Generation, Position},
-        time::Moment,
-    },
+    common::{Generation, Moment, Position},
     coordinator::ProcessorView,
     processor::{blame::Attempted, dead_letter::SequenceKey, sequence::Sequencing},
     segment_worker::{Effect, FaultKind, Input, Settings, Work, Worker},

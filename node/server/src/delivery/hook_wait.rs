@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evener_core::{
     command::{Command, HandOver},
-    common::id::{Position, ProcessorId, SessionId},
+    common::{Position, ProcessorId, SessionId},
     coordinator::Hook,
     state::State as Replicated,
 };

@@ -17,10 +17,7 @@ use std::{
 
 use bytes::{Buf, BufMut};
 use evener_core::{
-    common::{
-        hash::xxh64,
-        id::{Position, ProcessorId, SessionId},
-    },
+    common::{Position, ProcessorId, SessionId, hash::xxh64},
     processor::blame::{Call, Crash, NOTES_MAX, Precaution},
     segment::Segment,
 };

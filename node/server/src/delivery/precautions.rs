@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    common::id::{Position, ProcessorId},
+    common::{Position, ProcessorId},
     processor::{
         Handler, OnError, Processor,
         blame::{Call, Precaution},

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use evener_api::internal::MissingComponent;
 use evener_core::{
-    common::id::{Position, ProcessorId},
-    events::criteria::Criteria,
+    common::{Position, ProcessorId},
+    events::Criteria,
     processor::{
         Definition,
         dead_letter::{Found, SequenceKey},

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use evener_api::internal::{MissingComponent, sequence_of};
 use evener_core::{
-    common::id::Position,
-    events::criteria::Matcher,
+    common::Position,
+    events::Matcher,
     processor::{Definition, sequence::Sequencing},
     segment::SegmentSet,
     segment_worker::Work,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
-    common::id::ProcessorId,
+    common::ProcessorId,
     processor::{Definition, Handler},
 };
 

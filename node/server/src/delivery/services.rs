@@ -11,10 +11,7 @@ use evener_api::internal::{Handlers, SegmentCheckpoint};
 use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock};
 use evener_core::{
     command::{Command, DEFAULT_DEADLINE, Emit, Outcome},
-    common::{
-        id::{ContextId, Epoch, LogIndex, NodeId, Position, ProcessorId, SessionId},
-        time::{Moment, Timestamp},
-    },
+    common::{ContextId, Epoch, LogIndex, Moment, NodeId, Position, ProcessorId, SessionId, Timestamp},
     delivery::unstored::Unstored,
     processor::dead_letter::{Payload, SequenceKey},
     segment::Segment,

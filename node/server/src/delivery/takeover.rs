@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::common::id::{NodeId, SegmentId, SessionId};
+use evener_core::common::{NodeId, SegmentId, SessionId};
 
 /// The last known owner of each segment of a processor, with its session.
 #[derive(Debug, Default)]

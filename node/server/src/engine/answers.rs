@@ -3,7 +3,7 @@
 
 use evener_api::internal::{Answer, AnyReply, AnyRequest, HISTORY_OPERATIONS_MAX, Pending, ReadEvents, Service};
 use evener_core::{
-    common::limits::Limits,
+    common::Limits,
     events::append::{self, Appended},
 };
 use futures::future::join_all;

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service};
 use evener_core::{
-    common::limits::Limits,
+    common::Limits,
     events::append::{self, Appended},
 };
 

@@ -16,14 +16,10 @@ use evener_core::{
     command::{
         Advance, Assign, Change as To, Command, DeadLetterMove, Move, Operate, Outcome, Progress, Selection, TokenMove,
     },
-    common::{
-        hash,
-        id::{ComponentId, Epoch, Position, Revision, SegmentId},
-    },
+    common::{ComponentId, Epoch, Position, Revision, SegmentId, hash},
     events::{
+        Criteria, Criterion, DataKind, Event,
         append::{Condition, Expect, Expected},
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event},
     },
     membership::session::{RUNS_PROGRAMS, SENDS_WEBHOOKS, TAKES_SEGMENTS},
     processor::{
@@ -42,7 +38,7 @@ use crate::{
     model::definition::Fields,
     status::{LocalStall, StatusBoard},
 };
-use evener_core::common::limits::Limits;
+use evener_core::common::Limits;
 
 impl Engine {
     async fn get<A: Ask>(&self, request: A) -> Result<A::Reply, ApiError> {
@@ -489,7 +485,7 @@ async fn a_stalled_segment_shows_the_reason_and_a_remedy() {
         epoch,
         state: "flooded".into(),
         reason: "so many fail".into(),
-        retry_at: Some(evener_core::common::time::Timestamp(1_000)),
+        retry_at: Some(evener_core::common::Timestamp(1_000)),
     };
     // The first one belongs to an earlier claim.
     engine.board().set_stalls("p", vec![flood(0, 0), flood(1, shown.segments[1].epoch)]);

@@ -13,7 +13,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{LogIndex, Position, ProcessorId, SegmentId},
+    common::{LogIndex, Position, ProcessorId, SegmentId},
     processor::dead_letter::truncate,
     state::State,
 };

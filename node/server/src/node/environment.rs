@@ -8,7 +8,7 @@ use evener_cluster::{
     transport::{Clock, SystemClock, TcpTransport, Transport},
 };
 use evener_core::{
-    common::{hash::Hasher, id::ClusterId, name, time::Timestamp},
+    common::{ClusterId, Timestamp, hash::Hasher, name},
     coordinator::Bounds,
     membership::session::Profile,
 };

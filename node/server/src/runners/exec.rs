@@ -57,7 +57,7 @@ use std::{
 };
 
 use evener_api::internal::stubs;
-use evener_core::common::id::SegmentId;
+use evener_core::common::SegmentId;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;

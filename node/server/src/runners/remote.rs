@@ -31,7 +31,7 @@ use std::{
 
 use evener_api::internal::{CREDITS_MAX, SequenceGuard, Tables, Timing, missed};
 use evener_core::{
-    common::id::SegmentId,
+    common::SegmentId,
     delivery::responsiveness::WorkerStatus,
     processor::{CONCURRENCY_MAX, replay::ReplayPhase},
 };

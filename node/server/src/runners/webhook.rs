@@ -45,7 +45,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use axum::{body::Bytes, http::Request};
 use evener_api::internal::Timing;
 use evener_core::{
-    common::id::{ClusterId, Position, ProcessorId, SegmentId},
+    common::{ClusterId, Position, ProcessorId, SegmentId},
     processor::{CONCURRENCY_MAX, blame::Refusal},
 };
 use futures::future::BoxFuture;

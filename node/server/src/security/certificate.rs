@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use evener_core::{access::Sha256, common::time::Timestamp};
+use evener_core::{access::Sha256, common::Timestamp};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
 use rustls::{
     Error, RootCertStore,

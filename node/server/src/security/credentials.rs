@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use evener_core::{access::Sha256, common::time::Timestamp};
+use evener_core::{access::Sha256, common::Timestamp};
 use rcgen::KeyPair;
 use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer},

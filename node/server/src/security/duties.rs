@@ -6,10 +6,7 @@ use evener_cluster::{Cluster, handshake::Authenticator};
 use evener_core::{
     access::{ADMIN, AccessChange, AccessRefusal, Authority, Sha256},
     command::{Command, Outcome},
-    common::{
-        id::{Incarnation, LogIndex},
-        time::Timestamp,
-    },
+    common::{Incarnation, LogIndex, Timestamp},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use evener_core::common::{fuzz::Decoder, id::Incarnation};
+use evener_core::common::{Incarnation, fuzz::Decoder};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 
 use super::{

@@ -4,7 +4,7 @@
 //! server that only poses as a member cannot use the invitation.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-use evener_core::{access::Sha256, common::id::Incarnation};
+use evener_core::{access::Sha256, common::Incarnation};
 use rcgen::{KeyPair, SigningKey};
 use rustls::SignatureScheme;
 use uuid::Uuid;

@@ -12,7 +12,7 @@ use evener_cluster::{
     handshake::HANDSHAKE_WAIT,
     transport::{BoxedStream, Transport},
 };
-use evener_core::common::id::Incarnation;
+use evener_core::common::Incarnation;
 use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{

@@ -6,7 +6,7 @@ use std::path::Path;
 use evener_cluster::handshake::{Identity, Refused};
 use evener_core::{
     access::{Authority, Sha256},
-    common::id::{Incarnation, LogIndex, NodeId},
+    common::{Incarnation, LogIndex, NodeId},
     state::State,
 };
 use serde::{Deserialize, Serialize};

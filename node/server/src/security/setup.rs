@@ -9,7 +9,7 @@ use std::{
 use evener_cluster::transport::Transport;
 use evener_core::{
     access::{Authority, Sha256},
-    common::id::Incarnation,
+    common::Incarnation,
 };
 use evener_store::{Disk, Identity, metadata::members::KnownMembers};
 use rustls::{

@@ -9,7 +9,7 @@ use evener_cluster::{
 };
 use evener_core::{
     access::Authority,
-    common::id::{FeatureLevel, Incarnation, LogIndex, NodeId},
+    common::{FeatureLevel, Incarnation, LogIndex, NodeId},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -12,7 +12,7 @@ use axum::{
 use bytes::Bytes;
 use evener_api::internal::Verb;
 use evener_cluster::tenant::{Pool, PoolPermit};
-use evener_core::common::{fairness::Tenant, limits::Limits};
+use evener_core::common::{Limits, fairness::Tenant};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},

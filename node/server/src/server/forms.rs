@@ -2,7 +2,7 @@
 
 use evener_api::History;
 use evener_api::internal::history_has_hash;
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 
 use crate::{api::Page, cloudevent, error::ApiError, wire::snapshot};
 

@@ -7,7 +7,7 @@ use evener_api::{
     internal::{ReadEvents, Service},
 };
 use evener_cluster::tenant::PoolPermit;
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 
 use super::{
     Caller,

@@ -15,7 +15,7 @@ use evener_api::{
     History,
     internal::{AnyRequest, Verb, mismatch},
 };
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
 use tokio::time::timeout;
 

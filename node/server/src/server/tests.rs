@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use evener::Node;
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service};
-use evener_core::{common::id::Position, events::append::Appended};
+use evener_core::{common::Position, events::append::Appended};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 

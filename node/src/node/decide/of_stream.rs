@@ -7,9 +7,9 @@ use std::{
 
 use evener_api::internal::{Format, Shape, Unsaved};
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
+    common::{ContextId, Position, Revision},
     effects::process::{AsOf, END_TYPE},
-    events::{criteria::Criteria, event::DataKind},
+    events::{Criteria, DataKind},
 };
 use tokio::time::Instant;
 

@@ -5,8 +5,8 @@
 
 use evener_api::internal::tags::is_declared;
 use evener_core::{
-    common::id::{ContextId, Position},
-    events::criteria::{Criteria, Criterion},
+    common::{ContextId, Position},
+    events::{Criteria, Criterion},
 };
 use uuid::Uuid;
 

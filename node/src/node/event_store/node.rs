@@ -2,7 +2,7 @@
 
 use evener_api::internal::ReadEvents;
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::append::{self, Appended},
 };
 use futures::future::BoxFuture;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evener_core::{common::id::Position, events::criteria::Criteria};
+use evener_core::{common::Position, events::Criteria};
 use futures::{StreamExt, TryStreamExt, stream};
 use uuid::Uuid;
 

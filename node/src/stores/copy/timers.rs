@@ -1,7 +1,7 @@
 //! Carries the timers of a context from one cluster to another, directly or through a file.
 
 use evener_core::{
-    common::id::Position,
+    common::Position,
     events::{conceal::is_concealed, timer::transfer::Status},
 };
 

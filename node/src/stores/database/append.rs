@@ -15,10 +15,10 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 
 use evener_api::internal::former_types;
 use evener_core::{
-    common::id::{ContextId, Revision},
+    common::{ContextId, Revision},
     events::{
+        DataKind, Event, EventContent,
         append::{Append, Appended, Checked, Refusal, Request, check_with_stubs, evaluate_with_digests},
-        event::{DataKind, Event, EventContent},
         tail::Tail,
     },
 };

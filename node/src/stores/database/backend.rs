@@ -4,10 +4,7 @@ use std::{future::pending, time::Duration};
 
 use async_trait::async_trait;
 use evener_core::{
-    common::{
-        id::{ContextId, Epoch, LogIndex, NodeId, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, Epoch, LogIndex, NodeId, Position, Timestamp},
     processor::Definition,
 };
 use futures::future::BoxFuture;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use evener_core::{
-    common::id::{ContextId, NodeId, Position},
+    common::{ContextId, NodeId, Position},
     processor::Definition,
 };
 use futures::future::BoxFuture;

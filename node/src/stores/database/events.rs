@@ -8,8 +8,8 @@ use std::{
 
 use async_trait::async_trait;
 use evener_core::{
-    common::id::{ContextId, Position, Revision},
-    events::{criteria::Criteria, event::Event},
+    common::{ContextId, Position, Revision},
+    events::{Criteria, Event},
 };
 use uuid::Uuid;
 

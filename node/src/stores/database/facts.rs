@@ -3,14 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evener_core::{
-    common::{
-        id::{ContextId, Position, Revision},
-        limits::Limits,
-    },
+    common::{ContextId, Limits, Position, Revision},
     events::{
+        Criteria, Criterion, Event, EventContent,
         append::{Condition, History, Request},
-        criteria::{Criteria, Criterion},
-        event::{Event, EventContent},
         tracking::{Tracked, Tracking},
     },
 };

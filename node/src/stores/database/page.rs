@@ -1,11 +1,8 @@
 //! Reads pages of events.
 
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        time::Timestamp,
-    },
-    events::criteria::Criteria,
+    common::{ContextId, Position, Timestamp},
+    events::Criteria,
 };
 
 use super::{

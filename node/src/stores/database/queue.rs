@@ -11,10 +11,10 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        Event,
         append::{Appended, Request},
-        event::Event,
     },
 };
 use parking_lot::Mutex;

@@ -4,10 +4,7 @@ use std::sync::Arc;
 
 use evener_core::{
     claim::{Claim, Cooldown, Motion},
-    common::{
-        id::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
-        time::Timestamp,
-    },
+    common::{ComponentId, Epoch, LogIndex, NodeId, Position, SegmentId, SessionId, Timestamp},
     membership::session::Session,
     processor::{
         Reshape, SegmentRecord, Stall,

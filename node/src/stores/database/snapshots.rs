@@ -1,6 +1,6 @@
 //! Snapshots in a database: events of the context `snapshots`, with the format and the rules of a node.
 
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 use evener_server::internal::snapshot_rules::{self as rules, event_at, saved_before};
 
 use crate::{

@@ -3,13 +3,10 @@
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        limits::{Limits, Measured},
-    },
+    common::{ContextId, Limits, Measured, Position},
     events::{
+        Criteria,
         append::{Appended, Request},
-        criteria::Criteria,
     },
 };
 use futures::future::BoxFuture;

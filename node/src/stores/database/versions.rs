@@ -2,12 +2,8 @@
 //! describes them.
 
 use evener_core::{
-    common::{
-        id::{Epoch, Generation, LogIndex, Position, ProcessorId},
-        shared_map::SharedMap,
-        time::Timestamp,
-    },
-    events::criteria::Criteria,
+    common::{Epoch, Generation, LogIndex, Position, ProcessorId, Timestamp, shared_map::SharedMap},
+    events::Criteria,
     processor::{
         Definition, Handler, OnError, Processor, Start,
         dead_letter::{Loan, SequenceKey},

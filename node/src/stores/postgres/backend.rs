@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use evener_core::{
-    common::{
-        id::{Epoch, LogIndex, NodeId, Position},
-        time::Timestamp,
-    },
+    common::{Epoch, LogIndex, NodeId, Position, Timestamp},
     processor::Definition,
 };
 use futures::future::BoxFuture;

@@ -1,7 +1,7 @@
 //! The statements about events. An append needs the isolation level READ COMMITTED, or it fails if others append.
 
 use async_trait::async_trait;
-use evener_core::common::id::{ContextId, Position, Revision};
+use evener_core::common::{ContextId, Position, Revision};
 use sqlx::{Error, PgConnection, QueryBuilder};
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 //! [`VersionRow::draining`] is the `replay` of a row `NAME/draining`, and a row `NAME/deadline` stands for
 //! [`VersionRow::has_default_deadline`]. A new column would need privileges that existing roles lack.
 
-use evener_core::common::id::NodeId;
+use evener_core::common::NodeId;
 use serde::de::DeserializeOwned;
 use sqlx::{Error, PgConnection};
 use uuid::Uuid;

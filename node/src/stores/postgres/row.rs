@@ -2,11 +2,8 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    common::{
-        id::{Position, Revision},
-        time::Timestamp,
-    },
-    events::event::{DataKind, Event, EventContent},
+    common::{Position, Revision, Timestamp},
+    events::{DataKind, Event, EventContent},
 };
 use serde::Serialize;
 use sqlx::{Row as _, postgres::PgRow};

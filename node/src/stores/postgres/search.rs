@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use evener_core::events::criteria::Criterion;
+use evener_core::events::Criterion;
 use sqlx::{Postgres, QueryBuilder};
 
 use crate::stores::database::Search;

@@ -1,7 +1,7 @@
 //! The positions and revisions of a sequence of two stores.
 
 use evener_core::{
-    common::id::{Position, Revision},
+    common::{Position, Revision},
     events::append::{Appended, Expected},
 };
 

@@ -4,7 +4,7 @@ use evener::{
     ContextId, Position, RawEvent, Revision, codes,
     stores::{EventStore, Read, append::Request},
 };
-use evener_core::events::{event::DataKind, tracking::Tracking};
+use evener_core::events::{DataKind, tracking::Tracking};
 
 use super::{event, request};
 use super::{head, read_all};

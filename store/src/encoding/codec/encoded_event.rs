@@ -1,6 +1,6 @@
 //! An encoded event, read without copying its texts and its payload.
 
-use evener_core::events::event::{DataKind, Event, EventContent, GivenId};
+use evener_core::events::{DataKind, Event, EventContent, GivenId};
 use smallvec::SmallVec;
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@ use std::io;
 
 use evener_core::{
     command::{Change, Command, DeadLetterMove, Operate},
-    common::id::{Position, ProcessorId},
+    common::{Position, ProcessorId},
     erasure::{
         StorageChange, blank_edit,
         compaction::{CompactionChange, Quote, Quoted},

@@ -53,9 +53,9 @@
 use evener_core::{
     access::AccessChange,
     command::{Change, Command, DeadLetterMove, Emit, Handled, Selection, WorkerChange},
-    common::id::{FeatureLevel, NodeId, ProcessorId, SessionId},
+    common::{FeatureLevel, NodeId, ProcessorId, SessionId},
     erasure::{self, StorageChange, Target},
-    events::{append::Append, event::Event, timer::Effect},
+    events::{Event, append::Append, timer::Effect},
     processor::{Handler, sequence::Sequencing},
 };
 

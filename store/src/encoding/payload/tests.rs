@@ -11,18 +11,10 @@ use evener_core::{
         Move, Operate, Progress, Selection, SequenceLease, TokenMove,
     },
     common::{
-        id::{
-            ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, LogIndex, NodeId, ProcessorId,
-            SegmentId, SessionId, Term,
-        },
-        limits::Limits,
+        ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, Limits, LogIndex, NodeId, ProcessorId,
+        SegmentId, SessionId, Term,
     },
-    events::{
-        append::Expected,
-        criteria::{Criteria, Criterion},
-        event::DataKind,
-        tracking::Tracking,
-    },
+    events::{Criteria, Criterion, DataKind, append::Expected, tracking::Tracking},
     processor::{
         Definition, DefinitionEdit, Handler, OnError, Start,
         dead_letter::{self, DeadLetterEdit, Failure, SequenceKey},

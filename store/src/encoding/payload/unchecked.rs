@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        EventContent,
         append::{Append, Request},
-        event::EventContent,
     },
 };
 

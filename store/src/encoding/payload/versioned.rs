@@ -19,11 +19,8 @@ use evener_core::{
     access::principal::Principal,
     backoff::Backoff,
     command::{Admit, Bootstrap, Change, Command, DeadLetterChange, Operate, Preview, Selection},
-    common::{
-        id::{ClusterId, ContextId, LogIndex, NodeId, Position, SegmentId, Term},
-        limits::Limits,
-    },
-    events::{criteria::Criteria, timer::Effect, tracking::Tracking},
+    common::{ClusterId, ContextId, Limits, LogIndex, NodeId, Position, SegmentId, Term},
+    events::{Criteria, timer::Effect, tracking::Tracking},
     processor::{
         Definition, DefinitionEdit, Handler, Kept, OnError, Start, dead_letter::DeadLetterEdit, replay::ResetTo,
         scale::Scale, sequence::Sequencing, version::Promote,

@@ -3,19 +3,15 @@
 use std::{collections::VecDeque, io, ops::Range};
 
 use evener_core::{
-    common::{
-        hash::Hasher,
-        id::{ClusterId, ContextId, LogIndex, Position},
-    },
+    common::{ClusterId, ContextId, LogIndex, Position, hash::Hasher},
     effects::checkpoint::Restored,
     erasure::{
         requests::{ErasurePlan, Mark, MarkOrigin, Selector, Shared},
         snapshot_context,
     },
     events::{
+        Criteria, EventContent,
         conceal::{is_concealed, is_same},
-        criteria::Criteria,
-        event::EventContent,
         timer::Schedule,
     },
     state::State,

@@ -11,15 +11,10 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     effects::process::{self, END_TYPE, EmitOrigin},
     erasure::{Erase, Key, Target, requests::Selector, snapshot_context, snapshot_tag},
-    events::{
-        context,
-        criteria::{Criteria, Criterion},
-        event::{Event, EventContent},
-        timer::record,
-    },
+    events::{Criteria, Criterion, Event, EventContent, context, timer::record},
     state::State,
 };
 use uuid::Uuid;

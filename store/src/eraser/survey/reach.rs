@@ -3,9 +3,9 @@
 use std::{io, ops::Range};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex},
+    common::{ContextId, LogIndex},
     erasure::{ChunkCopies, Erasure, Target, failure_criteria, requests::Selector, snapshot_context, snapshot_tag},
-    events::{context, criteria::Criteria},
+    events::{Criteria, context},
 };
 
 use super::{Selection, restored::records};

@@ -3,7 +3,7 @@
 use std::io;
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     erasure::requests::{Mark, Selector},
     events::timer::transfer,
 };

@@ -5,10 +5,7 @@ use std::{collections::BTreeSet, io, time::Duration};
 
 use evener_core::{
     command::Command,
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Timestamp},
     erasure::{
         Erasure, Storage, Target,
         loss::stub_id,
@@ -16,9 +13,7 @@ use evener_core::{
         snapshot_context, snapshot_tag,
     },
     events::{
-        context,
-        criteria::{Criteria, Criterion},
-        event::EventContent,
+        Criteria, Criterion, EventContent, context,
         timer::{Effect, record, transfer},
     },
 };

@@ -9,16 +9,13 @@ use std::{
 };
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Timestamp},
     erasure::{
         Key, Rules,
         requests::{ErasurePlan, Selector, TakenAt},
         snapshot_context, snapshot_tag,
     },
-    events::{criteria::Criteria, event::EventContent},
+    events::{Criteria, EventContent},
 };
 use uuid::Uuid;
 

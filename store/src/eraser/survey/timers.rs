@@ -3,13 +3,9 @@
 use std::{io, ops::Range};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     erasure::Target,
-    events::{
-        criteria::{Criteria, Criterion},
-        event::EventContent,
-        timer::record,
-    },
+    events::{Criteria, Criterion, EventContent, timer::record},
 };
 
 use super::{Selection, Survey};

@@ -3,12 +3,9 @@
 use std::mem::take;
 
 use evener_core::{
-    common::{
-        id::{ClusterId, LogIndex},
-        time::Timestamp,
-    },
+    common::{ClusterId, LogIndex, Timestamp},
     erasure::{Erase, Erasure, Rules, Stage, Target},
-    events::event::{DataKind, Event},
+    events::{DataKind, Event},
 };
 
 use super::*;

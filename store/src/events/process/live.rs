@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, ops::Range};
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     effects::process::{END_TYPE, EmitOrigin},
     erasure::live::{Found, LiveProcesses, Searched},
-    events::{causation, criteria::Criteria, event::Event},
+    events::{Criteria, Event, causation},
 };
 use uuid::Uuid;
 

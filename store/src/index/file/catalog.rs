@@ -18,7 +18,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use evener_core::common::id::{ContextId, Position};
+use evener_core::common::{ContextId, Position};
 
 use super::FileRange;
 use crate::{
@@ -194,7 +194,7 @@ pub(in crate::index) fn merged(mut lists: Vec<Entries<'_>>) -> impl Iterator<Ite
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::{ClusterId, LogIndex, Term};
+    use evener_core::common::{ClusterId, LogIndex, Term};
 
     use super::*;
     use crate::{

@@ -4,9 +4,9 @@
 use std::{collections::BTreeMap, io, mem, sync::Arc, sync::atomic::Ordering::Relaxed};
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     erasure::compaction::{Floors, first_position},
-    events::event::EventContent,
+    events::EventContent,
 };
 
 use super::{Files, READ_BYTES};

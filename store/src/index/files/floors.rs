@@ -6,7 +6,7 @@
 use std::{io, mem, sync::Arc};
 
 use evener_core::{
-    common::id::{ClusterId, ContextId, LogIndex, Position},
+    common::{ClusterId, ContextId, LogIndex, Position},
     erasure::compaction::{Compaction, Floor, first_position},
     state::State,
 };

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use evener_core::{common::id::LogIndex, erasure::compaction::Floors};
+use evener_core::{common::LogIndex, erasure::compaction::Floors};
 use parking_lot::Mutex;
 
 use super::READ_BYTES;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io};
 
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 use prefetch_index::prefetch_index;
 
 use crate::index::{

@@ -7,7 +7,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, Position},
+    common::{ContextId, LogIndex, Position},
     erasure::compaction::{Floors, first_position},
 };
 

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use evener_core::common::id::ContextId;
+use evener_core::common::ContextId;
 
 use super::source::Source;
 use crate::{

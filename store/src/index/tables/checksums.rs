@@ -3,7 +3,7 @@
 
 use std::io;
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use super::table::{Columns, Record, Table};
 use crate::index::{CompletePart, Index};

@@ -1,10 +1,7 @@
 //! Finds the entry, command and event of a position, with one short record per append, one per entry and none per
 //! event.
 
-use evener_core::common::{
-    id::{LogIndex, Position},
-    time::Timestamp,
-};
+use evener_core::common::{LogIndex, Position, Timestamp};
 
 use super::postings::{Ordinal, ordinal};
 

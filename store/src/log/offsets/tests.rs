@@ -1,6 +1,6 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use evener_core::common::id::{ContextId, Term};
+use evener_core::common::{ContextId, Term};
 
 use super::*;
 use crate::{

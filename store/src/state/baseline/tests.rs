@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evener_core::{command::Entry, common::time::Timestamp, erasure::compaction::SEALING};
+use evener_core::{command::Entry, common::Timestamp, erasure::compaction::SEALING};
 
 use super::*;
 use crate::{
@@ -82,7 +82,7 @@ fn the_formats_have_their_fixtures() {
         Baseline::decode(&(0..digits.len()).step_by(2).map(byte).collect::<Vec<_>>()).unwrap()
     };
     assert_eq!(decoded(include_str!("base-1.hex")), baseline);
-    baseline.state.deadlines.insert(evener_core::common::id::ProcessorId(1), 45_000);
+    baseline.state.deadlines.insert(evener_core::common::ProcessorId(1), 45_000);
     assert_eq!(decoded(include_str!("base-2.hex")), baseline);
     baseline.state.timers = samples::timers();
     assert_eq!(decoded(include_str!("base-3.hex")), baseline);

@@ -14,20 +14,11 @@ use evener_core::{
         Progress, RefusalReason, SequenceLease, TokenMove, canonical::samples::outcomes, reason::LimitReached,
     },
     common::{
-        hash,
-        id::{
-            ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, NodeId, ProcessorId, SegmentId,
-            SessionId,
-        },
-        limits::{LimitName, Limits},
+        ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, LimitName, Limits, NodeId, ProcessorId,
+        SegmentId, SessionId, hash,
     },
     effects::checkpoint::Restored,
-    events::{
-        append::Append,
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event},
-        tracking::Tracking,
-    },
+    events::{Criteria, Criterion, DataKind, Event, append::Append, tracking::Tracking},
     processor::{
         Definition, Handler, OnError, Start,
         dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Failure, Loan, Payload, SequenceKey},

@@ -4,13 +4,10 @@ use evener_core::{
     access::principal::Principal,
     command::{Announcement, Change, Command, Operate, Outcome, RefusalReason, WorkerChange, reason::Invalid},
     common::{
-        id::{
-            ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId,
-            Term,
-        },
-        time::Timestamp,
+        ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId,
+        Term, Timestamp,
     },
-    events::criteria::Criteria,
+    events::Criteria,
     processor::{
         blame::{Call, Crash, Hung, Trouble, Troubles},
         past::{FirstDeadLetters, Former, Past, Reached},

@@ -1,14 +1,11 @@
 //! Samples of [`Compaction`], with every field and every change.
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, NodeId, Position, ProcessorId},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, NodeId, Position, ProcessorId, Timestamp},
     erasure::compaction::{
         BaselineLocation, Compacted, Compaction, CompactionChange, Floor, Floors, Quote, Quoted, Step,
     },
-    events::event::DataKind,
+    events::DataKind,
     processor::dead_letter::Payload,
 };
 

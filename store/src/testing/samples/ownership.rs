@@ -1,7 +1,7 @@
 //! Samples of the ownership of the archive.
 
 use evener_core::{
-    common::id::{ContextId, LogIndex, NodeId, Term},
+    common::{ContextId, LogIndex, NodeId, Term},
     erasure::{
         ChunkCopies,
         ownership::{Examination, Fence, ObjectId, Ownership, OwnershipChange, Unrecorded},

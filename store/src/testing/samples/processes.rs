@@ -2,10 +2,7 @@
 
 use evener_core::{
     command::{Command, WorkerChange},
-    common::{
-        id::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId},
-        time::Timestamp,
-    },
+    common::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, Timestamp},
     erasure::{
         StorageChange, Target,
         live::{Found, LiveChange, LiveProcesses, Searched},

@@ -2,9 +2,9 @@
 
 use evener_core::{
     command::WorkerChange,
-    common::id::{Epoch, Generation, Position, ProcessorId},
+    common::{Epoch, Generation, Position, ProcessorId},
     effects::checkpoint::{Expected, Receipts, Repair, Retried},
-    events::criteria::Criteria,
+    events::Criteria,
     processor::{
         OnError,
         declaration::{Declared, Policy},

@@ -1,10 +1,7 @@
 //! Samples of erasure requests: their bounds and their audit.
 
 use evener_core::{
-    common::{
-        id::{ClusterId, ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ClusterId, ContextId, LogIndex, Position, Timestamp},
     erasure::{
         Erase, StorageChange, Target,
         requests::{ErasurePlan, Mark, MarkOrigin, Requests, RequestsChange, Selector},

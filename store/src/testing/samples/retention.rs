@@ -1,10 +1,7 @@
 //! The state and the changes of retention, with every field and variant.
 
 use evener_core::{
-    common::{
-        id::{ContextId, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, LogIndex, Position, Timestamp},
     erasure::retention::{Ages, Confirmation, Mark, Reader, Retention, RetentionChange, TimeReset, TimeResets},
 };
 

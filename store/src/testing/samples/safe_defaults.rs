@@ -2,13 +2,10 @@
 
 use evener_core::{
     command::{Change, Command, Mark, Operate, Preview},
-    common::{
-        id::{ContextId, FeatureLevel, LogIndex, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, FeatureLevel, LogIndex, Position, Timestamp},
     events::{
+        Criteria,
         append::Append,
-        criteria::Criteria,
         timer::{
             Effect, Guard, Record,
             renames::{Rename, Renames},

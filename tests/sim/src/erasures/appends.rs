@@ -4,9 +4,9 @@ use evener_cluster::{Cluster, ErrorReason};
 use evener_core::{
     erasure::snapshot_tag,
     events::{
+        DataKind, Event,
         append::{Refusal, Request},
         context,
-        event::{DataKind, Event},
     },
 };
 

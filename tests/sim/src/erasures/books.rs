@@ -2,7 +2,7 @@
 
 use evener_cluster::Selector;
 use evener_core::{
-    common::id::{Position, Revision},
+    common::{Position, Revision},
     erasure::{requests::TakenAt, snapshot_tag},
     events::context,
 };

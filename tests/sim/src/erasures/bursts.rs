@@ -7,7 +7,7 @@ use evener::{
     internal::audit_erasures,
 };
 use evener_cluster::Cluster;
-use evener_core::{common::id::ContextId, erasure::Stage};
+use evener_core::{common::ContextId, erasure::Stage};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 

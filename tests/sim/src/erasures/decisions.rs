@@ -6,13 +6,12 @@ use evener::{
 };
 use evener_cluster::{Class, Cluster, ErrorReason, Selector};
 use evener_core::{
-    common::id::Position,
+    common::Position,
     erasure::{Erase, StorageChange},
     events::{
+        Event, ReadVersion,
         append::{Expect, Expected as At, Request},
         context,
-        event::Event,
-        read_version::ReadVersion,
     },
 };
 use evener_store::events::{Query, Stored};

@@ -8,7 +8,7 @@ use evener_cluster::{
     sim_wire::{Settings, SimNet},
 };
 use evener_core::{
-    common::{id::LogIndex, time::Timestamp},
+    common::{LogIndex, Timestamp},
     erasure::{Erase, StorageChange, Target},
 };
 use evener_store::archive::MemoryBucket;

@@ -7,7 +7,7 @@ use std::sync::{
 };
 
 use evener::internal::{AnyReply, AnyRequest, Engine, Pending, Service, backup::on_disks};
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::{
     disk::{DiskImage, MemoryDisk},
     format::{

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::events::{
+    DataKind, Event,
     append::{Appended, Request},
-    event::{DataKind, Event},
 };
 use tokio::{task::JoinHandle, time::sleep};
 

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_cluster::{Config, Role};
-use evener_core::common::id::{LogIndex, NodeId};
+use evener_core::common::{LogIndex, NodeId};
 use evener_store::{disk::DiskImage, metadata::lost_tail::LostTail};
 use tokio::time::{sleep, timeout};
 

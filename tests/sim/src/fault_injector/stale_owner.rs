@@ -9,8 +9,8 @@ use evener_core::{
         Advance, Change, Command, DeadLetterMove, Emit, HandOver, Handled, Operate, Outcome, Progress, RefusalReason,
         SequenceLease, TokenMove,
     },
-    common::id::{Epoch, NodeId, SegmentId},
-    events::{append::Append, event::Event},
+    common::{Epoch, NodeId, SegmentId},
+    events::{Event, append::Append},
     state::State,
 };
 use tokio::time::{sleep, timeout};

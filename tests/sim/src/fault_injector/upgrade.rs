@@ -3,7 +3,7 @@
 
 use std::{iter, sync::Arc, time::Duration};
 
-use evener_core::common::id::FeatureLevel;
+use evener_core::common::FeatureLevel;
 use evener_store::encoding::payload::decode_entry;
 
 use super::FaultInjector;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::{common::id::NodeId, processor::version::Role, state::State};
+use evener_core::{common::NodeId, processor::version::Role, state::State};
 
 use super::Violation;
 
@@ -48,11 +48,8 @@ mod tests {
     use evener_core::{
         backoff::Backoff,
         claim::{Claim, Pin},
-        common::{
-            id::{ContextId, Epoch, Generation, LogIndex, Position, ProcessorId, SessionId},
-            time::Timestamp,
-        },
-        events::criteria::Criteria,
+        common::{ContextId, Epoch, Generation, LogIndex, Position, ProcessorId, SessionId, Timestamp},
+        events::Criteria,
         membership::session::Session,
         processor::{Definition, Handler, OnError, Processor, SegmentRecord, Start, sequence::Sequencing},
         segment::{Segment, token::Token},

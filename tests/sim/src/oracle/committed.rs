@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::Frame;
 
 use super::Violation;

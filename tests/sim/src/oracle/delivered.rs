@@ -54,7 +54,7 @@ pub fn check(history: &History, log: &[LogEvent], processor: &str, sequencing: &
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::Epoch;
+    use evener_core::common::Epoch;
 
     use super::*;
     use crate::oracle::samples::{Sample, handling_during as at};

@@ -4,10 +4,7 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    common::{
-        hash,
-        id::{Epoch, Position},
-    },
+    common::{Epoch, Position, hash},
     processor::sequence::Sequencing,
     segment::Segment,
 };

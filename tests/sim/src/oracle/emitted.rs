@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    common::id::Position,
-    events::event::{DataKind, Event},
+    common::Position,
+    events::{DataKind, Event},
 };
 
 use super::{LogEvent, Violation};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use evener_core::events::event::Event;
+use evener_core::events::Event;
 use uuid::Uuid;
 
 use super::{LogEvent, Violation};

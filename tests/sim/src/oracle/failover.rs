@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evener_core::common::id::SessionId;
+use evener_core::common::SessionId;
 
 use super::Violation;
 

@@ -7,7 +7,7 @@ use std::{
     ops::Range,
 };
 
-use evener_core::{common::id::Position, processor::sequence::Sequencing};
+use evener_core::{common::Position, processor::sequence::Sequencing};
 
 use super::{Handling, History, LogEvent, Violation};
 
@@ -59,7 +59,7 @@ fn check_pass<'h>(
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::Generation;
+    use evener_core::common::Generation;
 
     use super::*;
     use crate::oracle::{

@@ -3,7 +3,7 @@
 use std::{ops::Range, time::Duration};
 
 use evener_core::{
-    common::id::{Epoch, Generation, NodeId, Position, SegmentId},
+    common::{Epoch, Generation, NodeId, Position, SegmentId},
     events::append::{Appended, Refusal, Request},
 };
 

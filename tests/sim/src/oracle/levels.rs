@@ -1,6 +1,6 @@
 //! A member gets no command above the feature level of its build, at which it would stop.
 
-use evener_core::{command::Command, common::id::FeatureLevel};
+use evener_core::{command::Command, common::FeatureLevel};
 
 use super::Violation;
 

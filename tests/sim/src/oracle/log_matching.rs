@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::common::id::{LogIndex, Term};
+use evener_core::common::{LogIndex, Term};
 use evener_store::Frame;
 
 use super::Violation;

@@ -29,7 +29,7 @@ pub fn check(history: &History, log: &[LogEvent], processor: &str) -> Vec<Violat
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::{Epoch, Position};
+    use evener_core::common::{Epoch, Position};
 
     use super::*;
     use crate::oracle::{

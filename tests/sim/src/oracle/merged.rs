@@ -26,7 +26,7 @@ pub fn check(merged: &[LogEvent], [one, other]: [&[LogEvent]; 2]) -> Vec<Violati
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::Position;
+    use evener_core::common::Position;
 
     use super::*;
     use crate::oracle::samples::event;

@@ -5,8 +5,8 @@
 use std::fmt;
 
 use evener_core::{
-    common::id::{Position, Revision},
-    events::event::Event,
+    common::{Position, Revision},
+    events::Event,
 };
 
 pub mod balanced;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use evener_core::{
-    common::id::{Position, Revision},
+    common::{Position, Revision},
     events::append::{Condition, Expect, Expected, Refusal},
 };
 
@@ -169,7 +169,7 @@ fn reads(history: &History, log: &[LogEvent]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::events::criteria::{Criteria, Criterion};
+    use evener_core::events::{Criteria, Criterion};
 
     use super::*;
     use crate::oracle::samples::{Sample, stored};

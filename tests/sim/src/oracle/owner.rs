@@ -40,7 +40,7 @@ pub fn check_epochs(state: &State) -> Option<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::{Epoch, NodeId};
+    use evener_core::common::{Epoch, NodeId};
 
     use super::*;
     use crate::oracle::{Handling, samples};

@@ -71,7 +71,7 @@ fn end_of_batch(history: &History, handling: &Handling) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::id::{Epoch, NodeId};
+    use evener_core::common::{Epoch, NodeId};
 
     use super::*;
     use crate::oracle::samples::handling_during;

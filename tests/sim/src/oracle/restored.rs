@@ -1,7 +1,7 @@
 //! P1 for backups: a restored context is a prefix of the original one. It ends where the backup says, and has
 //! everything that was acknowledged before the backup began.
 
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 
 use super::{LogEvent, Violation};
 

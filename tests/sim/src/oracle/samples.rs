@@ -3,10 +3,10 @@
 use std::{ops::Range, time::Duration};
 
 use evener_core::{
-    common::id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, Revision, SegmentId, Term},
+    common::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, Revision, SegmentId, Term},
     events::{
+        Event,
         append::{Appended, Request},
-        event::Event,
     },
 };
 use evener_store::{Frame, FrameKind};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 
 use super::Violation;
 

@@ -40,7 +40,7 @@ pub const fn violation(what: String) -> Violation {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::{common::id::Position, events::event::Event};
+    use evener_core::{common::Position, events::Event};
 
     use super::*;
 

@@ -4,10 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use evener_cluster::{Cluster, Config, Error, TimerSelection};
 use evener_core::{
-    common::id::{ContextId, FeatureLevel},
+    common::{ContextId, FeatureLevel},
     events::{
-        context,
-        criteria::Criteria,
+        Criteria, context,
         timer::transfer::{Status, Transferred},
     },
 };

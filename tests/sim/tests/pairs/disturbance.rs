@@ -10,7 +10,7 @@ use evener::{
 };
 use evener_cluster::restore::NewCluster;
 use evener_core::{
-    common::id::{ClusterId, Incarnation},
+    common::{ClusterId, Incarnation},
     events::context,
 };
 use evener_store::disk::{DiskImage, MemoryDisk};
@@ -141,7 +141,7 @@ impl Run<'_> {
                 kind,
                 source,
                 data,
-                data_kind: evener_core::events::event::DataKind::Json,
+                data_kind: evener_core::events::DataKind::Json,
                 ..RawEvent::default()
             };
             node.context(FILLER).append_raw([event]).await?;

@@ -7,7 +7,7 @@ use evener::{
     Aggregate, Criteria, Criterion, DecisionError, Emit, Erased, Event, Node, Position, Process, Processor, RawEvent,
     Result, Revision, Snapshots, Timed, Timer, cloudevent, event::Stored, handler::encode, stores::EventStore,
 };
-use evener_core::common::id::ContextId;
+use evener_core::common::ContextId;
 use evener_sim::machine::EPOCH;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

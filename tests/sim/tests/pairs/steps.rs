@@ -8,8 +8,8 @@ use evener::{
     node,
 };
 use evener_core::{
-    common::id::{ComponentId, SegmentId},
-    events::event::DataKind,
+    common::{ComponentId, SegmentId},
+    events::DataKind,
     processor::{
         DefinitionEdit,
         dead_letter::{DeadLetterEdit, Payload, SequenceKey},

@@ -3,7 +3,7 @@
 use evener_core::{
     backoff::Backoff,
     command::{Advance, DeadLetterMove, Progress},
-    common::id::{Epoch, SegmentId},
+    common::{Epoch, SegmentId},
     erasure::loss::LossChange,
     processor::{Definition, Handler, OnError, Start, dead_letter::Failure, sequence::Sequencing},
 };

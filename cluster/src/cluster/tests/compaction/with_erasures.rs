@@ -1,6 +1,6 @@
 //! Where dropped stubs meet deleted contexts, repeated erasures, disk snapshots and restores into an archive.
 
-use evener_core::{common::id::ClusterId, events::context};
+use evener_core::{common::ClusterId, events::context};
 use evener_store::{disk::Space, rebuild::heads::Search};
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use evener_core::{
     command::{Emit, Handled, Outcome, RefusalReason},
-    common::id::{Epoch, ProcessorId, SegmentId, SessionId},
+    common::{Epoch, ProcessorId, SegmentId, SessionId},
     events::{
         context,
         timer::{Due, NewTimer, Seen, TimerChange},

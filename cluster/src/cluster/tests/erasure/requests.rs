@@ -2,7 +2,7 @@
 
 use evener_core::{
     command::{Change, Operate},
-    common::id::Revision,
+    common::Revision,
     erasure::{
         requests::{Mark, TakenAt},
         snapshot_context, snapshot_tag,

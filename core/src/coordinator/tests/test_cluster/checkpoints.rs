@@ -12,10 +12,7 @@ use uuid::Uuid;
 use super::{Faults, TestCluster, TestWorker};
 use crate::{
     command::{Command, Outcome},
-    common::{
-        id::{ClusterId, Epoch, NodeId, Position},
-        limits::Limits,
-    },
+    common::{ClusterId, Epoch, Limits, NodeId, Position},
     coordinator::{Hook, Input, WorkerId, tests::database::Write},
     effects::checkpoint::{Changes, Checkpoint, ClaimError, NextChange, Record, Row, Save, SourceLog, survey},
     processor::{

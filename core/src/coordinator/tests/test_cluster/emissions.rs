@@ -7,14 +7,11 @@ use uuid::Uuid;
 use super::{TestCluster, name_under};
 use crate::{
     command::{Advance, Command, Emission, Emit, Entry, Outcome, RefusalReason, Stale},
-    common::{
-        id::{ComponentId, ContextId, LogIndex, NodeId, Position},
-        time::Timestamp,
-    },
+    common::{ComponentId, ContextId, LogIndex, NodeId, Position, Timestamp},
     coordinator::Input,
     events::{
+        Event,
         append::{Append, Appended},
-        event::Event,
     },
 };
 

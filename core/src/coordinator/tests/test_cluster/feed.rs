@@ -7,7 +7,7 @@ use std::{
 
 use super::TestCluster;
 use crate::{
-    common::id::{NodeId, Position},
+    common::{NodeId, Position},
     coordinator::{Input, WorkerId},
     processor::{
         dead_letter::{Found, SequenceKey},

@@ -5,7 +5,7 @@ use std::{string::ToString, vec::Vec};
 use super::{BATCH, Call, TestCluster, TestWorker, checkpoints::Event, emissions::emitted_for};
 use crate::{
     command::SequenceLease,
-    common::id::{ComponentId, NodeId, Position},
+    common::{ComponentId, NodeId, Position},
     coordinator::{WorkerId, tests::database::Write},
     processor::{dead_letter::SequenceKey, sequence::Sequencing},
     segment::Segment,

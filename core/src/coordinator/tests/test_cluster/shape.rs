@@ -5,7 +5,7 @@ use std::vec::Vec;
 use super::TestCluster;
 use crate::{
     claim::Claim,
-    common::id::{LogIndex, NodeId, ProcessorId, SegmentId},
+    common::{LogIndex, NodeId, ProcessorId, SegmentId},
     processor::{SegmentRecord, Stall},
     segment::{Segment, token::Token},
 };

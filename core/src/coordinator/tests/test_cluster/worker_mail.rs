@@ -4,7 +4,7 @@ use std::vec;
 
 use super::{BATCH, Run, TestCluster, handlers::Tried};
 use crate::{
-    common::{id::NodeId, time::Moment},
+    common::{Moment, NodeId},
     coordinator::{Input, WorkerId},
     segment_worker,
 };

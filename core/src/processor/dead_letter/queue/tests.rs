@@ -7,7 +7,7 @@ use std::{
 use proptest::prelude::*;
 
 use super::*;
-use crate::events::event::DataKind;
+use crate::events::DataKind;
 
 /// A change of dead letters.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::{DeadLetter, DeadLetterQueue};
-use crate::common::id::Position;
+use crate::common::Position;
 
 /// From so many parts on, the dead letters of one part may be replays and others. Otherwise a new part begins wherever
 /// that changes.

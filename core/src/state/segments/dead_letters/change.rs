@@ -7,7 +7,7 @@ use crate::{
         DeadLetterChange, Outcome, Selection,
         reason::{Invalid, NotFound},
     },
-    common::id::{FeatureLevel, LogIndex, Position, ProcessorId},
+    common::{FeatureLevel, LogIndex, Position, ProcessorId},
     processor::{
         dead_letter::{SequenceKey, SetAside},
         replay::Span,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    common::id::{FeatureLevel, Term},
+    common::{FeatureLevel, Term},
     erasure::ownership::{DELETED_KEPT, Dispute, Examination, FENCES_KEPT, Fence, Markers, ObjectId, OwnershipChange},
 };
 
@@ -114,8 +114,8 @@ fn p1_a_directory_that_is_newer_than_the_uploads_of_an_earlier_release_may_be_a_
     for proof in [OwnershipChange::Adopt(1), OwnershipChange::Fence(Fence { number: 1, nonce: 1 }, Term(1))] {
         let log = &mut guarded();
         let copies = |log: &Log| {
-            let recorded = |_| Some(crate::common::time::Timestamp(10));
-            [9, 11].map(|created| log.state.may_be_older_copy(crate::common::time::Timestamp(created), recorded))
+            let recorded = |_| Some(crate::common::Timestamp(10));
+            [9, 11].map(|created| log.state.may_be_older_copy(crate::common::Timestamp(created), recorded))
         };
         assert_eq!(copies(log), [false, false], "nothing is archived");
         let upload = announce(log, LogIndex(0), 1);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evener_core::common::limits::Limits;
+use evener_core::common::Limits;
 use serde::{Deserialize, Serialize};
 
 use super::{Member, Unowned};

@@ -2,7 +2,7 @@
 //! that it expects, and so that no entry is applied late because many dead letters are compared.
 
 use evener_core::{
-    common::id::{ClusterId, Epoch, Position, ProcessorId},
+    common::{ClusterId, Epoch, Position, ProcessorId},
     effects::checkpoint::{Expected, Receipts, Restored, SourceLog},
     processor::{Processor, replay::ResetTo},
     state::State,

@@ -10,7 +10,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{Epoch, Position, ProcessorId},
+    common::{Epoch, Position, ProcessorId},
     effects::checkpoint::{
         CONFLICTS_TIME_MAX, Changes, Checkpoint, ClaimError, Doubt, Save, compare, lacks_rows, survey,
     },

@@ -1,7 +1,7 @@
 //! The version and the columns of the tables of checkpoints.
 
 use evener_core::{
-    common::id::{ClusterId, Epoch, Position},
+    common::{ClusterId, Epoch, Position},
     effects::checkpoint::{Record, Row},
     segment::Segment,
 };

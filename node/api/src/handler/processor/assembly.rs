@@ -4,7 +4,7 @@ use std::{mem::take, sync::Arc};
 
 use evener_core::{
     command::DEADLINES,
-    events::criteria::{Criteria, Criterion},
+    events::{Criteria, Criterion},
     processor::{
         OnError,
         sequence::{Sequencing, component},
@@ -260,7 +260,7 @@ impl<S> Processor<S> {
 
     /// Sets the context by its id. Unlike [`context`](Self::context), it does not create a missing one.
     #[doc(hidden)]
-    pub fn in_context(mut self, context: evener_core::common::id::ContextId) -> Self {
+    pub fn in_context(mut self, context: evener_core::common::ContextId) -> Self {
         self.definition.context = context;
         self.options.contexts.clear();
         self

@@ -1,6 +1,6 @@
 //! Runs against runners that record their calls.
 
-use evener_core::common::id::{Position, SegmentId};
+use evener_core::common::{Position, SegmentId};
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 

@@ -3,7 +3,7 @@
 //! It accepts only events that are valid and stored as they are. All others are left to the complete decoder, which
 //! normalizes them or describes their errors.
 
-use evener_core::events::event::{DataKind, GivenId};
+use evener_core::events::{DataKind, GivenId};
 use prost::encoding::decode_varint;
 
 use crate::{api::BorrowedEvent, cloudevent};
@@ -43,7 +43,7 @@ pub(crate) fn event(mut message: &[u8]) -> Option<BorrowedEvent<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::events::event::EventContent;
+    use evener_core::events::EventContent;
     use proptest::{collection::vec, prelude::*, sample::select};
     use prost::encoding::{WireType, encode_key, encode_varint};
 

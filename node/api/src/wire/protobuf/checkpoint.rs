@@ -2,10 +2,7 @@
 //! database.
 
 use evener_core::{
-    common::{
-        hash,
-        id::{ClusterId, Epoch, Position},
-    },
+    common::{ClusterId, Epoch, Position, hash},
     effects::checkpoint::{Changes, NextChange, Record, Row, Save},
     segment::Segment,
 };

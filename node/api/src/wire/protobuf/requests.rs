@@ -2,12 +2,10 @@
 
 use bytes::Bytes;
 use evener_core::{
-    common::id::ContextId,
+    common::ContextId,
     events::{
+        Criteria, DataKind, Event, ReadVersion,
         append::{Expected, Request},
-        criteria::Criteria,
-        event::{DataKind, Event},
-        read_version::ReadVersion,
     },
 };
 use prost::{
@@ -172,13 +170,10 @@ fn put_head(field: u8, len: usize, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use evener_core::{
-        common::{
-            id::{Position, Revision},
-            time::Timestamp,
-        },
+        common::{Position, Revision, Timestamp},
         events::{
+            Criterion,
             append::{Condition, Expect},
-            criteria::Criterion,
             tracking::Tracking,
         },
     };

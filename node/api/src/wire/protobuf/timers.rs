@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_core::{
-    common::{id::Revision, time::Timestamp},
+    common::{Revision, Timestamp},
     events::{
         append::{Expect, Expected},
         timer::{Due, NewTimer, Recurrence, TimerChange},

@@ -3,15 +3,11 @@
 use std::{borrow::Cow, mem};
 
 use evener_core::{
-    common::{
-        id::{ContextId, Position, Revision},
-        time::Timestamp,
-    },
+    common::{ContextId, Position, Revision, Timestamp},
     events::{
+        Criteria, Criterion, DataKind, Event, EventContent,
         append::{self, Appended, Expect, Expected},
         context,
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event, EventContent},
         tracking::Tracking,
     },
 };
@@ -40,7 +36,7 @@ pub fn context(name: &str) -> ContextId {
 }
 
 /// Parses the read version of a decision.
-pub fn read_version(text: Option<&str>) -> Result<Option<evener_core::events::read_version::ReadVersion>, ApiError> {
+pub fn read_version(text: Option<&str>) -> Result<Option<evener_core::events::ReadVersion>, ApiError> {
     text.map(str::parse).transpose().map_err(|why| ApiError::new(&codes::BAD_BODY, why))
 }
 

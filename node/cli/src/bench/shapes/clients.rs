@@ -11,9 +11,8 @@ use evener::{
     internal::ReadEvents,
 };
 use evener_core::events::{
+    DataKind, ReadVersion,
     append::{Expect, Expected, Request},
-    event::DataKind,
-    read_version::ReadVersion,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;

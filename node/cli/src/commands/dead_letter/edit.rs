@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use evener_core::{
-    events::event::DataKind,
+    events::DataKind,
     processor::dead_letter::{Payload, SequenceKey},
 };
 

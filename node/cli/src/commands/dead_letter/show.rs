@@ -1,6 +1,6 @@
 //! `evener dead-letter show`: a sequence that is set aside, with its events and the cause of the failure.
 
-use evener_core::common::id::{ContextId, Position};
+use evener_core::common::{ContextId, Position};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::events::event::Event;
+use evener_core::events::Event;
 
 use super::entry::{Entry, Fingerprint};
 use evener::{

@@ -3,8 +3,8 @@
 use std::{collections::HashMap, time::Duration};
 
 use evener_core::{
-    common::{id::ContextId, limits::Limits, name},
-    events::{context, event::EventContent},
+    common::{ContextId, Limits, name},
+    events::{EventContent, context},
 };
 use uuid::Uuid;
 

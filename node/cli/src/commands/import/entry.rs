@@ -3,7 +3,7 @@
 //! The log compares bytes. A file that a tool has written again has other bytes for the same values, so the import
 //! compares the values.
 
-use evener_core::events::event::{DataKind, Event, EventContent};
+use evener_core::events::{DataKind, Event, EventContent};
 use jiff::Timestamp;
 use uuid::Uuid;
 

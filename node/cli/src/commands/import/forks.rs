@@ -4,7 +4,7 @@
 //! it. If the last stored row of this file has another successor in the log, the rows so far may be those of another
 //! file, and counting them as already present would lose them.
 
-use evener_core::events::event::Event;
+use evener_core::events::Event;
 use uuid::Uuid;
 
 use super::{entry::Entry, mapping::derived_id, record::Record};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use evener_core::events::event::{DataKind, Event};
+use evener_core::events::{DataKind, Event};
 use uuid::Uuid;
 
 use super::{

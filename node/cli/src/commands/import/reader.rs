@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::events::event::Event;
+use evener_core::events::Event;
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{

@@ -1,6 +1,6 @@
 //! The events of other event stores, as JSON.
 
-use evener_core::events::event::Event;
+use evener_core::events::Event;
 
 use super::{
     axon,

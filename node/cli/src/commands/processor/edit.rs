@@ -1,7 +1,7 @@
 //! `evener processor edit`
 
 use clap::Args;
-use evener_core::{events::criteria::Criteria, processor::OnError};
+use evener_core::{events::Criteria, processor::OnError};
 
 use super::create::{headers, on_error};
 use crate::commands::args::{ChangeArgs, name, number_from_1};

@@ -1,7 +1,7 @@
 //! Whether an edit of the criteria has removed events that a repair needs.
 
 use evener_api::internal::checkpoint::LogView;
-use evener_core::{common::id::Position, effects::checkpoint::Repair, segment::Segment};
+use evener_core::{common::Position, effects::checkpoint::Repair, segment::Segment};
 use evener_store::{
     Stored,
     events::{BLOCK_BYTES_MAX, EventReader, Query, ReadError},

@@ -1,7 +1,7 @@
 //! Whether retention has erased events that a repair needs.
 
 use evener_api::internal::checkpoint::LogView;
-use evener_core::{common::id::Position, effects::checkpoint::Repair};
+use evener_core::{common::Position, effects::checkpoint::Repair};
 use evener_store::events::{BLOCK_BYTES_MAX, EventReader, Query, ReadError};
 
 use super::NodeServices;

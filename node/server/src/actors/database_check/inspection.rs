@@ -8,7 +8,7 @@ use evener_api::internal::{
 };
 use evener_core::{
     command::{Command, Outcome, WorkerChange},
-    common::id::{Epoch, Position, ProcessorId},
+    common::{Epoch, Position, ProcessorId},
     effects::checkpoint::{Changes, ClaimError, Doubt, Receipts, Repair, Row, Shortfall, compare, undecided},
     segment::Segment,
 };

@@ -11,7 +11,7 @@ use std::{collections::VecDeque, future::pending, sync::Arc, time::Duration};
 
 use evener_api::internal::{Blocker, Checked, Found, SharedDatabase};
 use evener_core::{
-    common::id::{Epoch, ProcessorId, SegmentId},
+    common::{Epoch, ProcessorId, SegmentId},
     coordinator::{Input, ProcessorView},
     processor::Handler,
     segment::Segment,

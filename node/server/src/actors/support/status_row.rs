@@ -1,7 +1,7 @@
 //! An actor's row on the status board: published when it changes, removed when the actor stops.
 
 use evener_api::internal::Blocker;
-use evener_core::common::time::Timestamp;
+use evener_core::common::Timestamp;
 
 use crate::status::{ActorStatus, LocalStall, StatusBoard};
 

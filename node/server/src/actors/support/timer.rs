@@ -1,6 +1,6 @@
 //! The timer of an actor: it fires at the earliest requested moment.
 
-use evener_core::common::time::Moment;
+use evener_core::common::Moment;
 use tokio::task::JoinHandle;
 
 /// The requested wake-up moment, and the task that wakes the actor.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use evener_cluster::Watcher;
 use evener_core::{
-    common::id::{Position, ProcessorId},
+    common::{Position, ProcessorId},
     delivery::interest::Interest,
     processor::Definition,
 };

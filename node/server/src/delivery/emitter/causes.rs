@@ -2,12 +2,8 @@
 
 use evener_core::{
     command::Output,
-    common::limits::Limits,
-    events::{
-        causation,
-        event::{Event, EventContent},
-        timer,
-    },
+    common::Limits,
+    events::{Event, EventContent, causation, timer},
 };
 
 /// Returns the id of an event as its readers see it.

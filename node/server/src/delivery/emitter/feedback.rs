@@ -2,7 +2,7 @@
 
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
-    common::id::Position,
+    common::Position,
     effects::{
         feedback::{Chain, Repetition},
         process::EmitOrigin,

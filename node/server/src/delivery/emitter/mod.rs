@@ -15,15 +15,12 @@ use std::{sync::Arc, time::Duration};
 use evener_api::internal::{DeadLetterHost, Emitted, Host, NextDeadLetter, OwnStream, OwnStreams, TimerSink, fault_of};
 use evener_core::{
     command::{Output, SequenceLease},
-    common::{
-        id::{ContextId, Position, ProcessorId, SessionId},
-        limits::Limits,
-    },
+    common::{ContextId, Limits, Position, ProcessorId, SessionId},
     delivery::unstored,
     events::{
+        Event,
         append::{self, History, Request},
         causation::PROCESSOR_SOURCE,
-        event::Event,
     },
     processor::{dead_letter::SequenceKey, version::split},
     segment_worker::Fault,
@@ -61,13 +58,13 @@ pub(crate) struct HandlingNode {
     pub first_mark: u64,
     /// The name of the component, if the processor has several.
     pub component: String,
-    pub component_id: evener_core::common::id::ComponentId,
+    pub component_id: evener_core::common::ComponentId,
     pub context: ContextId,
     pub runner: Arc<dyn Runner>,
     pub metrics: HandlerMetrics,
     pub tally: Arc<Tally>,
     /// The latest round of erasures before the calls.
-    pub round: evener_core::common::id::LogIndex,
+    pub round: evener_core::common::LogIndex,
     /// The session in which the events were assigned to this node.
     pub session: Option<SessionId>,
     /// Collects the events that fail in a run, which the segment worker's status may quote.
@@ -333,7 +330,7 @@ pub(crate) fn cause_id(context: ContextId, handled: &Event) -> uuid::Uuid {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::time::Timestamp;
+    use evener_core::common::Timestamp;
 
     use super::*;
     use crate::event::Stored;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::OwnStreams;
 use evener_core::{
-    common::id::{Epoch, SegmentId},
+    common::{Epoch, SegmentId},
     delivery::unstored,
     effects::process,
     processor::{sequence::Sequencing, version::split},

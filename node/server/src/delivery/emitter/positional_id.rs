@@ -8,10 +8,10 @@
 //! | positional, in other contexts | `processor/version/component/CONTEXT/POSITION/ID/number` |
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        Event, EventContent,
         causation::{CAUSATION, CORRELATION},
-        event::{Event, EventContent},
     },
 };
 use uuid::Uuid;

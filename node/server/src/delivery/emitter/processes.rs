@@ -9,10 +9,10 @@ use evener_api::internal::OwnStream;
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::{Command, Output},
-    common::id::Position,
+    common::Position,
     effects::process::{self, END_TYPE, EmitOrigin},
     erasure::StorageChange,
-    events::{event::Event, timer::Seen},
+    events::{Event, timer::Seen},
     processor::version::{AddedPhase, split},
     state::State,
 };

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
     command::{Emission, Handled, Output},
-    common::id::{ContextId, LogIndex, Position, ProcessorId},
+    common::{ContextId, LogIndex, Position, ProcessorId},
     effects::process::EmitOrigin,
     events::{
-        event::Event,
+        Event,
         timer::{Pending, transfer},
     },
     processor::version::split,

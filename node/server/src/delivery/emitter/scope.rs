@@ -2,7 +2,7 @@
 
 use evener_core::{
     effects::process::{EmitOrigin, Scope},
-    events::{event::Event, timer::TimerChange},
+    events::{Event, timer::TimerChange},
     state::State,
 };
 use evener_store::events::{

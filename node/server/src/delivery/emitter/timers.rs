@@ -3,13 +3,10 @@
 use evener_api::internal::timers::{check_event, check_key};
 use evener_cluster::first_due;
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        limits::Limits,
-    },
+    common::{ContextId, Limits, Position},
     effects::process::EmitOrigin,
     events::{
-        event::Event,
+        Event,
         timer::{self, Due, TimerChange},
     },
     processor::version::split,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     command::DeadLetterMove,
-    common::{id::Position, time::Moment},
+    common::{Moment, Position},
     processor::{OnError, dead_letter::Failure},
     segment_worker::{Report, Settings},
 };
@@ -157,7 +157,7 @@ mod tests {
     use evener_core::{
         backoff::Backoff,
         command::SequenceLease,
-        common::id::{ComponentId, Epoch, SegmentId},
+        common::{ComponentId, Epoch, SegmentId},
         processor::dead_letter::SequenceKey,
     };
 

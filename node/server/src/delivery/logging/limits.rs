@@ -1,7 +1,7 @@
 //! Logs once each time the number of a processor's set-aside sequences nears its limit, reaches it, or drops below it.
 
 use evener_core::{
-    common::limits::LimitName,
+    common::LimitName,
     processor::{LimitUsage, UsageLevel},
 };
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evener_core::{
     command::DeadLetterMove,
-    common::time::Moment,
+    common::Moment,
     processor::OnError,
     segment_worker::{Report, Settings},
 };
@@ -92,7 +92,7 @@ fn skipped(on_error: OnError, dead_letter: &DeadLetterMove, handler_cause: &str)
 mod tests {
     use evener_core::{
         backoff::Backoff,
-        common::id::{ComponentId, Epoch, Position, SegmentId},
+        common::{ComponentId, Epoch, Position, SegmentId},
         processor::dead_letter::{Failure, SequenceKey},
     };
 

@@ -6,7 +6,7 @@ use evener_api::internal::Answer;
 use evener_core::{
     access::{AccessChange, AccessToken, Grant, Sha256},
     command::{Command, Outcome, RefusalReason},
-    common::{name, time::Timestamp},
+    common::{Timestamp, name},
 };
 
 use crate::{

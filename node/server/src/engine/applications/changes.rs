@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use evener_core::common::id::SegmentId;
+use evener_core::common::SegmentId;
 
 use super::{orders, readers::forget, status};
 use crate::{

@@ -1,7 +1,7 @@
 //! Finds the [host](evener_core::membership::host) among the nodes that have a session and are not draining.
 
 use evener_core::{
-    common::id::{NodeId, SessionId},
+    common::{NodeId, SessionId},
     membership::host::{self, HostStatus},
 };
 use futures::future::join_all;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_core::{common::id::ContextId, membership::voters::may_lose, state::Goal};
+use evener_core::{common::ContextId, membership::voters::may_lose, state::Goal};
 use futures::{FutureExt, future::join_all};
 use tokio::time::timeout;
 

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use evener_core::common::id::NodeId;
+use evener_core::common::NodeId;
 use futures::future::join_all;
 use tokio::{
     sync::watch,

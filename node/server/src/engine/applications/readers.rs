@@ -7,7 +7,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     erasure::{
         StorageChange,
         retention::{READERS_MAX, Reader, RetentionChange},

@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::{
-        id::{ContextId, NodeId, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, NodeId, Position, Timestamp},
     events::context,
 };
 use serde_json::json;

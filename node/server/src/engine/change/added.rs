@@ -4,11 +4,8 @@ use std::{collections::BTreeMap, ops::Range};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::{
-        id::{ContextId, Position, ProcessorId},
-        plural::some,
-    },
-    events::criteria::Criteria,
+    common::{ContextId, Position, ProcessorId, plural::some},
+    events::Criteria,
     processor::{DefinitionEdit, past::Former},
     state::State,
 };

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::{command::Selection, common::id::Position, processor::dead_letter::SequenceKey, state::State};
+use evener_core::{command::Selection, common::Position, processor::dead_letter::SequenceKey, state::State};
 
 use super::Done;
 use crate::{

@@ -2,7 +2,7 @@
 
 use evener_core::{
     command::{Change, Command, DeadLetterChange, Mark, Operate, Preview},
-    common::{id::FeatureLevel, plural::some},
+    common::{FeatureLevel, plural::some},
     state::State,
 };
 use uuid::Uuid;

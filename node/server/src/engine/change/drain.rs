@@ -4,7 +4,7 @@ use evener_api::internal::{Answer, Verb};
 use evener_core::{
     access::principal::Principal,
     command::{Change, Command, Operate, Outcome},
-    common::id::NodeId,
+    common::NodeId,
     state::State,
 };
 use uuid::Uuid;

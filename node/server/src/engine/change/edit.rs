@@ -2,8 +2,8 @@
 
 use evener_core::{
     command::{self, Preview},
-    common::id::FeatureLevel,
-    events::event::{DataKind, Event},
+    common::FeatureLevel,
+    events::{DataKind, Event},
     processor::{
         CannotKeep, Definition, DefinitionEdit, InvalidDefinition, Kept,
         dead_letter::{DeadLetterEdit, Payload},

@@ -3,7 +3,7 @@
 
 use evener_core::{
     command::{Command, WorkerChange},
-    common::id::ContextId,
+    common::ContextId,
     events::context,
     processor::{Definition, version::split},
     state::State,

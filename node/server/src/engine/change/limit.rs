@@ -2,10 +2,7 @@
 
 use evener_core::{
     command::{self, Preview},
-    common::{
-        id::FeatureLevel,
-        limits::{LimitName, Limits},
-    },
+    common::{FeatureLevel, LimitName, Limits},
 };
 
 use super::{Done, perform};

@@ -2,10 +2,7 @@
 
 use evener_core::{
     command::{Change, DeadLetterChange},
-    common::{
-        id::{ContextId, Position},
-        plural::some,
-    },
+    common::{ContextId, Position, plural::some},
     events::context,
     processor::{
         Definition, Processor, Start,

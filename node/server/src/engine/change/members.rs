@@ -3,7 +3,7 @@
 use evener_cluster::Status;
 use evener_core::{
     command::{Change as To, Preview},
-    common::{id::NodeId, shell::quoted},
+    common::{NodeId, shell::quoted},
     state::{ChangeKind, Goal, State},
 };
 

@@ -21,7 +21,7 @@ pub(super) mod versions;
 
 use evener_core::{
     command::{self, Command, DeadLetterChange, Mark, Operate, Outcome, Preview, RefusalReason, reason::Existing},
-    common::id::NodeId,
+    common::NodeId,
     events::context,
     processor::{Handler, Start, dead_letter::DeadLetterEdit, scale::Scale},
     state::{ChangeKind, Goal, State},

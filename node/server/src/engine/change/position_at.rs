@@ -1,10 +1,7 @@
 //! Finds the position that corresponds to a time.
 
 use evener_cluster::SearchPhase;
-use evener_core::common::{
-    id::{ContextId, Position},
-    time::Timestamp,
-};
+use evener_core::common::{ContextId, Position, Timestamp};
 
 use crate::{
     codes,

@@ -3,7 +3,7 @@
 use evener_api::internal::{check_promotion, promoted_version};
 use evener_core::{
     command::{self, Command, Preview, WorkerChange},
-    common::{id::ProcessorId, plural::some},
+    common::{ProcessorId, plural::some},
     processor::version::{AddedPhase, Role, full_name, split},
     state::State,
 };

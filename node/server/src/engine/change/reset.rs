@@ -4,10 +4,7 @@ use evener_api::internal::{PageSize, TimeRange, reset_change, reset_target};
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::{self, Mark, Preview},
-    common::{
-        id::{Epoch, Position, ProcessorId},
-        plural::some,
-    },
+    common::{Epoch, Position, ProcessorId, plural::some},
     coordinator::STALLED,
     processor::{
         Processor, SegmentRecord,

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use evener_api::internal::reset_needs_hook;
 use evener_core::{
-    common::id::NodeId,
+    common::NodeId,
     processor::{Handler, replay::ResetTo},
 };
 use futures::future::join_all;

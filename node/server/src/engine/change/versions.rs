@@ -1,7 +1,7 @@
 //! What operators see of the versions of a processor.
 
 use evener_core::{
-    common::id::ProcessorId,
+    common::ProcessorId,
     processor::{
         Processor,
         version::{AddedPhase, Role, split},

@@ -1,6 +1,6 @@
 //! The health of a node: whether it can answer, and what operators should look at.
 
-use evener_core::{common::id::SegmentId, coordinator::STALLED, state::State};
+use evener_core::{common::SegmentId, coordinator::STALLED, state::State};
 
 use super::{node_status::unowned, votes};
 use crate::{

@@ -9,7 +9,7 @@ use std::{
 use evener_cluster::Role;
 use evener_core::{
     claim::{Cooldown, CooldownCause},
-    common::id::{ContextId, LogIndex, NodeId},
+    common::{ContextId, LogIndex, NodeId},
     membership::{session::Session, voters},
     processor::{Handler, Processor, SegmentRecord, version},
     state::State,
@@ -367,7 +367,7 @@ fn why_in_cooldown(state: &State, cooldowns: &[&Cooldown]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::time::Timestamp;
+    use evener_core::common::Timestamp;
 
     use super::*;
 

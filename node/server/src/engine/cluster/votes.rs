@@ -5,7 +5,7 @@
 
 use evener_cluster::{Cluster, NonVoterReason, Status};
 use evener_core::{
-    common::id::NodeId,
+    common::NodeId,
     membership::voters::{may_lose, odd},
     state::State,
 };

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
     balance::Quotas,
-    common::id::{NodeId, ProcessorId},
+    common::{NodeId, ProcessorId},
     processor::Handler,
 };
 

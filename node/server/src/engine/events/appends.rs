@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 
 use evener_api::internal::former_types;
 use evener_core::{
-    common::id::{ContextId, FeatureLevel},
+    common::{ContextId, FeatureLevel},
     events::{
+        EventContent, ReadVersion,
         append::{Appended, Request},
         conceal::is_concealed,
-        event::EventContent,
-        read_version::ReadVersion,
     },
 };
 use futures::future::join_all;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use evener_core::{
-    common::id::ContextId,
-    events::{append, event::Event},
+    common::ContextId,
+    events::{Event, append},
 };
 use serde_json::Value;
 use tokio::time::{sleep, timeout};

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use evener_api::internal::{Answer, PageSize, timers::context_of};
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::id::{ContextId, Position},
-    events::criteria::Criteria,
+    common::{ContextId, Position},
+    events::Criteria,
 };
 use evener_store::{
     EventReader, Stored,

@@ -5,7 +5,7 @@ use evener_api::internal::{
     timers::context_of,
 };
 use evener_cluster::SearchPhase;
-use evener_core::common::id::ContextId;
+use evener_core::common::ContextId;
 use evener_store::events::Query;
 use uuid::Uuid;
 

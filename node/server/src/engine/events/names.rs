@@ -6,10 +6,10 @@ use std::borrow::Cow;
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::Selection,
-    common::id::{ComponentId, ContextId, Position},
+    common::{ComponentId, ContextId, Position},
     events::{
+        Event,
         conceal::{concealed, is_concealed, is_same},
-        event::Event,
     },
     processor::{
         Processor,

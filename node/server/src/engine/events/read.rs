@@ -12,15 +12,11 @@ use evener_api::internal::PageSize;
 use evener_cluster::{Error, SearchPhase, Watcher};
 use evener_core::{
     command::{RefusalReason, reason::NotFound},
-    common::{
-        id::{ContextId, Position},
-        limits::Measured,
-        time::Timestamp,
-    },
+    common::{ContextId, Measured, Position, Timestamp},
     delivery::interest::Interest,
     effects::process::manager_of,
     erasure::retention::TimeResets,
-    events::criteria::Criteria,
+    events::Criteria,
 };
 use evener_store::{
     EventReader,

@@ -5,14 +5,8 @@
 
 use evener_api::internal::snapshot_of;
 use evener_core::{
-    common::{
-        id::{ContextId, Position, Revision},
-        time::Timestamp,
-    },
-    events::{
-        append,
-        event::{DataKind, Event},
-    },
+    common::{ContextId, Position, Revision, Timestamp},
+    events::{DataKind, Event, append},
 };
 
 use crate::{

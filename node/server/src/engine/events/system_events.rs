@@ -16,15 +16,9 @@ use std::time::Duration;
 use evener_cluster::SearchPhase;
 use evener_core::{
     command::Outcome,
-    common::{
-        id::{ClusterId, ComponentId, ContextId, LogIndex},
-        time::Timestamp,
-    },
+    common::{ClusterId, ComponentId, ContextId, LogIndex, Timestamp},
     erasure::{failure_criteria, reported_failure},
-    events::{
-        append,
-        event::{DataKind, Event},
-    },
+    events::{DataKind, Event, append},
     processor::incident::Incident,
     state::{ChangeKind, Operation, State},
 };

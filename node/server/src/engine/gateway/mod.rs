@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use evener_core::common::id::{NodeId, SessionId};
+use evener_core::common::{NodeId, SessionId};
 pub use evener_core::segment::Segment;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -8,10 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
-    common::{
-        id::{Position, ProcessorId},
-        time::Timestamp,
-    },
+    common::{Position, ProcessorId, Timestamp},
     processor::{Processor, SegmentRecord},
     segment::Segment,
 };

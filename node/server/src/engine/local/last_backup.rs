@@ -7,7 +7,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use evener_core::{common::time::Timestamp, membership::clocks::CLOCK_OFF_MAX};
+use evener_core::{common::Timestamp, membership::clocks::CLOCK_OFF_MAX};
 
 /// The start of the file, with the version of its format. The time follows, in milliseconds since the Unix epoch. In
 /// version 2, two unused numbers follow it.

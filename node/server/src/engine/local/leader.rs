@@ -72,7 +72,7 @@ mod tests {
     use super::*;
     use crate::engine::tests::alone;
     use evener_cluster::status::NoDecisionReason;
-    use evener_core::common::id::NodeId;
+    use evener_core::common::NodeId;
 
     #[tokio::test]
     async fn a_node_without_a_majority_is_not_shown_as_the_leader() {

@@ -20,7 +20,7 @@ use std::{
 use evener_api::internal::Blocker;
 use evener_cluster::Cluster;
 use evener_core::{
-    common::{id::NodeId, time::Timestamp},
+    common::{NodeId, Timestamp},
     state::State,
 };
 use tokio::{sync::Semaphore, time::Instant};

@@ -8,7 +8,7 @@ use std::{
 
 use evener_api::internal::HandlerWatch;
 use evener_core::{
-    common::{id::ProcessorId, time::Timestamp},
+    common::{ProcessorId, Timestamp},
     status::health::Thresholds,
 };
 use parking_lot::Mutex;

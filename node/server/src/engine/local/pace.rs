@@ -6,7 +6,7 @@ use std::{
 };
 
 use evener_core::{
-    common::id::{Generation, Position, ProcessorId},
+    common::{Generation, Position, ProcessorId},
     state::State,
 };
 use parking_lot::Mutex;

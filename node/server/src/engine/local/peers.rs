@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use evener_api::internal::{Blocker, Suspicion};
 use evener_cluster::{Cluster, status::STATUS_BYTES_MAX};
-use evener_core::common::id::{NodeId, SessionId};
+use evener_core::common::{NodeId, SessionId};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::Instant};

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    common::id::{Generation, Position, ProcessorId},
+    common::{Generation, Position, ProcessorId},
     processor::Processor,
     state::State,
 };

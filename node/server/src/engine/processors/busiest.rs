@@ -7,7 +7,7 @@ use std::{
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::id::Position,
+    common::Position,
     processor::{Definition, Processor, dead_letter::SequenceKey},
 };
 use evener_store::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evener_api::internal::Found;
 use evener_core::{
-    common::id::{Epoch, LogIndex, NodeId, Position, ProcessorId},
+    common::{Epoch, LogIndex, NodeId, Position, ProcessorId},
     effects::checkpoint::ClaimError,
     processor::Handler,
     state::State,

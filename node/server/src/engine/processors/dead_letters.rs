@@ -2,11 +2,8 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_core::{
-    common::{
-        id::{ComponentId, NodeId},
-        time::Timestamp,
-    },
-    events::{conceal::is_same, event::DataKind},
+    common::{ComponentId, NodeId, Timestamp},
+    events::{DataKind, conceal::is_same},
     processor::{
         Processor,
         dead_letter::{Payload, SequenceKey, SetAside, WaitsFor},

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use evener_api::internal::{Answer, LatelyHandled, PageSize, timers::context_of};
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::id::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, ProcessorId},
+    common::{ContextId, Epoch, Generation, LogIndex, NodeId, Position, ProcessorId},
     processor::{Handler, Processor, skips::Passed},
     state::{DeliveryStatus, Routed, State, WaitStatus},
 };

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use evener_api::internal::{Answer, PageSize};
 use evener_core::{
-    common::id::{ContextId, Position, ProcessorId},
-    events::event::Event,
+    common::{ContextId, Position, ProcessorId},
+    events::Event,
     processor::{Processor, skips::Passed},
     state::{DeliveryStatus, Routed, State},
 };

@@ -6,11 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evener_api::internal::Blocker;
 use evener_core::{
     claim::Motion,
-    common::{
-        id::{NodeId, Position, SegmentId},
-        limits::Limits,
-        time::Timestamp,
-    },
+    common::{Limits, NodeId, Position, SegmentId, Timestamp},
     processor::{
         self, Definition, LimitUsage, OnError, Reshape, SegmentRecord, UsageLevel,
         dead_letter::{self, SequenceKey},

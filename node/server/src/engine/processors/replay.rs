@@ -1,7 +1,7 @@
 //! The displayed progress of a replay.
 
 use evener_core::{
-    common::time::Timestamp,
+    common::Timestamp,
     processor::{
         Processor,
         replay::{self, ReplayPhase},

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use evener_api::internal::{Answer, timers::context_of};
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
         causation::{self, CAUSATION, CORRELATION},
         timer::Timers,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use evener_api::internal::Answer;
 use evener_cluster::status::STATUS_BYTES_MAX;
 use evener_core::{
-    common::id::NodeId,
+    common::NodeId,
     state::State,
     status::health::{WorkerState, is_slow},
 };

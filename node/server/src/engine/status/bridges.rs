@@ -9,8 +9,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::id::{ContextId, NodeId, Position},
-    events::{append, context, criteria::Criteria, event::Event},
+    common::{ContextId, NodeId, Position},
+    events::{Criteria, Event, append, context},
     processor::dead_letter::truncate,
     status::health::{BRIDGE_GRACE, BridgeFacts, BridgeState},
 };

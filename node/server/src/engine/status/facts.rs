@@ -5,10 +5,7 @@ use std::time::Duration;
 use evener_api::internal::{Blocker, security_risks};
 use evener_core::{
     claim::CooldownCause,
-    common::{
-        id::{Position, SegmentId},
-        time::Timestamp,
-    },
+    common::{Position, SegmentId, Timestamp},
     effects::checkpoint::ClaimError,
     processor::{self, Handler, OnError, SegmentRecord, blame::Blame, dead_letter::SetAside, version::Role},
     status::health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},

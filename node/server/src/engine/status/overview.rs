@@ -6,7 +6,7 @@ use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
 use evener_core::{
     access::Authority,
-    common::{id::NodeId, time::Timestamp},
+    common::{NodeId, Timestamp},
     erasure::retention::Hold,
     membership::voters::may_lose,
     status::health::{self, Assessment, Code, Facts, MemberFacts, Severity},

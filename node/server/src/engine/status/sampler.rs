@@ -1,6 +1,6 @@
 //! Measures the append rate, the work of handlers, the lag and the size of the log at regular intervals.
 
-use evener_core::{common::id::ContextId, processor::Processor, state::State};
+use evener_core::{common::ContextId, processor::Processor, state::State};
 use tokio::time::{Instant, sleep};
 
 use crate::{

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use evener_api::internal::Answer;
 use evener_core::{
-    common::id::SegmentId,
+    common::SegmentId,
     processor::version,
     status::timeline::{Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Record, Route},
 };

@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use evener_api::internal::Answer;
 use evener_cluster::{Adoption, Loss};
-use evener_core::{common::id::LogIndex, erasure::Stage, state::State, status::health::StorageFacts};
+use evener_core::{common::LogIndex, erasure::Stage, state::State, status::health::StorageFacts};
 use serde_json::json;
 
 use crate::{

@@ -5,7 +5,7 @@ use std::io;
 
 use evener_api::internal::Rewrites;
 use evener_cluster::Cluster;
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use evener_store::{archive::Unavailable, journal::ChunkPart};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use evener_core::{
     command::Outcome,
-    common::id::ContextId,
+    common::ContextId,
     erasure::{StorageChange, compaction::CompactionChange},
 };
 

@@ -11,7 +11,7 @@ use evener_api::internal::Answer;
 use evener_cluster::{SearchPhase, Selector};
 use evener_core::{
     command::reason::{Invalid, RefusalReason},
-    common::id::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
+    common::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
     erasure::{self, Stage, StorageChange, Target, requests::Mark},
     events::{conceal::concealed, context},
     state::State,

@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use evener_api::internal::Answer;
-use evener_core::{command::Outcome, common::id::ContextId, erasure::StorageChange};
+use evener_core::{command::Outcome, common::ContextId, erasure::StorageChange};
 use serde_json::json;
 use tokio::time::timeout;
 

@@ -1,7 +1,7 @@
 //! Saves snapshots of streams.
 
 use evener_cluster::SearchPhase;
-use evener_core::{common::id::Position, events::event::Event};
+use evener_core::{common::Position, events::Event};
 
 use crate::{
     api::{Change, SaveSnapshot, SavedSnapshot, What},

@@ -2,10 +2,7 @@
 
 use evener_core::{
     command::{Admit, Begin, reason::Existing},
-    common::{
-        id::{FeatureLevel, Incarnation, NodeId},
-        time::Timestamp,
-    },
+    common::{FeatureLevel, Incarnation, NodeId, Timestamp},
     membership::session::RUNS_PROGRAMS,
     state::{self, ChangeKind},
 };

@@ -4,7 +4,7 @@ use std::{sync::Barrier, time::Duration};
 
 use evener_api::internal::PageSize;
 use evener_cluster::SearchPhase;
-use evener_core::events::{append, event::Event};
+use evener_core::events::{Event, append};
 use futures::future::try_join_all;
 
 use super::*;

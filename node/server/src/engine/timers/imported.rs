@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evener_cluster::{Cluster, SearchPhase};
 use evener_core::{
-    common::id::{Position, ProcessorId},
+    common::{Position, ProcessorId},
     effects::process::EmitOrigin,
     processor::version::split,
     segment::Segment,

@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use evener_api::internal::Answer;
 use evener_core::{
-    common::{
-        id::{Epoch, Position, ProcessorId},
-        time::Timestamp,
-    },
+    common::{Epoch, Position, ProcessorId, Timestamp},
     processor::Processor,
     state::State,
 };

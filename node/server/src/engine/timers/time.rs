@@ -5,7 +5,7 @@ use std::time::Duration;
 use evener_api::internal::Answer;
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::{id::LogIndex, time::Timestamp},
+    common::{LogIndex, Timestamp},
     erasure::{
         StorageChange,
         retention::{Confirmation, RetentionChange},

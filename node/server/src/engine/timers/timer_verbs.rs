@@ -6,12 +6,11 @@ use evener_api::internal::{Answer, TimersChanged, former_types, timers::context_
 use evener_cluster::{ListedTimer, SearchPhase, first_due};
 use evener_core::{
     command::Output,
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        Criteria, Event,
         append::Request,
         conceal::concealed,
-        criteria::Criteria,
-        event::Event,
         timer::{
             Recurrence, TimerChange,
             dropped::{self, Dropped},

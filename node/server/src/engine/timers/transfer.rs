@@ -3,7 +3,7 @@
 use evener_api::internal::{Answer, timers::context_of};
 use evener_cluster::{SearchPhase, Selector, TimerImport, TimerSelection, first_due};
 use evener_core::{
-    common::id::{ContextId, FeatureLevel, LogIndex, Position},
+    common::{ContextId, FeatureLevel, LogIndex, Position},
     erasure::{Erasure, Stage, Target, snapshot_context},
     events::{append::Request, context, timer::transfer::Status},
     state::State,

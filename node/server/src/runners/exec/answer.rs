@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evener_core::{
     command::{DEADLINES, Output},
-    events::event::Event as RawEvent,
+    events::Event as RawEvent,
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -2,7 +2,7 @@
 
 use std::{io, mem, sync::Arc, time::Duration};
 
-use evener_core::common::id::SegmentId;
+use evener_core::common::SegmentId;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncBufRead, AsyncBufReadExt, BufReader},

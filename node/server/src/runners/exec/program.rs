@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::common::id::SegmentId;
+use evener_core::common::SegmentId;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
     io::{AsyncWriteExt, BufReader},

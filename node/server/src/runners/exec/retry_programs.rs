@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use evener_core::common::id::SegmentId;
+use evener_core::common::SegmentId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::TaskTracker;

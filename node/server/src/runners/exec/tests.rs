@@ -3,11 +3,8 @@
 use std::{fs, path::Path};
 
 use evener_core::{
-    common::{
-        id::{Epoch, Position},
-        time::Timestamp,
-    },
-    events::event::{DataKind, Event},
+    common::{Epoch, Position, Timestamp},
+    events::{DataKind, Event},
 };
 
 use super::*;

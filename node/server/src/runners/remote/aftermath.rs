@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::common::id::SegmentId;
+use evener_core::common::SegmentId;
 use parking_lot::Mutex;
 
 use super::worker::ROW_MAX;

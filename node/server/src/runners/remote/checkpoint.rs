@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use evener_api::internal::{Cause, ClaimRule, Failure, Tables, Timing};
 use evener_core::{
-    common::id::SegmentId,
+    common::SegmentId,
     effects::checkpoint::{Changes, Save},
     segment::Segment,
 };

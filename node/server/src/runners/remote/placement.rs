@@ -14,7 +14,7 @@ use evener_api::internal::SequenceLocks;
 use evener_core::{
     balance::{Quotas, deal},
     command::Announcement,
-    common::id::SegmentId,
+    common::SegmentId,
     delivery::responsiveness::WorkerStatus,
 };
 use parking_lot::Mutex;

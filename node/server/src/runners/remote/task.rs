@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use evener_core::{
-    common::id::SegmentId,
+    common::SegmentId,
     coordinator::Hook,
     effects::checkpoint::{Changes, Record, Row, Save},
     processor::{

@@ -1,7 +1,7 @@
 //! Tests of connected workers, as the stream uses them.
 
 use evener_api::internal::{SequenceLocks, sample::delivery};
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 use tokio::{
     task::JoinHandle,
     time::{Instant, timeout},

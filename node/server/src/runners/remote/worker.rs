@@ -10,10 +10,7 @@ use std::{
 use evener_api::internal::TimerSink;
 use evener_core::{
     command::DEADLINES,
-    common::{
-        id::{Position, SegmentId},
-        time::Moment,
-    },
+    common::{Moment, Position, SegmentId},
     delivery::responsiveness::{Given, Responsiveness, WorkerStatus},
     processor::blame::PlaceId,
 };

@@ -8,7 +8,7 @@ use axum::{
     },
 };
 use evener_cluster::transport::{Clock as _, SystemClock};
-use evener_core::common::id::{ClusterId, ProcessorId};
+use evener_core::common::{ClusterId, ProcessorId};
 use http_body_util::Full;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 

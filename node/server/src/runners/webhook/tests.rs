@@ -11,11 +11,8 @@ use axum::{
     routing::post,
 };
 use evener_core::{
-    common::{
-        id::{Epoch, Generation, Position, SegmentId},
-        time::Timestamp,
-    },
-    events::event::{DataKind, Event},
+    common::{Epoch, Generation, Position, SegmentId, Timestamp},
+    events::{DataKind, Event},
 };
 use tokio::{net::TcpListener, sync::mpsc};
 

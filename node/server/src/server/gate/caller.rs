@@ -13,15 +13,10 @@ use evener_api::internal::{AnyReply, AnyRequest, Pending, Service, Verb, mismatc
 use evener_cluster::tenant::{PoolPermit, work_for};
 use evener_core::{
     access::principal::Principal,
-    common::{
-        fairness::Tenant,
-        id::{ContextId, Position},
-        limits::Limits,
-    },
+    common::{ContextId, Limits, Position, fairness::Tenant},
     events::{
+        EventContent, ReadVersion,
         append::{self, Appended},
-        event::EventContent,
-        read_version::ReadVersion,
     },
     processor::version::{full_name, split},
     state::Scope,
@@ -238,14 +233,14 @@ impl Caller {
     }
 
     /// Returns the latest round of erasures.
-    pub(crate) fn erasure_round(&self) -> Option<evener_core::common::id::LogIndex> {
+    pub(crate) fn erasure_round(&self) -> Option<evener_core::common::LogIndex> {
         Some(self.engine()?.cluster().with_state(|state, _| state.storage.round))
     }
 
     /// Waits until that is another one.
     pub(crate) fn next_erasure(
         &self,
-        round: Option<evener_core::common::id::LogIndex>,
+        round: Option<evener_core::common::LogIndex>,
     ) -> impl Future<Output = ()> + use<> {
         let (caller, changes) = (self.clone(), self.engine().map(|engine| engine.cluster().changes()));
         async move {

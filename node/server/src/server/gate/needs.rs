@@ -3,7 +3,7 @@
 use evener_api::internal::{AnyRequest, timers};
 use evener_core::{
     access::{AccessToken, Role},
-    common::id::ContextId,
+    common::ContextId,
     events::{
         append::{self, Expected},
         timer::NewTimer,

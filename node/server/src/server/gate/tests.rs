@@ -5,7 +5,7 @@ mod table;
 use std::time::Duration;
 
 use axum::{Router, body::Body, extract::Request, response::Response};
-use evener_core::common::id::ContextId;
+use evener_core::common::ContextId;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};

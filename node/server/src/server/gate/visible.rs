@@ -1,7 +1,7 @@
 //! Removes from a reply what its caller may not see: other contexts, and texts that may quote events.
 
 use evener_api::internal::{AnyReply, AnyRequest};
-use evener_core::{access::Role, common::id::ContextId, state::Scope};
+use evener_core::{access::Role, common::ContextId, state::Scope};
 
 use super::needs::Rights;
 use crate::{

@@ -17,11 +17,10 @@ use std::collections::BTreeSet;
 
 use evener_api::internal::{ReadEvents, Service as _};
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        Criteria, Criterion, DataKind, Event,
         append::{self, Appended, Condition},
-        criteria::{Criteria, Criterion},
-        event::{DataKind, Event},
         tracking::Tracking,
     },
 };

@@ -291,7 +291,7 @@ async fn append_group(
 }
 
 /// Returns the position of the next event: what a read of no events has seen.
-pub(super) async fn head(caller: &Caller, context: evener_core::common::id::ContextId) -> Result<u64, ApiError> {
+pub(super) async fn head(caller: &Caller, context: evener_core::common::ContextId) -> Result<u64, ApiError> {
     Ok(caller.get(ask::Read(Read { context, limit: Some(0), ..Read::default() })).await?.to.0)
 }
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use evener_core::common::id::LogIndex;
+use evener_core::common::LogIndex;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
 use prost::Message;
 use tokio::time::timeout;

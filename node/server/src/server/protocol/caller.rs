@@ -4,10 +4,7 @@ use std::{future::ready, sync::OnceLock, time::Duration};
 
 use evener_api::internal::{ReadEvents, Retry, Service};
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        limits::Limits,
-    },
+    common::{ContextId, Limits, Position},
     events::append::{self, Appended},
 };
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};

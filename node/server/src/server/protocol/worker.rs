@@ -2,7 +2,7 @@
 
 use evener_api::internal::CREDITS_MAX;
 use evener_cluster::tenant::PoolPermit;
-use evener_core::common::id::SegmentId;
+use evener_core::common::SegmentId;
 use tokio::sync::watch;
 
 use crate::{

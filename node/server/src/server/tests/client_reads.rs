@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use evener_core::{
-    common::id::ContextId,
-    events::criteria::{Criteria, Criterion},
+    common::ContextId,
+    events::{Criteria, Criterion},
 };
 use tokio::time::timeout;
 

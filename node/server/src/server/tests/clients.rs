@@ -5,10 +5,10 @@ use std::{future::pending, sync::Arc, time::Duration};
 use axum::{Router, routing::get};
 use evener_api::internal::{AnyReply, AnyRequest, Pending, Service};
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     events::{
+        Event,
         append::{self, Appended},
-        event::Event,
     },
 };
 use futures::future::join_all;

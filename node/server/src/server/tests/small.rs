@@ -4,13 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use evener_api::internal::{AnyReply, AnyRequest, Pending, ReadEvents, Service};
 use evener_core::{
-    common::{
-        id::{ContextId, Position, Revision},
-        time::Timestamp,
-    },
+    common::{ContextId, Position, Revision, Timestamp},
     events::{
+        Event,
         append::{Appended, Refusal},
-        event::Event,
     },
 };
 use parking_lot::Mutex;

@@ -10,7 +10,7 @@ use std::{
 
 use evener_api::internal::sequence_of;
 use evener_core::{
-    common::{hash, id::Position},
+    common::{Position, hash},
     coordinator::{Bounds, Coordinator, Effect, Hook, Input, ProcessorView, WorkerId},
     processor::sequence::Sequencing,
     segment::{Segment, SegmentSet},

@@ -1,11 +1,8 @@
 //! Stores the events that handlers have emitted.
 
 use evener_core::{
-    common::id::{ContextId, Position},
-    events::{
-        append::Request,
-        event::{Event, EventContent},
-    },
+    common::{ContextId, Position},
+    events::{Event, EventContent, append::Request},
 };
 
 use crate::{

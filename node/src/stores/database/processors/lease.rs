@@ -10,7 +10,7 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use evener_core::common::id::NodeId;
+use evener_core::common::NodeId;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},

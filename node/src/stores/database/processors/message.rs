@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evener_core::{
-    common::id::Position,
+    common::Position,
     coordinator::{self, WorkerId},
     segment_worker,
 };

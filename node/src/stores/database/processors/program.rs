@@ -5,12 +5,9 @@ use std::{sync::Arc, time::Duration};
 use evener_api::internal::{DeadLetterHost, Emitted, Handlers, Host, NextDeadLetter, SegmentCheckpoint, fault_of};
 use evener_core::{
     command::{DEFAULT_DEADLINE, SequenceLease},
-    common::{
-        id::{Epoch, NodeId, Position, ProcessorId},
-        time::Moment,
-    },
+    common::{Epoch, Moment, NodeId, Position, ProcessorId},
     effects::feedback::{Chain, Repetition},
-    events::{criteria::Criteria, event::Event},
+    events::{Criteria, Event},
     processor::{
         Definition,
         dead_letter::SequenceKey,

@@ -6,7 +6,7 @@ use std::{slice, sync::Arc, time::Duration};
 use evener_core::{
     balance::plan,
     command::{Advance, Assign, Command, Emission, Emit, HandOver, Handled, Outcome, Progress, RefusalReason, Stale},
-    common::id::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
+    common::{Epoch, LogIndex, NodeId, Position, SegmentId, SessionId},
     coordinator::{Hook, Input},
     events::append::{Append, Appended},
     processor::replay::Committed,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::common::id::Position;
+use evener_core::common::Position;
 use parking_lot::Mutex;
 
 use crate::{codes, error::ApiError, stores::database::events::REFUSAL};

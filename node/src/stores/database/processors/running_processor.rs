@@ -7,7 +7,7 @@ use evener_api::internal::{
 };
 use evener_core::{
     command::{Change, DeadLetterChange, Selection},
-    common::id::SegmentId,
+    common::SegmentId,
     processor::{replay::ResetTo, version::Role},
     state::State,
 };

@@ -7,10 +7,7 @@ use std::sync::Arc;
 
 use evener_core::{
     command::{Change as OperatorsChange, Command, Entry, Operate, Outcome},
-    common::{
-        id::{ClusterId, FeatureLevel, LogIndex, Position, ProcessorId, SessionId},
-        limits::Limits,
-    },
+    common::{ClusterId, FeatureLevel, Limits, LogIndex, Position, ProcessorId, SessionId},
     events::tail::Tail,
     processor::{
         Definition,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evener_core::{common::time::Moment, coordinator::WorkerId};
+use evener_core::{common::Moment, coordinator::WorkerId};
 
 /// Who is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

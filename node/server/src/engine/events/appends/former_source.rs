@@ -9,10 +9,10 @@
 use evener_api::internal::NAMED_SOURCE;
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
-    common::id::{ContextId, FeatureLevel},
+    common::{ContextId, FeatureLevel},
     events::{
+        EventContent, GivenId,
         append::{History, Request},
-        event::{EventContent, GivenId},
     },
 };
 use evener_store::events::{EventReader, ReadError, history::HistorySearch};

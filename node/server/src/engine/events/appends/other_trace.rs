@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use evener_cluster::{Error, SearchPhase};
 use evener_core::{
-    common::id::Position,
+    common::Position,
     events::{
+        Event, EventContent,
         append::{Appended, Refusal, Request},
-        event::{Event, EventContent},
     },
 };
 use evener_store::events::{EventReader, ReadError};

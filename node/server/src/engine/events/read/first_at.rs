@@ -1,10 +1,7 @@
 //! Finds the position that corresponds to a time.
 
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        time::Timestamp,
-    },
+    common::{ContextId, Position, Timestamp},
     erasure::retention::TimeResets,
 };
 use evener_store::{

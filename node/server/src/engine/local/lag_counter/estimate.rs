@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use evener_core::{
-    common::{hash, id::Position, time::Timestamp},
+    common::{Position, Timestamp, hash},
     processor::{Processor, sequence::Sequencing},
     segment::{Segment, SegmentSet},
 };

@@ -8,11 +8,8 @@ use std::{
 };
 
 use evener_core::{
-    common::{
-        id::{Generation, Position},
-        time::Timestamp,
-    },
-    events::event::Event,
+    common::{Generation, Position, Timestamp},
+    events::Event,
     processor::{Definition, Processor},
     segment::{Segment, SegmentSet, token::Item},
 };

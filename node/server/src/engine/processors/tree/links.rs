@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use evener_core::{
-    common::id::{ContextId, Position, ProcessorId},
+    common::{ContextId, Position, ProcessorId},
     effects::process::EmitOrigin,
     events::{
+        Event,
         causation::{self, CAUSATION},
-        event::Event,
     },
 };
 use evener_store::{

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use evener_core::{
-    common::{id::ContextId, time::Timestamp},
+    common::{ContextId, Timestamp},
     effects::process::EmitOrigin,
     events::{
+        Criteria, Criterion,
         conceal::concealed,
-        criteria::{Criteria, Criterion},
         timer::{
             dropped::{self, Dropped},
             record,

@@ -5,10 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
     claim::Motion,
-    common::{
-        id::{NodeId, SegmentId},
-        time::Timestamp,
-    },
+    common::{NodeId, SegmentId, Timestamp},
     processor::{Processor, SegmentRecord, dead_letter},
     segment_worker::EventNames,
     state::State,

@@ -2,15 +2,11 @@
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::{
-        id::{ClusterId, ContextId, LogIndex},
-        time::Timestamp,
-    },
+    common::{ClusterId, ContextId, LogIndex, Timestamp},
     erasure::{self, StorageChange, requests::RequestsChange},
     events::{
+        Criteria, Event,
         append::{History, Request},
-        criteria::Criteria,
-        event::Event,
     },
 };
 use evener_store::events::history::HistorySearch;

@@ -4,11 +4,7 @@ use std::io;
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::{
-        id::{ContextId, Position},
-        plural::some,
-        time::Timestamp,
-    },
+    common::{ContextId, Position, Timestamp, plural::some},
     erasure::{
         Erase,
         requests::{ErasurePlan, Selector},

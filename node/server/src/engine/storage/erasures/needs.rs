@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use evener_cluster::SearchPhase;
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     erasure::{
         Erase,
         requests::{ErasurePlan, Selector},

@@ -2,7 +2,7 @@
 
 use evener_cluster::Selector;
 use evener_core::{
-    common::id::{ContextId, Position},
+    common::{ContextId, Position},
     erasure::requests::Mark,
 };
 use uuid::Uuid;

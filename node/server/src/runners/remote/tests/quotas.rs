@@ -1,6 +1,6 @@
 //! How a node deals its segments out to its workers.
 
-use evener_core::common::id::SegmentId;
+use evener_core::common::SegmentId;
 
 use super::*;
 

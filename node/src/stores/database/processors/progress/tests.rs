@@ -2,8 +2,8 @@
 
 use evener_core::{
     command::{Handled, TokenMove},
-    common::id::{ContextId, ProcessorId},
-    events::{criteria::Criteria, event::Event},
+    common::{ContextId, ProcessorId},
+    events::{Criteria, Event},
     processor::{Definition, Handler, OnError, Start, sequence::Sequencing},
     segment::Segment,
 };
