@@ -14,9 +14,9 @@
 //! other places only succeed. An ejected place is on trial after a wait, which doubles each time that it fails one.
 //! Nodes that share a worker tell each other of its failures, so that a retry on another node is at another worker.
 //!
-//! **Lost programs.** All events in flight fail with their program. Such a failure is the last attempt only if no other
+//! **Lost processes.** All events in flight fail with their process. Such a failure is the last attempt only if no other
 //! suspect was in flight, so an event that was lost before runs alone when its attempts are about to end. A lost row
-//! does not show which of its events ran. That event becomes a suspect only when it ends the program a second time,
+//! does not show which of its events ran. That event becomes a suspect only when it ends the process a second time,
 //! so no earlier attempt than the third is the last one there.
 
 mod place;
@@ -51,7 +51,7 @@ const REMEMBERED_MAX: usize = 4_096;
 const ANNOUNCE_AFTER: Duration = Duration::from_millis(200);
 /// An outage is reported after this time, in which a healthy place usually succeeds.
 const OUTAGE_AFTER: Duration = Duration::from_secs(3);
-/// The same if a program was lost. All its events have failed together, and its supervisor may be restarting it.
+/// The same if a process was lost. All its events have failed together, and its supervisor may be restarting it.
 const OUTAGE_AFTER_LOSS: Duration = Duration::from_secs(15);
 /// No attempt that begins so soon after such an outage is the last one: places recover one after the other.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ const LOST_STREAK_TIME: Duration = Duration::from_secs(60);
 /// The failures of an event at one worker, after which it goes to another one; and the attempt from which a lost event
 /// runs alone.
 const OWN_ATTEMPTS: u32 = 3;
-/// For how long after a lost program or a late call every last attempt runs alone. Its event may have been on another
+/// For how long after a lost process or a late call every last attempt runs alone. Its event may have been on another
 /// node then.
 const LOSS_REMEMBERED: Duration = Duration::from_secs(600);
 /// The attempts after which an endpoint's "not found" is the event's fault even without evidence.
@@ -133,10 +133,10 @@ pub struct Evidence {
     unrefuted: BTreeMap<Position, Moment>,
     /// When the recovery from the last outage ends.
     recovered: Moment,
-    /// When each event was first in flight while a program was lost.
+    /// When each event was first in flight while a process was lost.
     lost: BTreeMap<Position, Moment>,
     last_loss: Option<Moment>,
-    /// When a call last missed its deadline. Its event may block a program, and so make the other calls late too.
+    /// When a call last missed its deadline. Its event may block a process, and so make the other calls late too.
     last_late: Option<Moment>,
     /// When each dead event was first retried.
     revived: BTreeMap<Position, Moment>,
@@ -474,7 +474,7 @@ impl Evidence {
     }
 
     /// Returns whether an event of a doubted streak is dead, and is to be retried. One that was lost may have caused
-    /// the streak by ending its program, so the failures must have outlasted it.
+    /// the streak by ending its process, so the failures must have outlasted it.
     fn revives(&self, now: Moment, place: &PlaceEvidence, entry: &Entry) -> bool {
         let (Some(dead), position) = (entry.dead.filter(|_| !entry.was_revived), entry.event.position) else {
             return false;

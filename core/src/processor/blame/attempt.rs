@@ -50,9 +50,9 @@ pub struct Attempted {
     pub began: Moment,
     /// Whether no other suspect was in flight.
     pub is_alone: bool,
-    /// Whether a program has ended while it had the events, perhaps because of another one.
+    /// Whether a process has ended while it had the events, perhaps because of another one.
     pub is_lost: bool,
-    /// Whether that program takes rows, so that an earlier loss may have hidden the event that ends it.
+    /// Whether that process takes rows, so that an earlier loss may have hidden the event that ends it.
     pub takes_rows: bool,
     /// What an endpoint has answered to the events that have failed.
     pub signs: BTreeMap<Position, Sign>,
