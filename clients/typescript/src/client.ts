@@ -49,7 +49,7 @@ const WORK_OPTIONS = [...WORKER_OPTIONS, "onlyDeclaredTypes", ...HOOKS, ...DATAB
 export interface ClientOptions extends Credentials {
   /** How long a call may take with all its attempts, in milliseconds, unless the call has its own timeout. */
   timeout?: number;
-  /** @deprecated Every client refuses unknown options. */
+  /** Changes nothing: every client refuses unknown options. */
   strict?: true;
   /** By default large integers are read as `bigint`, and long decimals as `ExactNumber`; false rounds them. */
   exactNumbers?: boolean;

@@ -25,6 +25,6 @@ export { Reading, type Snapshot } from "./reading.js";
 export { type CronOptions, type IntervalOptions, type RecurringOptions, Timer } from "./timer.js";
 export type { EventType, NewOf, StoredOf, StubOf, UpcasterOf } from "./typed.js";
 export { type Upcaster, UpcastError } from "./upcast.js";
-export type { Attempt, BatchHandler, Delivery, EmittingHandler, EventHandler, Handler, Handlers } from "./work.js";
-export type { Hook, Reset, WorkerOptions, WorkOptions, Wrapper } from "./work.js";
+export type { Attempt, BatchHandler, Delivery, EventHandler, Handlers } from "./work.js";
+export type { Reset, WorkerOptions, Wrapper } from "./work.js";
 export { Cancelled, RetryAfter, SetAside, Skip, Unavailable } from "./worker/verdict.js";

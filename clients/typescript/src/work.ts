@@ -18,17 +18,6 @@ export interface Delivery<Data = any> {
   context?: any;
 }
 
-/**
- * Handles an event. If it returns, the event is handled; if it throws `SetAside` or `Skip`, that becomes of the event;
- * after any other error, which is logged, it is retried.
- */
-export type Handler<Data = any> = (delivery: Delivery<Data>) => void | Promise<void>;
-
-/** A handler that may call `emit`, whose events are appended exactly once if it returns. The node assigns their ids. */
-export type EmittingHandler<Data = any> = (
-  delivery: Delivery<Data> & { emit: (...events: NewEvent[]) => void },
-) => void | Promise<void>;
-
 /** The reset of a processor, as the hooks of its replay receive it. */
 export interface Reset {
   /** The position from which events are handled again. */
@@ -40,9 +29,6 @@ export interface Reset {
   /** The context that was given with the reset. */
   context?: any;
 }
-
-/** A hook of a replay. It runs at least once, in one of the connected workers, and is retried after any error. */
-export type Hook = (reset: Reset) => void | Promise<void>;
 
 /** What every handler receives beside its events. Only `component` is enumerable, so that a delivery can be cloned. */
 export interface Attempt<Db = any> {
@@ -58,7 +44,11 @@ export interface Attempt<Db = any> {
   component?: string;
 }
 
-/** A handler of one event, with all that it receives. With `NewEvent | Timer` as `New`, it may also emit timers. */
+/**
+ * Handles an event. If it returns, the event is handled, and the events passed to `emit` are appended exactly once. If
+ * it throws `SetAside` or `Skip`, that becomes of the event; after any other error, which is logged, it is retried.
+ * With `NewEvent | Timer` as `New`, it may also emit timers.
+ */
 export type EventHandler<Stored = StoredEvent, New = NewEvent, Db = any> = (
   delivery: Omit<Delivery, "event"> & Attempt<Db> & { event: Stored; emit: (...events: New[]) => void },
 ) => void | Promise<void>;
@@ -86,8 +76,8 @@ export type Wrapper<Stored = StoredEvent, Db = Untyped> = (
   handle: () => Promise<void>,
 ) => unknown;
 
-/** The options of `work` whose types depend on neither the events nor the database. */
-export interface WorkOptions {
+/** The options of `work`. */
+export interface WorkerOptions<Db = any, Stored = StoredEvent> {
   /** What the worker declares of the processor, and how it is created if it is missing; false: it must exist. */
   create?: ProcessorCreateOptions | boolean;
   /** How many events or batches of each server are handled at a time: by default 16. With fewer, none is sent ahead. */
@@ -98,14 +88,6 @@ export interface WorkOptions {
   signal?: AbortSignal;
   /** The name of this worker in the status: by default EVENER_WORKER, or else `HOST:PID`. */
   worker?: string;
-  /** As in `WorkerOptions`, for hooks that need only the `Reset`. */
-  beforeReplay?: Hook;
-  afterReplay?: Hook;
-}
-
-/** All options of `work`. */
-export interface WorkerOptions<Db = any, Stored = StoredEvent>
-  extends Omit<WorkOptions, "beforeReplay" | "afterReplay"> {
   /** The database in which each event takes effect exactly once: handlers and `beforeReplay` get a `transaction`. */
   database?: Db;
   /** Lets waiting events share a transaction, which is faster. A failure repeats the calls for all of them. */
@@ -121,7 +103,7 @@ export interface WorkerOptions<Db = any, Stored = StoredEvent>
   wrap?: Wrapper<Stored, Db>;
   /** The functions that name sequences, for each policy `function:NAME` in `create`. An event must keep its name. */
   functions?: Record<string, (event: Stored) => string | undefined>;
-  /** The hook that runs after a reset, before any event is handled. */
+  /** The hook that runs after a reset, before any event is handled: at least once, and again after any error. */
   beforeReplay?: (reset: Reset & Pick<Attempt<Db>, "signal" | "transaction">) => void | Promise<void>;
   /** The hook that runs when the replay has ended. New events are handled meanwhile. */
   afterReplay?: (reset: Reset & Pick<Attempt, "signal">) => void | Promise<void>;

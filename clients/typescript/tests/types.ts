@@ -2,7 +2,7 @@
 
 import Database from "better-sqlite3";
 import { Client, Timer } from "evener";
-import type { Aggregates, Decide, Delivery, EmittingHandler, EventHandler, Handler, Hook, WorkOptions } from "evener";
+import type { Aggregates, Decide, EventHandler } from "evener";
 import type { Manager, NewEvent, Reading, StoredEvent, StoredOf, StubOf, UpcasterOf, Wrapper } from "evener";
 import { startNode } from "evener/testing";
 import pg from "pg";
@@ -170,19 +170,7 @@ const { run } = await startNode();
 await run("typed", standalone, { wrap });
 await run("untyped", ({ event, emit }) => emit({ type: event.data.any }, Timer.cancel("k")));
 
-// Programs for earlier releases keep their types.
-declare const event: StoredEvent;
-const delivery: Delivery<number> = { event, segment: 0, mask: 0, epoch: 1, attempt: 1, replaying: false };
-const plain: Handler<number> = ({ event }) => is<number | undefined>(event.data);
-const emitting: EmittingHandler<number> = ({ emit }) => emit({ type: "any" });
-const hook: Hook = ({ from }) => is<number>(from);
-const options: WorkOptions = { beforeReplay: hook, afterReplay: hook, create: true };
-is<Hook | undefined>(options.beforeReplay);
-await plain(delivery);
-await emitting({ ...delivery, emit() {} });
-await client.work("old", plain, options);
-await client.work<number>("old", emitting, options);
-await client.work("old", ({ event }) => is<string>(event.data.anything));
+await client.work("any", ({ event }) => is<string>(event.data.anything));
 declare const [handler, decision]: [EventHandler, Decide<number>];
 await client.work("old", handler);
 await client.decide({ stream: "s" }, decision);

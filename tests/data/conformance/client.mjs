@@ -15,7 +15,7 @@ let decisions;
 /** @param {number} seconds */
 const time = (seconds) => new Date(seconds * 1000);
 
-/** @type {import("evener").EmittingHandler<number>} */
+/** @type {import("evener").EventHandler<import("evener").StoredEvent<number>>} */
 const handle = ({ event, emit }) => {
   if (event.data === 10) throw new SetAside("ten");
   if (event.data === 40) emit({ type: "number", subject: "out", data: 41 });
