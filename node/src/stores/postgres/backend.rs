@@ -102,11 +102,11 @@ impl Database for Backend {
     }
 
     async fn passed(&self, processor: &str, awaits_resets: bool) -> Result<Option<Position>, ApiError> {
-        let next = sqlx::query_scalar::<_, Option<i64>>(
+        let row = sqlx::query_as::<_, (Option<i64>,)>(
             "SELECT min(CASE WHEN replay->>'resets' IS NULL THEN next ELSE 0 END) FROM evener_segments
                 LEFT JOIN evener_processors ON $2 AND name = processor || '/draining' WHERE processor = $1",
         );
-        let next = self.pool.value(next.bind(processor).bind(awaits_resets)).await.or_unavailable()?;
+        let (next,) = self.pool.row(row.bind(processor).bind(awaits_resets)).await.or_unavailable()?;
         Ok(next.map(number).map(Position))
     }
 }

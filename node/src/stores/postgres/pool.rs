@@ -15,9 +15,9 @@ use evener_api::internal::search_path::literal;
 use evener_core::backoff::doubled;
 use futures::FutureExt;
 use sqlx::{
-    AssertSqlSafe, Decode, Error, Executor, FromRow, PgConnection, PgPool, Postgres, Row, Type,
+    AssertSqlSafe, Error, Executor, FromRow, PgConnection, PgPool, Postgres, Row,
     postgres::{PgArguments, PgRow},
-    query::{Query, QueryAs, QueryScalar},
+    query::{Query, QueryAs},
 };
 use tokio::{
     sync::Mutex,
@@ -209,16 +209,6 @@ impl Pool {
         let mut transaction = self.begin().await?;
         let row = unless(transaction.lost(), query.fetch_one(&mut *transaction)).await?;
         unless(transaction.lost(), transaction.commit()).await.map(|()| row)
-    }
-
-    /// Returns the only value of a query.
-    pub(super) async fn value<T>(&self, query: QueryScalar<'_, Postgres, T, PgArguments>) -> Result<T, Error>
-    where
-        T: for<'r> Decode<'r, Postgres> + Type<Postgres> + Send + Unpin,
-    {
-        let mut transaction = self.begin().await?;
-        let value = unless(transaction.lost(), query.fetch_one(&mut *transaction)).await?;
-        unless(transaction.lost(), transaction.commit()).await.map(|()| value)
     }
 }
 

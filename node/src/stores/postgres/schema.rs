@@ -210,6 +210,6 @@ async fn migrate(mut transaction: PoolTransaction) -> Result<(usize, String), sq
 
 /// Returns the id of the store, which was drawn when its first table was created.
 pub(super) async fn store_id(pool: &Pool) -> Result<Uuid, sqlx::Error> {
-    let id = sqlx::query_scalar::<_, String>("SELECT store FROM evener_versions WHERE version = 1");
-    Ok(Uuid::try_parse(&pool.value(id).await?).unwrap_or_default())
+    let (id,): (String,) = pool.row(sqlx::query_as("SELECT store FROM evener_versions WHERE version = 1")).await?;
+    Ok(Uuid::try_parse(&id).unwrap_or_default())
 }
