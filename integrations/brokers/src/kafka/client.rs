@@ -1,6 +1,7 @@
 //! What the producer and the consumer share: librdkafka's settings, its callbacks, and the first request.
 
 use std::{
+    ops::Deref,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
@@ -73,6 +74,24 @@ pub(super) fn not_created(error: KafkaError) -> Failure {
         other => other.to_string(),
     };
     Failure::Refused(format!("failed to create a Kafka client: {why}; check the Kafka properties"))
+}
+
+/// Closes a client in the background, since that waits for the brokers.
+pub(super) struct Closing<T: Send + 'static>(pub Option<T>);
+
+impl<T: Send + 'static> Deref for Closing<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().expect("it is taken only when it is dropped")
+    }
+}
+
+impl<T: Send + 'static> Drop for Closing<T> {
+    fn drop(&mut self) {
+        let client = self.0.take();
+        std::thread::spawn(move || drop(client));
+    }
 }
 
 /// Runs a blocking call of librdkafka.

@@ -10,7 +10,7 @@ use rdkafka::{
 };
 
 use super::{
-    client::{self, Context, Events, blocking, first_answer},
+    client::{self, Closing, Context, Events, blocking, first_answer},
     reader::CONTENT_TYPE,
 };
 use crate::{
@@ -34,8 +34,7 @@ const SETTINGS: [(&str, &str); 6] = [
 ];
 
 pub(crate) struct Producer {
-    /// It is taken only when this is dropped.
-    producer: Option<FutureProducer<Context>>,
+    producer: Closing<FutureProducer<Context>>,
     topic: String,
 }
 
@@ -43,17 +42,13 @@ impl Producer {
     pub(crate) async fn connect(broker: &Broker, topic: &str) -> Result<Self> {
         let events = Arc::<Events>::default();
         let producer = client::config(broker, &SETTINGS).create_with_context(Context(events.clone()));
-        let own = Self { producer: Some(producer.map_err(client::not_created)?), topic: topic.into() };
+        let own = Self { producer: Closing(Some(producer.map_err(client::not_created)?)), topic: topic.into() };
         let describe = || {
-            let (producer, topic) = (own.producer().clone(), topic.to_owned());
+            let (producer, topic) = (own.producer.clone(), topic.to_owned());
             blocking(move || client::partitions(producer.client(), &topic))
         };
         first_answer(&events, describe).await?;
         Ok(own)
-    }
-
-    fn producer(&self) -> &FutureProducer<Context> {
-        self.producer.as_ref().expect("it is not dropped")
     }
 
     /// Sends a message. Its timestamp is the present: retention counts from that, and would delete an old event at once.
@@ -63,7 +58,7 @@ impl Producer {
         let headers = headers.fold(OwnedHeaders::new(), |all, (key, value)| all.insert(Header { key, value }));
         let mut record = FutureRecord::<[u8], [u8]>::to(&self.topic).headers(headers);
         (record.key, record.payload) = (message.key.as_deref(), message.body.as_deref());
-        let delivery = self.producer().send_result(record).map_err(|(error, _)| failure(&error))?;
+        let delivery = self.producer.send_result(record).map_err(|(error, _)| failure(&error))?;
         delivery.await.map_err(Failure::unavailable)?.map(drop).map_err(|(error, _)| failure(&error))
     }
 }
@@ -72,14 +67,6 @@ impl Sink for Producer {
     async fn send(&mut self, messages: &[&Message]) -> Result<Vec<Result>> {
         let sending: Vec<_> = messages.iter().map(|message| self.publish(message)).collect();
         Ok(join_all(sending).await)
-    }
-}
-
-impl Drop for Producer {
-    /// Closing waits for the brokers.
-    fn drop(&mut self) {
-        let producer = self.producer.take();
-        std::thread::spawn(move || drop(producer));
     }
 }
 

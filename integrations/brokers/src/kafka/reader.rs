@@ -14,7 +14,7 @@ use rdkafka::{
     message::{BorrowedMessage, Headers},
 };
 
-use super::client::{self, CALL_TIMEOUT, Context, Events, blocking};
+use super::client::{self, CALL_TIMEOUT, Closing, Context, Events, blocking};
 use crate::{
     binding::{Message, plain_text},
     broker::Broker,
@@ -34,13 +34,10 @@ pub(super) type Offsets = BTreeMap<i32, u64>;
 /// A consumer of one topic. It assigns the partitions to itself, and uses its group only to publish its offsets.
 #[derive(Clone)]
 pub(super) struct Reader {
-    consumer: Arc<Closing>,
+    consumer: Arc<Closing<BaseConsumer<Context>>>,
     topic: Arc<str>,
     pub events: Arc<Events>,
 }
-
-/// Closes a consumer in the background, since that waits for the brokers.
-struct Closing(Option<BaseConsumer<Context>>);
 
 /// The result of a poll.
 #[derive(Default)]
@@ -76,7 +73,7 @@ impl Reader {
         call: impl FnOnce(&BaseConsumer<Context>, &str) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let Self { consumer, topic, .. } = self.clone();
-        blocking(move || call(consumer.0.as_ref().expect("it is taken only when it is dropped"), &topic)).await
+        blocking(move || call(&consumer, &topic)).await
     }
 
     /// Returns the number of partitions, and one that has no leader; `None` if no broker answers.
@@ -145,13 +142,6 @@ impl Reader {
             Ok(polled)
         })
         .await
-    }
-}
-
-impl Drop for Closing {
-    fn drop(&mut self) {
-        let consumer = self.0.take();
-        std::thread::spawn(move || drop(consumer));
     }
 }
 
