@@ -12,13 +12,6 @@ use crate::error::ApiError;
 
 impl Node {
     /// Repeats an attempt as long as that may help.
-    pub(super) async fn retrying<T, F: Future<Output = Result<T, ApiError>>>(
-        &self,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, ApiError> {
-        self.retrying_since(Instant::now(), attempt).await
-    }
-
     pub(super) async fn retrying_since<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         begun: Instant,
@@ -34,7 +27,10 @@ pub(super) struct Retrying<'n>(pub &'n Node);
 impl Service for Retrying<'_> {
     fn serve<'r>(&'r self, request: &'r AnyRequest) -> Pending<'r, AnyReply> {
         let Self(node) = self;
-        Box::pin(async { node.0.inline.after(request, node.retrying(|| node.0.service.serve(request)).await?).await })
+        Box::pin(async {
+            let reply = node.retrying_since(Instant::now(), || node.0.service.serve(request)).await?;
+            node.0.inline.after(request, reply).await
+        })
     }
 
     fn append<'r>(&'r self, request: &'r append::Request) -> Pending<'r, Appended> {
