@@ -13,7 +13,7 @@
 //!                   see [`Loads`]
 //!   limits          a node is given no more segments than it takes, and the others share the rest; only pins, and
 //!                   segments that no other node can have, exceed that
-//!   cooldowns       are kept, even if a segment has no owner until they end; then `unowned_segments` says so
+//!   cooldowns       are kept, even if a segment has no owner until they end
 //! ```
 
 use alloc::{
@@ -38,12 +38,10 @@ mod place;
 mod targets;
 #[cfg(test)]
 mod tests;
-mod unowned;
 mod workers;
 
 pub use load::{CHECK_EVERY, Leaves, Loads, PARTS};
 pub use pace::Passed;
-pub use unowned::{UnownedReason, UnownedSegment, unowned_segments};
 pub use workers::{Layout, Quotas, deal};
 
 /// Everything from which a plan is made.

@@ -4,10 +4,12 @@ use std::{boxed::Box, vec, vec::Vec};
 
 use proptest::{collection, prelude::*};
 
+use self::unowned::{UnownedReason, unowned_segments};
 use super::*;
 use crate::claim::{Cooldown, CooldownCause, Pin};
 
 mod limits;
+mod unowned;
 mod workers;
 
 fn claim(owner: Option<u64>) -> Claim {

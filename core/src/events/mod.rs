@@ -8,8 +8,6 @@ mod criteria;
 mod event;
 pub mod idempotency;
 pub mod merge;
-#[cfg(any(test, feature = "testing"))]
-pub mod naive;
 mod read_version;
 pub mod tail;
 pub mod timer;

@@ -16,6 +16,7 @@ mod full_nodes;
 mod loans;
 mod marks;
 mod members;
+mod naive;
 mod operations;
 mod programs;
 mod requests;

@@ -5,14 +5,13 @@ use std::{collections::VecDeque, format, vec, vec::Vec};
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::Log;
+use super::{Log, naive::NaiveHistory};
 use crate::{
     command::{Command, Outcome},
     common::{ContextId, FeatureLevel, Limits, Position, Revision},
     events::{
         Criteria, Criterion, Event,
         append::{Append, Appended, Checked, Condition, Expect, Expected, Refusal, Request, check},
-        naive::NaiveHistory,
     },
 };
 

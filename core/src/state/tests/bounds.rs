@@ -2,14 +2,13 @@
 
 use std::string::ToString;
 
-use super::*;
+use super::{naive::NaiveHistory, *};
 use crate::{
     command::{DeadLetterChange, RefusalReason, Selection, reason::Invalid},
     common::{ComponentId, LimitName, Position, SegmentId},
     events::{
         Criterion, Event,
         append::{Checked, Condition, Expect, Expected, Refusal, Request, check},
-        naive::NaiveHistory,
     },
     processor::{replay::ResetTo, sequence::Component},
 };

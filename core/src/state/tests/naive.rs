@@ -7,15 +7,14 @@ use uuid::Uuid;
 use crate::{
     common::{ContextId, Position, Revision},
     events::{
+        Criterion, Event, EventContent,
         append::{Appended, Expected, History, Refusal, Request},
-        criteria::Criterion,
-        event::{Event, EventContent},
     },
 };
 
 /// A history that is a list, in which every answer is found by reading all of it.
 #[derive(Clone, Debug, Default)]
-pub struct NaiveHistory(pub Vec<Event>);
+pub(super) struct NaiveHistory(pub Vec<Event>);
 
 impl NaiveHistory {
     fn events(&self) -> impl DoubleEndedIterator<Item = (Position, &Event)> + ExactSizeIterator {
@@ -27,7 +26,7 @@ impl NaiveHistory {
     /// # Errors
     ///
     /// The reason for the refusal.
-    pub fn append(&mut self, request: &Request) -> Result<Appended, Refusal> {
+    pub(super) fn append(&mut self, request: &Request) -> Result<Appended, Refusal> {
         let found: Vec<_> = request.events.iter().map(|event| self.event_id(request.context, event.id)).collect();
         if found.iter().any(Option::is_some) {
             let first = found.iter().flatten().map(|found| found.0).min().expect("there is one");

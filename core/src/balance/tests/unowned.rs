@@ -1,14 +1,15 @@
 //! The reason why a segment has no owner, which P7 requires to be stated.
 
 use alloc::{collections::BTreeMap, vec::Vec};
-use core::fmt;
 
-use super::{BalanceView, ProcessorClaims, plan};
-use crate::common::{NodeId, ProcessorId, SegmentId, Timestamp};
+use crate::{
+    balance::{BalanceView, ProcessorClaims, plan},
+    common::{NodeId, ProcessorId, SegmentId, Timestamp},
+};
 
 /// A segment without an owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UnownedSegment {
+pub(super) struct UnownedSegment {
     /// The processor.
     pub processor: ProcessorId,
     /// The segment.
@@ -19,7 +20,7 @@ pub struct UnownedSegment {
 
 /// The reason why a segment has no owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UnownedReason {
+pub(super) enum UnownedReason {
     /// The plan gives it to this node; the entry is in flight.
     GivenTo(NodeId),
     /// No active node can run the processor.
@@ -36,7 +37,7 @@ pub enum UnownedReason {
 
 /// Returns the reason for each segment that has no owner.
 #[must_use]
-pub fn unowned_segments(view: &BalanceView) -> Vec<UnownedSegment> {
+pub(super) fn unowned_segments(view: &BalanceView) -> Vec<UnownedSegment> {
     let claims = |table: &ProcessorClaims| table.claims.values().any(|claim| claim.owner.is_none());
     if !view.processors.iter().any(claims) {
         return Vec::new();
@@ -70,19 +71,4 @@ fn why_no_node(view: &BalanceView, table: &ProcessorClaims, claim: &crate::claim
     }
     let cooldowns = claim.cooldowns.iter().filter(|cooldown| view.now < cooldown.until && stay(cooldown.node));
     cooldowns.map(|cooldown| cooldown.until).min().map_or(UnownedReason::NoWeight, UnownedReason::CooldownUntil)
-}
-
-impl fmt::Display for UnownedReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::GivenTo(node) => write!(f, "it is being given to node {node}"),
-            Self::NoCapableNode => write!(f, "no active node can run this processor"),
-            Self::AllLeaving => write!(f, "all nodes that can run this processor are leaving or drained"),
-            Self::CooldownUntil(until) => {
-                write!(f, "the nodes that can run this processor may not have it before {} ms", until.0)
-            }
-            Self::NoWeight => write!(f, "all nodes that can run this processor have the weight 0"),
-            Self::AllFull => write!(f, "all nodes that can run this processor own their maximum number of segments"),
-        }
-    }
 }
