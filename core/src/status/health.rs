@@ -1,4 +1,4 @@
-//! The verdict on a cluster: [`assess_with`] turns what a node knows into findings, each with a command as its remedy.
+//! The verdict on a cluster: [`assess`] turns what a node knows into findings, each with a command as its remedy.
 //! A remedy is always safe to run. A command that may lose something is a last resort, and the message says when.
 //!
 //! Only a finding's detail may quote an event or a handler. Every caller that may observe the cluster may read the
@@ -294,7 +294,7 @@ fn erasures(facts: &Facts) -> impl Iterator<Item = Finding> {
 /// Returns the verdict on a cluster, including these findings about applications. Findings with the same message are
 /// folded into one.
 #[must_use]
-pub fn assess_with(facts: &Facts, thresholds: &Thresholds, of_applications: Vec<Finding>) -> Assessment {
+pub fn assess(facts: &Facts, thresholds: &Thresholds, of_applications: Vec<Finding>) -> Assessment {
     let mut all = members::findings(facts);
     for member in &facts.members {
         all.extend(member.node.iter().flat_map(|node| node.findings(member, thresholds)));

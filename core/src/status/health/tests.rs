@@ -10,7 +10,7 @@ fn assessed(ignored: &[Code], change: impl FnOnce(&mut Facts)) -> Assessment {
     let members = (1..=3).map(|nth| MemberFacts { name: format!("n{nth}"), ..member.clone() }).collect();
     let mut facts = Facts { members, ..Facts::default() };
     change(&mut facts);
-    assess_with(&facts, &thresholds(ignored), Vec::new())
+    assess(&facts, &thresholds(ignored), Vec::new())
 }
 
 fn thresholds(ignored: &[Code]) -> Thresholds {

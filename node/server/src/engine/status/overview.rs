@@ -115,7 +115,7 @@ async fn overview(engine: &Engine) -> Overview {
     };
     let calls = reports.values().flat_map(|it| &it.details.gateway.refused_calls).collect();
     let found = applications::all_findings(&of_applications, &calls, &monitor.thresholds());
-    let assessment = health::assess_with(&facts, &monitor.thresholds(), found);
+    let assessment = health::assess(&facts, &monitor.thresholds(), found);
     processors.extend(of_applications.into_iter().map(|(_, shown)| shown));
     Overview {
         cluster: status.cluster,
