@@ -424,6 +424,8 @@ impl State {
     }
 }
 
+const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
+
 const fn invalid(why: Invalid) -> Outcome {
     Outcome::Refused(RefusalReason::Invalid(why))
 }

@@ -9,10 +9,10 @@ mod retention;
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
-use super::{State, invalid, not_found, processor_not_found};
+use super::{OUTDATED, State, invalid, not_found, processor_not_found};
 use crate::{
     command::{
-        Outcome, RefusalReason,
+        Outcome,
         reason::{Invalid, NotFound},
     },
     common::{ContextId, FeatureLevel, LimitExceeded, LimitName, LogIndex, Measured, NodeId, Position},
@@ -20,8 +20,6 @@ use crate::{
     events::context,
     processor::Processor,
 };
-
-const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
 
 impl State {
     pub(super) fn change_storage(&mut self, index: LogIndex, change: &StorageChange) -> Outcome {
@@ -253,9 +251,7 @@ impl State {
     /// it still needs.
     pub fn needed_by_processors(&self, context: ContextId) -> impl Iterator<Item = (&Processor, Position)> {
         let reads = move |processor: &&Processor| {
-            let own = processor.definition.context;
-            let mut sources = self.contexts.get(&own).into_iter().flat_map(|known| &known.merges);
-            !processor.role.is_released() && (own == context || sources.any(|source| source.context == context))
+            !processor.role.is_released() && self.has_events_of(processor.definition.context, context)
         };
         self.processors.values().filter(reads).filter_map(|processor| {
             let tokens = processor.segments.values().map(|record| record.token.low());

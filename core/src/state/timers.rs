@@ -5,7 +5,7 @@ mod timer_owners;
 use alloc::string::String;
 use core::ops::Bound;
 
-use super::{Context, State};
+use super::{Context, OUTDATED, State};
 use crate::{
     command::{Outcome, RefusalReason, reason::LimitReached},
     common::{ContextId, FeatureLevel, LimitExceeded, LimitName, LogIndex, Measured, Position, Timestamp},
@@ -20,8 +20,6 @@ use crate::{
         },
     },
 };
-
-const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
 
 type Step = (String, Option<(Timestamp, Record)>);
 

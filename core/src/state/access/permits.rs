@@ -1,7 +1,5 @@
 //! Whether a grant extends to a context or a processor.
 
-use core::ops::Bound;
-
 use crate::{
     access::{Grant, Role},
     common::ContextId,
@@ -51,9 +49,6 @@ impl State {
 
     /// Returns every version of the processor of which `name` is one.
     pub fn all_versions<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s Processor> {
-        let base = split(name).0;
-        let names = self.names.range::<str, _>((Bound::Included(base), Bound::Unbounded));
-        let names = names.take_while(move |(name, _)| name.starts_with(base));
-        names.filter(move |(name, _)| split(name).0 == base).filter_map(|(_, id)| self.processors.get(id))
+        self.versions(split(name).0).filter_map(|(_, id)| self.processors.get(&id))
     }
 }

@@ -123,8 +123,8 @@ impl State {
         match change {
             Change::Create(definition) => self.create(index, definition),
             Change::Delete(name) => self.delete(index, name),
-            Change::Pause(name, paused) => self.pause(index, name, *paused),
-            Change::Throttle(name, rate) => self.throttle(index, name, *rate),
+            Change::Pause(name, paused) => self.set_option(index, name, *paused, |it| &mut it.paused),
+            Change::Throttle(name, rate) => self.set_option(index, name, *rate, |it| &mut it.rate),
             Change::Scale(name, scale) => self.scale(index, name, *scale),
             Change::Release(name, segment) => self.release(index, name, *segment),
             Change::Claim(name, segment, node) | Change::Move(name, segment, node) => {
@@ -319,44 +319,29 @@ impl State {
         Outcome::Changed(1)
     }
 
-    fn pause(&mut self, index: LogIndex, name: &str, paused: bool) -> Outcome {
-        let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
-            return processor_not_found(name);
-        };
-        if processor.paused == paused {
-            return Outcome::Changed(0);
-        }
-        processor.paused = paused;
-        processor.changed = index;
-        self.mark_changed(index);
-        Outcome::Changed(1)
-    }
-
-    fn throttle(&mut self, index: LogIndex, name: &str, rate: Option<u32>) -> Outcome {
-        let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
-            return processor_not_found(name);
-        };
-        if processor.rate == rate {
-            return Outcome::Changed(0);
-        }
-        processor.rate = rate;
-        processor.changed = index;
-        self.mark_changed(index);
-        Outcome::Changed(1)
-    }
-
     fn scale(&mut self, index: LogIndex, name: &str, scale: Option<Scale>) -> Outcome {
         let max = self.limits.segments_max;
         if let Some(Scale { min, max: wanted }) = scale.filter(|scale| !scale.is_valid(max)) {
             return invalid(Invalid::Scale { min, wanted, max });
         }
+        self.set_option(index, name, scale, |processor| &mut processor.scale)
+    }
+
+    /// Sets the field of a processor that `option` selects, unless it has that value already.
+    fn set_option<T: PartialEq>(
+        &mut self,
+        index: LogIndex,
+        name: &str,
+        value: T,
+        option: fn(&mut Processor) -> &mut T,
+    ) -> Outcome {
         let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
             return processor_not_found(name);
         };
-        if processor.scale == scale {
+        if *option(processor) == value {
             return Outcome::Changed(0);
         }
-        processor.scale = scale;
+        *option(processor) = value;
         processor.changed = index;
         self.mark_changed(index);
         Outcome::Changed(1)

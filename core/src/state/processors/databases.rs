@@ -1,7 +1,7 @@
 //! The databases of processors: their receipts, and the repair of those that are behind.
 
 use crate::{
-    command::{Outcome, RefusalReason},
+    command::Outcome,
     common::{FeatureLevel, LogIndex, Position, ProcessorId},
     effects::checkpoint::{Expected, Receipts, Repair},
     processor::{
@@ -9,10 +9,8 @@ use crate::{
         replay::{ReplayPhase, ResetTo, Span},
         skips::SkippedBy,
     },
-    state::State,
+    state::{OUTDATED, State},
 };
-
-const OUTDATED: Outcome = Outcome::Refused(RefusalReason::Outdated);
 
 impl State {
     /// Returns whether the log takes receipts.

@@ -134,7 +134,7 @@ impl State {
                 [low, high] => Some(Happening::Split(low.segment.name(), high.segment.name())),
                 whole => whole[0].segment.split().map(|(low, high)| Happening::Merged(low.name(), high.name())),
             });
-            processor.segments.retain(|_, old| !made.iter().any(|new| overlap(old, new)));
+            processor.segments.retain(|_, old| !made.iter().any(|new| old.segment.overlaps(new.segment)));
             for mut record in made {
                 let epoch = epochs.next().expect("there is always another epoch");
                 record.claim.give(owner.filter(|node| !record.claim.is_in_cooldown(*node, now)), epoch, index);
@@ -149,10 +149,6 @@ impl State {
         }
         happened.into_iter().for_each(|what| self.note(index, Some(id), what));
     }
-}
-
-fn overlap(old: &SegmentRecord, new: &SegmentRecord) -> bool {
-    old.segment.covers(new.segment) || new.segment.covers(old.segment)
 }
 
 /// Returns the halves of a segment. An event that blocks it is retried by the half that contains it.

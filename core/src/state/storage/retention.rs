@@ -8,7 +8,7 @@ use crate::{
     command::Outcome,
     common::{ContextId, LogIndex, Position, Timestamp},
     erasure::retention::{Mark, READERS_MAX, Reader, RetentionChange, TimeReset, TimeResets},
-    events::merge::Source,
+    events::merge,
     state::State,
 };
 
@@ -73,11 +73,7 @@ impl State {
         let mut resets = self.safeguards.retention.resets.clone();
         for TimeReset { heads, .. } in &mut resets.0 {
             for (id, merged) in self.contexts.iter().filter(|(_, known)| !known.merges.is_empty()) {
-                let earlier = |source: &Source| {
-                    let head = heads.get(&source.context).copied().unwrap_or_default();
-                    source.to.map_or(head, |to| to.min(head)).0.saturating_sub(source.from.0)
-                };
-                let head = Position(merged.merges.iter().map(earlier).sum());
+                let head = merge::head(&merged.merges, |source| heads.get(&source).copied().unwrap_or_default());
                 heads.insert(*id, head);
             }
         }
