@@ -182,9 +182,5 @@ impl SetAside {
 /// Returns at most `max` bytes of a text, cut at a character's end.
 #[must_use]
 pub fn truncate(text: &str, max: u32) -> String {
-    let mut end = text.len().min(max as usize);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].into()
+    text[..text.floor_char_boundary(max as usize)].into()
 }

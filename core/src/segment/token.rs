@@ -12,7 +12,6 @@
 //! are the halves. So two tokens with the same meaning are equal, and splitting one and merging it again restores it.
 
 use alloc::{boxed::Box, vec, vec::Vec};
-use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -350,19 +349,6 @@ impl Item {
             && self.scattered == other.scattered
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotSiblings => write!(f, "the segments are not the halves of one"),
-            Self::TooManyItems(items) => {
-                write!(f, "the merged token would have {items} parts; try again when their positions are closer")
-            }
-        }
-    }
-}
-
-impl core::error::Error for Error {}
 
 #[cfg(test)]
 mod tests;

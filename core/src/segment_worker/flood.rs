@@ -17,7 +17,7 @@ pub const FLOOD_SEQUENCES_MIN: usize = 20;
 pub const FLOOD_REST: Duration = Duration::from_secs(30);
 
 /// The sequences that were seen and that failed since a moment.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Flood {
     since: Moment,
     seen: BTreeSet<u64>,
@@ -34,15 +34,8 @@ impl Flood {
     /// The maximum number that is counted: the proportion is clear by then.
     const SEQUENCES_MAX: usize = 4_096;
 
-    pub(super) const fn new(since: Moment) -> Self {
-        Self {
-            since,
-            seen: BTreeSet::new(),
-            seen_min: 0,
-            failed: BTreeSet::new(),
-            last_run: BTreeSet::new(),
-            worst_run: BTreeSet::new(),
-        }
+    pub(super) fn new(since: Moment) -> Self {
+        Self { since, ..Self::default() }
     }
 
     /// Begins to count the failures of another run.

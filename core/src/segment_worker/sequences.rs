@@ -15,7 +15,7 @@ use crate::{
 pub struct SetAsideSequences(Option<Arc<Indexed>>);
 
 /// A sequence set aside, as the log knows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SetAsideSequence {
     /// The position of its first dead letter.
     pub position: Position,
@@ -43,20 +43,8 @@ pub struct SetAsideSequence {
 impl SetAsideSequence {
     /// Returns a sequence that no segment worker tries: the log has had no room for it yet.
     #[must_use]
-    pub const fn untried(position: Position) -> Self {
-        let (wait, unlisted) = (Duration::ZERO, None);
-        Self {
-            position,
-            attempts: 0,
-            due: None,
-            lease: None,
-            mask: 0,
-            revision: 0,
-            wait,
-            replaying: false,
-            unlisted,
-            is_recalled: false,
-        }
+    pub fn untried(position: Position) -> Self {
+        Self { position, ..Self::default() }
     }
 }
 
