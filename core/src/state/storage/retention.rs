@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::OUTDATED;
 use crate::{
     command::Outcome,
-    common::{ContextId, LogIndex, Position, Timestamp},
+    common::{ContextId, LogIndex, Timestamp},
     erasure::retention::{Mark, READERS_MAX, Reader, RetentionChange, TimeReset, TimeResets},
     events::merge,
     state::State,
@@ -139,7 +139,7 @@ mod tests {
     use alloc::{format, vec::Vec};
 
     use super::*;
-    use crate::state::Context;
+    use crate::{common::Position, state::Context};
 
     #[test]
     fn p9_a_repeated_measurement_counts_once() {
