@@ -119,7 +119,7 @@ fn main() {
     let view = index.view();
     let mut ids = Rate::default();
     for nth in 0..100_000_u64 {
-        ids.of(1, || black_box(view.with_id(ContextId::DEFAULT, id(nth * 7_919 % count)).expect("the disk works")));
+        ids.of(1, || black_box(view.with_ids(ContextId::DEFAULT, &[id(nth * 7_919 % count)]).expect("the disk works")));
     }
     ids.show("look up an id");
 }

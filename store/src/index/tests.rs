@@ -165,9 +165,9 @@ proptest! {
         prop_assert_eq!(view.stream_head(context, stream).unwrap(), events.checked_sub(1).map(Revision));
         for (logged, at) in log.history[context.0 as usize].iter().zip(0..) {
             let expected: Vec<_> = (at < seen).then_some(Position(at)).into_iter().collect();
-            prop_assert_eq!(view.with_id(context, logged.event.id).unwrap(), expected);
+            prop_assert_eq!(with_id(&view, context, logged.event.id), expected);
         }
-        prop_assert_eq!(view.with_id(context, Uuid::from_u128(5)).unwrap(), []);
+        prop_assert_eq!(with_id(&view, context, Uuid::from_u128(5)), []);
         let ids: Vec<_> = history.iter().map(|logged| logged.event.id).collect();
         prop_assert_eq!(view.may_have_ids(context, &ids), vec![true; ids.len()]);
         let absent: Vec<_> = (0..100).map(|nth| Uuid::from_u128(u128::MAX - nth)).collect();
@@ -187,7 +187,7 @@ proptest! {
             prop_assert_eq!(run(&rebuilt), run(&applied));
             for logged in &log.history[context.0 as usize] {
                 let id = logged.event.id;
-                let found = |index: &Index| index.view().with_id(context, id).unwrap();
+                let found = |index: &Index| with_id(&index.view(), context, id);
                 prop_assert_eq!(found(&rebuilt), found(&applied));
             }
         }
@@ -295,11 +295,11 @@ fn p10_filters_stay_within_their_budget_and_every_id_is_found_without_them() {
         index.apply(*at, *recorded, entry, &encode_entry(entry), outcomes);
         assert!(index.complete_recent_part(1));
         index.write_files().unwrap();
-        assert!(index.filter_bytes().0 <= 3_000, "{:?}", index.filter_bytes());
+        assert!(filter_bytes(&index).0 <= 3_000, "{:?}", filter_bytes(&index));
     }
     let ids: Vec<_> = log.history[0].iter().map(|logged| logged.event.id).collect();
     let check = |index: Index| {
-        let (loaded, all) = index.filter_bytes();
+        let (loaded, all) = filter_bytes(&index);
         assert!((1_000..=3_000).contains(&loaded) && all > 6_000, "{loaded} of {all} bytes");
         assert_eq!(index.without_repairs().view().with_ids(ContextId::DEFAULT, &ids).unwrap().len(), ids.len());
         assert_eq!(index.view().stream_head(ContextId::DEFAULT, "s").unwrap(), Some(Revision(26 * 200 - 1)));
@@ -533,4 +533,17 @@ fn p10_a_part_with_too_many_names_is_completed_however_few_its_events_are() {
 
 fn open_small(disk: Arc<dyn Disk>, cluster: ClusterId, journal: &Journal) -> io::Result<Index> {
     Index::open_with(disk, cluster, journal, SIZES, &Compaction::default())
+}
+
+/// Returns the events that may have this id: the one that has it, and seldom others.
+fn with_id(view: &IndexView<'_>, context: ContextId, id: Uuid) -> Vec<Position> {
+    view.with_ids(context, &[id]).unwrap().into_iter().map(|(_, position)| position).collect()
+}
+
+/// Returns the bytes of the filters that are in memory, and of all filters.
+fn filter_bytes(index: &Index) -> (u64, u64) {
+    index.written().iter().fold((0, 0), |(loaded, all), file| {
+        let is_loaded = file.contexts.iter().all(|context| context.has_filters());
+        (loaded + if is_loaded { file.filter_bytes() } else { 0 }, all + file.filter_bytes())
+    })
 }

@@ -91,17 +91,8 @@ impl<'i> IndexView<'i> {
         flags
     }
 
-    /// Returns the events that may have this id: the one that has it, and seldom others. Their ids must be compared.
-    ///
-    /// # Errors
-    ///
-    /// The disk fails.
-    pub fn with_id(&self, context: ContextId, id: Uuid) -> io::Result<Vec<Position>> {
-        Ok(self.with_ids(context, &[id])?.into_iter().map(|(_, position)| position).collect())
-    }
-
     /// Returns the events that may have one of these ids, each with the number of the id. The newest part of the index
-    /// is locked while it is searched for all of them.
+    /// is locked while it is searched for all of them. Others are seldom among them, so their ids must be compared.
     ///
     /// # Errors
     ///

@@ -50,13 +50,4 @@ impl Index {
             Ok(())
         })
     }
-
-    /// Returns the bytes of the filters that are in memory, and of all filters.
-    #[cfg(test)]
-    pub(in crate::index) fn filter_bytes(&self) -> (u64, u64) {
-        self.written().iter().fold((0, 0), |(loaded, all), file| {
-            let is_loaded = file.contexts.iter().all(|context| context.has_filters());
-            (loaded + if is_loaded { file.filter_bytes() } else { 0 }, all + file.filter_bytes())
-        })
-    }
 }
