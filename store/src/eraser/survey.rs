@@ -52,6 +52,10 @@ impl Selection {
         Self { context, criteria, stream: None, range: Position(0)..Position(u64::MAX) }
     }
 
+    fn snapshots(of: ContextId) -> Self {
+        Self::all(snapshot_context(), Criteria::tags([snapshot_tag(of)]))
+    }
+
     /// Returns the events that a target selects in the entries before `end`.
     fn of(index: &Index, context: ContextId, target: &Target, end: LogIndex) -> io::Result<Self> {
         let all = Self::all(context, Criteria::default()).in_entries(index, LogIndex(0)..end)?;
@@ -169,7 +173,7 @@ impl Survey {
         let (index, target, context) = (&reader.index, &erasure.request.target, context::of(&erasure.request.context));
         let events = Selection::of(index, context, target, erasure.index)?;
         let (plan, target) = (target.plan(), &target.unbounded());
-        let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(context)]));
+        let snapshots = Selection::snapshots(context);
         let streams_of = |selection: &Selection| selection.collect(reader, |_, event| event.stream().map(String::from));
         let end = match target {
             Target::Before(_, before) if plan.is_some_and(|plan| !plan.ids.is_empty()) => before.next(),
@@ -236,7 +240,7 @@ impl Survey {
         stream: &str,
         entries: &Range<LogIndex>,
     ) -> io::Result<()> {
-        let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(context)]));
+        let snapshots = Selection::snapshots(context);
         [Selection::all(context, Criteria::default()), snapshots].iter().try_for_each(|all| {
             self.add_chunks(&reader.index, all.of_stream(stream).in_entries(&reader.index, entries.clone())?)
         })

@@ -13,7 +13,7 @@ use std::{
 use evener_core::{
     common::{ContextId, LogIndex, Position},
     effects::process::{self, END_TYPE, EmitOrigin},
-    erasure::{Erase, Key, Target, requests::Selector, snapshot_context, snapshot_tag},
+    erasure::{Erase, Key, Target, requests::Selector},
     events::{Criteria, Criterion, Event, EventContent, context, timer::record},
     state::State,
 };
@@ -294,7 +294,7 @@ impl Survey {
     pub(super) fn add_process(&mut self, reader: &EventReader, taken: &Taken) -> io::Result<()> {
         let (index, context, stream) = (&reader.index, taken.context, &taken.stream);
         self.ends.extend(taken.end().map(|end| (context, end)));
-        let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(context)])).of_stream(stream);
+        let snapshots = Selection::snapshots(context).of_stream(stream);
         let has_snapshots = snapshots.first(index)?.is_some();
         self.add_chunks(index, snapshots)?;
         let tag = record::process_tag(process::hash(stream));

@@ -4,8 +4,8 @@ use std::{io, ops::Range};
 
 use evener_core::{
     common::{ContextId, LogIndex},
-    erasure::{ChunkCopies, Erasure, Target, failure_criteria, requests::Selector, snapshot_context, snapshot_tag},
-    events::{Criteria, context},
+    erasure::{ChunkCopies, Erasure, Target, failure_criteria, requests::Selector},
+    events::context,
 };
 
 use super::{Selection, restored::records};
@@ -22,7 +22,7 @@ pub fn may_concern(reader: &EventReader, erasure: &Erasure, chunk: LogIndex, cop
         Selection::of(index, context, target, erasure.index)?,
         target.plan().map_or(&Selector::Context, |plan| &plan.selector),
     );
-    let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(context)]));
+    let snapshots = Selection::snapshots(context);
     let mut taken = [Selection { stream: events.stream.clone(), ..snapshots }, records(context, selector), events];
     if let Target::Expired(before) = target {
         for selection in &mut taken {

@@ -10,7 +10,6 @@ use evener_core::{
         Erasure, Storage, Target,
         loss::stub_id,
         requests::{ErasurePlan, Mark, RESTORED_TIMERS_MAX, Selector, TimerEvents},
-        snapshot_context, snapshot_tag,
     },
     events::{
         Criteria, Criterion, EventContent, context,
@@ -238,7 +237,7 @@ impl Survey {
             let Some(at) = position_of(reader, of, *id).map_err(io_error)? else { continue };
             index.location(of, at)?.into_iter().for_each(|event| self.add_entry(event.index));
             let Some(stream) = reader.get(of, at).map_err(io_error)?.and_then(|it| it.event.stream) else { continue };
-            let snapshots = Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(of)])).of_stream(&stream);
+            let snapshots = Selection::snapshots(of).of_stream(&stream);
             if snapshots.first(index)?.is_some() {
                 self.keys.extend(Snapshots { reader, rules: &storage.rules, of }.keys_of_stream(&stream, at)?);
                 self.add_chunks(index, snapshots)?;

@@ -13,7 +13,7 @@ use evener_core::{
     erasure::{
         Key, Rules,
         requests::{ErasurePlan, Selector, TakenAt},
-        snapshot_context, snapshot_tag,
+        snapshot_context,
     },
     events::{Criteria, EventContent},
 };
@@ -165,7 +165,7 @@ impl Snapshots<'_> {
     }
 
     fn all(&self) -> Selection {
-        Selection::all(snapshot_context(), Criteria::tags([snapshot_tag(self.of)]))
+        Selection::snapshots(self.of)
     }
 
     /// Returns the snapshots that a plan may concern.
