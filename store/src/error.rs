@@ -77,6 +77,11 @@ impl Damage {
         error.get_ref()?.downcast_ref()
     }
 
+    /// Returns the damage that a failed read of `file` reports, or else that the file cannot be read.
+    pub(crate) fn of_read(file: impl Into<String>, error: io::Error) -> Self {
+        error.downcast::<Self>().unwrap_or_else(|error| Self::new(file, 0, format!("the file cannot be read: {error}")))
+    }
+
     pub(crate) fn new(file: impl Into<String>, offset: u64, found: impl Into<String>) -> Self {
         Self { file: file.into(), offset, frame: None, found: found.into() }
     }

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, RwLock};
 
 pub use crate::format::packed::Packed;
 use crate::{
-    archive::{Archive, restored_cache::RestoredCache},
+    archive::{Archive, blocks_of, restored_cache::RestoredCache},
     disk::{Disk, Done, Form, Op, Space},
     format::{
         chunk::{CHUNK_DIR, CHUNK_HEADER_BYTES},
@@ -103,7 +103,7 @@ impl ChunkDisk {
     }
 
     fn read_packed(&self, file: &str, layout: &Layout, frames: Range<u64>, out: &mut Vec<u8>) -> io::Result<()> {
-        let blocks = (frames.start / BLOCK_BYTES) as usize..frames.end.div_ceil(BLOCK_BYTES) as usize;
+        let blocks = blocks_of(&frames);
         let place = layout.place(&blocks);
         let unpacked = layout.unpack(&blocks, &self.disk.read(file, place.start, (place.end - place.start) as usize)?);
         let skipped = (frames.start % BLOCK_BYTES) as usize;

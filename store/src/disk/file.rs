@@ -411,15 +411,13 @@ impl Directory {
 /// Returns bytes that the disk or the file system cannot read any more as damage, so that they are repaired like bytes
 /// that have changed.
 fn unreadable(file: &str, offset: u64, error: io::Error) -> io::Error {
-    let code = error.raw_os_error();
-    let is_lost = platform::LOST_BYTES.iter().any(|errno| code == Some(errno.raw_os_error()));
+    let is_lost = Errno::from_io_error(&error).is_some_and(|errno| platform::LOST_BYTES.contains(&errno));
     if is_lost { Damage::new(file, offset, format!("it cannot be read: {error}")).into() } else { error }
 }
 
 /// Returns whether the process or the system has too many open files. The operation was not started in that case.
 fn is_out_of_files(error: &io::Error) -> bool {
-    let code = error.raw_os_error();
-    [Errno::MFILE, Errno::NFILE].iter().any(|errno| code == Some(errno.raw_os_error()))
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 fn with_operation(op: &Op, error: io::Error) -> io::Error {

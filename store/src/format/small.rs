@@ -139,9 +139,7 @@ pub(crate) struct BodyReader<'a>(pub &'a [u8]);
 
 impl<'a> BodyReader<'a> {
     pub(crate) fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        Some(taken)
+        self.0.split_off(..len)
     }
 
     pub(crate) fn u8(&mut self) -> Option<u8> {

@@ -307,11 +307,7 @@ impl Index {
     /// before them, they would remain between larger files, and be searched for ever.
     fn merge_level(&self, files: &Files, level: u8) -> io::Result<bool> {
         let complete = self.0.parts.read().complete.clone();
-        let written = complete.iter().map_while(|part| match part {
-            CompletePart::File(part) => Some(part),
-            CompletePart::Memory(_) => None,
-        });
-        let written: Vec<&Arc<FilePart>> = written.collect();
+        let written: Vec<&Arc<FilePart>> = complete.iter().map_while(CompletePart::file).collect();
         let is_due = |parts: &&[&Arc<FilePart>]| {
             parts.iter().all(|part| part.contents.level == level)
                 && parts.iter().map(|part| part.events()).sum::<u64>() <= FILE_EVENTS_MAX

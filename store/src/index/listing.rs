@@ -158,8 +158,7 @@ impl Index {
 
     /// Returns any other error than the damage of a catalog.
     fn remove_damaged_catalog(&self, error: io::Error) -> io::Result<()> {
-        let damage = error.get_ref().and_then(|inner| inner.downcast_ref::<Damage>());
-        let file = damage.map(|damage| damage.file.clone()).filter(|file| catalog_entries(file).is_some());
+        let file = Damage::of(&error).map(|damage| damage.file.clone()).filter(|file| catalog_entries(file).is_some());
         let (Some(file), Some(files)) = (file, &self.0.files) else { return Err(error) };
         tracing::warn!(%error, "a catalog of names is damaged; building it again from the log");
         files.disk.perform(vec![Op::Remove { file }])

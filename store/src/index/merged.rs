@@ -12,7 +12,7 @@ use evener_core::{
     events::merge::{self, Source},
 };
 
-use super::{EventLocation, Index};
+use super::{EventLocation, Index, search::partition_point};
 
 /// The places that are remembered, so that a reader that continues need not search.
 const CURSORS_MAX: usize = 64;
@@ -192,16 +192,7 @@ impl Index {
     /// Returns for each source its first event in an entry from `entry` on.
     fn before_entry(&self, merged: &Merged, entry: LogIndex) -> io::Result<Vec<Position>> {
         let first = |(source, end): (&Source, &Position)| {
-            let (mut low, mut high) = (source.from, *end);
-            while low < high {
-                let middle = Position(low.0 + (high.0 - low.0) / 2);
-                if self.entry_of(source.context, middle)? < entry {
-                    low = middle.next();
-                } else {
-                    high = middle;
-                }
-            }
-            Ok(low)
+            partition_point(source.from..*end, |at| Ok(self.entry_of(source.context, at)? < entry))
         };
         merged.sources.iter().zip(&merged.ends).map(first).collect()
     }

@@ -155,11 +155,12 @@ impl CompletePart {
         }
     }
 
+    const fn file(&self) -> Option<&Arc<FilePart>> {
+        if let Self::File(part) = self { Some(part) } else { None }
+    }
+
     fn file_context(&self, context: ContextId) -> Option<&FileContext> {
-        match self {
-            Self::Memory(_) => None,
-            Self::File(part) => part.context(context),
-        }
+        self.file()?.context(context)
     }
 }
 

@@ -17,15 +17,7 @@ impl Index {
 
     /// Returns the first position for which `is_before` is false, by binary search.
     pub fn partition(&self, context: ContextId, is_before: impl Fn(EventLocation) -> bool) -> io::Result<Position> {
-        let (mut low, mut high) = (0, self.head(context).0);
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.location(context, Position(middle))?.is_some_and(&is_before) {
-                true => low = middle + 1,
-                false => high = middle,
-            }
-        }
-        Ok(Position(low))
+        partition_point(Position(0)..self.head(context), |at| Ok(self.location(context, at)?.is_some_and(&is_before)))
     }
 
     /// Returns the matching events of a range in ascending order, some at a time.
@@ -42,4 +34,20 @@ impl Index {
         })
         .filter(|found| !found.as_ref().is_ok_and(Vec::is_empty))
     }
+}
+
+/// Returns the first position of a range for which `is_before` is false, or the end of the range.
+pub(super) fn partition_point(
+    range: Range<Position>,
+    is_before: impl Fn(Position) -> io::Result<bool>,
+) -> io::Result<Position> {
+    let (mut low, mut high) = (range.start.0, range.end.0);
+    while low < high {
+        let middle = low.midpoint(high);
+        match is_before(Position(middle))? {
+            true => low = middle + 1,
+            false => high = middle,
+        }
+    }
+    Ok(Position(low))
 }

@@ -249,11 +249,10 @@ impl Log {
         self.chunks.push(Chunk { phase: Phase::Sealed(chunk), is_full: true, ..Chunk::new(chunk.first) });
     }
 
-    /// Appends a frame; returns its location and whether it starts a chunk.
-    pub(crate) fn push(&mut self, frame: Frame) -> (FrameLocation, bool) {
+    /// Appends a frame; returns its location.
+    pub(crate) fn push(&mut self, frame: Frame) -> FrameLocation {
         debug_assert!(self.next().is_none_or(|next| next == frame.index));
-        let is_new = self.chunks.last().is_none_or(|chunk| chunk.is_full);
-        if is_new {
+        if self.chunks.last().is_none_or(|chunk| chunk.is_full) {
             self.chunks.push(Chunk::new(frame.index));
         }
         let chunk = self.chunks.last_mut().expect("one was pushed if there was none");
@@ -269,7 +268,7 @@ impl Log {
         );
         self.recent_bytes += frame.bytes();
         self.recent.push_back(frame);
-        (location, is_new)
+        location
     }
 
     /// Records that frames up to `last` are synced, and evicts old frames.
@@ -291,13 +290,10 @@ impl Log {
     }
 
     fn evict(&mut self) {
-        while self.recent_bytes > self.recent_bytes_max {
-            let Some(oldest) = self.recent.front() else { return };
-            if self.durable.is_none_or(|durable| oldest.index > durable) {
-                return;
-            }
+        while self.recent_bytes > self.recent_bytes_max
+            && let Some(oldest) = self.recent.pop_front_if(|oldest| Some(oldest.index) <= self.durable)
+        {
             self.recent_bytes -= oldest.bytes();
-            self.recent.pop_front();
         }
     }
 

@@ -287,7 +287,7 @@ impl Writer {
     fn append(&mut self, frames: Vec<Frame>, done: Done) {
         for frame in frames {
             let bytes = frame.bytes();
-            let (location, _) = self.log.push(frame.clone());
+            let location = self.log.push(frame.clone());
             let (base, chunk_bytes) = (self.log.base().expect("a frame was pushed"), self.chunk_bytes);
             let group = self.open_append(bytes, base, (location, frame.index));
             group.write(&frame, location, chunk_bytes);

@@ -255,7 +255,7 @@ pub fn remove_unfinished(disk: &dyn Disk) -> io::Result<()> {
 
 /// Describes what is wrong with a checkpoint, without the hint of a damage: the log replaces the file.
 fn unreadable(error: &io::Error) -> String {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<Damage>()) {
+    match Damage::of(error) {
         Some(Damage { file, found, .. }) => format!("{file}: {found}"),
         None => error.to_string(),
     }

@@ -166,10 +166,7 @@ pub fn verify_checkpoints(disk: &dyn Disk) -> (Vec<(&'static str, Checkpoint)>, 
         match SavedCheckpoint::read_from(disk, file) {
             Ok(saved) => read.extend(saved.map(|saved| (file, saved.checkpoint))),
             Err(_) if SavedCheckpoint::has_other_version(disk, file) => {}
-            Err(error) => damaged.push(match error.downcast::<Damage>() {
-                Ok(damage) => damage,
-                Err(error) => Damage::new(file, 0, format!("the file cannot be read: {error}")),
-            }),
+            Err(error) => damaged.push(Damage::of_read(file, error)),
         }
     }
     (read, damaged)
@@ -339,32 +336,27 @@ impl<'a, 'b> Verification<'a, 'b> {
                 && (!frame.is_compacted()
                     || replaced.covers(frame.index, apply_result.context, apply_result.positions()))
         });
-        let apply_result = match (self.applies && !is_skipped).then(|| (self.apply)(location, frame)) {
-            None => sealed.cloned(),
-            Some(Ok(None)) => {
-                self.applies = false;
-                sealed.cloned()
-            }
+        match (self.applies && !is_skipped).then(|| (self.apply)(location, frame)) {
+            None => {}
+            Some(Ok(None)) => self.applies = false,
             Some(Ok(Some(apply_result))) if sealed.is_none_or(|sealed| sealed.agrees_with(&apply_result)) => {
                 self.report.applied = Some(frame.index);
-                Some(apply_result)
+                return self.located(&apply_result);
             }
             Some(Ok(_)) => {
                 let found = "its footer records another result of applying the frame";
                 self.report.damage.push(Damage::new(self.file_of(chunk), offset, found).with_frame(frame.index).into());
                 self.applies = false;
-                sealed.cloned()
             }
             Some(Err(why)) => {
                 let damage = Damage::new(self.file_of(chunk), offset, why).with_frame(frame.index);
                 self.report.compacted = frame.needs_baseline().then(|| damage.clone());
                 self.report.damage.push(damage.into());
                 self.applies = false;
-                sealed.cloned()
             }
-        };
-        if let Some(apply_result) = apply_result {
-            self.located(&apply_result);
+        }
+        if let Some(apply_result) = sealed {
+            self.located(apply_result);
         }
     }
 

@@ -35,8 +35,7 @@ impl Index {
                 Err(error) if self.1 == OnDamage::Repair => error,
                 found => return found,
             };
-            let damage = error.get_ref().and_then(|inner| inner.downcast_ref::<Damage>());
-            let Some(file) = damage.map(|damage| damage.file.clone()) else { return Err(error) };
+            let Some(file) = Damage::of(&error).map(|damage| damage.file.clone()) else { return Err(error) };
             let Some(range) = entries_in(&file).filter(|_| last.as_ref() != Some(&file)) else { return Err(error) };
             tracing::warn!(%error, "an index file is damaged; building it again from the log");
             self.rebuild(range)?;
@@ -81,11 +80,9 @@ impl Index {
     fn rebuild(&self, range: (LogIndex, LogIndex)) -> io::Result<()> {
         let Some(files) = &self.0.files else { return Ok(()) };
         let file_of = |complete: &[CompletePart]| {
-            complete.iter().enumerate().find_map(|(nth, part)| match part {
-                CompletePart::File(part) => {
-                    ((part.contents.first, part.contents.next) == range).then(|| (nth, part.clone()))
-                }
-                CompletePart::Memory(_) => None,
+            complete.iter().enumerate().find_map(|(nth, part)| {
+                let part = part.file()?;
+                ((part.contents.first, part.contents.next) == range).then(|| (nth, part.clone()))
             })
         };
         let Some((_, part)) = file_of(&self.0.parts.read().complete) else { return Ok(()) };
@@ -117,13 +114,7 @@ impl Index {
         again.end_part(next);
         again.write_complete_parts()?;
         let pieces = again.0.parts.read().complete[nth..].to_vec();
-        let pieces: Vec<&Arc<FilePart>> = pieces
-            .iter()
-            .filter_map(|part| match part {
-                CompletePart::File(part) => Some(part),
-                CompletePart::Memory(_) => None,
-            })
-            .collect();
+        let pieces: Vec<&Arc<FilePart>> = pieces.iter().filter_map(CompletePart::file).collect();
         let file = match pieces[..] {
             [piece] if piece.contents.next == next => FilePart::open(files.disk.clone(), first, next)?,
             _ => {
@@ -154,10 +145,7 @@ pub fn verify_files(disk: &dyn Disk) -> io::Result<(u64, u64, Vec<Damage>)> {
         files += 1;
         match pages::verify(disk, &file) {
             Ok(len) => bytes += len,
-            Err(error) => damaged.push(match error.downcast::<Damage>() {
-                Ok(damage) => damage,
-                Err(error) => Damage::new(file, 0, format!("the file cannot be read: {error}")),
-            }),
+            Err(error) => damaged.push(Damage::of_read(file, error)),
         }
     }
     Ok((files, bytes, damaged))

@@ -64,8 +64,7 @@ impl Index {
     }
 
     pub(in crate::index) fn written(&self) -> Vec<Arc<FilePart>> {
-        let file = |part: &CompletePart| if let CompletePart::File(file) = part { Some(file.clone()) } else { None };
-        self.0.parts.read().complete.iter().map_while(file).collect()
+        self.0.parts.read().complete.iter().map_while(CompletePart::file).cloned().collect()
     }
 }
 

@@ -30,7 +30,6 @@ pub(in crate::index) const PAGE_BYTES: usize = 4096;
 pub(in crate::index) const CONTENT_BYTES: usize = PAGE_BYTES - 4;
 /// The end of the name of a file that is being written.
 pub(crate) const UNFINISHED: &str = ".new";
-const NOT_WHOLE: &str = "the file does not end with a whole page";
 /// The bytes written at a time.
 const WRITE_BYTES: usize = 1 << 20;
 
@@ -151,11 +150,7 @@ impl PageFile {
     /// Opens a file, without reading it.
     pub(in crate::index) fn open(disk: Arc<dyn Disk>, file: String) -> io::Result<Self> {
         static OPENED: AtomicU64 = AtomicU64::new(0);
-        let len = disk.len(&file)?.ok_or(io::ErrorKind::NotFound)?;
-        let pages = len / PAGE_BYTES as u64;
-        if pages == 0 || len % PAGE_BYTES as u64 != 0 {
-            return Err(Damage::new(&file, len, NOT_WHOLE).into());
-        }
+        let pages = count_pages(&*disk, &file)?;
         Ok(Self { disk, file, pages, is_retired: AtomicBool::new(false), number: OPENED.fetch_add(1, Relaxed) })
     }
 
@@ -206,15 +201,19 @@ fn read_pages(disk: &dyn Disk, file: &str, first: u64, count: usize) -> io::Resu
 
 /// Reads and checks every page of a file; returns its length.
 pub(in crate::index) fn verify(disk: &dyn Disk, file: &str) -> io::Result<u64> {
-    let len = disk.len(file)?.ok_or(io::ErrorKind::NotFound)?;
-    if len == 0 || len % PAGE_BYTES as u64 != 0 {
-        return Err(Damage::new(file, len, NOT_WHOLE).into());
-    }
-    let (pages, step) = (len / PAGE_BYTES as u64, WRITE_BYTES / PAGE_BYTES);
+    let (pages, step) = (count_pages(disk, file)?, WRITE_BYTES / PAGE_BYTES);
     for first in (0..pages).step_by(step) {
         read_pages(disk, file, first, step.min((pages - first) as usize))?;
     }
-    Ok(len)
+    Ok(pages * PAGE_BYTES as u64)
+}
+
+fn count_pages(disk: &dyn Disk, file: &str) -> io::Result<u64> {
+    let len = disk.len(file)?.ok_or(io::ErrorKind::NotFound)?;
+    if len == 0 || len % PAGE_BYTES as u64 != 0 {
+        return Err(Damage::new(file, len, "the file does not end with a whole page").into());
+    }
+    Ok(len / PAGE_BYTES as u64)
 }
 
 /// Reads a little-endian number of at most eight bytes.
