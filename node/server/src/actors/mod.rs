@@ -83,7 +83,7 @@ impl Actors {
         };
         tokio::select! {
             _ = tokio::time::timeout(wait, leaving) => {}
-            () = self.services.quorum_lost() => {}
+            () = self.services.cluster().quorum_lost() => {}
         }
         self.services.stopping.send_replace(true);
     }

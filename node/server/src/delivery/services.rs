@@ -8,7 +8,7 @@ use std::{
 };
 
 use evener_api::internal::{Handlers, SegmentCheckpoint};
-use evener_cluster::{Applied, Cluster, Leadership, SearchPhase, transport::Clock};
+use evener_cluster::{Applied, Cluster, SearchPhase, transport::Clock};
 use evener_core::{
     command::{Command, DEFAULT_DEADLINE, Emit, Outcome},
     common::{ContextId, Epoch, LogIndex, Moment, NodeId, Position, ProcessorId, SessionId, Timestamp},
@@ -229,11 +229,6 @@ impl NodeServices {
         self.cluster.unreachable_since(node).elapsed()
     }
 
-    /// Watches the leadership.
-    pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.cluster.leadership()
-    }
-
     /// Returns whether this node is the leader.
     pub fn leads(&self) -> bool {
         self.cluster.leads()
@@ -361,11 +356,6 @@ impl NodeServices {
     pub async fn until_idle(&self) {
         // It cannot close: the sender is `self`.
         let _ = self.busy.subscribe().wait_for(BTreeSet::is_empty).await;
-    }
-
-    /// Waits until the quorum is lost, so that no more progress can be stored.
-    pub async fn quorum_lost(&self) {
-        self.cluster.quorum_lost().await;
     }
 
     /// Drains this node in the cluster: waits until its segments are handed over, or no other node can take them.

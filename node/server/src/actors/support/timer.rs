@@ -1,38 +1,25 @@
 //! The timer of an actor: it fires at the earliest requested moment.
 
 use evener_core::common::Moment;
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The requested wake-up moment, and the task that wakes the actor.
 #[derive(Debug, Default)]
-pub(in crate::actors) struct Timer(Option<(Moment, JoinHandle<()>)>);
+pub(in crate::actors) struct Timer(Option<(Moment, AbortOnDropHandle<()>)>);
 
 impl Timer {
     /// Calls `wake` at `at`, unless an earlier wake-up is scheduled.
     pub(in crate::actors) fn wake_at(&mut self, now: Moment, at: Moment, wake: impl FnOnce() + Send + 'static) {
-        if let Some((earlier, task)) = &self.0
-            && !task.is_finished()
-        {
-            // A wake-up that is due has happened or is about to, even if its task has not ended yet.
-            if now < *earlier && *earlier <= at {
-                return;
-            }
-            task.abort();
+        // A wake-up that is due has happened or is about to, even if its task has not ended yet.
+        if self.0.as_ref().is_some_and(|(earlier, task)| !task.is_finished() && now < *earlier && *earlier <= at) {
+            return;
         }
         let wait = at.since(now);
         let task = tokio::spawn(async move {
             tokio::time::sleep(wait).await;
             wake();
         });
-        self.0 = Some((at, task));
-    }
-}
-
-impl Drop for Timer {
-    fn drop(&mut self) {
-        if let Some((_, task)) = &self.0 {
-            task.abort();
-        }
+        self.0 = Some((at, AbortOnDropHandle::new(task)));
     }
 }
 

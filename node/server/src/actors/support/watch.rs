@@ -45,7 +45,7 @@ pub(in crate::actors) async fn watch_as_leader<M: ractor::Message>(
     me: ActorRef<M>,
     look: fn(OwnedSemaphorePermit) -> M,
 ) {
-    let (mut changes, mut leadership) = (services.changes(), services.leadership());
+    let (mut changes, mut leadership) = (services.changes(), services.cluster().leadership());
     let seen = (changes.clone(), leadership.clone());
     let seen = move || (seen.0.borrow().changed, seen.1.borrow().leader);
     let moved = async move || {

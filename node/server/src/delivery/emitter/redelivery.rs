@@ -45,7 +45,7 @@ pub(crate) async fn sift(
         let feed = Feed::of(state, processor, definition.context);
         let repeated = Vec::from_iter(emissions.iter().map(|it| repeated(state, processor, &feed, it)));
         let has_transfers = state.has_transferred_timers() && emissions.iter().any(|it| !it.output.timers.is_empty());
-        let deleted = state.safeguards.requests.deletions.get(&feed.target).map_or(LogIndex(0), |(entry, _)| *entry);
+        let deleted = state.deleted_at(feed.target).unwrap_or_default();
         let is_needed = feed.context != feed.target || has_transfers || repeated.iter().any(Option::is_some);
         is_needed
             .then(|| (feed, repeated, has_transfers.then_some(deleted), split(&definition.name).0.to_owned(), last))
@@ -55,7 +55,7 @@ pub(crate) async fn sift(
     drop(services.applied().wait_for(|applied| applied.index >= last).await);
     let search = move |events: &EventReader| -> Result<_, ReadError> {
         for (Emission { handled, output }, repeated) in emissions.iter_mut().zip(repeated) {
-            let position = position_of(handled);
+            let position = handled.position();
             if let Some(Repeated { before, pending }) = repeated {
                 // The last change of a key decides for all of them.
                 let last = BTreeMap::from_iter(output.timers.iter().zip(pending).map(|it| (it.0.key.clone(), it)));
@@ -85,7 +85,7 @@ fn repeated(state: &State, processor: ProcessorId, feed: &Feed, emission: &Emiss
         Handled::InOrder { segment, .. } => segments.get(segment)?.segment,
         Handled::DeadLetter { sequence, .. } => Segment::of_hash(sequence.hash()),
     };
-    let before = state.passed_before(processor, part, position_of(handled))?;
+    let before = state.passed_before(processor, part, handled.position())?;
     Some(Repeated { before, pending: output.timers.iter().map(|it| state.timers.get(feed.target, &it.key)).collect() })
 }
 
@@ -106,11 +106,6 @@ fn follow_transfers(
         }
     }
     Ok(())
-}
-
-const fn position_of(handled: &Handled) -> Position {
-    let (Handled::InOrder { position, .. } | Handled::DeadLetter { position, .. }) = handled;
-    *position
 }
 
 /// Removes the events that are stored under another form of their id. A timer that has fired in that way still replaces

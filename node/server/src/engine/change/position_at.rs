@@ -5,10 +5,7 @@ use evener_core::common::{ContextId, Position, Timestamp};
 
 use crate::{
     codes,
-    engine::{
-        events::read::{first_at, unread},
-        local::Engine,
-    },
+    engine::{events::read::first_at, local::Engine},
     error::ApiError,
     text::describe::time_text,
 };
@@ -28,6 +25,5 @@ pub(super) async fn position_at(engine: &Engine, context: ContextId, time: Times
     // A node that lags behind would find an earlier position.
     engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
     let resets = engine.cluster().time_resets();
-    let search = engine.cluster().search(SearchPhase::Start, move |events| first_at(events, &resets, context, time));
-    search.await.map_err(|error| engine.api_error(error))?.map_err(unread)
+    engine.search_events(SearchPhase::Start, move |events| first_at(events, &resets, context, time)).await
 }

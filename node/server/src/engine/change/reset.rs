@@ -29,7 +29,7 @@ use crate::{
     api::Change,
     codes,
     engine::{
-        events::read::{read, unread},
+        events::read::read,
         local::{ANSWER_WAIT, Engine},
     },
     error::ApiError,
@@ -238,8 +238,7 @@ async fn touched(engine: &Engine, name: &str, to: ResetTo, as_of: Option<Mark>) 
             ResetTo::TokensBeyondHead => {}
         }
     }
-    let search = engine.cluster().search(SearchPhase::Start, move |events| count(events, &before, &after, head));
-    let touched = search.await.map_err(|error| engine.api_error(error))?.map_err(unread)?;
+    let touched = engine.search_events(SearchPhase::Start, move |events| count(events, &before, &after, head)).await?;
     Ok(Touched { edited, dropped_before, ..touched })
 }
 

@@ -127,7 +127,7 @@ impl Answer<ListDroppedTimers> for Engine {
         let (context, limit) = self.check_page(request.context.as_ref(), request.limit, "before").await?;
         let wrong = |_| ApiError::new(&codes::BAD_QUERY, "`before` is not the `next` of a page");
         let to = request.before.as_deref().map(str::parse).transpose().map_err(wrong)?.map(Position);
-        let deleted = self.cluster().state().safeguards.requests.deletions.get(&context).map(|(entry, _)| *entry);
+        let deleted = self.cluster().state().deleted_at(context);
         let (key, criteria) = (request.key.clone(), Criteria::types([dropped::kind(context)]));
         let found = self.search_events(SearchPhase::Start, move |events| {
             let (context, criteria, stream) = (ContextId::TIMERS, &criteria, key.as_deref());
