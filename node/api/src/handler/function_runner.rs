@@ -70,26 +70,26 @@ pub(super) struct FunctionRunner {
     hooks: Hooks<()>,
     /// The database in which the processor stores its progress, if its handlers take a `Checkpoint`.
     store: Option<Arc<dyn Store>>,
-    /// Whether waiting events share a transaction there.
     /// Whether waiting events share a transaction, if the program has chosen.
-    shares: Option<bool>,
+    pub shares: Option<bool>,
     emits_in_replay: bool,
     /// Names the sequences of events, if the processor's policy is a function.
-    sequence: Option<SequenceFunction>,
+    pub sequence: Option<SequenceFunction>,
     /// Decides about events that fail, if the program does.
     decide: Option<FailurePolicy>,
     /// The events of a segment that are handled at the same time.
-    concurrency: usize,
+    pub concurrency: usize,
     /// The time for one attempt, if the program limits it.
     /// `None` unless the program has chosen, and [`UNLIMITED`] if it has chosen none.
-    deadline: Option<Duration>,
+    pub deadline: Option<Duration>,
     /// The runners of its components. Then it has no handlers of its own.
-    components: BTreeMap<String, Arc<Self>>,
+    pub components: BTreeMap<String, Arc<Self>>,
     /// Which events the program handles, with all components.
-    criteria: Arc<Criteria>,
+    pub criteria: Arc<Criteria>,
     /// Where its process managers read, if it has any.
     reader: Option<Reader>,
-    emit_to: Option<String>,
+    /// The context to which it emits.
+    pub emit_to: Option<String>,
 }
 
 /// Decides what happens to an event whose handler has failed with this error, at this attempt.
@@ -135,16 +135,6 @@ impl FunctionRunner {
         }
     }
 
-    /// Sets which events the program handles: by default all.
-    pub(super) fn of_program(self, criteria: Arc<Criteria>) -> Self {
-        Self { criteria, ..self }
-    }
-
-    /// Sets the function that names the sequences of events.
-    pub(super) fn sequenced_by(self, sequence: Option<SequenceFunction>) -> Self {
-        Self { sequence, ..self }
-    }
-
     /// Sets the function that decides about events that fail.
     pub(super) fn deciding(self, decide: Option<FailurePolicy>) -> Self {
         let has_store = self.store.is_some();
@@ -156,16 +146,6 @@ impl FunctionRunner {
             )
         };
         Self { decide: decide.map(except_conflicts), ..self }
-    }
-
-    /// Sets how many events of a segment are handled at the same time.
-    pub(super) fn concurrent(self, concurrency: usize) -> Self {
-        Self { concurrency, ..self }
-    }
-
-    /// Sets the time for one attempt.
-    pub(super) fn limited(self, deadline: Option<Duration>) -> Self {
-        Self { deadline, ..self }
     }
 
     /// Returns the time for these deliveries, unless it is unlimited or a node watches it already. An operator's
@@ -192,16 +172,6 @@ impl FunctionRunner {
                 }
             }
         })
-    }
-
-    /// Sets whether waiting events share a transaction.
-    pub(super) fn sharing(self, shares: Option<bool>) -> Self {
-        Self { shares, ..self }
-    }
-
-    /// Sets the context to which it emits.
-    pub(super) fn emitting_to(self, emit_to: Option<String>) -> Self {
-        Self { emit_to, ..self }
     }
 
     /// Puts a wrapper around the handlers of each type, and around that of batches.
@@ -259,11 +229,6 @@ impl FunctionRunner {
         };
         let could_share = self.shares.is_none();
         Box::pin(async move { progress.handle(&*store, deliveries, could_share, call).await })
-    }
-
-    /// Sets the runners of its components.
-    pub(super) fn with_components(self, components: BTreeMap<String, Arc<Self>>) -> Self {
-        Self { components, ..self }
     }
 }
 

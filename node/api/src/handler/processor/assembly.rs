@@ -70,13 +70,15 @@ impl Processor {
         let (decide, concurrency) = (self.options.decide.clone(), self.concurrency);
         let (emit_to, wrappers) = (self.options.emit_to.take(), take(&mut self.options.wrappers));
         let runner = |part: Self| {
-            let runner = part.runner(store.clone(), emits_in_replay).of_program(criteria.clone());
-            let runner = wrappers.iter().rev().fold(runner, FunctionRunner::wrapped);
-            runner.deciding(decide.clone()).concurrent(concurrency).limited(deadline).sharing(shares)
+            let mut runner = part.runner(store.clone(), emits_in_replay).deciding(decide.clone());
+            runner.criteria = criteria.clone();
+            (runner.concurrency, runner.deadline, runner.shares) = (concurrency, deadline, shares);
+            wrappers.iter().rev().fold(runner, FunctionRunner::wrapped)
         };
         let runner_of = |part: Self| (part.definition.name.clone(), Arc::new(runner(part)));
         let runners = components.into_iter().map(runner_of).collect();
-        let runner = runner(self).with_components(runners).emitting_to(emit_to);
+        let mut runner = runner(self);
+        (runner.components, runner.emit_to) = (runners, emit_to);
         Ok((CreateRequest { promote, stubs, ..request }, Arc::new(runner)))
     }
 
@@ -143,8 +145,9 @@ impl Processor {
             self.handlers.iter_mut().for_each(|handler| handler.no_replay = true);
             self.batch.iter_mut().for_each(|batch| batch.no_replay = true);
         }
-        let runner = FunctionRunner::new(self.handlers, self.batch, self.hooks, store, emits_in_replay);
-        runner.sequenced_by(self.options.sequence)
+        let mut runner = FunctionRunner::new(self.handlers, self.batch, self.hooks, store, emits_in_replay);
+        runner.sequence = self.options.sequence;
+        runner
     }
 }
 
