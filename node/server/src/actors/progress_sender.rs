@@ -154,8 +154,7 @@ async fn send(services: Arc<NodeServices>, waiting: Vec<PendingProgress>, me: Ac
 async fn with_receipts(services: &NodeServices, advance: Advance) -> ProposeResult {
     let unsent = |item: &Progress| (item.processor, services.board.database(item.processor).receipts.lock().clone());
     let all: Vec<_> = advance.items.iter().map(unsent).filter(|(_, receipts)| !receipts.is_empty()).collect();
-    let takes_receipts = services.look(|state, _| state.takes_receipts());
-    let receipts = all.iter().filter(|_| takes_receipts).map(|(id, it)| WorkerChange::Receipts(*id, it.clone()));
+    let receipts = all.iter().map(|(id, it)| WorkerChange::Receipts(*id, it.clone()));
     let commands: Vec<_> = receipts.map(Command::Workers).chain([Command::Advance(advance)]).collect();
     let outcome = services.propose_together(&commands).await?;
     for (id, stored) in &all {

@@ -14,8 +14,6 @@ pub struct LogView {
     pub processor: Processor,
     /// What the log expects the database to hold.
     pub expected: Option<Expected>,
-    /// Whether the log takes receipts.
-    pub takes_receipts: bool,
     /// Whether a reset may be changing the tables.
     pub is_resetting: bool,
     /// Whether a pending reset delivers all events again.
@@ -32,6 +30,7 @@ impl LogView {
     #[must_use]
     pub fn of(state: &State, id: ProcessorId, unsent: &Receipts) -> Option<Self> {
         let (processor, mut expected) = (state.processors.get(&id)?.clone(), state.databases.get(&id).cloned());
+        // The state of a store in PostgreSQL or MongoDB takes none.
         if state.takes_receipts() && !unsent.is_empty() {
             expected.get_or_insert_default().add(&processor, unsent);
         }
@@ -42,7 +41,6 @@ impl LogView {
             head: state.head(processor.definition.context),
             processor,
             expected,
-            takes_receipts: state.takes_receipts(),
             next_epoch: state.issued.epoch.next(),
             cluster: state.cluster,
             restores: state.restores.clone(),

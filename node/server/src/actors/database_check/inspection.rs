@@ -106,7 +106,7 @@ impl Inspection {
             // With this row, a copy from before the first event differs from a database that has lost its rows.
             let (part, epoch) = (Segment::ROOT, processor.created_epoch.next());
             let first = Row { part, epoch, next: Position(0), cluster: log.cluster };
-            let is_new = rows.is_empty() && view.takes_receipts && !expected.has_progress();
+            let is_new = rows.is_empty() && !expected.has_progress();
             let inserted = Vec::from_iter(is_new.then_some(first));
             *read.lock() = ([rows, &inserted].concat(), compare(processor, log, part, rows, records));
             Ok(Changes { inserted, ..Changes::default() })
@@ -116,7 +116,7 @@ impl Inspection {
         match compared {
             Err(_) => {
                 // A reset must know that there are tables, even if no worker is connected by then.
-                if view.takes_receipts && view.expected.is_none() {
+                if view.expected.is_none() {
                     self.propose(WorkerChange::Receipts(self.id, Receipts::default())).await;
                 }
                 let name = self.address();
@@ -139,7 +139,7 @@ impl Inspection {
             }
             Ok(_) => {
                 let receipts = Receipts::of_unknown(processor, log, &rows);
-                if view.takes_receipts && !receipts.is_empty() {
+                if !receipts.is_empty() {
                     self.propose(WorkerChange::Receipts(self.id, receipts)).await;
                 }
                 Ok((Found::Matches(expected.fence), Vec::new()))

@@ -51,7 +51,7 @@ impl Declarations<'_> {
     /// Records a declaration that was applied, unless the log has it.
     pub(crate) async fn declare(&self, name: &str, policy: Policy, types: Types) -> Result<(), ApiError> {
         let id = self.0.cluster().with_state(|state, _| {
-            let id = state.id_of(name).filter(|_| state.takes_receipts())?;
+            let id = state.id_of(name)?;
             let known = state.declared.get(&id).cloned().unwrap_or_default();
             let mut wanted = known.clone();
             wanted.add(policy, &types, 0);
