@@ -49,8 +49,8 @@ pub(super) async fn join(table: &Table, lease: Duration) -> Result<(NodeId, Inst
     let sent = Instant::now();
     let program = change.state.issued.node.next();
     (change.state.issued.node, change.state.issued.session) = (program, SessionId(program.0));
-    change.transaction.register(table.definition(), program, lease).await?;
-    change.state.sessions.insert(program, rows::session(&table.definition().name, program));
+    change.transaction.register(&table.definition, program, lease).await?;
+    change.state.sessions.insert(program, rows::session(&table.definition.name, program));
     balance(change).await?;
     Ok((program, sent))
 }
@@ -103,7 +103,7 @@ impl Sender {
                     }
                     Some(Request::HookDone(hook, committed)) => self.hook_done(hook, &committed).await,
                     Some(Request::Leave(left)) => {
-                        self.leave().await;
+                        let _ = self.change(Command::Expire(self.me, self.session())).await;
                         let _ = left.send(());
                         return;
                     }
@@ -141,7 +141,7 @@ impl Sender {
     }
 
     async fn failed(&self, error: &ApiError) {
-        tracing::warn!(processor = self.table.definition().name, %error, "failed to write the state of a processor");
+        tracing::warn!(processor = self.table.definition.name, %error, "failed to write the state of a processor");
         sleep(RETRY_DELAY).await;
     }
 
@@ -168,7 +168,7 @@ impl Sender {
         emissions: Vec<Emission>,
     ) -> Result<Vec<Stale>, ApiError> {
         let (node, session) = (self.me, self.session());
-        let access = if emissions.is_empty() { Access::Read } else { Access::Append(self.table.definition().context) };
+        let access = if emissions.is_empty() { Access::Read } else { Access::Append(self.table.definition.context) };
         let mut change = self.table.begin_with(access).await?;
         let advance = Advance { node, session, as_of, items: vec![progress] };
         let Outcome::Advanced(mut stale) = change.apply(Command::Advance(advance)) else {
@@ -199,7 +199,7 @@ impl Sender {
     }
 
     async fn append(&self, change: &mut Change<'_>, emitted: &[Caused]) -> Result<(), ApiError> {
-        let (context, transaction) = (self.table.definition().context, &mut change.transaction);
+        let (context, transaction) = (self.table.definition.context, &mut change.transaction);
         if !self.checks_each {
             return append_new(transaction.events(), context, emitted).await;
         }
@@ -224,37 +224,29 @@ impl Sender {
     async fn hand_over(&mut self, segment: SegmentId, epoch: Epoch, next: Position, to: Option<NodeId>) {
         let (node, session, processor, dead_letters) = (self.me, self.session(), self.table.id, Vec::new());
         let command = Command::HandOver(HandOver { node, session, processor, segment, epoch, next, to, dead_letters });
-        let answer = match self.change(command).await {
-            Ok(()) => Ok(()),
-            Err(error) => {
-                self.failed(&error).await;
-                Err(())
-            }
-        };
+        let answer = self.change(command).await;
         self.send_state();
         let _ = self.messages.send(Message::Coordinator(Input::HandOverAnswered(segment, answer)));
     }
 
     async fn hook_done(&mut self, hook: Hook, committed: &Committed) {
         for report in hook.reports(self.me, self.session(), self.table.id, committed) {
-            while let Err(error) = self.change(report.clone()).await {
-                self.failed(&error).await;
-            }
+            while self.change(report.clone()).await.is_err() {}
         }
         self.send_state();
         let _ = self.messages.send(Message::Coordinator(Input::HookRan(hook, Ok(()))));
     }
 
-    async fn leave(&self) {
-        if let Err(error) = self.change(Command::Expire(self.me, self.session())).await {
-            self.failed(&error).await;
-        }
-    }
-
-    async fn change(&self, command: Command) -> Result<(), ApiError> {
-        let mut change = self.table.begin().await?;
-        change.apply(command);
-        change.commit().await
+    /// Applies a command in a transaction of its own. After a failure, it logs the error and waits.
+    async fn change(&self, command: Command) -> Result<(), ()> {
+        let changing = async {
+            let mut change = self.table.begin().await?;
+            change.apply(command);
+            change.commit().await
+        };
+        let Err(error) = changing.await else { return Ok(()) };
+        self.failed(&error).await;
+        Err(())
     }
 }
 

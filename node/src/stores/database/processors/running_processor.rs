@@ -66,7 +66,7 @@ impl RunningProcessor {
     /// # Errors
     /// `EV0608` if one of the events is in a dead sequence. Also if the database cannot be used.
     pub async fn caught_up(&self) -> Result<(), ApiError> {
-        let (database, definition) = (&*self.table.database, self.table.definition());
+        let (database, definition) = (&*self.table.database, &self.table.definition);
         let head = page::head(database, definition.context).await?;
         loop {
             while database.passed(&definition.name, true).await?.ok_or_else(deleted)? < head {
@@ -96,7 +96,7 @@ impl RunningProcessor {
     /// # Errors
     /// The same as [`reset`](Self::reset).
     pub async fn reset_with(&self, request: ResetRequest, options: ResetOptions) -> Result<u64, ApiError> {
-        let definition = self.table.definition();
+        let definition = &self.table.definition;
         let to = match reset_target(&request.to, options)? {
             ResetTarget::Known(to) => to,
             ResetTarget::At(time) => {
@@ -212,7 +212,7 @@ impl RunningProcessor {
         let mut transaction = self.table.begin().await?;
         // Read once no progress is recorded any more: otherwise the segments might be beyond it, and a reset to the
         // head would be a replay.
-        let head = transaction.transaction.events().head(self.table.definition().context).await?;
+        let head = transaction.transaction.events().head(self.table.definition.context).await?;
         transaction.set_head(head);
         // The plain name means the version in place, which may be another one.
         let processor = transaction.state.processors.get(&self.table.id);
@@ -230,6 +230,6 @@ fn deleted() -> ApiError {
 
 impl fmt::Debug for RunningProcessor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RunningProcessor").field("name", &self.table.definition().name).finish_non_exhaustive()
+        f.debug_struct("RunningProcessor").field("name", &self.table.definition.name).finish_non_exhaustive()
     }
 }

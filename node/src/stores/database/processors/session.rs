@@ -36,17 +36,14 @@ pub(super) struct Sessions {
 impl Sessions {
     /// Handles events until `stop` is cancelled.
     pub(super) async fn run(self, stop: CancellationToken) {
-        let processor = &self.table.definition().name;
+        let processor = &self.table.definition.name;
         while !stop.is_cancelled() {
             match self.session(&stop).await {
                 Ok(End::Stopped) => return,
                 Ok(End::Lost) => tracing::warn!(processor, "lost the lease of a processor; joining it again"),
                 Err(error) => tracing::warn!(processor, %error, "failed to join a processor; retrying"),
             }
-            tokio::select! {
-                () = sleep(JOIN_RETRY_DELAY) => {}
-                () = stop.cancelled() => {}
-            }
+            stop.run_until_cancelled(sleep(JOIN_RETRY_DELAY)).await;
         }
     }
 
@@ -55,7 +52,7 @@ impl Sessions {
         let signals = database.signals().await?;
         let (me, sent) = join(&self.table, lease_time).await?;
         let (until, lease) = Lease::new(sent, lease_time);
-        let definition = self.table.definition().clone();
+        let definition = self.table.definition.clone();
         let renewing = renew(database.clone(), definition.name.clone(), me, lease_time, until);
         let _renewing = AbortOnDropHandle::new(tokio::spawn(renewing));
         let (messages, inbox) = mpsc::unbounded_channel();

@@ -50,7 +50,8 @@ pub(super) struct Known {
 pub(super) struct Table {
     pub database: Arc<dyn Database>,
     cluster: ClusterId,
-    definition: Definition,
+    /// The definition with which this program runs the processor.
+    pub definition: Definition,
     /// The number of the processor in the state.
     pub id: ProcessorId,
     /// The events that handlers of this program emitted in a replay and that were dropped.
@@ -107,11 +108,6 @@ impl Table {
     /// Watches the state as this program knows it.
     pub(super) fn known(&self) -> watch::Receiver<Known> {
         self.known.subscribe()
-    }
-
-    /// Returns the definition with which this program runs the processor.
-    pub(super) const fn definition(&self) -> &Definition {
-        &self.definition
     }
 
     /// Begins a transaction. It waits for those that others have begun.
