@@ -66,9 +66,7 @@ impl<T> Mailbox<T> {
             {
                 let mut locked = self.queue.lock();
                 let queue = locked.as_mut().ok_or(Overflow)?;
-                if queue.items.front().is_some_and(|(item, ..)| is_wanted(item))
-                    && let Some((item, bytes, _)) = queue.items.pop_front()
-                {
+                if let Some((item, bytes, _)) = queue.items.pop_front_if(|(item, ..)| is_wanted(item)) {
                     queue.bytes -= bytes;
                     return Ok(item);
                 }

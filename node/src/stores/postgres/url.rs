@@ -114,9 +114,7 @@ impl<'u> Options<'u> {
     fn ssl_mode(&self, given: PgSslMode) -> Result<PgSslMode, ApiError> {
         if !matches!(given, PgSslMode::Disable) {
             let needed = self.needs.iter().map(|(_, mode)| *mode);
-            return Ok(
-                needed.fold(given, |mode, other| if strictness(other) > strictness(mode) { other } else { mode })
-            );
+            return Ok(needed.fold(given, |mode, other| std::cmp::max_by_key(other, mode, |it| strictness(*it))));
         }
         // A file only says how to use TLS, so a URL may keep it while TLS is off.
         match self.needs.iter().find(|(name, _)| !is_file(name)) {
