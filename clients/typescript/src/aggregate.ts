@@ -4,7 +4,7 @@ import type { Appended } from "./append.js";
 import { decide, type Decided } from "./decide.js";
 import type { NewEvent, StoredEvent } from "./event.js";
 import { type Aggregate, Fold, type Loaded, type Owner, type Query, type QueryInRange } from "./fold.js";
-import { type EndingManager, handlerOf } from "./manager.js";
+import { handlerOf, type Manager } from "./manager.js";
 import { refuseMore, refuseUnknown } from "./options.js";
 import { refuseTable } from "./table.js";
 import type { Timer } from "./timer.js";
@@ -28,7 +28,7 @@ export interface Managers<State, Recorded = NewEvent, Known = StoredEvent> {
    * client's `work`, it has the event types of that call; elsewhere, those of the aggregate's client.
    */
   manager<Stored = Known, New = Recorded | Timer<Recorded>>(
-    manager: EndingManager<State, Recorded, Stored, New>,
+    manager: Manager<State, Recorded, Stored, New>,
   ): EventHandler<Stored, New, never>;
 }
 

@@ -1,16 +1,13 @@
 /** The conditions of an append or a timer, as their messages have them. */
 
-import type { AppendOptions } from "./append.js";
+import type { Conditions } from "./append.js";
 import { items } from "./criteria.js";
 import type * as pb from "./messages.js";
 import { checkPosition, entriesOf, refuseUnknown } from "./options.js";
 
-/** What must hold when events are stored. */
-export type AppendConditions = Pick<AppendOptions, "unless" | "marker" | "expect">;
-
 export const CONDITION_OPTIONS = ["unless", "marker", "expect"];
 
-export function conditionFields({ unless, marker, expect = {} }: AppendConditions) {
+export function conditionFields({ unless, marker, expect = {} }: Conditions) {
   const criteria = [unless ?? []].flat();
   for (const item of criteria) refuseUnknown("a field of `unless`", item, ["types", "tags"]);
   checkPosition("`marker`", marker ?? 0);

@@ -8,7 +8,6 @@ export type { Database, DrizzleDatabase, PostgresPool, SqliteConnection } from "
 export { TABLES as CHECKPOINT_TABLES } from "./checkpoint/tables.js";
 export { Client } from "./client.js";
 export type { ClientOptions, TypedClient } from "./client.js";
-export type { AppendConditions } from "./conditions.js";
 export { type Credentials } from "./credentials.js";
 export { type Criteria } from "./criteria.js";
 export { type Decide } from "./decide.js";
@@ -18,7 +17,7 @@ export type { Aggregate, Loaded, Query, Snapshots } from "./fold.js";
 export type { HandledOptions } from "./handled.js";
 export { ExactNumber } from "./json.js";
 export type { ListedStream, ListedType, ListOptions } from "./listing.js";
-export type { EndingManager, LiveProcess, Manager, Process } from "./manager.js";
+export type { LiveProcess, Manager } from "./manager.js";
 export type { CallOptions } from "./options.js";
 export type { Options } from "./read-options.js";
 export { Reading, type Snapshot } from "./reading.js";

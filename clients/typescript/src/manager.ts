@@ -27,17 +27,13 @@ const OWN_STREAM = Symbol("own stream");
 const managers = new WeakMap<object, string>();
 
 /** The durable state of a sequence. What is recorded is stored together with the handler's progress, or not at all. */
-export interface Process<State, New = NewEvent> {
+export interface LiveProcess<State, New = NewEvent> {
   /** The aggregate of all that was recorded, including by this call. Only `record` may change it. */
   readonly state: State;
   /** The name of the stream, `PROCESSOR/SEQUENCE`, which also makes a unique key for a timer. */
   readonly stream: string;
   /** Applies events to the state, and emits them to the stream. */
   readonly record: (...events: New[]) => void;
-}
-
-/** The process as a manager receives it. */
-export interface LiveProcess<State, New = NewEvent> extends Process<State, New> {
   /** Ends the process when the handler returns: its timers are cancelled, and the next event has a fresh state. */
   readonly end: () => void;
 }
@@ -45,12 +41,6 @@ export interface LiveProcess<State, New = NewEvent> extends Process<State, New> 
 /** A handler that also receives the state of its event's sequence. */
 export type Manager<State, Recorded = NewEvent, Stored = StoredEvent, New = NewEvent | Timer> = (
   delivery: Omit<Parameters<EventHandler<Stored, New>>[0], "transaction">,
-  process: Process<State, Recorded>,
-) => void | Promise<void>;
-
-/** A manager that may end its process. */
-export type EndingManager<State, Recorded = NewEvent, Stored = StoredEvent, New = NewEvent | Timer> = (
-  delivery: Parameters<Manager<State, Recorded, Stored, New>>[0],
   process: LiveProcess<State, Recorded>,
 ) => void | Promise<void>;
 
@@ -59,7 +49,7 @@ type Delivered = Parameters<Handler>[0] & { [OWN_STREAM]?: QueryInRange & { stre
 
 /** Returns the handler that loads the state and calls a manager. */
 export function handlerOf<State>(
-  manager: EndingManager<State>,
+  manager: Manager<State>,
   foldOf: (query: QueryInRange, signal: AbortSignal) => Fold<State>,
   snapshot = "",
 ): Handler {
@@ -73,12 +63,7 @@ export function handlerOf<State>(
     const fold = foldOf(own, delivery.signal);
     await load(fold, delivery.signal);
     delivery.emit = applying(fold, delivery);
-    let isEnding = false;
-    const end = () => {
-      if (!isEnding) delivery.emit({ type: PROCESS_ENDED, source: "", subject: own.stream });
-      isEnding = true;
-    };
-    const live = Object.assign(processOf(fold, own.stream, delivery.emit), { end });
+    const live = processOf(fold, own.stream, delivery.emit);
     const result: unknown = await manager(delivery, live);
     checkResult("the process manager", result);
     if (isOtherState(result, live.state)) {
@@ -138,17 +123,22 @@ function applying<State>(fold: Fold<State>, { emit, event: { recordedMs } }: Del
   };
 }
 
-function processOf<State>(fold: Fold<State>, stream: string, emit: Delivered["emit"]): Process<State> {
+function processOf<State>(fold: Fold<State>, stream: string, emit: Delivered["emit"]): LiveProcess<State> {
   // The node chooses the source. It is part of the id, which must be the same in every language.
   const inStream = (event: NewEvent) => {
     if (!isTimer(event) && (event.subject ?? stream) === stream) return { source: "", ...event, subject: stream };
     throw new TypeError(`\`record\` takes only events of the stream ${stream}: use \`emit\` for others and timers`);
   };
+  let isEnding = false;
   return {
     get state() {
       return fold.loaded.state;
     },
     stream,
     record: (...events) => emit(...events.map(inStream)),
+    end: () => {
+      if (!isEnding) emit({ type: PROCESS_ENDED, source: "", subject: stream });
+      isEnding = true;
+    },
   };
 }

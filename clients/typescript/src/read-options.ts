@@ -34,4 +34,4 @@ export interface Options extends Selection, Waits {
 export type TailOptions = Omit<Options, (typeof READ_ONLY)[number]>;
 
 /** The options that a tail does not take. */
-export const READ_ONLY = ["until", "timeSince", "timeUntil", "snapshot", "backwards", "local", "consistency"] as const;
+export const READ_ONLY = ["until", "timeSince", "timeUntil", "snapshot", "backwards", "local"] as const;

@@ -1,6 +1,7 @@
 /** Timers, which append an event later, and their messages. */
 
-import { type AppendConditions, CONDITION_OPTIONS, conditionFields } from "./conditions.js";
+import type { Conditions } from "./append.js";
+import { CONDITION_OPTIONS, conditionFields } from "./conditions.js";
 import { message, type NewEvent, timeText } from "./event.js";
 import type * as pb from "./messages.js";
 import { refuseMore, refuseUnknown } from "./options.js";
@@ -23,13 +24,13 @@ export interface Timer<New = NewEvent> {
     Partial<Due>;
   readonly event?: New;
   /** Checked when the timer is due. If one fails, the timer ends without its event. */
-  readonly conditions?: AppendConditions;
+  readonly conditions?: Conditions;
 }
 
 type Due = { inMs: number } | { atMs: number };
 
 /** The options of a recurring timer. It ends when one of its conditions fails. */
-export interface RecurringOptions extends AppendConditions {
+export interface RecurringOptions extends Conditions {
   /** A time, or a delay in milliseconds: with `every`, of the first occurrence; with `cron`, none is earlier. */
   start?: Date | string | number;
 }
@@ -49,7 +50,7 @@ type Literal = Omit<NewEvent, "type"> & { type: "" | (string & {}) };
 
 export const Timer = {
   /** Returns a timer that appends an event so many milliseconds after the cluster has received the timer. */
-  after<New extends Literal>(key: string, milliseconds: number, event: New, conditions?: AppendConditions): Timer<New> {
+  after<New extends Literal>(key: string, milliseconds: number, event: New, conditions?: Conditions): Timer<New> {
     return set(key, { due: { inMs: durationMs(key, "delay", milliseconds) } }, event, conditions);
   },
 
@@ -58,13 +59,13 @@ export const Timer = {
     key: string,
     milliseconds: number,
     event: New,
-    conditions?: AppendConditions,
+    conditions?: Conditions,
   ): Timer<New> {
     return set(key, { afterEventMs: durationMs(key, "delay", milliseconds) }, event, conditions);
   },
 
   /** Returns a timer that appends an event at a time; at once if that has passed. */
-  at<New extends Literal>(key: string, time: Date | string, event: New, conditions?: AppendConditions): Timer<New> {
+  at<New extends Literal>(key: string, time: Date | string, event: New, conditions?: Conditions): Timer<New> {
     return set(key, { due: { atMs: timeMs(key, "time", time) } }, event, conditions);
   },
 
@@ -110,7 +111,7 @@ function startOf(key: string, start: RecurringOptions["start"]): Due | undefined
   return typeof start === "number" ? { inMs: durationMs(key, "start", start) } : { atMs: timeMs(key, "start", start) };
 }
 
-function set<New extends NewEvent>(key: string, when: Partial<Timer>, event: New, conditions: AppendConditions = {}) {
+function set<New extends NewEvent>(key: string, when: Partial<Timer>, event: New, conditions: Conditions = {}) {
   if (typeof event?.type !== "string") throw invalid(key, `its event is ${shown(event)}: it must have a \`type\``);
   refuseUnknown("a condition of a timer", conditions, CONDITION_OPTIONS);
   return { ...keyed(key), ...when, event, conditions };

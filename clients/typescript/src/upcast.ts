@@ -1,6 +1,6 @@
 /** Upcasters, which convert stored events to their current form as they are read. The log never changes. */
 
-import type { AppendConditions } from "./conditions.js";
+import type { Conditions } from "./append.js";
 import { type Criteria, items, namedTypes, type Selection } from "./criteria.js";
 import type { NewEvent, StoredEvent, Untyped } from "./event.js";
 import { refuseUnknown } from "./options.js";
@@ -62,7 +62,7 @@ export class Upcasters {
   }
 
   /** Returns conditions that an event also violates under an earlier name. */
-  conditions({ unless, marker, expect }: AppendConditions): AppendConditions {
+  conditions({ unless, marker, expect }: Conditions): Conditions {
     return { unless: unless && [unless].flat().map((item) => this.widened(item)), marker, expect };
   }
 

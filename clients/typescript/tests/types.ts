@@ -176,7 +176,7 @@ await client.work("old", handler);
 await client.decide({ stream: "s" }, decision);
 is<Aggregates<number>>(client.aggregate({ initial: () => 0, evolve: (count) => count + 1 }));
 declare const [manager, managed]: [Manager<number>, Parameters<Manager<number>>[0]];
-await manager(managed, { state: 0, stream: "p/a", record() {} });
+await manager(managed, { state: 0, stream: "p/a", record() {}, end() {} });
 await client.work("old", anything.manager(manager));
 is<Reading<number>>(client.read<number>());
 await client.decide<number>({ stream: "s" }, (events) => ({ type: "t", data: events[0].data }));
