@@ -232,9 +232,9 @@ class Progress:
 class Reading(Progress, Iterator[Event]):
     """The events of a read or a tail."""
 
-    def __init__(self, pages: Iterable[Any], history: str = EMPTY_HISTORY):
+    def __init__(self, pages: Generator[Any], history: str):
         super().__init__(history)
-        self._pages = iter(pages)
+        self._pages = pages
         self._events: Iterator[Event] = iter(())
 
     def __next__(self) -> Event:
@@ -251,8 +251,7 @@ class Reading(Progress, Iterator[Event]):
     def close(self) -> None:
         """Ends the reading."""
         self._events = iter(())
-        if isinstance(self._pages, Generator):
-            self._pages.close()
+        self._pages.close()
 
     def __enter__(self) -> Self:
         return self

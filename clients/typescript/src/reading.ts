@@ -1,7 +1,7 @@
 /** The events of a read. */
 
 import type { Decode } from "./codec.js";
-import { dataOf, stored, type StoredEvent } from "./event.js";
+import { dataOf, type StoredEvent } from "./event.js";
 import type { Parse } from "./json.js";
 import type * as pb from "./messages.js";
 
@@ -36,11 +36,11 @@ export class Reading<Data = any, Item = StoredEvent<Data>> implements AsyncItera
     private readonly pages: () => AsyncGenerator<pb.ReadResponse>,
     private readonly isTail: boolean,
     /** Identifies the events that the positions refer to. To resume, pass it together with `from`. */
-    public history: string = EMPTY_HISTORY,
-    private readonly parse: Parse = JSON.parse,
-    private readonly decode: Decode = (message) => stored(message, parse),
+    public history: string,
+    private readonly parse: Parse,
+    private readonly decode: Decode,
     /** The types of the events that are left out. */
-    private readonly hidden: readonly string[] = [],
+    private readonly hidden: readonly string[],
   ) {}
 
   async *[Symbol.asyncIterator](): AsyncGenerator<Item> {
