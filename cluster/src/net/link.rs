@@ -136,8 +136,8 @@ pub enum CloseReason {
     #[error("the connection broke: {0}")]
     Broken(String),
     /// The other side sent a malformed message.
-    #[error("{0}")]
-    Malformed(MalformedMessage),
+    #[error(transparent)]
+    Malformed(#[from] MalformedMessage),
     /// The other side broke a rule of the protocol.
     #[error("the other node broke the protocol: {0}")]
     ProtocolViolation(&'static str),
@@ -149,12 +149,6 @@ impl From<io::Error> for CloseReason {
             io::ErrorKind::UnexpectedEof => Self::ByPeer,
             _ => Self::Broken(error.to_string()),
         }
-    }
-}
-
-impl From<MalformedMessage> for CloseReason {
-    fn from(malformed: MalformedMessage) -> Self {
-        Self::Malformed(malformed)
     }
 }
 

@@ -102,8 +102,7 @@ pub enum Role {
     Answer = 1,
     /// A refusal: the payload is a [`super::link::Refusal`].
     Refusal = 2,
-    /// A message without an answer.
-    Cast = 3,
+    // 3 is reserved: it was a message without an answer.
     /// The caller no longer waits for the answer.
     Cancel = 4,
     /// Opens a stream: ordered messages in both directions, until each side ends its own.
@@ -120,8 +119,8 @@ pub enum Role {
 
 impl Role {
     fn of(byte: u8) -> Option<Self> {
-        use Role::{Answer, Call, Cancel, Cast, Credit, End, Item, Open, Refusal, Stop};
-        [Call, Answer, Refusal, Cast, Cancel, Open, Item, End, Stop, Credit].get(usize::from(byte)).copied()
+        use Role::{Answer, Call, Cancel, Credit, End, Item, Open, Refusal, Stop};
+        [Call, Answer, Refusal, Cancel, Open, Item, End, Stop, Credit].into_iter().find(|role| *role as u8 == byte)
     }
 }
 
@@ -225,7 +224,7 @@ mod tests {
         for number in 0..=u8::MAX {
             match Role::of(number) {
                 Some(role) => assert_eq!(role as u8, number),
-                None => assert!(number > 9),
+                None => assert!(number == 3 || number > 9),
             }
         }
     }
@@ -247,7 +246,7 @@ mod tests {
     }
 
     fn message() -> impl Strategy<Value = Message> {
-        (any::<u8>(), 0..=9u8, any::<u64>(), prop::collection::vec(any::<u8>(), 0..100)).prop_map(
+        (any::<u8>(), prop_oneof![0..=2u8, 4..=9u8], any::<u64>(), prop::collection::vec(any::<u8>(), 0..100)).prop_map(
             |(kind, role, id, payload)| Message {
                 kind: Kind(kind),
                 role: Role::of(role).unwrap(),

@@ -226,7 +226,7 @@ impl LinkState {
             Role::Refusal if self.streams.has(message.id) => return self.streams.take(message),
             Role::Refusal => self.answer(message.id, Err(CallFailure::Refused(Refusal::decode(&message.payload)))),
             Role::Item | Role::End | Role::Stop | Role::Credit => return self.streams.take(message),
-            Role::Call | Role::Cast | Role::Cancel | Role::Open => {
+            Role::Call | Role::Cancel | Role::Open => {
                 return Err(CloseReason::ProtocolViolation("the serving side sent a request"));
             }
         }

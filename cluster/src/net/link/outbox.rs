@@ -90,7 +90,7 @@ impl Reservation<'_> {
 fn charge(message: &Message) -> u32 {
     match message.role {
         Role::Cancel | Role::End | Role::Stop | Role::Credit => 0,
-        Role::Call | Role::Answer | Role::Refusal | Role::Cast | Role::Open | Role::Item => cost(message.payload.len()),
+        Role::Call | Role::Answer | Role::Refusal | Role::Open | Role::Item => cost(message.payload.len()),
     }
 }
 

@@ -47,7 +47,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The requests that a node serves for its peers. A returned future runs in the task of its link and is dropped when
 /// the link closes or its caller stops waiting: work that must continue is spawned.
 pub trait Service: Send + Sync + 'static {
-    /// Answers a call, or handles a cast, whose answer is dropped. An answer over the limit becomes a refusal.
+    /// Answers a call. An answer over the limit becomes a refusal.
     fn handle(&self, kind: Kind, from: Arc<PeerIdentity>, payload: Bytes)
     -> BoxFuture<'static, Result<Bytes, Refusal>>;
 
@@ -113,7 +113,6 @@ pub async fn serve(
 /// The call that an answer is for.
 #[derive(Clone, Copy)]
 struct Caller {
-    role: Role,
     kind: Kind,
     id: u64,
 }
@@ -169,7 +168,7 @@ impl<R: AsyncRead + Unpin> ServedLink<R> {
 
     async fn take(&mut self, message: Message) -> Result<(), CloseReason> {
         match message.role {
-            Role::Call | Role::Cast => self.call(message).await,
+            Role::Call => self.call(message).await,
             Role::Cancel => {
                 self.cancel(message.id);
                 Ok(())
@@ -182,8 +181,8 @@ impl<R: AsyncRead + Unpin> ServedLink<R> {
 
     /// Most calls finish at their first poll: those never leave this function.
     async fn call(&mut self, message: Message) -> Result<(), CloseReason> {
-        let Message { kind, role, id, payload } = message;
-        let caller = Caller { role, kind, id };
+        let Message { kind, id, payload, .. } = message;
+        let caller = Caller { kind, id };
         let bytes = payload.len();
         if let Some(limit) = self.full(bytes) {
             return self.answer(caller, Err(Refusal::overloaded(limit))).await;
@@ -224,22 +223,16 @@ impl<R: AsyncRead + Unpin> ServedLink<R> {
     }
 
     async fn open(&mut self, message: Message) -> Result<(), CloseReason> {
-        let Message { kind, role, id, payload } = message;
+        let Message { kind, id, payload, .. } = message;
         let Some((sender, receiver)) = self.streams.begin(id, kind) else {
-            return self.answer(Caller { role, kind, id }, Err(Refusal::overloaded("link_streams_max"))).await;
+            return self.answer(Caller { kind, id }, Err(Refusal::overloaded("link_streams_max"))).await;
         };
         self.stream_tasks.spawn(self.service.stream(kind, self.peer.clone(), payload, sender, receiver));
         Ok(())
     }
 
     async fn answer(&mut self, caller: Caller, answer: Result<Bytes, Refusal>) -> Result<(), CloseReason> {
-        let Caller { role, kind, id } = caller;
-        if role == Role::Cast {
-            if let Err(refusal) = answer {
-                debug!(peer = self.peer.name(), %kind, %refusal, "refused a message");
-            }
-            return Ok(());
-        }
+        let Caller { kind, id } = caller;
         let (role, payload) = match answer {
             Ok(answer) if answer.len() <= PAYLOAD_BYTES_MAX => (Role::Answer, answer),
             Ok(answer) => (Role::Refusal, too_long(kind, answer.len()).encode()),

@@ -108,7 +108,7 @@ impl Streams {
             Role::Refusal => open.end_there(Some(Refusal::decode(&message.payload)))?,
             Role::Stop => open.window.close(),
             Role::Credit => open.credit(&message.payload)?,
-            Role::Call | Role::Answer | Role::Cast | Role::Cancel | Role::Open => {
+            Role::Call | Role::Answer | Role::Cancel | Role::Open => {
                 return Err(CloseReason::ProtocolViolation("a role that is not valid in a stream"));
             }
         }
