@@ -36,7 +36,7 @@ use evener_store::{
     recovery::{
         adopt_chunks,
         repair::is_sealed,
-        verify::{LogReport, verify_log_after},
+        verify::{LogReport, verify_log},
     },
     state::baseline::Baseline,
 };
@@ -214,7 +214,7 @@ impl Cut {
             return Ok(Self { baseline, ..Self::default() });
         }
         let (replay, mut found) = (Replay::after(baseline.clone())?, None);
-        let report = verify_log_after(source, chunk_bytes, replay.replaced.clone(), &mut |location, frame| {
+        let report = verify_log(source, chunk_bytes, replay.replaced.clone(), &mut |location, frame| {
             if frame.index < start || !may_pass(&replay, frame, to) {
                 return replay.apply(frame).map(Some);
             }

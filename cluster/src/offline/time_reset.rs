@@ -1,7 +1,7 @@
 //! Finds where the search for a time begins, in a log whose time was reset.
 
 use evener_core::common::{LogIndex, Timestamp};
-use evener_store::{Disk, OpenError, recovery::verify::verify_log_after, state::baseline::Baseline};
+use evener_store::{Disk, OpenError, recovery::verify::verify_log, state::baseline::Baseline};
 
 use super::replay::Replay;
 
@@ -10,7 +10,7 @@ use super::replay::Replay;
 pub(super) fn search_start(source: &dyn Disk, chunk_bytes: u64, time: Timestamp) -> Result<LogIndex, OpenError> {
     let replay = Baseline::find(source, chunk_bytes, |_| false).and_then(Replay::after);
     let replay = replay.map_err(OpenError::io("read the baseline of the log"))?;
-    verify_log_after(source, chunk_bytes, replay.replaced.clone(), &mut |_, frame| replay.apply(frame).map(Some))?;
+    verify_log(source, chunk_bytes, replay.replaced.clone(), &mut |_, frame| replay.apply(frame).map(Some))?;
     let resets = replay.state().time_resets().0;
     Ok(resets.iter().rfind(|reset| reset.to <= time).map_or(LogIndex(0), |reset| reset.index.next()))
 }

@@ -10,7 +10,7 @@ use evener_store::{
     index::verify_files,
     recovery::{
         self,
-        verify::{Damaged, LogReport, chunk_bytes, verify_checkpoints, verify_log_after},
+        verify::{Damaged, LogReport, chunk_bytes, verify_checkpoints, verify_log},
     },
     state::baseline::Baseline,
 };
@@ -56,9 +56,8 @@ pub struct CopyReport {
 /// The directory cannot be read. Damage is part of the report.
 pub fn verify_copy(disk: &dyn Disk, chunk_bytes: u64) -> Result<CopyReport, OpenError> {
     let replay = replay_of(disk, chunk_bytes);
-    let mut log = verify_log_after(disk, chunk_bytes, replay.replaced.clone(), &mut |_, frame: &Frame| {
-        replay.apply(frame).map(Some)
-    })?;
+    let mut log =
+        verify_log(disk, chunk_bytes, replay.replaced.clone(), &mut |_, frame: &Frame| replay.apply(frame).map(Some))?;
     log.damage.extend(log.tail.take());
     let state = replay.state();
     Ok(CopyReport { log, heads: state.heads(), events: state.events_of_users() })
@@ -83,7 +82,7 @@ pub fn verify_directory(disk: &dyn Disk) -> Result<Option<DirectoryReport>, Open
 
     let replay = replay_of(disk, chunk_bytes);
     let (mut compared, mut end) = (Vec::new(), None);
-    let mut log = verify_log_after(disk, chunk_bytes, replay.replaced.clone(), &mut |location, frame: &Frame| {
+    let mut log = verify_log(disk, chunk_bytes, replay.replaced.clone(), &mut |location, frame: &Frame| {
         let apply_result = replay.apply(frame)?;
         end = Some(FrameLocation { offset: location.offset + frame.bytes() as u64, ..location });
         for (file, checkpoint) in checkpoints.iter().filter(|(_, checkpoint)| checkpoint.index == frame.index) {

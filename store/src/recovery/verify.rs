@@ -70,22 +70,13 @@ impl From<Damage> for Damaged {
     }
 }
 
-/// Reads and checks the log on `disk`. Each frame is passed to `apply`, in order, until one is damaged.
+/// Reads and checks the log on `disk`. Each frame is passed to `apply`, in order, until one is damaged. A frame up to
+/// a baseline is passed on only if it is compacted although the baseline has not `replaced` it.
 ///
 /// # Errors
 ///
 /// The chunks cannot be listed. Chunks that cannot be read are reported as damage.
-pub fn verify_log(disk: &dyn Disk, chunk_bytes: u64, apply: &mut Apply<'_>) -> Result<LogReport, OpenError> {
-    verify_log_after(disk, chunk_bytes, None, apply)
-}
-
-/// Does what [`verify_log`] does, but passes on a frame up to a baseline only if it is compacted although the baseline
-/// has not `replaced` it.
-///
-/// # Errors
-///
-/// Those of [`verify_log`].
-pub fn verify_log_after(
+pub fn verify_log(
     disk: &dyn Disk,
     chunk_bytes: u64,
     replaced: Option<Compacted>,

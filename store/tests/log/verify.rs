@@ -30,7 +30,8 @@ fn disk(image: &DiskImage) -> FaultyDisk {
 }
 
 fn verify(image: &DiskImage) -> LogReport {
-    verify_log(&disk(image), SMALL_CHUNKS.chunk_bytes, &mut |_, frame| Ok(Some(apply_result(frame.index.0)))).unwrap()
+    verify_log(&disk(image), SMALL_CHUNKS.chunk_bytes, None, &mut |_, frame| Ok(Some(apply_result(frame.index.0))))
+        .unwrap()
 }
 
 fn chunks(image: &DiskImage) -> Vec<(String, Vec<u8>)> {
@@ -96,7 +97,7 @@ fn another_result_of_applying_a_sealed_frame_is_found() {
         apply_result.events += u32::from(frame.index == LogIndex(7));
         Ok(Some(apply_result))
     };
-    let report = verify_log(&disk(&image), SMALL_CHUNKS.chunk_bytes, &mut apply).unwrap();
+    let report = verify_log(&disk(&image), SMALL_CHUNKS.chunk_bytes, None, &mut apply).unwrap();
     let [damaged] = &report.damage[..] else { panic!("{report:?}") };
     assert_eq!((damaged.damage.frame, report.applied), (Some(LogIndex(7)), Some(LogIndex(6))));
     assert!(disk(&image).list("chunks").unwrap().len() > 2);

@@ -18,7 +18,7 @@ use evener_store::{
     disk::{Form, Space, overlay::Overlay},
     encoding::{codec::EncodedEvent, payload::read_entry},
     format::chunk::chunk_file,
-    recovery::{repair::is_sealed, verify::verify_log_after},
+    recovery::{repair::is_sealed, verify::verify_log},
     state::baseline::for_each_until,
 };
 
@@ -104,7 +104,7 @@ impl Plan {
                 sizes.add(frame, apply_result);
             })?;
         }
-        let report = verify_log_after(&*source, chunk_bytes, whole.replaced.clone(), &mut |location, frame| {
+        let report = verify_log(&*source, chunk_bytes, whole.replaced.clone(), &mut |location, frame| {
             if at_cut.is_none() && frame.index == location.chunk {
                 let is_sealed = is_sealed(&*source, frame.index, chunk_bytes).map_err(|error| error.to_string())?;
                 sizes.begin(&*source, frame.index, is_sealed);

@@ -38,7 +38,9 @@ impl Aftermath {
 /// Returns whether a node is up, has all its committed entries on disk, and has no damaged file.
 pub(super) fn is_whole(machine: &Machine) -> bool {
     let (Some(process), disk) = (machine.process(), machine.chunks()) else { return false };
-    let Ok(log) = verify::verify_log(&disk, process.cluster.chunk_bytes(), &mut |_, _| Ok(None)) else { return false };
+    let Ok(log) = verify::verify_log(&disk, process.cluster.chunk_bytes(), None, &mut |_, _| Ok(None)) else {
+        return false;
+    };
     (log.damage.is_empty() && log.tail.is_none())
         && last_committed_on_disk(&process.cluster).is_none_or(|last| log.frames > last.0)
         && verify_files(&disk).is_ok_and(|(_, _, damage)| damage.is_empty())
