@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evener_cluster::{sim_wire, transport::PausableClock};
-use evener_server::internal::backup::RestorePoint;
+use evener_server::internal::backup::{RestoreOptions, restore_with_options};
 use evener_store::{
     Disk, JournalSettings,
     disk::{FileDisk, MemoryDisk, Op},
@@ -223,7 +223,9 @@ async fn snapshots_survive_a_restart_and_are_in_backups() {
     let home = tempfile::tempdir().unwrap();
     let [backup, data] = ["backup", "data"].map(|name| home.path().join(name));
     node.backup(&backup).await.unwrap();
-    let restored = evener_server::internal::backup::restore(&backup, &data, RestorePoint::End, false).unwrap();
+    let mut options = RestoreOptions::default();
+    options.paused = false;
+    let restored = restore_with_options(&backup, &data, &options).unwrap().restore;
     assert_eq!((restored.cut.heads["default"], restored.cut.heads["snapshots"]), (10, 1));
     let node = node_on(FileDisk::open(&data).unwrap()).await;
     assert_eq!(found(&node.snapshot("a").read("sum.v1").await.unwrap()), (at(7, "28"), 2));

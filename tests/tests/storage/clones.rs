@@ -4,7 +4,7 @@ use std::{fs, num::NonZeroUsize, path::Path, sync::Arc};
 
 use evener::{
     codes,
-    internal::backup::{backup_and_keep, in_bucket},
+    internal::backup::{BackupOptions, backup_with_options, in_bucket},
 };
 use evener_store::archive::MemoryBucket;
 use evener_tests::test_cluster::{TestCluster, copy_folder};
@@ -40,7 +40,9 @@ async fn check_refused(change: impl FnOnce(&mut TestCluster), why: &str) {
         assert!(refusal.contains(why) && refusal.contains("--moved"), "{refusal}");
     }
     let client = cluster.client();
-    assert!(backup_and_keep(&client, Path::new(&kept), 0, one).await.unwrap_err().is(&codes::OTHER_BACKUP));
+    let mut options = BackupOptions::default();
+    options.keep = Some(one);
+    assert!(backup_with_options(&client, Path::new(&kept), &options).await.unwrap_err().is(&codes::OTHER_BACKUP));
     assert!(in_bucket::backup(&client, bucket.clone(), 0, Some(one)).await.unwrap_err().is(&codes::OTHER_BACKUP));
     assert!(*bucket.objects.lock() == objects && !with_canary(&single).is_empty() && !with_canary(latest).is_empty());
     for command in commands {

@@ -4,7 +4,7 @@ use std::{fs, num::NonZeroUsize, path::Path, sync::Arc};
 
 use evener::{
     codes,
-    internal::backup::{backup_and_keep, in_bucket, verify},
+    internal::backup::{BackupOptions, backup_with_options, in_bucket, verify},
 };
 use evener_store::{
     FileDisk,
@@ -173,12 +173,14 @@ async fn p9_kept_backups_go_in_the_order_of_the_log_unless_they_lack_files_or_ar
 async fn a_directory_of_kept_backups_has_one_writer() {
     let cluster = filled(TestCluster::new(EVENER)).await;
     let (client, kept) = (cluster.client(), cluster.folder().join("kept"));
-    let mut first = Box::pin(backup_and_keep(&client, &kept, 0, NonZeroUsize::MIN));
+    let mut options = BackupOptions::default();
+    options.keep = Some(NonZeroUsize::MIN);
+    let mut first = Box::pin(backup_with_options(&client, &kept, &options));
     while !kept.join("next").exists() {
         assert!(futures::poll!(&mut first).is_pending());
         pause().await;
     }
     // This is how it looks while a backup deletes older ones.
     fs::rename(kept.join("next"), kept.join("named")).unwrap();
-    assert!(backup_and_keep(&client, &kept, 0, NonZeroUsize::MIN).await.unwrap_err().is(&codes::DATA_LOCKED));
+    assert!(backup_with_options(&client, &kept, &options).await.unwrap_err().is(&codes::DATA_LOCKED));
 }

@@ -41,7 +41,7 @@ pub fn split_url(url: &str) -> (&str, Option<&str>) {
 }
 
 /// Backs up the cluster behind `service` as [`backup`](fn@super::backup) does, or with `keep` as
-/// [`backup_and_keep`](super::backup_and_keep) does. It blocks its thread while it waits for the bucket.
+/// [`super::backup_with_options`] does. It blocks its thread while it waits for the bucket.
 ///
 /// # Errors
 ///
@@ -239,7 +239,7 @@ pub fn verify(bucket: Arc<dyn Bucket>, name: Option<&str>) -> Result<Report, Api
 ///
 /// # Errors
 ///
-/// Those of [`restore`](fn@super::restore), the bucket fails, or the disk is too small.
+/// Those of [`super::restore_with_options`].
 pub fn restore_with_options(
     bucket: Arc<dyn Bucket>,
     name: Option<&str>,

@@ -14,7 +14,6 @@
 use std::{
     fs::{self, File, TryLockError},
     io,
-    num::NonZeroUsize,
     os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
     sync::Arc,
@@ -25,7 +24,7 @@ use evener_store::{Disk, FileDisk, OpenError, disk::Op, format::chunk::CHUNK_DIR
 
 use super::{
     BackupOptions, BackupOutcome,
-    create::{Backup, backup_in, check_target, preview, report_completed},
+    create::{backup_in, check_target, preview, report_completed},
     manifest::{MANIFEST, Manifest},
     name::is_name,
     not_read, open_backup,
@@ -43,22 +42,12 @@ const NEXT: &str = "next";
 const DELETED: &str = "being-deleted";
 
 /// Backs up the cluster behind `service` into a new subdirectory of `directory`, and then deletes all but the latest
-/// `keep` backups of that cluster there. Backups of other clusters, and those whose manifest cannot be read, stay.
+/// `options.keep` backups of that cluster there. Backups of other clusters, and those whose manifest cannot be read,
+/// stay.
 ///
 /// # Errors
 ///
 /// The directory is itself a backup or cannot be written, or no node answers. No backup is deleted then.
-pub async fn backup_and_keep(
-    service: &dyn Service,
-    directory: &Path,
-    rate: u64,
-    keep: NonZeroUsize,
-) -> Result<Backup, ApiError> {
-    let options = BackupOptions { rate, keep: Some(keep), ..BackupOptions::default() };
-    add(service, directory, &options).await.map(|outcome| outcome.backup)
-}
-
-/// Adds a backup to those in a directory.
 pub(super) async fn add(
     service: &dyn Service,
     directory: &Path,

@@ -47,22 +47,23 @@ pub use compare::{Comparison, Difference, compare};
 pub use create::{BACKUP_RATE, Backup, backup};
 pub use directory::is_unused;
 pub use evener_cluster::restore::{Losses, RestorePoint, RestoredProcessor};
-pub use kept::backup_and_keep;
 pub use options::{BackupOptions, BackupOutcome};
 pub use repair_source::RepairSource;
 pub use report::{Damage, Positions, Report};
-pub use restore::{Restore, RestoreDetails, RestoreOptions, RestoreOutcome, restore, restore_with_options};
+pub use restore::{Restore, RestoreDetails, RestoreOptions, RestoreOutcome, restore_with_options};
 pub use tar_file::is_tar;
 pub use verify::{verify, verify_with};
 
 /// The files of a backup, and which of their bytes belong to it.
 type OpenBackup = (Arc<dyn Disk>, Manifest);
 
-/// Does what [`backup`](fn@backup) or [`backup_and_keep`] does, with all options.
+/// Does what [`backup`](fn@backup) does, with all options. With `keep`, it backs up into a new subdirectory of
+/// `target`, and then deletes all but the latest `keep` backups of that cluster there.
 ///
 /// # Errors
 ///
-/// Theirs, or the cluster seems to be a clone of the one that the directory is for.
+/// The same, the directory for kept backups is itself a backup, or the cluster seems to be a clone of the one that the
+/// directory is for.
 pub async fn backup_with_options(
     service: &dyn Service,
     target: &Path,

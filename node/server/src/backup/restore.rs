@@ -66,7 +66,7 @@ pub struct Restore {
 pub struct RestoreOptions {
     /// The point of the log.
     pub to: RestorePoint,
-    /// Whether the new cluster is paused, see [`restore`](fn@restore).
+    /// Whether the new cluster is paused, see [`restore_with_options`].
     pub paused: bool,
     /// The archive of the old cluster, if the backup is a stopped node.
     pub archive: Archive,
@@ -134,18 +134,8 @@ pub(super) enum Target<'t> {
 ///
 /// # Errors
 ///
-/// The backup is damaged, incomplete, or of a newer version, it ends before the point, or the directory is not empty.
-/// Nothing is written then.
-pub fn restore(backup: &Path, data: &Path, to: RestorePoint, paused: bool) -> Result<Restore, ApiError> {
-    let options = RestoreOptions { to, paused, ..RestoreOptions::default() };
-    restore_with_options(backup, data, &options).map(|outcome| outcome.restore)
-}
-
-/// Does what [`restore`](fn@restore) does, with all options.
-///
-/// # Errors
-///
-/// The same, the disk is too small, or a bucket fails.
+/// The backup is damaged, incomplete, or of a newer version, it ends before the point, or the directory is not empty:
+/// nothing is written then. Or the disk is too small, or a bucket fails.
 pub fn restore_with_options(backup: &Path, data: &Path, options: &RestoreOptions) -> Result<RestoreOutcome, ApiError> {
     check_empty(data)?;
     options.check_archive()?;

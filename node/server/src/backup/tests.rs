@@ -33,6 +33,21 @@ use super::{
 };
 use crate::settings::Size;
 
+async fn backup_and_keep(
+    service: &dyn Service,
+    directory: &Path,
+    rate: u64,
+    keep: NonZeroUsize,
+) -> Result<Backup, ApiError> {
+    let options = BackupOptions { rate, keep: Some(keep), ..BackupOptions::default() };
+    backup_with_options(service, directory, &options).await.map(|outcome| outcome.backup)
+}
+
+fn restore(backup: &Path, data: &Path, to: RestorePoint) -> Result<Restore, ApiError> {
+    let options = RestoreOptions { to, paused: false, ..RestoreOptions::default() };
+    restore_with_options(backup, data, &options).map(|outcome| outcome.restore)
+}
+
 /// Answers a limited number of requests.
 struct Limited {
     node: Node,
@@ -217,10 +232,10 @@ async fn a_backup_and_a_data_directory_count_the_events_of_all_contexts_of_users
     node.context("all").merge(["orders", "default"]).await.unwrap();
     node.backup(&backup).await.unwrap();
     let earlier =
-        restore(&backup, &home.path().join("earlier"), RestorePoint::Position(ContextId::DEFAULT, Position(0)), false)
+        restore(&backup, &home.path().join("earlier"), RestorePoint::Position(ContextId::DEFAULT, Position(0)))
             .unwrap();
     assert_eq!(earlier.left_out, [("all".into(), 3), ("default".into(), 1), ("orders".into(), 2)].into());
-    restore(&backup, &restored, RestorePoint::End, false).unwrap();
+    restore(&backup, &restored, RestorePoint::End).unwrap();
     assert_eq!(verify(&restored).unwrap().node, None, "it has no name before its start");
     assert_eq!([backup, restored].map(|directory| verify(&directory).unwrap().events), [Some(3); 2]);
 }
@@ -253,9 +268,9 @@ async fn a_directory_with_other_data_is_refused() {
     append(&node, 0..1).await;
     node.backup(directory("new")).await.unwrap();
     assert_eq!(verify(&directory("new")).unwrap().events, Some(1));
-    let restored = restore(&directory("new"), &directory("restored"), RestorePoint::End, false).unwrap();
+    let restored = restore(&directory("new"), &directory("restored"), RestorePoint::End).unwrap();
     assert_eq!((restored.cut.heads["default"], restored.left_out.len()), (1, 0));
-    let again = restore(&directory("new"), &directory("restored"), RestorePoint::End, false).unwrap_err();
+    let again = restore(&directory("new"), &directory("restored"), RestorePoint::End).unwrap_err();
     assert!(again.is(&codes::NOT_EMPTY), "{again}");
 }
 
@@ -293,7 +308,7 @@ async fn verify_and_restore_name_the_latest_of_the_backups_in_a_directory() {
     let (answers, home) = (Limited { node: node().await, left: usize::MAX.into() }, tempfile::tempdir().unwrap());
     let [directory, data] = ["backups", "data"].map(|name| home.path().join(name));
     let backup = backup_and_keep(&answers, &directory, 0, NonZeroUsize::MIN).await.unwrap();
-    for error in [verify(&directory).unwrap_err(), restore(&directory, &data, RestorePoint::End, false).unwrap_err()] {
+    for error in [verify(&directory).unwrap_err(), restore(&directory, &data, RestorePoint::End).unwrap_err()] {
         assert!(error.is(&codes::NO_BACKUP) && format!("{error:?}").contains(&backup.directory), "{error:?}");
     }
 }
@@ -350,7 +365,7 @@ async fn the_latest_backups_are_kept_and_share_what_has_not_changed() {
     }
     assert_eq!(events(), [(true, 20), (true, 21), (true, 5), (true, 6)], "those of the first one stay");
 
-    let error = restore(&directory, &home.path().join("data"), RestorePoint::End, false).unwrap_err();
+    let error = restore(&directory, &home.path().join("data"), RestorePoint::End).unwrap_err();
     assert!(error.is(&codes::NO_BACKUP) && error.hint.contains("the latest of an earlier cluster is"), "{error}");
 }
 

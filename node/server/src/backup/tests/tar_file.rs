@@ -28,7 +28,7 @@ async fn tar_of(home: &Path) -> PathBuf {
 /// Returns why a file is refused, by verification and by a restore, which writes nothing.
 fn refusal(path: &Path) -> String {
     let data = path.with_extension("data");
-    let error = restore(path, &data, RestorePoint::End, false).unwrap_err();
+    let error = restore(path, &data, RestorePoint::End).unwrap_err();
     assert!(error.is(&codes::BACKUP_DAMAGED) && !data.exists(), "{error}");
     match verify(path) {
         Ok(report) => assert!(!report.ok, "{report:?}"),
@@ -77,7 +77,7 @@ async fn other_programs_extract_the_directory_of_a_backup_from_its_tar_file() {
     let (packed, extracted) = (verify(&path).unwrap(), verify(&directory).unwrap());
     assert_eq!((packed.ok, packed.events), (true, Some(5)));
     assert_eq!(Report { directory: packed.directory.clone(), ..extracted }, packed);
-    let restored = restore(&path, &home.path().join("data"), RestorePoint::End, false).unwrap();
+    let restored = restore(&path, &home.path().join("data"), RestorePoint::End).unwrap();
     assert_eq!((restored.cut.heads["default"], restored.left_out.len()), (5, 0));
 }
 
