@@ -30,6 +30,8 @@ pub use overview::OverviewMetrics;
 
 /// A floating-point gauge.
 pub type FloatGauge = Gauge<f64, std::sync::atomic::AtomicU64>;
+/// A histogram for each set of labels.
+pub type Histograms<Labels> = Family<Labels, Histogram, fn() -> Histogram>;
 
 /// The route of a request and the status of its response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -79,95 +81,104 @@ pub struct SegmentLabels {
     pub segment: u32,
 }
 
-/// The metrics of a node. Clones share the same values.
-#[derive(Clone)]
-pub struct Metrics {
-    registry: Arc<Mutex<Registry>>,
-    /// The verdict, the members and the process.
-    pub overview: OverviewMetrics,
-    /// Answered requests.
-    pub requests: Family<RequestLabels, Counter>,
-    /// The time from the head of a request to the head of its response.
-    pub request_time: Family<RouteLabels, Histogram, fn() -> Histogram>,
-    /// Events that this node accepted and the cluster stored.
-    pub appended: Counter,
-    /// Appends that were refused.
-    pub refused: Counter,
-    /// The time from the arrival of an append to its answer.
-    pub append_time: Histogram,
-    /// Loads that the cache has answered on the thread of their request, and all other loads.
-    pub(crate) cache_hits: Counter,
-    pub(crate) cache_misses: Counter,
-    pub(crate) cache_bytes: Gauge,
-    pub(crate) read_confirmations: Counter,
-    /// The position of the next event.
-    pub head: Gauge,
-    /// The last Raft index applied here.
-    pub applied: Gauge,
-    /// The last Raft index synced to this node's disk.
-    pub durable: Gauge,
-    /// Free bytes on the disk.
-    pub disk_free: Gauge,
-    /// Bytes of the log on the disk.
-    pub log_bytes: Gauge,
-    /// Damaged chunks of the log that are not repaired yet.
-    pub damaged_chunks: Gauge,
-    /// Free bytes below which appends are refused.
-    pub disk_reserve: Gauge,
-    /// One while appends are refused for lack of space.
-    pub disk_refuses: Gauge,
-    /// The Raft term.
-    pub term: Gauge,
-    /// One on the leader.
-    pub leader: Gauge,
-    /// The time by which this node's clock is ahead of the majority's.
-    pub clock_ahead: FloatGauge,
-    /// The time by which the log's clock is ahead of the majority's.
-    pub log_ahead: FloatGauge,
-    /// Events still to be handled.
-    pub lag_events: Family<SegmentLabels, Gauge>,
-    /// The age of the oldest of them.
-    pub lag_time: Family<SegmentLabels, FloatGauge>,
-    /// Segments that this node owns.
-    pub owned: Family<ProcessorLabels, Gauge>,
-    /// Segments without an owner.
-    pub unowned: Family<ProcessorLabels, Gauge>,
-    /// Segments that are stalled until an operator acts.
-    pub stalled: Family<ProcessorLabels, Gauge>,
-    /// Sequences set aside.
-    pub set_aside: Family<ProcessorLabels, Gauge>,
-    /// Sequences that wait for an operator.
-    pub dead: Family<ProcessorLabels, Gauge>,
-    /// Events skipped since the processor was created.
-    pub skipped: Family<ProcessorLabels, Gauge>,
-    /// Events in set-aside sequences.
-    pub letters: Family<ProcessorLabels, Gauge>,
-    /// Events of the set-aside sequence that has the most.
-    pub letters_fullest: Family<ProcessorLabels, Gauge>,
-    /// Limits on set-aside events.
-    pub limits: Family<LimitLabels, Gauge>,
-    /// Events that handlers of this node finished.
-    pub handled: Family<ProcessorLabels, Counter>,
-    /// The duration of an attempt by handlers of this node.
-    pub handler_time: Family<ProcessorLabels, Histogram, fn() -> Histogram>,
-    /// Connections of clients.
-    pub connections: Gauge,
-    /// The ways in which this node is open.
-    pub insecure: Family<[(&'static str, &'static str); 1], Gauge>,
-    /// When this node's certificate expires.
-    pub(crate) certificate_expiry: Gauge,
-    /// Requests that were refused for their token or for lack of TLS.
-    pub(crate) denied: Counter,
-    /// Failed attempts on this node.
-    pub failures: Family<VerdictLabels, Counter>,
-    /// Events that handlers on this node emitted in a replay and that were dropped.
-    pub emits_dropped: Family<ProcessorLabels, Counter>,
-    /// Log lines that this process dropped.
-    pub log_lines_dropped: Counter,
-    /// The time from the loss of a segment's owner until this node has taken the segment over.
-    pub takeover: Histogram,
-    /// What the handlers of each segment have done, for the status of actors.
-    pub(crate) activity: activity::Activity,
+/// Declares the metrics. A row has a field, its constructor unless that is `default`, its name and unit, and its help.
+macro_rules! metrics {
+    (@new) => { Default::default() };
+    (@new $new:expr) => { $new };
+    (@unit) => { None };
+    (@unit $unit:ident) => { Some(Unit::$unit) };
+    ($($vis:vis $field:ident: $type:ty $(= $new:expr)?, $name:literal $(in $unit:ident)?, $help:literal;)*) => {
+        /// The metrics of a node. Clones share the same values.
+        #[derive(Clone)]
+        pub struct Metrics {
+            registry: Arc<Mutex<Registry>>,
+            /// The verdict, the members and the process.
+            pub overview: OverviewMetrics,
+            /// What the handlers of each segment have done, for the status of actors.
+            pub(crate) activity: activity::Activity,
+            $(#[doc = $help] $vis $field: $type,)*
+        }
+
+        impl Default for Metrics {
+            fn default() -> Self {
+                let (mut registry, overview) = (Registry::default(), OverviewMetrics::default());
+                overview.register(&mut registry);
+                let all = registry.sub_registry_with_prefix("evener");
+                let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
+                all.register("build", "the version of this program", build);
+                $(
+                    let $field: $type = metrics!(@new $($new)?);
+                    match metrics!(@unit $($unit)?) {
+                        Some(unit) => all.register_with_unit($name, $help, unit, $field.clone()),
+                        None => all.register($name, $help, $field.clone()),
+                    }
+                )*
+                Self { registry: Arc::new(Mutex::new(registry)), overview, activity: Default::default(), $($field,)* }
+            }
+        }
+    };
+}
+
+metrics! {
+    pub requests: Family<RequestLabels, Counter>, "http_requests", "requests answered";
+    pub request_time: Histograms<RouteLabels> = Family::new_with_constructor(short_histogram), "http_request" in Seconds,
+        "time from the head of a request to the head of its response";
+    pub appended: Counter, "events_appended", "events that this node accepted and the cluster stored";
+    pub refused: Counter, "appends_refused", "appends that were refused";
+    pub append_time: Histogram = short_histogram(), "append" in Seconds,
+        "time from the arrival of an append to its answer";
+    pub(crate) cache_hits: Counter, "cache_hits", "reads of a stream or of tags that needed no file";
+    pub(crate) cache_misses: Counter, "cache_misses", "such reads that needed a file, or were long";
+    pub(crate) cache_bytes: Gauge, "cache" in Bytes, "memory in use of store.cache_bytes";
+    pub(crate) read_confirmations: Counter, "read_confirmations",
+        "times that this node has asked the quorum to confirm reads";
+    pub head: Gauge, "head", "position of the next event";
+    pub applied: Gauge, "applied_index", "last Raft index applied on this node";
+    pub durable: Gauge, "durable_index", "last Raft index synced to this node's disk";
+    pub disk_free: Gauge, "disk_free" in Bytes, "free bytes on the disk of the data directory";
+    pub log_bytes: Gauge, "log" in Bytes, "bytes of the log on disk";
+    pub damaged_chunks: Gauge, "damaged_chunks", "damaged chunks of the log that are not repaired yet";
+    pub disk_reserve: Gauge, "disk_reserve" in Bytes, "free bytes below which appends are refused";
+    pub disk_refuses: Gauge, "disk_appends_refused", "one while appends are refused for lack of disk space, else zero";
+    pub term: Gauge, "term", "Raft term";
+    pub leader: Gauge, "leader", "one on the leader, else zero";
+    pub clock_ahead: FloatGauge, "clock_ahead" in Seconds,
+        "time by which this node's clock is ahead of the majority's; zero if unknown";
+    pub log_ahead: FloatGauge, "log_ahead" in Seconds, "time by which the log's clock is ahead of the majority's";
+    pub lag_events: Family<SegmentLabels, Gauge>, "segment_lag_events", "events still to be handled";
+    pub lag_time: Family<SegmentLabels, FloatGauge>, "segment_lag" in Seconds,
+        "age of the oldest event still to be handled";
+    pub owned: Family<ProcessorLabels, Gauge>, "segments_owned", "segments that this node owns";
+    pub unowned: Family<ProcessorLabels, Gauge>, "segments_unowned", "segments without an owner";
+    pub stalled: Family<ProcessorLabels, Gauge>, "segments_stalled",
+        "segments stalled until an operator acts: at a failing event (on_error: stop) or a limit";
+    pub set_aside: Family<ProcessorLabels, Gauge>, "sequences_set_aside", "sequences set aside";
+    pub dead: Family<ProcessorLabels, Gauge>, "sequences_dead", "sequences that wait for an operator";
+    pub skipped: Family<ProcessorLabels, Gauge>, "events_skipped",
+        "events that a handler, on_error or an operator skipped since the processor was created";
+    pub letters: Family<ProcessorLabels, Gauge>, "letters", "events that wait in sequences set aside";
+    pub letters_fullest: Family<ProcessorLabels, Gauge>, "letters_fullest",
+        "dead letters of the sequence that has the most";
+    pub limits: Family<LimitLabels, Gauge>, "limit", "limits on the events that a processor sets aside";
+    pub handled: Family<ProcessorLabels, Counter>, "events_handled", "events that handlers of this node finished";
+    pub handler_time: Histograms<ProcessorLabels> = Family::new_with_constructor(long_histogram),
+        "handler" in Seconds,
+        "duration of an attempt by a handler of this node to handle an event, whatever its outcome";
+    pub connections: Gauge, "http_connections", "open connections of clients";
+    pub(crate) denied: Counter, "requests_denied", "requests refused for their token, or for lack of TLS";
+    pub insecure: Family<[(&'static str, &'static str); 1], Gauge>, "insecure",
+        "1 if this node can be used without credentials, by reason";
+    pub(crate) certificate_expiry: Gauge, "certificate_expiry_timestamp" in Seconds,
+        "Unix time at which this node's certificate expires; 0 without one";
+    pub failures: Family<VerdictLabels, Counter>, "handler_failures",
+        "failed attempts of handlers of this node to handle an event, by verdict";
+    pub emits_dropped: Family<ProcessorLabels, Counter>, "emits_dropped",
+        "events that handlers of this node emitted in a replay and that were dropped";
+    pub log_lines_dropped: Counter, "log_lines_dropped",
+        "log lines that this process dropped because stderr was not read fast enough";
+    pub takeover: Histogram = short_histogram(), "takeover" in Seconds,
+        "time from the loss of a segment's owner (its socket closed, or its heartbeats or renewals stopped) \
+         until this node has taken the segment over";
 }
 
 impl fmt::Debug for Metrics {
@@ -227,134 +238,7 @@ fn long_histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.000_5, 2.0, 18))
 }
 
-impl Default for Metrics {
-    fn default() -> Self {
-        Self {
-            registry: Arc::default(),
-            overview: OverviewMetrics::default(),
-            requests: Family::default(),
-            request_time: Family::new_with_constructor(short_histogram),
-            appended: Counter::default(),
-            refused: Counter::default(),
-            append_time: short_histogram(),
-            cache_hits: Counter::default(),
-            cache_misses: Counter::default(),
-            cache_bytes: Gauge::default(),
-            read_confirmations: Counter::default(),
-            head: Gauge::default(),
-            applied: Gauge::default(),
-            durable: Gauge::default(),
-            disk_free: Gauge::default(),
-            log_bytes: Gauge::default(),
-            damaged_chunks: Gauge::default(),
-            disk_reserve: Gauge::default(),
-            disk_refuses: Gauge::default(),
-            term: Gauge::default(),
-            leader: Gauge::default(),
-            clock_ahead: FloatGauge::default(),
-            log_ahead: FloatGauge::default(),
-            lag_events: Family::default(),
-            lag_time: Family::default(),
-            owned: Family::default(),
-            unowned: Family::default(),
-            stalled: Family::default(),
-            set_aside: Family::default(),
-            dead: Family::default(),
-            skipped: Family::default(),
-            letters: Family::default(),
-            letters_fullest: Family::default(),
-            limits: Family::default(),
-            handled: Family::default(),
-            handler_time: Family::new_with_constructor(long_histogram),
-            connections: Gauge::default(),
-            insecure: Family::default(),
-            certificate_expiry: Gauge::default(),
-            denied: Counter::default(),
-            failures: Family::default(),
-            emits_dropped: Family::default(),
-            log_lines_dropped: Counter::default(),
-            takeover: short_histogram(),
-            activity: activity::Activity::default(),
-        }
-        .registered()
-    }
-}
-
 impl Metrics {
-    fn registered(self) -> Self {
-        let registry = self.registry.clone();
-        let mut registry = registry.lock();
-        self.overview.register(&mut registry);
-        let all = registry.sub_registry_with_prefix("evener");
-        all.register("http_requests", "requests answered", self.requests.clone());
-        let time = "time from the head of a request to the head of its response";
-        all.register_with_unit("http_request", time, Unit::Seconds, self.request_time.clone());
-        all.register("events_appended", "events that this node accepted and the cluster stored", self.appended.clone());
-        all.register("appends_refused", "appends that were refused", self.refused.clone());
-        let time = "time from the arrival of an append to its answer";
-        all.register_with_unit("append", time, Unit::Seconds, self.append_time.clone());
-        all.register("cache_hits", "reads of a stream or of tags that needed no file", self.cache_hits.clone());
-        all.register("cache_misses", "such reads that needed a file, or were long", self.cache_misses.clone());
-        all.register_with_unit("cache", "memory in use of store.cache_bytes", Unit::Bytes, self.cache_bytes.clone());
-        let confirmations = "times that this node has asked the quorum to confirm reads";
-        all.register("read_confirmations", confirmations, self.read_confirmations.clone());
-        all.register("head", "position of the next event", self.head.clone());
-        all.register("applied_index", "last Raft index applied on this node", self.applied.clone());
-        all.register("durable_index", "last Raft index synced to this node's disk", self.durable.clone());
-        let free = "free bytes on the disk of the data directory";
-        all.register_with_unit("disk_free", free, Unit::Bytes, self.disk_free.clone());
-        let log = "bytes of the log on disk";
-        all.register_with_unit("log", log, Unit::Bytes, self.log_bytes.clone());
-        let damaged = "damaged chunks of the log that are not repaired yet";
-        all.register("damaged_chunks", damaged, self.damaged_chunks.clone());
-        let reserve = "free bytes below which appends are refused";
-        all.register_with_unit("disk_reserve", reserve, Unit::Bytes, self.disk_reserve.clone());
-        let refuses = "one while appends are refused for lack of disk space, else zero";
-        all.register("disk_appends_refused", refuses, self.disk_refuses.clone());
-        all.register("term", "Raft term", self.term.clone());
-        all.register("leader", "one on the leader, else zero", self.leader.clone());
-        let time = "time by which this node's clock is ahead of the majority's; zero if unknown";
-        all.register_with_unit("clock_ahead", time, Unit::Seconds, self.clock_ahead.clone());
-        let time = "time by which the log's clock is ahead of the majority's";
-        all.register_with_unit("log_ahead", time, Unit::Seconds, self.log_ahead.clone());
-        all.register("segment_lag_events", "events still to be handled", self.lag_events.clone());
-        let time = "age of the oldest event still to be handled";
-        all.register_with_unit("segment_lag", time, Unit::Seconds, self.lag_time.clone());
-        all.register("segments_owned", "segments that this node owns", self.owned.clone());
-        all.register("segments_unowned", "segments without an owner", self.unowned.clone());
-        let stalled = "segments stalled until an operator acts: at a failing event (on_error: stop) or a limit";
-        all.register("segments_stalled", stalled, self.stalled.clone());
-        all.register("sequences_set_aside", "sequences set aside", self.set_aside.clone());
-        all.register("sequences_dead", "sequences that wait for an operator", self.dead.clone());
-        let skipped = "events that a handler, on_error or an operator skipped since the processor was created";
-        all.register("events_skipped", skipped, self.skipped.clone());
-        all.register("letters", "events that wait in sequences set aside", self.letters.clone());
-        let fullest = "dead letters of the sequence that has the most";
-        all.register("letters_fullest", fullest, self.letters_fullest.clone());
-        all.register("limit", "limits on the events that a processor sets aside", self.limits.clone());
-        all.register("events_handled", "events that handlers of this node finished", self.handled.clone());
-        let time = "duration of an attempt by a handler of this node to handle an event, whatever its outcome";
-        all.register_with_unit("handler", time, Unit::Seconds, self.handler_time.clone());
-        all.register("http_connections", "open connections of clients", self.connections.clone());
-        all.register("requests_denied", "requests refused for their token, or for lack of TLS", self.denied.clone());
-        all.register("insecure", "1 if this node can be used without credentials, by reason", self.insecure.clone());
-        let expiry = "Unix time at which this node's certificate expires; 0 without one";
-        all.register_with_unit("certificate_expiry_timestamp", expiry, Unit::Seconds, self.certificate_expiry.clone());
-        let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
-        all.register("build", "the version of this program", build);
-        let tries = "failed attempts of handlers of this node to handle an event, by verdict";
-        all.register("handler_failures", tries, self.failures.clone());
-        let dropped = "events that handlers of this node emitted in a replay and that were dropped";
-        all.register("emits_dropped", dropped, self.emits_dropped.clone());
-        let lines = "log lines that this process dropped because stderr was not read fast enough";
-        all.register("log_lines_dropped", lines, self.log_lines_dropped.clone());
-        let time = "time from the loss of a segment's owner (its socket closed, or its heartbeats or renewals stopped) \
-                    until this node has taken the segment over";
-        all.register_with_unit("takeover", time, Unit::Seconds, self.takeover.clone());
-        drop(registry);
-        self
-    }
-
     /// Removes the metrics of all processors and segments, so that deleted ones disappear.
     pub fn clear_processors(&self) {
         self.lag_events.clear();
