@@ -6,10 +6,7 @@ use std::{
 };
 
 use evener_core::{
-    command::{
-        Outcome, RefusalReason,
-        reason::{Invalid, NotFound},
-    },
+    command::{Invalid, NotFound, Outcome, RefusalReason},
     common::{ContextId, Limits, LogIndex, Position},
     events::{
         EventContent, ReadVersion,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use evener_core::command::{Command, Outcome, RefusalReason, reason::Existing};
+use evener_core::command::{Command, Existing, Outcome, RefusalReason};
 use evener_store::encoding::codec::{self, decode_message, encode_message};
 use futures::{Stream, StreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;

@@ -28,12 +28,12 @@ mod databases;
 mod emission;
 mod level;
 mod preview;
-pub mod reason;
+mod reason;
 mod size;
 pub mod subject;
 mod workers;
 
-pub use self::reason::RefusalReason;
+pub use self::reason::{Existing, Invalid, LimitReached, NotFound, RefusalReason};
 pub use change::{Change, DeadLetterChange, Operate, Selection};
 pub use databases::{Receipts, Repair};
 pub use emission::{Emission, Emit, Handled, Output};

@@ -22,7 +22,7 @@ use core::{mem, time::Duration};
 use super::{Room, emissions::Emissions};
 use crate::{
     backoff::doubled,
-    command::{DeadLetterMove, Emission, reason::LimitReached},
+    command::{DeadLetterMove, Emission, LimitReached},
     common::{Epoch, Moment, Position, SegmentId},
     processor::dead_letter::SequenceKey,
     segment_worker::Report,

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use crate::{
     claim::Motion,
-    command::{DeadLetterMove, Emission, reason::LimitReached},
+    command::{DeadLetterMove, Emission, LimitReached},
     common::{Epoch, Moment, Position, SegmentId},
     processor::dead_letter::{Failure, SequenceKey},
     segment::{Segment, token::Token},

@@ -5,10 +5,7 @@ use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 use super::{Context, State, invalid, not_found};
 use crate::{
     access::{AccessToken, Sha256},
-    command::{
-        Outcome, RefusalReason,
-        reason::{Invalid, LimitReached, NotFound},
-    },
+    command::{Invalid, LimitReached, NotFound, Outcome, RefusalReason},
     common::{ContextId, FeatureLevel, LimitName, LogIndex, Position},
     events::{
         context::{self, FIXED},

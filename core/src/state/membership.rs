@@ -7,10 +7,7 @@ use alloc::{format, vec::Vec};
 use super::{State, exists, invalid, not_found};
 use crate::{
     claim::Motion,
-    command::{
-        Admit, Assign, Begin, Outcome, RefusalReason,
-        reason::{Existing, Invalid, LimitReached, NotFound},
-    },
+    command::{Admit, Assign, Begin, Existing, Invalid, LimitReached, NotFound, Outcome, RefusalReason},
     common::{FeatureLevel, LimitName, LogIndex, NodeId, SessionId},
     membership::{
         member::Member,

@@ -13,9 +13,8 @@ use alloc::{
 use crate::{
     access::Access,
     command::{
-        Announcement, Bootstrap, Command, Entry, Outcome, Preview, RefusalReason,
+        Announcement, Bootstrap, Command, Entry, Existing, Invalid, NotFound, Outcome, Preview, RefusalReason,
         canonical::Canonical,
-        reason::{Existing, Invalid, NotFound},
     },
     common::{
         ClusterId, ContextId, Epoch, FeatureLevel, Generation, Limits, LogIndex, NodeId, Position, ProcessorId,

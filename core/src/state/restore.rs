@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{State, exists};
 use crate::{
-    command::{Outcome, reason::Existing},
+    command::{Existing, Outcome},
     common::{ClusterId, Epoch, FeatureLevel, LogIndex, NodeId},
     effects::checkpoint::Restored,
     status::timeline::{Happening, Timeline},

@@ -11,10 +11,7 @@ use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::{OUTDATED, State, invalid, not_found, processor_not_found};
 use crate::{
-    command::{
-        Outcome,
-        reason::{Invalid, NotFound},
-    },
+    command::{Invalid, NotFound, Outcome},
     common::{ContextId, FeatureLevel, LimitExceeded, LimitName, LogIndex, Measured, NodeId, Position},
     erasure::{ChunkRecord, Erase, Erasure, Stage, StorageChange, Target},
     events::context,

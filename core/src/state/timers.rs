@@ -7,7 +7,7 @@ use core::ops::Bound;
 
 use super::{Context, OUTDATED, State};
 use crate::{
-    command::{Outcome, RefusalReason, reason::LimitReached},
+    command::{LimitReached, Outcome, RefusalReason},
     common::{ContextId, FeatureLevel, LimitExceeded, LimitName, LogIndex, Measured, Position, Timestamp},
     erasure::{Erase, Erasure, Target},
     events::{

@@ -7,10 +7,7 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 
 use evener_core::{
     access::AccessRefusal,
-    command::{
-        RefusalReason,
-        reason::{Existing, Invalid, NotFound},
-    },
+    command::{Existing, Invalid, NotFound, RefusalReason},
     common::{LimitExceeded, Position},
     events::{
         Event,

@@ -3,10 +3,7 @@
 
 use crate::{
     claim::Motion,
-    command::{
-        Outcome,
-        reason::{Invalid, NotFound},
-    },
+    command::{Invalid, NotFound, Outcome},
     common::{LogIndex, NodeId},
     membership::session::Session,
     state::{State, invalid, not_found},

@@ -9,9 +9,8 @@ use super::marks::UNBOUNDED;
 use crate::{
     claim::{Claim, Cooldown, CooldownCause, Motion, Pin},
     command::{
-        Change, Operate, Outcome, Preview, RefusalReason,
+        Change, Existing, Invalid, LimitReached, NotFound, Operate, Outcome, Preview, RefusalReason,
         canonical::Canonical,
-        reason::{Existing, Invalid, LimitReached, NotFound},
     },
     common::{
         Epoch, FeatureLevel, Generation, LimitName, LogIndex, Position, ProcessorId, SegmentId, shared_map::SharedMap,

@@ -8,9 +8,8 @@ use uuid::Uuid;
 use crate::{
     access::principal::Principal,
     command::{
-        Change, DeadLetterChange, Outcome, Selection,
+        Change, DeadLetterChange, Existing, Outcome, Selection,
         canonical::Canonical,
-        reason::Existing,
         subject::{ChangeKind, Subject},
     },
     common::{LogIndex, NodeId, Timestamp},

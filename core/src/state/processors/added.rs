@@ -4,7 +4,7 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 
 use crate::{
-    command::{Outcome, reason::NotFound},
+    command::{NotFound, Outcome},
     common::{FeatureLevel, LogIndex, ProcessorId},
     processor::{
         Processor,

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use crate::{
     claim::Motion,
-    command::{Change, Outcome, RefusalReason, reason::NotFound},
+    command::{Change, NotFound, Outcome, RefusalReason},
     common::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::{
         Handler, Processor,

@@ -3,10 +3,7 @@
 use alloc::sync::Arc;
 
 use crate::{
-    command::{
-        Change, Outcome, RefusalReason, Selection,
-        reason::{Invalid, NotFound},
-    },
+    command::{Change, Invalid, NotFound, Outcome, RefusalReason, Selection},
     common::{LimitExceeded, LimitName, Limits, LogIndex, Measured},
     erasure::blank_edit,
     processor::{

@@ -3,7 +3,7 @@
 use alloc::{borrow::Cow, collections::BTreeMap, string::String};
 
 use crate::{
-    command::{Outcome, RefusalReason, reason::Invalid},
+    command::{Invalid, Outcome, RefusalReason},
     common::{FeatureLevel, LogIndex, Position, ProcessorId, Timestamp},
     processor::{
         Handler, Processor,

@@ -5,10 +5,7 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::{ops::Bound, time::Duration};
 
 use crate::{
-    command::{
-        Outcome,
-        reason::{Invalid, NotFound},
-    },
+    command::{Invalid, NotFound, Outcome},
     common::{FeatureLevel, LogIndex, Position, ProcessorId, Timestamp},
     processor::{
         Processor,

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use core::time::Duration;
 
 use crate::{
-    command::{Announcement, DeadLetterMove, Outcome, RefusalReason, WorkerChange, reason::NotFound},
+    command::{Announcement, DeadLetterMove, NotFound, Outcome, RefusalReason, WorkerChange},
     common::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
     processor::{
         Processor, Stall,

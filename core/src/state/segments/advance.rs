@@ -3,7 +3,7 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 
 use crate::{
-    command::{Advance, DeadLetterMove, HandOver, Outcome, Progress, RefusalReason, Stale, reason::NotFound},
+    command::{Advance, DeadLetterMove, HandOver, NotFound, Outcome, Progress, RefusalReason, Stale},
     common::{LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId},
     processor::Processor,
     state::State,

@@ -6,7 +6,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 
 use crate::{
     claim::{Claim, Cooldown, CooldownCause},
-    command::{DeadLetterMove, RefusalReason, SequenceLease, reason::LimitReached},
+    command::{DeadLetterMove, LimitReached, RefusalReason, SequenceLease},
     common::{Epoch, FeatureLevel, LimitName, Limits, LogIndex, NodeId, Position, ProcessorId, SegmentId, Timestamp},
     processor::{
         OnError, Processor, SegmentRecord, Stall,

@@ -12,10 +12,7 @@ use core::cmp::Reverse;
 
 use crate::{
     claim::Claim,
-    command::{
-        Outcome, RefusalReason,
-        reason::{Invalid, LimitReached, NotFound},
-    },
+    command::{Invalid, LimitReached, NotFound, Outcome, RefusalReason},
     common::{FeatureLevel, LimitName, Limits, LogIndex, NodeId, ProcessorId, SegmentId},
     processor::{Processor, Reshape, SegmentRecord},
     segment::token::Error,

@@ -5,7 +5,7 @@ use core::{mem, time::Duration};
 
 use super::OUTDATED;
 use crate::{
-    command::{Outcome, reason::Invalid},
+    command::{Invalid, Outcome},
     common::{ContextId, FeatureLevel, LogIndex, Position, ProcessorId},
     erasure::compaction::{BaselineLocation, CompactionChange, Floor, Floors, Quote, Quoted, Step, first_position},
     processor::dead_letter::{DeadLetterQueue, Payload},

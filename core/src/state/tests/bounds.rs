@@ -4,7 +4,7 @@ use std::string::ToString;
 
 use super::{naive::NaiveHistory, *};
 use crate::{
-    command::{DeadLetterChange, RefusalReason, Selection, reason::Invalid},
+    command::{DeadLetterChange, Invalid, RefusalReason, Selection},
     common::{ComponentId, LimitName, Position, SegmentId},
     events::{
         Criterion, Event,

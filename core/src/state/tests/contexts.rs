@@ -6,10 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    command::{
-        RefusalReason,
-        reason::{Invalid, NotFound},
-    },
+    command::{Invalid, NotFound, RefusalReason},
     common::{LimitName, Position},
     events::{
         Event,

@@ -11,10 +11,7 @@ use super::{
 use crate::{
     balance::plan,
     claim::Motion,
-    command::{
-        Assign, Change, Command, DeadLetterMove, HandOver, Outcome, SequenceLease,
-        reason::{Invalid, NotFound},
-    },
+    command::{Assign, Change, Command, DeadLetterMove, HandOver, Invalid, NotFound, Outcome, SequenceLease},
     common::{ClusterId, LogIndex, NodeId, SegmentId},
     coordinator::ProcessorView,
     state::{Goal, invalid, not_found},

@@ -7,10 +7,7 @@ use super::{
     dead_letters::{key, place, send, set_aside, set_up},
 };
 use crate::{
-    command::{
-        Change, DeadLetterMove, Outcome, RefusalReason, SequenceLease, TokenMove,
-        reason::{Invalid, NotFound},
-    },
+    command::{Change, DeadLetterMove, Invalid, NotFound, Outcome, RefusalReason, SequenceLease, TokenMove},
     common::{FeatureLevel, LimitExceeded, LimitName, Limits, Measured, Position},
     events::{Criteria, Criterion, DataKind},
     processor::{

@@ -5,7 +5,7 @@ use uuid::Uuid;
 use super::*;
 use crate::{
     claim::Motion,
-    command::{Assign, Move, RefusalReason, reason::Invalid},
+    command::{Assign, Invalid, Move, RefusalReason},
     common::{FeatureLevel, Incarnation, SegmentId, Term},
     membership::{removal::REMOVALS_MAX, session::RUNS_PROGRAMS},
     processor::{Definition, Handler},

@@ -5,7 +5,7 @@ use uuid::Uuid;
 use super::*;
 use crate::{
     access::principal::Principal,
-    command::{RefusalReason, canonical::samples, reason::Existing},
+    command::{Existing, RefusalReason, canonical::samples},
     common::SegmentId,
     state::{ChangeKind, Subject},
 };

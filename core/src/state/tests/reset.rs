@@ -7,10 +7,7 @@ use super::{
     dead_letters::{key, place, send, set_up},
 };
 use crate::{
-    command::{
-        Change, Command, DeadLetterMove, Outcome, RefusalReason, TokenMove,
-        reason::{Invalid, NotFound},
-    },
+    command::{Change, Command, DeadLetterMove, Invalid, NotFound, Outcome, RefusalReason, TokenMove},
     common::{Epoch, FeatureLevel, Generation, LogIndex, Position, SegmentId},
     delivery::interest::{Interest, Interests},
     effects::checkpoint::{Checkpoint, Row, SourceLog},

@@ -4,7 +4,7 @@ use std::vec::Vec;
 
 use super::{Log, OnError, dead_letters::set_up};
 use crate::{
-    command::{Change, Outcome, RefusalReason, reason::Invalid},
+    command::{Change, Invalid, Outcome, RefusalReason},
     common::{Position, SegmentId},
 };
 

@@ -4,7 +4,7 @@ use std::string::ToString;
 
 use super::*;
 use crate::{
-    command::{Emit, Handled, RefusalReason, reason::Invalid},
+    command::{Emit, Handled, Invalid, RefusalReason},
     common::{Position, SegmentId},
     erasure::{StorageChange, live::LiveChange},
     events::{

@@ -10,8 +10,8 @@ use super::{
 };
 use crate::{
     command::{
-        Advance, Assign, Change, Command, DeadLetterMove, HandOver, Move, Outcome, Progress, RefusalReason, TokenMove,
-        reason::{Existing, Invalid, NotFound},
+        Advance, Assign, Change, Command, DeadLetterMove, Existing, HandOver, Invalid, Move, NotFound, Outcome,
+        Progress, RefusalReason, TokenMove,
     },
     common::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, hash},
     processor::{

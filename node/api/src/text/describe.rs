@@ -3,10 +3,7 @@
 
 use evener_core::{
     access::{AccessRefusal, INVITATIONS_MAX, TOKEN_NAME_BYTES_MAX, TOKENS_MAX},
-    command::{
-        RefusalReason,
-        reason::{Existing, Invalid, LimitReached, NotFound},
-    },
+    command::{Existing, Invalid, LimitReached, NotFound, RefusalReason},
     common::{EventPart, InvalidLimits, LimitExceeded, LimitName, Measured, Position, Timestamp},
     coordinator::Halt,
     events::append::{Expected, Refusal},

@@ -10,8 +10,8 @@ use evener_core::{
     access::{Access, AccessToken, Authority, Grant, Invitation, Role, principal::Principal},
     backoff::Backoff,
     command::{
-        Admit, Advance, Assign, Begin, Bootstrap, Change, Command, DeadLetterMove, Entry, Move, Operate, Outcome,
-        Progress, RefusalReason, SequenceLease, TokenMove, canonical::samples::outcomes, reason::LimitReached,
+        Admit, Advance, Assign, Begin, Bootstrap, Change, Command, DeadLetterMove, Entry, LimitReached, Move, Operate,
+        Outcome, Progress, RefusalReason, SequenceLease, TokenMove, canonical::samples::outcomes,
     },
     common::{
         ClusterId, ComponentId, Epoch, FeatureLevel, Generation, Incarnation, LimitName, Limits, NodeId, ProcessorId,

@@ -2,7 +2,7 @@
 
 use evener_core::{
     access::principal::Principal,
-    command::{Announcement, Change, Command, Operate, Outcome, RefusalReason, WorkerChange, reason::Invalid},
+    command::{Announcement, Change, Command, Invalid, Operate, Outcome, RefusalReason, WorkerChange},
     common::{
         ContextId, Epoch, FeatureLevel, Generation, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId,
         Term, Timestamp,

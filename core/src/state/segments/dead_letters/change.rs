@@ -3,10 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::{
-    command::{
-        DeadLetterChange, Outcome, Selection,
-        reason::{Invalid, NotFound},
-    },
+    command::{DeadLetterChange, Invalid, NotFound, Outcome, Selection},
     common::{FeatureLevel, LogIndex, Position, ProcessorId},
     processor::{
         dead_letter::{SequenceKey, SetAside},

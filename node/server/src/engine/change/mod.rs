@@ -20,7 +20,7 @@ pub(super) mod tables;
 pub(super) mod versions;
 
 use evener_core::{
-    command::{self, Command, DeadLetterChange, Mark, Operate, Outcome, Preview, RefusalReason, reason::Existing},
+    command::{self, Command, DeadLetterChange, Existing, Mark, Operate, Outcome, Preview, RefusalReason},
     common::NodeId,
     events::context,
     processor::{Handler, Start, dead_letter::DeadLetterEdit, scale::Scale},

@@ -1,7 +1,7 @@
 //! Answers the requests for the streams and the event types of a context.
 
 use evener_api::internal::{Answer, timers::context_of};
-use evener_core::command::{RefusalReason, reason::NotFound};
+use evener_core::command::{NotFound, RefusalReason};
 use evener_store::index::{Listed, Listing};
 
 use super::read;

@@ -11,7 +11,7 @@ use std::{
 use evener_api::internal::PageSize;
 use evener_cluster::{Error, SearchPhase, Watcher};
 use evener_core::{
-    command::{RefusalReason, reason::NotFound},
+    command::{NotFound, RefusalReason},
     common::{ContextId, Measured, Position, Timestamp},
     delivery::interest::Interest,
     effects::process::manager_of,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use evener_api::internal::Answer;
 use evener_cluster::{SearchPhase, Selector};
 use evener_core::{
-    command::reason::{Invalid, RefusalReason},
+    command::{Invalid, RefusalReason},
     common::{ContextId, FeatureLevel, LogIndex, NodeId, Position},
     erasure::{self, Stage, StorageChange, Target, requests::Mark},
     events::{conceal::concealed, context},

@@ -1,7 +1,7 @@
 //! Tests of operations: lists with reasons, and repeated changes.
 
 use evener_core::{
-    command::{Admit, Begin, reason::Existing},
+    command::{Admit, Begin, Existing},
     common::{FeatureLevel, Incarnation, NodeId, Timestamp},
     membership::session::RUNS_PROGRAMS,
     state::{self, ChangeKind},
