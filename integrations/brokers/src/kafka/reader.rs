@@ -64,7 +64,7 @@ impl Reader {
         ];
         let (mut config, events) = (client::config(broker, &settings), Arc::<Events>::default());
         let debug = config.get("debug").map_or("metadata".into(), |given| format!("metadata,{given}"));
-        let consumer = config.set("debug", debug).create_with_context(Context(events.clone()));
+        let consumer = config.set("debug", debug).create_with_context::<_, BaseConsumer<_>>(Context(events.clone()));
         Ok(Self { consumer: Closing(Some(consumer.map_err(client::not_created)?)).into(), topic: topic.into(), events })
     }
 
