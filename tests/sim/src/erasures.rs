@@ -19,7 +19,7 @@ use evener_core::{
     command::{Change, DeadLetterChange, Selection},
     common::{FeatureLevel, Position},
     erasure::{COMPLETED_KEPT, Erase, Stage, StorageChange, Target, snapshot_tag},
-    events::{Event, context},
+    events::{Event, conceal, context},
     processor::dead_letter::DeadLetterEdit,
 };
 use evener_store::archive::{BucketFault, MemoryBucket};
@@ -306,7 +306,8 @@ impl Erasures {
         for (position, Expected { event, is_erased }) in (0..).zip(logs.entry(name).or_default()) {
             let is_selected = match &request.target {
                 Target::Stream(stream) => event.stream.as_ref() == Some(stream),
-                Target::Tag(tag) => event.tags.contains(tag),
+                // An event has a concealed tag if it was appended with the tag of a stub.
+                Target::Tag(tag) => event.tags.iter().any(|own| conceal::is_same(own, tag)),
                 Target::Event(at, _) => at.0 == position,
                 _ => position < request.events,
             };
