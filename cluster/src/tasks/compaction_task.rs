@@ -12,7 +12,7 @@ use evener_core::{
     state::State,
 };
 use evener_store::{
-    events::process::live::first_cause,
+    events::process::live::{STEP_EVENTS_MAX, first_cause},
     index::Index,
     recovery::verify::hash,
     state::baseline::{Baseline, PART_BYTES},
@@ -107,13 +107,18 @@ async fn prepare_floor(node: &Cluster, context: ContextId, floor: Floor) -> io::
 async fn keep_causes(node: &Cluster, context: ContextId, floor: Floor) -> io::Result<Option<Floor>> {
     let live = node.state().processes.get(&context).filter(|live| !live.managers.is_empty()).cloned();
     let Some(live) = live else { return Ok(Some(floor)) };
-    let (events, index, cause_id) =
-        (node.events.clone(), node.applied_state.index.clone(), node.config.storage.cause_id);
-    blocking::run(move || {
-        let cause = first_cause(&events, context, &live, floor.position, cause_id).map_err(io::Error::other)?;
-        cause.map_or(Ok(Some(floor)), |entry| floor_before(&index, context, entry))
-    })
-    .await
+    for from in (node.events.first(context).0..floor.position.0).step_by(STEP_EVENTS_MAX) {
+        let step = Position(from)..floor.position.min(Position(from + STEP_EVENTS_MAX as u64));
+        let (events, live, cause_id) = (node.events.clone(), live.clone(), node.config.storage.cause_id);
+        let cause = blocking::run(move || {
+            first_cause(&events, context, &live, (step, floor.position), cause_id).map_err(io::Error::other)
+        });
+        if let Some(entry) = cause.await? {
+            let index = node.applied_state.index.clone();
+            return blocking::run(move || floor_before(&index, context, entry)).await;
+        }
+    }
+    Ok(Some(floor))
 }
 
 /// Returns the floor that drops the events before an entry, if there are any.

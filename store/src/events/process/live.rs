@@ -19,9 +19,10 @@ use crate::{
     },
 };
 
-/// A step ends after this many streams, or events, in either of its two searches.
+/// A step of a search ends after this many streams.
 const STEP_STREAMS_MAX: usize = 128;
-const STEP_EVENTS_MAX: usize = 65_536;
+/// It also ends after this many events.
+pub const STEP_EVENTS_MAX: usize = 65_536;
 
 /// Takes the next step for the entries that are about to expire. Also returns whether it is the last one.
 pub fn search(
@@ -58,24 +59,33 @@ pub fn search(
     Ok((found, (records, ends) == (to, head)))
 }
 
-/// Returns the entry of the first event before `end` for which a manager has a readable record at or after `end`.
-/// `cause_id` returns the id by which records name an event.
+/// Returns the entry of the first event in a range from which an erasure reaches a readable record at or after `end`,
+/// directly or through the records of other managers. `cause_id` returns the id by which records name an event.
 pub fn first_cause(
     events: &EventReader,
     context: ContextId,
     live: &LiveProcesses,
-    end: Position,
+    (range, end): (Range<Position>, Position),
     cause_id: fn(ContextId, &Event) -> Uuid,
 ) -> Result<Option<LogIndex>, ReadError> {
-    let query = Query { from: events.first(context), to: Some(end), limit: STEP_STREAMS_MAX, ..Query::all(context) };
+    let query = Query { from: range.start, to: Some(range.end), limit: STEP_STREAMS_MAX, ..Query::all(context) };
+    // The stubs of records that have led to nothing, so that a chain is followed only once.
+    let mut followed = BTreeSet::new();
     for cause in events.walk(query) {
-        let cause = cause?;
-        let effects = events.effects(context, &cause_id(context, &cause.event).to_string(), EFFECTS_MAX)?;
-        for position in effects.into_iter().filter(|position| *position >= end) {
-            if let Some(effect) = events.get(context, position)?
-                && is_record(events, context, live, &effect.event)?
-            {
-                return Ok(events.location(context, cause.position)?.map(|location| location.index));
+        let Stored { position: first, event, .. } = cause?;
+        if followed.remove(&first) {
+            continue;
+        }
+        let mut due = BTreeSet::from([event.id, cause_id(context, &event)]);
+        while let Some(id) = due.pop_first() {
+            for position in events.effects(context, &id.to_string(), EFFECTS_MAX)? {
+                let Some(Stored { event, .. }) = events.get(context, position)? else { continue };
+                if position >= end && is_record(events, context, live, &event)? {
+                    return Ok(events.location(context, first)?.map(|location| location.index));
+                }
+                if EmitOrigin::of_record(&event).is_some() && followed.insert(position) {
+                    due.insert(event.id);
+                }
             }
         }
     }
