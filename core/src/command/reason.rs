@@ -13,7 +13,7 @@ use crate::{
         ClusterId, ComponentId, ContextId, InvalidLimits, LimitExceeded, LimitName, NodeId, Position, ProcessorId,
         SegmentId, Timestamp,
     },
-    processor::sequence::Sequencing,
+    processor::Sequencing,
 };
 
 /// Why a command was refused. Each variant is a choice of the caller: continue, ask again, or change the request.

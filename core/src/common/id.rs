@@ -78,7 +78,7 @@ number!(
 );
 number!(
     /// A set of handlers with one sequencing policy within a processor: see
-    /// [`component`](crate::processor::sequence::component).
+    /// [`component`](crate::processor::component).
     ComponentId(u16)
 );
 number!(

@@ -9,7 +9,7 @@ mod kept;
 pub mod past;
 pub mod replay;
 pub mod scale;
-pub mod sequence;
+mod sequence;
 pub mod skips;
 pub mod version;
 pub mod webhook;
@@ -37,6 +37,7 @@ pub use definition::{
     CONCURRENCY_MAX, Definition, DefinitionEdit, Handler, InvalidDefinition, OnError, Start, WEBHOOK_BATCH_MAX,
 };
 pub use kept::{CannotKeep, Kept};
+pub use sequence::{Component, PAYLOAD_NAME_BYTES_MAX, SequencedBy, Sequencing, component};
 
 /// A processor as the log knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

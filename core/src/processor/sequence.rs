@@ -110,7 +110,7 @@ impl Sequencing {
     /// form one sequence together.
     ///
     /// ```
-    /// # use evener_core::processor::sequence::{SequencedBy, Sequencing};
+    /// # use evener_core::processor::{SequencedBy, Sequencing};
     /// let by_customer = Sequencing::first_of([SequencedBy::Payload("/customer/id".into()), SequencedBy::Stream]);
     /// // What another policy says as well is that policy, so that it has the same fingerprint.
     /// assert_eq!(Sequencing::first_of([SequencedBy::Stream]), Sequencing::Stream);

@@ -9,9 +9,8 @@ use crate::{
     command::{DeadLetterMove, Output, SequenceLease},
     common::{Epoch, Moment, Position, SegmentId},
     processor::{
-        OnError,
+        OnError, Sequencing,
         dead_letter::{Found, SequenceKey},
-        sequence::Sequencing,
     },
     segment::Segment,
 };

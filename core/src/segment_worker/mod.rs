@@ -39,9 +39,8 @@ use crate::{
     command::DeadLetterMove,
     common::{ComponentId, Epoch, Moment, Position, SegmentId},
     processor::{
-        OnError,
+        OnError, Sequencing,
         dead_letter::{Found, SequenceKey},
-        sequence::Sequencing,
     },
 };
 

@@ -6,10 +6,7 @@ use crate::{
     command::{Admit, Begin, Change, Operate, Selection},
     common::{LimitExceeded, LimitName, Limits, Measured},
     membership::session::processors_in,
-    processor::{
-        Definition, Handler,
-        sequence::{SequencedBy, Sequencing},
-    },
+    processor::{Definition, Handler, SequencedBy, Sequencing},
 };
 
 /// Versions of one embedded processor that a process can run at the same time.

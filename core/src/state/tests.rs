@@ -43,9 +43,8 @@ use crate::{
     events::Criteria,
     membership::session::RUNS_PROGRAMS,
     processor::{
-        Definition, Handler, OnError, Processor, Start,
+        Definition, Handler, OnError, Processor, Sequencing, Start,
         replay::{ResetTo, Surveyed},
-        sequence::Sequencing,
     },
 };
 

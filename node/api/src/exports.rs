@@ -26,10 +26,6 @@ pub use crate::{client, cloudevent, text::masking, trace, wire};
 pub use evener_core::{
     common::{ContextId, Epoch, Position, Revision, SegmentId},
     events::{Criteria, Criterion, Event as RawEvent},
-    processor::{
-        DefinitionEdit, OnError,
-        dead_letter::DeadLetterEdit,
-        sequence::{SequencedBy, Sequencing},
-    },
+    processor::{DefinitionEdit, OnError, SequencedBy, Sequencing, dead_letter::DeadLetterEdit},
 };
 pub use evener_derive::Event;

@@ -10,7 +10,7 @@ use std::{
 use evener_core::{
     common::{ContextId, LogIndex, Position, Timestamp},
     events::{DataKind, Event},
-    processor::sequence::Sequencing,
+    processor::Sequencing,
     segment_worker::EventNames,
 };
 

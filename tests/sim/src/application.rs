@@ -8,7 +8,7 @@ use evener_core::{
     command::{Change, DeadLetterChange, Selection},
     common::{ContextId, Position},
     events::context,
-    processor::sequence::Sequencing,
+    processor::Sequencing,
 };
 use futures::future::join_all;
 use tokio::time::sleep;

@@ -12,7 +12,7 @@ use evener_core::{
     backoff::Backoff,
     common::{ContextId, Epoch, NodeId, SegmentId},
     events::Criteria,
-    processor::{Definition, Handler, OnError, Start, sequence::Sequencing},
+    processor::{Definition, Handler, OnError, Sequencing, Start},
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -11,11 +11,10 @@ use crate::{
     common::{ClusterId, LimitName, Limits, Revision, SegmentId, SessionId, Term, Timestamp},
     events::{Criteria, Criterion, DataKind},
     processor::{
-        Definition, DefinitionEdit, Handler, OnError, Start,
+        Component, Definition, DefinitionEdit, Handler, OnError, SequencedBy, Sequencing, Start,
         dead_letter::{DeadLetterEdit, Payload},
         replay::ResetTo,
         scale::Scale,
-        sequence::{Component, SequencedBy, Sequencing},
         version::Promote,
     },
 };

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::{Canonical, list, number};
 use crate::{
     events::{Criteria, Criterion},
-    processor::sequence::{Component, SequencedBy, Sequencing},
+    processor::{Component, SequencedBy, Sequencing},
 };
 
 impl Canonical for Criteria {

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     command::{Change, Outcome},
     common::{Limits, Position},
-    processor::{OnError, replay::ResetTo, sequence::Sequencing},
+    processor::{OnError, Sequencing, replay::ResetTo},
 };
 
 /// A random step: one of the others, or a reset.

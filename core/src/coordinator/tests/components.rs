@@ -14,11 +14,7 @@ use super::{
 use crate::{
     command::{Change, Outcome},
     common::{ComponentId, Limits, SegmentId},
-    processor::{
-        Handler, OnError,
-        replay::ResetTo,
-        sequence::{Component, Sequencing},
-    },
+    processor::{Component, Handler, OnError, Sequencing, replay::ResetTo},
 };
 
 /// Returns the policy of three components: two by stream, and one in which half of the streams are one sequence.

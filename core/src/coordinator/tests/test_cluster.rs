@@ -38,7 +38,7 @@ use crate::{
     coordinator::{Bounds, Coordinator, Effect, Hook, Input, ProcessorView, WorkerId},
     effects::checkpoint::Checkpoint,
     events::{Criteria, Event, append::Append},
-    processor::{Definition, Handler, OnError, Processor, Start, dead_letter::SequenceKey, sequence::Sequencing},
+    processor::{Definition, Handler, OnError, Processor, Sequencing, Start, dead_letter::SequenceKey},
     segment::{Segment, SegmentSet},
     segment_worker::{self, Worker, tests::TestEvent},
     state::State,

@@ -10,7 +10,7 @@ use crate::{
         Criterion, Event,
         append::{Checked, Condition, Expect, Expected, Refusal, Request, check},
     },
-    processor::{replay::ResetTo, sequence::Component},
+    processor::{Component, replay::ResetTo},
 };
 
 const LIMITS: Limits = Limits {
@@ -255,14 +255,11 @@ fn p10_every_limit_of_a_change_is_refused_by_its_name() {
         ("name_bytes_max", create(Definition { sequencing: Sequencing::Extension(name()), ..usual() })),
         (
             "name_bytes_max",
-            create(Definition {
-                sequencing: by(vec![crate::processor::sequence::SequencedBy::Payload(name())]),
-                ..usual()
-            }),
+            create(Definition { sequencing: by(vec![crate::processor::SequencedBy::Payload(name())]), ..usual() }),
         ),
         (
             "conditions_max",
-            create(Definition { sequencing: by(vec![crate::processor::sequence::SequencedBy::Key; 3]), ..usual() }),
+            create(Definition { sequencing: by(vec![crate::processor::SequencedBy::Key; 3]), ..usual() }),
         ),
         ("conditions_max", components(vec![String::new(); 3])),
         ("name_bytes_max", components(vec![name()])),

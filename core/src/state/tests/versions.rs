@@ -15,9 +15,8 @@ use crate::{
     },
     common::{FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, hash},
     processor::{
-        Definition, Handler, Start,
+        Definition, Handler, Sequencing, Start,
         replay::ResetTo,
-        sequence::Sequencing,
         version::{Promote, Role, full_name, split},
     },
 };

@@ -16,7 +16,7 @@ use evener_core::{
     common::{Epoch, Generation, Position, SegmentId},
     coordinator::Hook,
     effects::process::AsOf,
-    processor::{replay::ReplayPhase, sequence::Sequencing},
+    processor::{Sequencing, replay::ReplayPhase},
 };
 use futures::{FutureExt, SinkExt, channel::mpsc};
 use hyper::{Uri, header::AUTHORIZATION};

@@ -235,7 +235,7 @@ pub trait Runner: Send + Sync + 'static {
     }
 
     /// Returns the name of the sequence of an event, if the processor's policy is a function of this program
-    /// ([`Sequencing::Function`](evener_core::processor::sequence::Sequencing::Function)). `None` is the empty name.
+    /// ([`Sequencing::Function`](evener_core::processor::Sequencing::Function)). `None` is the empty name.
     fn sequence(&self, _event: &LogEvent) -> Option<String> {
         None
     }

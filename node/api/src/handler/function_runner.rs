@@ -10,7 +10,7 @@ use std::{
 
 use evener_core::{
     events::{Criteria, Criterion},
-    processor::{dead_letter::truncate, replay::ReplayPhase, sequence::PAYLOAD_NAME_BYTES_MAX},
+    processor::{PAYLOAD_NAME_BYTES_MAX, dead_letter::truncate, replay::ReplayPhase},
 };
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::Instant;

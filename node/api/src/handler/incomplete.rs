@@ -36,7 +36,7 @@ pub enum Incomplete {
     ComponentsAndOthers(String),
     /// It cannot have its components.
     #[error("the components of the processor {0:?} are not valid: {1}")]
-    Components(String, evener_core::processor::sequence::component::Error),
+    Components(String, evener_core::processor::component::Error),
     /// It cannot handle several events of a segment at the same time.
     #[error("the processor {0:?} cannot have `.concurrency({1})`: {2}")]
     Concurrency(String, usize, &'static str),

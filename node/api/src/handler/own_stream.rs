@@ -9,9 +9,7 @@ use std::{
     sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
 };
 
-use evener_core::{
-    common::LogIndex, effects::process::AsOf, processor::sequence::Sequencing, segment_worker::EventNames,
-};
+use evener_core::{common::LogIndex, effects::process::AsOf, processor::Sequencing, segment_worker::EventNames};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;

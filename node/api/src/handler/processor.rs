@@ -12,7 +12,7 @@ use evener_core::{
     command::DEADLINES,
     common::ContextId,
     events::{Criteria, context},
-    processor::{self, Definition, OnError, sequence::Sequencing, version},
+    processor::{self, Definition, OnError, Sequencing, version},
 };
 use futures::{FutureExt, future::BoxFuture};
 

@@ -6,11 +6,7 @@ use evener_core::{
     backoff::Backoff,
     common::ContextId,
     events::{Criteria, Criterion, context},
-    processor::{
-        self, Definition, Handler, OnError,
-        sequence::{Sequencing, component},
-        version,
-    },
+    processor::{self, Definition, Handler, OnError, Sequencing, component, version},
 };
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use evener_core::{
     common::ComponentId,
-    processor::sequence::{SequencedBy, Sequencing},
+    processor::{SequencedBy, Sequencing},
 };
 use serde::{Deserialize, Serialize};
 

@@ -7,10 +7,7 @@ use evener_core::{
     common::{EventPart, InvalidLimits, LimitExceeded, LimitName, Measured, Position, Timestamp},
     coordinator::Halt,
     events::append::{Expected, Refusal},
-    processor::{
-        blame::HUNG_AFTER,
-        sequence::{Component, SequencedBy, Sequencing},
-    },
+    processor::{Component, SequencedBy, Sequencing, blame::HUNG_AFTER},
     state::{ChangeKind, Subject},
 };
 

@@ -11,7 +11,7 @@ use evener_core::{
     command::SequenceLease,
     common::{ComponentId, ContextId, Epoch, Moment, Position, ProcessorId, SegmentId},
     coordinator::{self, WorkerId},
-    processor::{Processor, dead_letter::SequenceKey, sequence::Sequencing},
+    processor::{Processor, Sequencing, dead_letter::SequenceKey},
     segment::Segment,
     segment_worker::{Effect, FLOODED, Input, Settings, Work},
 };

@@ -17,7 +17,7 @@ use evener_core::{
     command::SequenceLease,
     common::{Generation, Moment, Position},
     coordinator::ProcessorView,
-    processor::{blame::Attempted, dead_letter::SequenceKey, sequence::Sequencing},
+    processor::{Sequencing, blame::Attempted, dead_letter::SequenceKey},
     segment_worker::{Effect, FaultKind, Input, Settings, Work, Worker},
 };
 use futures::future::{BoxFuture, OptionFuture};

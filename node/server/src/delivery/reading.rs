@@ -7,9 +7,8 @@ use evener_core::{
     common::{Position, ProcessorId},
     events::Criteria,
     processor::{
-        Definition,
+        Definition, Sequencing,
         dead_letter::{Found, SequenceKey},
-        sequence::Sequencing,
     },
     segment::Segment,
     segment_worker::EventNames as _,

@@ -6,7 +6,7 @@ use evener_api::internal::{MissingComponent, sequence_of};
 use evener_core::{
     common::Position,
     events::Matcher,
-    processor::{Definition, sequence::Sequencing},
+    processor::{Definition, Sequencing},
     segment::SegmentSet,
     segment_worker::Work,
 };

@@ -5,10 +5,9 @@ use evener_core::{
     common::{Epoch, Generation, LogIndex, Position, ProcessorId, Timestamp, shared_map::SharedMap},
     events::Criteria,
     processor::{
-        Definition, Handler, OnError, Processor, Start,
+        Definition, Handler, OnError, Processor, Sequencing, Start,
         dead_letter::{Loan, SequenceKey},
         replay::PendingResets,
-        sequence::Sequencing,
         version::{Promotion, Role, split},
     },
     state::State,

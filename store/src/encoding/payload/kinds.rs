@@ -56,7 +56,7 @@ use evener_core::{
     common::{FeatureLevel, NodeId, ProcessorId, SessionId},
     erasure::{self, StorageChange, Target},
     events::{Event, append::Append, timer::Effect},
-    processor::{Handler, sequence::Sequencing},
+    processor::{Handler, Sequencing},
 };
 
 use super::{

@@ -16,11 +16,10 @@ use evener_core::{
     },
     events::{Criteria, Criterion, DataKind, append::Expected, tracking::Tracking},
     processor::{
-        Definition, DefinitionEdit, Handler, OnError, Start,
+        Component, Definition, DefinitionEdit, Handler, OnError, SequencedBy, Sequencing, Start,
         dead_letter::{self, DeadLetterEdit, Failure, SequenceKey},
         replay::{HookDone, ReplayPhase, ResetTo},
         scale::Scale,
-        sequence::{Component, SequencedBy, Sequencing},
         version::Promote,
     },
     state::State,

@@ -22,8 +22,8 @@ use evener_core::{
     common::{ClusterId, ContextId, Limits, LogIndex, NodeId, Position, SegmentId, Term},
     events::{Criteria, timer::Effect, tracking::Tracking},
     processor::{
-        Definition, DefinitionEdit, Handler, Kept, OnError, Start, dead_letter::DeadLetterEdit, replay::ResetTo,
-        scale::Scale, sequence::Sequencing, version::Promote,
+        Definition, DefinitionEdit, Handler, Kept, OnError, Sequencing, Start, dead_letter::DeadLetterEdit,
+        replay::ResetTo, scale::Scale, version::Promote,
     },
 };
 use serde::{Deserialize, Serialize};

@@ -20,12 +20,11 @@ use evener_core::{
     effects::checkpoint::Restored,
     events::{Criteria, Criterion, DataKind, Event, append::Append, tracking::Tracking},
     processor::{
-        Definition, Handler, OnError, Start,
+        Definition, Handler, OnError, Sequencing, Start,
         dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Failure, Loan, Payload, SequenceKey},
         incident::Incident,
         replay::{Committed, PendingResets, Reset, ResetTo, Span},
         scale::Scale,
-        sequence::Sequencing,
         version::Promotion,
     },
     segment::{Segment, token::Item},

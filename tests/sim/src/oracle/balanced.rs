@@ -51,7 +51,7 @@ mod tests {
         common::{ContextId, Epoch, Generation, LogIndex, Position, ProcessorId, SessionId, Timestamp},
         events::Criteria,
         membership::session::Session,
-        processor::{Definition, Handler, OnError, Processor, SegmentRecord, Start, sequence::Sequencing},
+        processor::{Definition, Handler, OnError, Processor, SegmentRecord, Sequencing, Start},
         segment::{Segment, token::Token},
     };
 

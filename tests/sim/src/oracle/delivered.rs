@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evener_core::processor::sequence::Sequencing;
+use evener_core::processor::Sequencing;
 
 use super::{Handling, History, LogEvent, Violation};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use evener_core::{
     common::{Epoch, Position, hash},
-    processor::sequence::Sequencing,
+    processor::Sequencing,
     segment::Segment,
 };
 use uuid::Uuid;

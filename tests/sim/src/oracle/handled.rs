@@ -7,7 +7,7 @@ use std::{
     ops::Range,
 };
 
-use evener_core::{common::Position, processor::sequence::Sequencing};
+use evener_core::{common::Position, processor::Sequencing};
 
 use super::{Handling, History, LogEvent, Violation};
 

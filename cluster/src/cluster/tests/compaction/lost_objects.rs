@@ -5,7 +5,7 @@ use evener_core::{
     command::{Advance, DeadLetterMove, Progress},
     common::{Epoch, SegmentId},
     erasure::loss::LossChange,
-    processor::{Definition, Handler, OnError, Start, dead_letter::Failure, sequence::Sequencing},
+    processor::{Definition, Handler, OnError, Sequencing, Start, dead_letter::Failure},
 };
 use evener_store::archive::BucketFault;
 

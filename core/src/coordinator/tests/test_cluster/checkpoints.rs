@@ -16,9 +16,8 @@ use crate::{
     coordinator::{Hook, Input, WorkerId, tests::database::Write},
     effects::checkpoint::{Changes, Checkpoint, ClaimError, NextChange, Record, Row, Save, SourceLog, survey},
     processor::{
-        Handler, OnError, Processor,
+        Handler, OnError, Processor, Sequencing,
         replay::{Committed, HookDone, ReplayPhase},
-        sequence::Sequencing,
     },
     segment::Segment,
     segment_worker::{Fault, FaultKind},

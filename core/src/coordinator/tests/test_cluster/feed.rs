@@ -10,8 +10,8 @@ use crate::{
     common::{NodeId, Position},
     coordinator::{Input, WorkerId},
     processor::{
+        Sequencing,
         dead_letter::{Found, SequenceKey},
-        sequence::Sequencing,
     },
     segment_worker::{self, Work, tests::TestEvent},
 };

@@ -7,7 +7,7 @@ use crate::{
     command::SequenceLease,
     common::{ComponentId, NodeId, Position},
     coordinator::{WorkerId, tests::database::Write},
-    processor::{dead_letter::SequenceKey, sequence::Sequencing},
+    processor::{Sequencing, dead_letter::SequenceKey},
     segment::Segment,
     segment_worker::{self, Fault, FaultKind, Work, tests::TestEvent},
 };

@@ -5,10 +5,7 @@ use std::{mem::take, sync::Arc};
 use evener_core::{
     command::DEADLINES,
     events::{Criteria, Criterion},
-    processor::{
-        OnError,
-        sequence::{Sequencing, component},
-    },
+    processor::{OnError, Sequencing, component},
 };
 
 use super::{Options, Processor};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use evener_core::processor::sequence::Sequencing;
+use evener_core::processor::Sequencing;
 
 use super::Processor;
 use crate::{

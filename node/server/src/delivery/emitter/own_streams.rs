@@ -7,7 +7,7 @@ use evener_core::{
     common::{Epoch, SegmentId},
     delivery::unstored,
     effects::process,
-    processor::{sequence::Sequencing, version::split},
+    processor::{Sequencing, version::split},
     segment_worker::{Input, Work},
 };
 use tokio::time::{Instant, sleep_until, timeout_at};

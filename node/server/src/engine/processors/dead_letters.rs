@@ -5,9 +5,8 @@ use evener_core::{
     common::{ComponentId, NodeId, Timestamp},
     events::{DataKind, conceal::is_same},
     processor::{
-        Processor,
+        Processor, Sequencing,
         dead_letter::{Payload, SequenceKey, SetAside, WaitsFor},
-        sequence::Sequencing,
     },
 };
 
@@ -130,7 +129,7 @@ pub(super) fn unnamed(policy: &Sequencing) -> String {
 
 #[cfg(test)]
 mod tests {
-    use evener_core::processor::sequence::Component;
+    use evener_core::processor::Component;
 
     use super::*;
 

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use evener_core::processor::{dead_letter::truncate, sequence::PAYLOAD_NAME_BYTES_MAX};
+use evener_core::processor::{PAYLOAD_NAME_BYTES_MAX, dead_letter::truncate};
 use tokio::time::Instant;
 
 use super::{NoAnswer, Remote, Reply, Task};

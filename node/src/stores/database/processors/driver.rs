@@ -12,7 +12,7 @@ use evener_api::internal::sequence_of;
 use evener_core::{
     common::{Position, hash},
     coordinator::{Bounds, Coordinator, Effect, Hook, Input, ProcessorView, WorkerId},
-    processor::sequence::Sequencing,
+    processor::Sequencing,
     segment::{Segment, SegmentSet},
     segment_worker::{self, EventNames as _, Work},
 };

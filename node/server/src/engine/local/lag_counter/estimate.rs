@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use evener_core::{
     common::{Position, Timestamp, hash},
-    processor::{Processor, sequence::Sequencing},
+    processor::{Processor, Sequencing},
     segment::{Segment, SegmentSet},
 };
 

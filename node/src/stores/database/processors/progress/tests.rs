@@ -4,7 +4,7 @@ use evener_core::{
     command::{Handled, TokenMove},
     common::{ContextId, ProcessorId},
     events::{Criteria, Event},
-    processor::{Definition, Handler, OnError, Start, sequence::Sequencing},
+    processor::{Definition, Handler, OnError, Sequencing, Start},
     segment::Segment,
 };
 use sqlx::PgPool;
