@@ -150,29 +150,67 @@ async fn a_live_process_outlasts_retention_and_an_ended_one_expires() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn p11_an_erasure_reaches_a_live_process_through_the_expired_records_of_another() {
+/// Starts the manager `p`, and a manager `q` that records each record of its process `a`.
+async fn start_chain() -> Node {
     async fn count(event: Raw, mut count: Process<Count>) -> Result {
         if event.event.kind == "counted" && event.event.stream.as_deref() == Some("p/a") {
             count.record(Counted { before: 0 })?;
         }
         Ok(())
     }
+    let node = builder().processor(Processor::new("p").on(manage));
+    node.processor(Processor::new("q").on_any(count)).start().await.unwrap()
+}
+
+/// Checks that the records in these streams are readable before an erasure, and that none is afterwards.
+async fn check_erases(node: &Node, erase: Erase, streams: &[&str]) {
+    let readable = async || {
+        let events = node.read(Criteria::types(["counted"])).erased(Erased::Skip).await.unwrap().events;
+        Vec::from_iter(events.into_iter().filter_map(|it| it.event.stream))
+    };
+    assert_eq!(readable().await, streams);
+    node.get(erase.because("test")).await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(readable().await, [""; 0]);
+}
+
+/// Gives the process `a` a record for a tagged event, and a minute later one for its own timer.
+async fn record_twice(node: &Node) {
+    node.append("a", [Input::Step]).tagged(["customer=7"]).await.unwrap();
+    send(node, "a", [Input::Snooze { seconds: 60 }]).await;
+    sleep(62 * SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn p11_an_erasure_reaches_a_live_process_through_the_expired_records_of_another() {
     for drop_stubs in [false, true] {
-        let node = builder().processor(Processor::new("p").on(manage));
-        let node = node.processor(Processor::new("q").on_any(count)).start().await.unwrap();
-        let readable = async || {
-            let events = node.read(Criteria::types(["counted"])).erased(Erased::Skip).await.unwrap().events;
-            Vec::from_iter(events.into_iter().filter_map(|it| it.event.stream))
-        };
+        let node = start_chain().await;
         retain(&node, drop_stubs).await;
         send(&node, "a", [Input::Step, Input::End]).await;
         sleep(60 * SECOND).await;
-        assert_eq!(readable().await, ["q/p/a"]);
-        node.get(Erase::stream("a").because("test")).await.unwrap();
-        sleep(SECOND).await;
-        assert!(readable().await.is_empty(), "drop_stubs = {drop_stubs}");
+        check_erases(&node, Erase::stream("a"), &["q/p/a"]).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p11_an_erasure_reaches_the_late_records_of_an_ended_process_through_its_expired_ones() {
+    for drop_stubs in [false, true] {
+        let node = start().await;
+        let mut retain = Retain::new("default", Some(30 * SECOND));
+        retain.drop_stubs = drop_stubs;
+        node.get(retain).await.unwrap();
+        record_twice(&node).await;
+        send(&node, "a", [Input::End]).await;
+        sleep(20 * SECOND).await;
+        check_erases(&node, Erase::tag("customer=7"), &["p/a"]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn p11_an_erasure_follows_all_records_of_a_process_to_other_managers() {
+    let node = start_chain().await;
+    record_twice(&node).await;
+    check_erases(&node, Erase::tag("customer=7"), &["p/a", "q/p/a", "p/a", "q/p/a"]).await;
 }
 
 #[tokio::test(start_paused = true)]
