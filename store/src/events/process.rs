@@ -71,6 +71,13 @@ impl<'p> ProcessStream<'p> {
         Query { from, stream: Some(self.name), ..Query::all(self.context) }
     }
 
+    /// Returns the query for the records of the process that has the one at this position, the latest first.
+    fn latest_first(self, record: Position) -> io::Result<Query<'p>> {
+        let from = self.last_end(Some(record))?.map_or(self.events.first(self.context), |end| end.position.next());
+        let end = self.events.locate(&Query { criteria: &Criteria::types([END_TYPE]), ..self.since(record) })?;
+        Ok(Query { to: end.map(|end| end.position), backwards: true, ..self.since(from) })
+    }
+
     /// Returns the last end in the stream, or the last one before a position.
     pub fn last_end(self, to: Option<Position>) -> io::Result<Option<EventLocation>> {
         let criteria = &Criteria::types([END_TYPE]);

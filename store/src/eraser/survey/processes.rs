@@ -125,18 +125,25 @@ impl Managers {
         let ids = selected.collect(reader, |_, it| Some([it.id(), (self.cause_id)(context, &it.to_event())]))?;
         let ids = ids.into_iter().flatten().chain(target.timer_events().iter().copied());
         let mut causes = Ids::from_iter(ids.map(|id| (context, id)));
-        let (found, source) = (self.records_for(reader, &mut causes, as_of)?, context);
-        let spared = match target.plan() {
+        let (source, erased_stream) = (context, selected.stream.as_deref());
+        let spared = &match target.plan() {
             Some(plan) => plan.range.end..reader.position_at(source, plan.prepared)?,
             None => Position(0)..Position(0),
         };
-        let (causes, spared, erased_stream) = (&causes, &spared, selected.stream.as_deref());
-        let taken = found.into_iter().map(|((context, name), records)| {
-            let stream = ProcessStream { events: reader, context, name: &name };
-            let head = reader.position_at(context, as_of.next())?;
-            Search { stream, head, causes, earlier, source, erased_stream, spared }.taken(records)
-        });
-        taken.collect()
+        loop {
+            let found = self.records_for(reader, &mut causes, as_of)?;
+            let taken = found.into_iter().map(|((context, name), records)| {
+                let stream = ProcessStream { events: reader, context, name: &name };
+                let head = reader.position_at(context, as_of.next())?;
+                Search { stream, head, causes: &causes, earlier, source, erased_stream, spared }.taken(records)
+            });
+            let (taken, known) = (taken.collect::<io::Result<Vec<_>>>()?, causes.len());
+            // A whole process has further records, and other managers may have handled those too.
+            causes.extend(taken.iter().flat_map(|it| it.records.values().map(|(id, _)| (it.context, *id))));
+            if causes.len() == known {
+                return Ok(taken);
+            }
+        }
     }
 
     /// Returns the stream of a live process that has a readable record in a range of a context.

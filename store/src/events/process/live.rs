@@ -60,7 +60,7 @@ pub fn search(
 }
 
 /// Returns the entry of the first event in a range from which an erasure reaches a readable record at or after `end`,
-/// directly or through the records of other managers. `cause_id` returns the id by which records name an event.
+/// through whole processes and other managers. `cause_id` returns the id by which records name an event.
 pub fn first_cause(
     events: &EventReader,
     context: ContextId,
@@ -69,7 +69,7 @@ pub fn first_cause(
     cause_id: fn(ContextId, &Event) -> Uuid,
 ) -> Result<Option<LogIndex>, ReadError> {
     let query = Query { from: range.start, to: Some(range.end), limit: STEP_STREAMS_MAX, ..Query::all(context) };
-    // The stubs of records that have led to nothing, so that a chain is followed only once.
+    // The stubs of records that have led to nothing, so that each is followed only once.
     let mut followed = BTreeSet::new();
     for cause in events.walk(query) {
         let Stored { position: first, event, .. } = cause?;
@@ -80,11 +80,17 @@ pub fn first_cause(
         while let Some(id) = due.pop_first() {
             for position in events.effects(context, &id.to_string(), EFFECTS_MAX)? {
                 let Some(Stored { event, .. }) = events.get(context, position)? else { continue };
-                if position >= end && is_record(events, context, live, &event)? {
-                    return Ok(events.location(context, first)?.map(|location| location.index));
+                let is_stub = event.is_erased() && EmitOrigin::of_record(&event).is_some();
+                let Some(name) = event.stream.as_deref().filter(|_| !followed.contains(&position)) else { continue };
+                if !is_stub && !is_record(events, context, live, &event)? {
+                    continue;
                 }
-                if EmitOrigin::of_record(&event).is_some() && followed.insert(position) {
-                    due.insert(event.id);
+                for record in events.walk(ProcessStream { events, context, name }.latest_first(position)?) {
+                    let Stored { position, event, .. } = record?;
+                    if position >= end && !event.is_erased() {
+                        return Ok(events.location(context, first)?.map(|location| location.index));
+                    }
+                    due.extend(followed.insert(position).then_some(event.id));
                 }
             }
         }
