@@ -6,7 +6,10 @@ mod overview;
 
 use std::{
     fmt,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -26,12 +29,13 @@ use prometheus_client::{
 use crate::process::log_writer;
 
 pub use exposition::Form;
-pub use overview::OverviewMetrics;
 
 /// A floating-point gauge.
-pub type FloatGauge = Gauge<f64, std::sync::atomic::AtomicU64>;
+pub type FloatGauge = Gauge<f64, AtomicU64>;
 /// A histogram for each set of labels.
 pub type Histograms<Labels> = Family<Labels, Histogram, fn() -> Histogram>;
+type ByName = Family<[(&'static str, String); 1], Gauge>;
+type ByBridge = Family<[(&'static str, String); 3], FloatGauge>;
 
 /// The route of a request and the status of its response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -92,8 +96,8 @@ macro_rules! metrics {
         #[derive(Clone)]
         pub struct Metrics {
             registry: Arc<Mutex<Registry>>,
-            /// The verdict, the members and the process.
-            pub overview: OverviewMetrics,
+            cpu: Counter<f64, AtomicU64>,
+            memory: Gauge,
             /// What the handlers of each segment have done, for the status of actors.
             pub(crate) activity: activity::Activity,
             $(#[doc = $help] $vis $field: $type,)*
@@ -101,8 +105,10 @@ macro_rules! metrics {
 
         impl Default for Metrics {
             fn default() -> Self {
-                let (mut registry, overview) = (Registry::default(), OverviewMetrics::default());
-                overview.register(&mut registry);
+                let (mut registry, cpu, memory) = (Registry::default(), Counter::default(), Gauge::default());
+                registry.register_with_unit("process_cpu", "CPU time of this process", Unit::Seconds, cpu.clone());
+                let resident = "resident memory of this process; 0 on systems other than Linux";
+                registry.register_with_unit("process_resident_memory", resident, Unit::Bytes, memory.clone());
                 let all = registry.sub_registry_with_prefix("evener");
                 let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
                 all.register("build", "the version of this program", build);
@@ -113,16 +119,38 @@ macro_rules! metrics {
                         None => all.register($name, $help, $field.clone()),
                     }
                 )*
-                Self { registry: Arc::new(Mutex::new(registry)), overview, activity: Default::default(), $($field,)* }
+                Self { registry: Mutex::new(registry).into(), cpu, memory, activity: Default::default(), $($field,)* }
             }
         }
     };
 }
 
 metrics! {
+    verdict: Gauge, "health_verdict", "verdict on the cluster: 0 ok, 1 warning, 2 critical";
+    findings: Family<[(&'static str, &'static str); 2], Gauge>, "health_findings",
+        "number of subjects that have a finding";
+    up: ByName, "member_up", "one if a member answers this node and has a session";
+    voter: ByName, "member_voter", "one if a member votes";
+    tolerated: Gauge, "failures_tolerated", "further voters that may fail";
+    workers: ByName, "workers", "workers that are connected to any node";
+    bridge_running: ByBridge, "bridge_running", "one unless a bridge waits or has stopped";
+    bridge_lag_messages: ByBridge, "bridge_lag_messages",
+        "messages that an inbound bridge has to store, if its broker tells";
+    bridge_lag: ByBridge, "bridge_lag" in Seconds, "time for which the oldest message has waited for an inbound bridge";
+    timers: Gauge, "timers_pending", "timers that have not fired";
+    timers_overdue: FloatGauge, "timers_overdue" in Seconds, "time for which the first pending timer has been due";
+    days_left: FloatGauge, "disk_days_left",
+        "days until this node's disk is full at the recent rate; infinite if unknown";
+    fsync: FloatGauge, "fsync" in Seconds, "median time of this node's recent writes to the log; 0 if there were none";
+    written: Gauge, "log_written" in Bytes, "size of the whole log as it was written, before erasures and archiving";
+    index: Gauge, "index" in Bytes, "size of this node's index files";
+    archived: Gauge, "archive" in Bytes, "size of the objects in the archive";
+    archive_failing: Gauge, "archive_failing", "one if this node cannot use the archive";
+    last_backup: Gauge, "backup_last_timestamp" in Seconds,
+        "Unix time at which the last backup was completed; 0 if none is known";
     pub requests: Family<RequestLabels, Counter>, "http_requests", "requests answered";
-    pub request_time: Histograms<RouteLabels> = Family::new_with_constructor(short_histogram), "http_request" in Seconds,
-        "time from the head of a request to the head of its response";
+    pub request_time: Histograms<RouteLabels> = Family::new_with_constructor(short_histogram),
+        "http_request" in Seconds, "time from the head of a request to the head of its response";
     pub appended: Counter, "events_appended", "events that this node accepted and the cluster stored";
     pub refused: Counter, "appends_refused", "appends that were refused";
     pub append_time: Histogram = short_histogram(), "append" in Seconds,

@@ -51,7 +51,7 @@ pub(crate) fn exposition() -> String {
     drop(metrics.lag_time.get_or_create(&of));
     let mut overview = evener::engine::Overview::default();
     (overview.nodes, overview.processors) = (vec![Default::default()], vec![Default::default()]);
-    metrics.overview.measure(&overview);
+    metrics.measure_overview(&overview);
     metrics.text()
 }
 

@@ -43,7 +43,7 @@ pub(super) async fn show(Extension(caller): Extension<Caller>, headers: HeaderMa
         me = status.node;
     }
     let (processors, overview) = (caller.get(ask::Processors).await, caller.get(GetOverview::default()).await);
-    overview.iter().for_each(|overview| metrics.overview.measure(overview));
+    overview.iter().for_each(|overview| metrics.measure_overview(overview));
     if let Ok(processors) = processors {
         metrics.clear_processors();
         processors.iter().for_each(|processor| measure_processor(metrics, processor, &me));
