@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 use crate::{
     Aggregate, Criteria, Emit, Erased, Event, Meta, Node, Position, Process, Processor, ResetAt, ResetOptions,
-    ResetRequest, Result, Snapshots, Timer,
+    ResetRequest, Result, SequencedBy, Sequencing, Snapshots, Timer,
     engine::{Erase, ListDroppedTimers, ListErasures, ListTimers, Retain},
     handler::Raw,
     node::{Environment, NodeBuilder},
@@ -211,6 +211,41 @@ async fn p11_an_erasure_follows_all_records_of_a_process_to_other_managers() {
     let node = start_chain().await;
     record_twice(&node).await;
     check_erases(&node, Erase::tag("customer=7"), &["p/a", "q/p/a", "p/a", "q/p/a"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_does_not_follow_the_expired_records_of_a_shared_process_to_another_customer() {
+    async fn count(_: Counted, meta: Meta, mut count: Process<Count>) -> Result {
+        if meta.stream() == Some("p/1") { count.record(Counted { before: 9 }) } else { Ok(()) }
+    }
+    let shared = Processor::new("p").sequencing(Sequencing::Tag("shop".into())).on(manage);
+    let for_each =
+        Processor::new("q").sequencing(Sequencing::FirstOf(vec![SequencedBy::Payload("/before".into())])).on(count);
+    let node = builder().processor(shared).processor(for_each).start().await.unwrap();
+    retain(&node, false).await;
+    for (stream, input) in [("a", Input::Step), ("b", Input::Step), ("c", Input::End)] {
+        node.append(stream, [input]).tagged(["shop=1"]).await.unwrap();
+    }
+    sleep(30 * SECOND).await;
+    node.get(Erase::stream("b").because("test")).await.unwrap();
+    sleep(SECOND).await;
+    let left = node.read(Criteria::types(["counted"])).erased(Erased::Skip).await.unwrap().events;
+    assert_eq!(Vec::from_iter(left.into_iter().filter_map(|it| it.event.stream)), ["q/0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_below_the_name_of_a_manager_keeps_no_stubs() {
+    async fn audit(_: Input, _: Process<Count>, emit: Emit) -> Result {
+        emit.append("p/audit", [Counted { before: 0 }])
+    }
+    let node = builder().processor(Processor::new("p").on(audit)).start().await.unwrap();
+    retain(&node, true).await;
+    for _ in 0..60 {
+        send(&node, "a", [Input::Step]).await;
+        sleep(SECOND).await;
+    }
+    let first = node.get(ListErasures::default()).await.unwrap().retention[0].first;
+    assert!(first > 60, "{first} of 120 events were dropped");
 }
 
 #[tokio::test(start_paused = true)]

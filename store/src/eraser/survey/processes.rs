@@ -49,6 +49,8 @@ pub struct Taken {
     pub stream: String,
     /// The records.
     pub records: Records,
+    /// The ids of the records of its whole processes, except for stubs of records for other events.
+    own: Vec<Uuid>,
     /// Whether the stream has no others.
     is_whole: bool,
     /// What becomes of its live process, if that loses records.
@@ -139,7 +141,7 @@ impl Managers {
             });
             let (taken, known) = (taken.collect::<io::Result<Vec<_>>>()?, causes.len());
             // A whole process has further records, and other managers may have handled those too.
-            causes.extend(taken.iter().flat_map(|it| it.records.values().map(|(id, _)| (it.context, *id))));
+            causes.extend(taken.iter().flat_map(|it| it.own.iter().map(|id| (it.context, *id))));
             if causes.len() == known {
                 return Ok(taken);
             }
@@ -225,20 +227,20 @@ struct Search<'s> {
 impl Search<'_> {
     fn taken(&self, mut records: Records) -> io::Result<Taken> {
         let ProcessStream { events, context, name } = self.stream;
-        let (ends, mut live) = (Criteria::types([END_TYPE]), None);
+        let (ends, mut live, mut own) = (Criteria::types([END_TYPE]), None, Vec::new());
         let mut next = records.keys().next().copied();
         while let Some(first) = next {
             let from = self.stream.last_end(Some(first))?.map_or(Position(0), |end| end.position.next());
             let end = events.locate(&Query { criteria: &ends, ..self.query(first..self.head) })?;
             let to = end.map_or(self.head, |end| end.position);
-            let whole = self.whole_process(from..to, first)?;
+            let whole = self.whole_process(from..to, first, &mut own)?;
             live = end.is_none().then_some(if whole.is_some() { Live::Ended } else { Live::Incomplete });
             records.extend(whole.unwrap_or_default());
             next = records.range(to..).next().map(|(position, _)| *position);
         }
         let count = |criteria| Selection::all(context, criteria).of_stream(name).until(self.head).count(&events.index);
         let is_whole = records.len() as u64 + count(ends)? == count(Criteria::default())?;
-        Ok(Taken { context, stream: name.into(), records, is_whole, live })
+        Ok(Taken { context, stream: name.into(), records, own, is_whole, live })
     }
 
     fn query(&self, range: Range<Position>) -> Query<'_> {
@@ -246,19 +248,28 @@ impl Search<'_> {
         Query { from: range.start, to: Some(range.end), stream, ..Query::all(self.stream.context) }
     }
 
-    /// Returns all events of the process with the record at `known`, unless it is shared.
-    fn whole_process(&self, range: Range<Position>, known: Position) -> io::Result<Option<Records>> {
+    /// Returns all events of the process with the record at `known`, unless it is shared. Adds to [`Taken::own`].
+    fn whole_process(
+        &self,
+        range: Range<Position>,
+        known: Position,
+        own: &mut Vec<Uuid>,
+    ) -> io::Result<Option<Records>> {
         let ProcessStream { events, context, name } = self.stream;
         let known = events.get(context, known).map_err(io_error)?;
         let sequence = known.as_ref().and_then(|it| EmitOrigin::of(&it.event)).and_then(|it| {
             name.strip_prefix(&process::prefix(it.processor, if it.component == "0" { "" } else { it.component }))
         });
         let (is_named, mut all) = (sequence.is_some() && sequence == self.erased_stream, Records::new());
+        let own_before = own.len();
         for stored in events.walk(self.query(range)) {
             let Stored { position, event, .. } = stored.map_err(io_error)?;
             // In another source of a merged context, the same name is another stream.
             let is_own = is_named && EmitOrigin::of(&event).is_none_or(|it| may_name(&it, context, self.source));
-            if (!is_own || self.is_for_spared(&event)?) && self.is_of_another(&event)? {
+            if (is_own && !self.is_for_spared(&event)?) || !self.is_of_another(&event)? {
+                own.push(event.id);
+            } else if !event.is_erased() {
+                own.truncate(own_before);
                 return Ok(None);
             }
             all.insert(position, (event.id, EmitOrigin::of(&event).map(|it| it.cause)));
@@ -277,7 +288,7 @@ impl Search<'_> {
     /// Returns whether a record is for an event that is neither erased now, nor from the manager itself.
     fn is_of_another(&self, record: &Event) -> io::Result<bool> {
         let ProcessStream { events, context, .. } = self.stream;
-        if record.is_erased() || [self.causes, self.earlier].iter().any(|ids| ids.contains(&(context, record.id))) {
+        if [self.causes, self.earlier].iter().any(|ids| ids.contains(&(context, record.id))) {
             return Ok(false);
         }
         let Some(origin) = EmitOrigin::of(record) else { return Ok(true) };

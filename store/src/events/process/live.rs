@@ -69,6 +69,8 @@ pub fn first_cause(
     cause_id: fn(ContextId, &Event) -> Uuid,
 ) -> Result<Option<LogIndex>, ReadError> {
     let query = Query { from: range.start, to: Some(range.end), limit: STEP_STREAMS_MAX, ..Query::all(context) };
+    let effects = |id: Uuid| events.effects(context, &id.to_string(), EFFECTS_MAX);
+    let is_record = |event: &Event| is_record(events, context, live, event);
     // The stubs of records that have led to nothing, so that each is followed only once.
     let mut followed = BTreeSet::new();
     for cause in events.walk(query) {
@@ -76,21 +78,26 @@ pub fn first_cause(
         if followed.remove(&first) {
             continue;
         }
-        let mut due = BTreeSet::from([event.id, cause_id(context, &event)]);
-        while let Some(id) = due.pop_first() {
-            for position in events.effects(context, &id.to_string(), EFFECTS_MAX)? {
-                let Some(Stored { event, .. }) = events.get(context, position)? else { continue };
-                let is_stub = event.is_erased() && EmitOrigin::of_record(&event).is_some();
-                let Some(name) = event.stream.as_deref().filter(|_| !followed.contains(&position)) else { continue };
-                if !is_stub && !is_record(events, context, live, &event)? {
-                    continue;
-                }
-                for record in events.walk(ProcessStream { events, context, name }.latest_first(position)?) {
-                    let Stored { position, event, .. } = record?;
-                    if position >= end && !event.is_erased() {
-                        return Ok(events.location(context, first)?.map(|location| location.index));
-                    }
-                    due.extend(followed.insert(position).then_some(event.id));
+        // The event may itself be a record, for a cause in another context.
+        let own = Vec::from_iter(EmitOrigin::of_record(&event).map(|_| first));
+        let mut due = [own, effects(event.id)?, effects(cause_id(context, &event))?].concat();
+        while let Some(position) = due.pop() {
+            let Some(reached) = events.get(context, position)?.filter(|_| !followed.contains(&position)) else {
+                continue;
+            };
+            let is_managed =
+                EmitOrigin::of_record(&reached.event).is_some_and(|it| live.managers.contains_key(it.processor));
+            let Some(name) = reached.event.stream.clone().filter(|_| is_managed) else { continue };
+            let process = events.walk(ProcessStream { events, context, name: &name }.latest_first(position)?);
+            for record in [Ok(reached)].into_iter().chain(process) {
+                let Stored { position: at, event, .. } = record?;
+                // A stub has lost the mark of an event that is no record, but the later events of its stream have it.
+                if !event.is_erased() && !is_record(&event)? {
+                    break;
+                } else if !event.is_erased() && at >= end {
+                    return Ok(events.location(context, first)?.map(|location| location.index));
+                } else if followed.insert(at) {
+                    due.extend(effects(event.id)?);
                 }
             }
         }
