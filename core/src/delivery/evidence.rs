@@ -14,7 +14,7 @@
 //! other places only succeed. An ejected place is on trial after a wait, which doubles each time that it fails one.
 //! Nodes that share a worker tell each other of its failures, so that a retry on another node is at another worker.
 //!
-//! **Lost processes.** All events in flight fail with their process. Such a failure is the last attempt only if no other
+//! **Lost processes.** Events in flight fail with their process. Such a failure is the last attempt only if no other
 //! suspect was in flight, so an event that was lost before runs alone when its attempts are about to end. A lost row
 //! does not show which of its events ran. That event becomes a suspect only when it ends the process a second time,
 //! so no earlier attempt than the third is the last one there.
