@@ -36,8 +36,8 @@ use std::{
 };
 
 use evener_core::{
-    balance::Loads,
-    common::{ClusterId, LogIndex, NodeId, SessionId, Term, Timestamp},
+    balance::Placed,
+    common::{ClusterId, LogIndex, NodeId, ProcessorId, SessionId, Term, Timestamp},
     delivery::interest::Interest,
     state::State,
 };
@@ -119,8 +119,8 @@ pub struct Inner {
     pub(crate) lease: Mutex<Option<Lease>>,
     pub(crate) suspend_detector: Mutex<SuspendDetector>,
     pub(crate) leases: Mutex<Leases>,
-    /// What this node has seen of the nodes' loads as the leader.
-    pub(crate) loads: Mutex<Loads>,
+    /// The segments that this node, as the leader, places by their load.
+    pub(crate) placed: Mutex<BTreeMap<ProcessorId, Placed<NodeId>>>,
     pub(crate) server: Arc<Server>,
     pub(crate) links: Arc<Links>,
     pub(crate) heartbeats: Heartbeats,

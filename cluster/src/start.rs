@@ -400,7 +400,7 @@ impl Parts {
             lease: Mutex::default(),
             suspend_detector: Mutex::new(SuspendDetector::new(Instant::now(), wall.boot())),
             leases: Mutex::new(Leases::default()),
-            loads: Mutex::default(),
+            placed: Mutex::default(),
             server,
             links,
             heartbeats: Heartbeats::default(),

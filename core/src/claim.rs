@@ -119,6 +119,16 @@ impl Claim {
         self.cooldowns.retain(|cooldown| (cooldown.node, cooldown.cause) != (node, CooldownCause::Unable));
     }
 
+    /// Returns the node that will own it once its present owner has done what it was asked to do.
+    #[must_use]
+    pub const fn going(&self) -> Option<NodeId> {
+        match self.motion {
+            Motion::Stay => self.owner,
+            Motion::To(node) => Some(node),
+            Motion::Release => None,
+        }
+    }
+
     /// Returns the node that an operator pinned it to.
     #[must_use]
     pub fn pinned_to(&self) -> Option<NodeId> {

@@ -1,11 +1,11 @@
 //! Sessions: renewing this node's session, serving other nodes' renewals as the leader, and ending sessions.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use evener_core::{
-    balance::{self, BalanceView, Loads},
+    balance::{self, BalanceView, Placed},
     command::{Assign, Command, Entry},
-    common::{ContextId, Moment, NodeId, SessionId, Timestamp},
+    common::{ContextId, NodeId, ProcessorId, SessionId, Timestamp},
     state::State,
 };
 use evener_store::encoding::codec;
@@ -124,29 +124,20 @@ impl Cluster {
     #[must_use]
     pub fn balance_view(&self, state: &State, now: Timestamp) -> BalanceView {
         let mut view = state.balance_view(now);
-        self.loads.lock().weigh(&mut view);
+        view.place(&self.placed.lock());
         view
     }
 
-    /// Compares how far the nodes have come, while this node is the leader, every [`balance::CHECK_EVERY`]. Returns the
-    /// nodes whose shares of the segments change, with their parts of [`balance::PARTS`].
-    pub fn compare_loads(&self, now: Moment) -> Vec<(NodeId, u32)> {
-        let (passed, live) = {
-            let state = self.state();
-            (state.passed_by_nodes(), state.sessions.keys().copied().collect())
-        };
-        self.loads.lock().step(now, &passed, &live)
+    /// Sets the segments that this node, as the leader, places by their load. Returns whether that is news.
+    pub fn place_by_load(&self, placed: BTreeMap<ProcessorId, Placed<NodeId>>) -> bool {
+        let mut known = self.placed.lock();
+        std::mem::replace(&mut *known, placed) != *known
     }
 
-    /// Returns whether nodes that were behind have smaller shares of the segments, as far as this node has decided.
+    /// Returns whether it places any.
     #[must_use]
-    pub fn has_reduced_shares(&self) -> bool {
-        self.loads.lock().has_reduced()
-    }
-
-    /// Forgets how far the nodes have come: another node is the leader.
-    pub fn forget_loads(&self) {
-        *self.loads.lock() = Loads::default();
+    pub fn places_by_load(&self) -> bool {
+        !self.placed.lock().is_empty()
     }
 
     /// Returns since when a member whose session has just ended was unreachable, as far as this node knows: since the

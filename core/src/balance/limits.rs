@@ -6,7 +6,7 @@ use alloc::{
     vec::Vec,
 };
 
-use super::{BalanceView, Candidate, going, place::Board, targets::Demand};
+use super::{BalanceView, Candidate, place::Board, targets::Demand};
 use crate::{
     claim::{Claim, Motion},
     command::Move,
@@ -140,7 +140,7 @@ pub(super) fn moves(view: &BalanceView, nodes: &[Candidate], limits: &[u64], boa
     let mut wanted = Vec::new();
     for (table, board) in view.processors.iter().zip(boards) {
         for (slot, ((segment, claim), place)) in table.claims.iter().zip(board.places()).enumerate() {
-            if let Some(place) = place.filter(|place| going(claim) != Some(nodes[*place].node)) {
+            if let Some(place) = place.filter(|place| claim.going() != Some(nodes[*place].node)) {
                 wanted.push(Wanted { processor: table.processor, segment: *segment, claim, board, slot, place });
             }
         }
@@ -173,7 +173,7 @@ impl Wanted<'_> {
             return Some(self.place);
         }
         let may_have = |node: &usize| self.board.may_have(self.slot, *node);
-        let stays = (0..nodes.len()).any(|node| going(self.claim) == Some(nodes[node].node) && may_have(&node));
+        let stays = (0..nodes.len()).any(|node| self.claim.going() == Some(nodes[node].node) && may_have(&node));
         let others = (0..nodes.len()).filter(|_| !stays).filter(may_have).filter(has_room);
         others.min_by_key(|node| used[*node])
     }

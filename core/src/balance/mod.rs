@@ -1,6 +1,6 @@
 //! The balance plan: which node should own which segment (P7).
 //!
-//! [`plan`] starts from the current owners and moves the least: it counts segments where they are going, leaves those
+//! [`plan`] starts from the current owners and moves the least: it counts segments where they are leaves those
 //! that may stay, and when planned again it moves nothing. Its goals:
 //!
 //! ```text
@@ -9,20 +9,20 @@
 //!   workers         get equal shares, each scaled by the mean weight of its nodes; a node's share is the sum of its
 //!                   parts of them, see [`Layout`]
 //!   pins            take precedence over both, while the pinned node is active
-//!   load            a node that is behind while others are not has a smaller share, and gives up busy segments first,
-//!                   see [`Loads`]
+//!   load            while a processor is behind, [`Relief`] places its segments, which then count as pinned
 //!   limits          a node is given no more segments than it takes, and the others share the rest; only pins, and
 //!                   segments that no other node can have, exceed that
 //!   cooldowns       are kept, even if a segment has no owner until they end
 //! ```
 
 use alloc::{
+    boxed::Box,
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
 };
 
 use crate::{
-    claim::{Claim, Motion},
+    claim::{Claim, Pin},
     command::Move,
     common::{NodeId, ProcessorId, SegmentId, Timestamp},
     membership::session::Session,
@@ -30,19 +30,19 @@ use crate::{
     state::State,
 };
 
+mod autoscaler;
 mod limits;
 mod load;
 mod network;
-mod pace;
 mod place;
 mod targets;
 #[cfg(test)]
 mod tests;
 mod workers;
 
-pub use load::{CHECK_EVERY, Leaves, Loads, PARTS};
-pub use pace::Passed;
-pub use workers::{Layout, Quotas, deal};
+pub use autoscaler::{Autoscaler, Demand};
+pub use load::{CHECK_EVERY, Load, Placed, Relief, Seen, SeenSegment};
+pub use workers::{Layout, Quotas, deal, slot_shares};
 
 /// Everything from which a plan is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,8 +81,6 @@ pub struct ProcessorClaims {
     pub instances: BTreeMap<NodeId, Vec<u32>>,
     /// The claims of its segments.
     pub claims: BTreeMap<SegmentId, Claim>,
-    /// The segments that leave their node before or after others, if it has to give some up.
-    pub leaves: BTreeMap<SegmentId, Leaves>,
 }
 
 impl State {
@@ -110,7 +108,6 @@ impl State {
             capable: capable(processor),
             workers: self.workers(processor.id).collect(),
             instances: self.instances_of(processor.id),
-            leaves: BTreeMap::new(),
             claims: {
                 // Segments that are handed over to be split or merged are left alone until that is done.
                 let whole = processor.segments.iter().filter(|(_, record)| !processor.must_leave(record));
@@ -126,6 +123,17 @@ impl State {
 }
 
 impl BalanceView {
+    /// Pins the segments that are placed by their load, unless an operator has pinned them.
+    pub fn place(&mut self, placed: &BTreeMap<ProcessorId, Placed<NodeId>>) {
+        for table in &mut self.processors {
+            for (segment, &node) in placed.get(&table.processor).into_iter().flatten() {
+                if let Some(claim) = table.claims.get_mut(segment) {
+                    claim.pin.get_or_insert_with(|| Box::new(Pin { node, reason: None }));
+                }
+            }
+        }
+    }
+
     /// Returns when the next cooldown ends, because a plan made then may differ; `None` if there are no cooldowns.
     #[must_use]
     pub fn next_cooldown_end(&self) -> Option<Timestamp> {
@@ -169,12 +177,3 @@ pub fn plan(view: &BalanceView) -> Vec<Move> {
 
 /// One round reaches the targets if no cooldown prevents it.
 const ROUNDS_MAX: usize = 8;
-
-/// Returns the node that will own a claim once its present owner has done what it was asked to do.
-fn going(claim: &Claim) -> Option<NodeId> {
-    match claim.motion {
-        Motion::Stay => claim.owner,
-        Motion::To(node) => Some(node),
-        Motion::Release => None,
-    }
-}

@@ -2,7 +2,7 @@
 
 use alloc::{collections::VecDeque, vec, vec::Vec};
 
-use super::{Candidate, ProcessorClaims, going, targets::Demand};
+use super::{Candidate, ProcessorClaims, targets::Demand};
 use crate::{claim::Motion, common::Timestamp};
 
 /// The segments of one processor and the nodes they are assigned to. Nodes and segments are numbered from 0.
@@ -46,7 +46,7 @@ impl Board {
             let fits = |place: &usize| weights[*place] > 0 && slot.admits(*place);
             let pin = claim.pinned_to().and_then(find).filter(fits);
             let owner = claim.owner.filter(|_| claim.motion != Motion::Release);
-            let place = pin.or_else(|| going(claim).and_then(find).filter(fits));
+            let place = pin.or_else(|| claim.going().and_then(find).filter(fits));
             let home = owner.and_then(find).filter(fits);
             (slot.place, slot.home, slot.pinned) = (place, home, pin.is_some());
             match place {
@@ -56,8 +56,6 @@ impl Board {
             }
             slots.push(slot);
         }
-        let leaves: Vec<_> = table.claims.keys().map(|id| table.leaves.get(id).copied().unwrap_or_default()).collect();
-        on.iter_mut().for_each(|on| on.sort_by_key(|slot| leaves[*slot]));
         for (place, slot) in moving {
             on[place].push(slot);
         }

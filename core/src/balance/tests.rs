@@ -27,7 +27,6 @@ fn claims_of(processor: u32, capable: &[u64], claims: Vec<Claim>) -> ProcessorCl
         claims: claims.into_iter().enumerate().map(|(id, claim)| (SegmentId(id as u32), claim)).collect(),
         workers: BTreeMap::new(),
         instances: BTreeMap::new(),
-        leaves: BTreeMap::new(),
     }
 }
 
@@ -50,14 +49,14 @@ fn after(view: &BalanceView, moves: &[Move]) -> BalanceView {
 fn arrived(view: &BalanceView) -> BalanceView {
     let mut view = view.clone();
     for claim in view.processors.iter_mut().flat_map(|processor| processor.claims.values_mut()) {
-        (claim.owner, claim.motion) = (going(claim), Motion::Stay);
+        (claim.owner, claim.motion) = (claim.going(), Motion::Stay);
     }
     view
 }
 
 fn counts(view: &BalanceView, processor: &ProcessorClaims) -> BTreeMap<NodeId, i128> {
     let mut counts: BTreeMap<NodeId, i128> = eligible(view, processor).map(|c| (c.node, 0)).collect();
-    for node in processor.claims.values().filter_map(going) {
+    for node in processor.claims.values().filter_map(Claim::going) {
         *counts.entry(node).or_default() += 1;
     }
     counts
@@ -77,7 +76,7 @@ fn even(view: &BalanceView) -> bool {
         if counts.keys().any(|node| eligible(view, processor).all(|c| c.node != *node)) {
             return false;
         }
-        if weights > 0 && processor.claims.values().any(|claim| going(claim).is_none()) {
+        if weights > 0 && processor.claims.values().any(|claim| claim.going().is_none()) {
             return false;
         }
         for c in eligible(view, processor) {
@@ -119,7 +118,7 @@ fn search(
         }
         return;
     };
-    let was = going(&view.processors[*at].claims[id]);
+    let was = view.processors[*at].claims[id].going();
     let nodes: Vec<NodeId> = eligible(view, &view.processors[*at]).map(|c| c.node).collect();
     let choices: Vec<Option<NodeId>> = if nodes.is_empty() { vec![was] } else { nodes.into_iter().map(Some).collect() };
     for to in choices {
@@ -196,7 +195,7 @@ proptest! {
             for (id, before) in &processor.claims {
                 let fits =
                     |n: NodeId| eligible(&view, processor).any(|c| c.node == n) && !before.is_in_cooldown(n, view.now);
-                let place = going(&after[id]);
+                let place = after[id].going();
                 if let Some(pin) = before.pinned_to().filter(|pin| fits(*pin)) {
                     prop_assert_eq!(place, Some(pin), "a pin takes precedence");
                 } else if eligible(&view, processor).any(|c| fits(c.node)) {

@@ -3,17 +3,21 @@
 //! The leader gives the nodes numbers of segments that allow equal shares ([`fix_targets`]). Each node then derives
 //! from the log how many of its segments each of its workers gets ([`Layout::quotas`]), and deals them out ([`deal`]).
 
-use alloc::{collections::BTreeMap, vec, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec,
+    vec::Vec,
+};
 
 use super::{
-    Candidate, ProcessorClaims, going, limits,
+    Candidate, ProcessorClaims, limits,
     network::{Network, Share, UNIT},
     plan,
     targets::{Demand, targets},
 };
 use crate::{
     common::{NodeId, ProcessorId, Timestamp},
-    processor::Processor,
+    processor::{Processor, capacity::SlotShare},
     state::State,
 };
 
@@ -55,7 +59,7 @@ impl State {
             (node, NodeLayout { weight, instances, segments: 0 })
         };
         let mut nodes: BTreeMap<_, _> = self.instances_of(processor.id).into_iter().map(of).collect();
-        for node in processor.segments.values().filter_map(|record| going(&record.claim).or(record.claim.owner)) {
+        for node in processor.segments.values().filter_map(|record| record.claim.going().or(record.claim.owner)) {
             nodes.entry(node).and_modify(|it| it.segments += 1);
         }
         (!nodes.is_empty()).then_some(Layout(nodes))
@@ -79,6 +83,20 @@ impl State {
 }
 
 impl Layout {
+    /// Returns the number of workers.
+    #[must_use]
+    pub fn workers(&self) -> usize {
+        let all = || self.0.values().flat_map(|node| &node.instances);
+        BTreeSet::from_iter(all().filter(|it| **it != 0)).len() + all().filter(|it| **it == 0).count()
+    }
+
+    /// Returns whether every worker is connected to every node that has any.
+    #[must_use]
+    pub fn shares_all_workers(&self) -> bool {
+        let workers = self.workers();
+        self.0.values().all(|node| node.instances.len() == workers)
+    }
+
     /// Returns the quotas of each node that give the workers the most even shares. All nodes compute the same.
     #[must_use]
     pub fn quotas(&self) -> BTreeMap<NodeId, Quotas> {
@@ -90,6 +108,21 @@ impl Layout {
         };
         self.0.iter().enumerate().map(quotas).collect()
     }
+}
+
+/// Returns a node's part of the segments of each worker that has an instance number, given the quotas of all nodes.
+#[must_use]
+pub fn slot_shares(quotas: &BTreeMap<NodeId, Quotas>, me: NodeId) -> BTreeMap<u32, SlotShare> {
+    let mut shares = BTreeMap::<_, SlotShare>::new();
+    for (node, quotas) in quotas {
+        for (instance, segments) in quotas.iter().filter(|(instance, _)| *instance != 0) {
+            let share = shares.entry(*instance).or_default();
+            share.before += if *node < me { *segments } else { 0 };
+            share.own += if *node == me { *segments } else { 0 };
+            share.total += segments;
+        }
+    }
+    shares
 }
 
 /// Returns the worker of each segment of a node, given its previous one and the quota of each worker. A segment changes

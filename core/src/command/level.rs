@@ -1,12 +1,13 @@
 //! The feature level that a command needs.
 
-use super::{Change, Command, Operate};
+use super::{Change, Command, Operate, WorkerChange};
 use crate::{
     common::FeatureLevel,
     events::{
         append::Append,
         timer::{Effect, Record},
     },
+    processor::scale::Scale,
 };
 
 impl Command {
@@ -28,7 +29,13 @@ impl Command {
             None => matches!(
                 self,
                 Self::Previewed(..)
-                    | Self::Operate(Operate { change: Change::EditKeeping(..) | Change::SetLimit(..), .. })
+                    | Self::Operate(Operate {
+                        change: Change::EditKeeping(..)
+                            | Change::SetLimit(..)
+                            | Change::Scale(_, Some(Scale::AUTOMATIC)),
+                        ..
+                    })
+                    | Self::Workers(WorkerChange::Automatic { .. } | WorkerChange::Reshape(..))
             ),
         };
         if is_new { FeatureLevel::SAFE_DEFAULTS } else { FeatureLevel(0) }

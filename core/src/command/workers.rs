@@ -10,6 +10,7 @@ use super::{Receipts, Repair};
 use crate::{
     common::{ContextId, NodeId, ProcessorId, SessionId},
     processor::{
+        Reshape,
         blame::{Crash, Trouble},
         declaration::{Policy, Types},
     },
@@ -60,6 +61,17 @@ pub enum WorkerChange {
     Trouble(NodeId, SessionId, ProcessorId, Trouble),
     /// A node reports the calls that were in flight when its previous process ended.
     Crash(NodeId, ProcessorId, Crash),
+    /// A new processor is [automatic](crate::processor::Processor::is_automatic). This follows the operation that
+    /// creates it, as `Deadline` does.
+    Automatic {
+        /// The id of that operation.
+        operation: Uuid,
+        /// The name in its definition.
+        processor: String,
+    },
+    /// The leader splits each segment of an automatic processor that is larger than one of this many equal parts, or
+    /// merges each pair that is smaller.
+    Reshape(ProcessorId, Reshape, u32),
 }
 
 /// What a node knows of the workers of a processor that are connected to it.

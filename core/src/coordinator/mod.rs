@@ -158,6 +158,12 @@ impl Coordinator {
         })
     }
 
+    /// Returns for each segment with a segment worker about how many of its events are not read yet.
+    pub fn unread(&self) -> impl Iterator<Item = (SegmentId, u64)> {
+        let working = self.segments.iter().filter(|(_, owned)| owned.worker.is_some());
+        working.map(|(id, owned)| (*id, owned.unread(self.head)))
+    }
+
     /// Returns whether no handler runs whose result the log could get, and the log has acknowledged all results: a node
     /// that ends has nothing to wait for. Events that paused segment workers hold, or wait with, are left to the next
     /// owner.
@@ -201,7 +207,11 @@ impl Coordinator {
         // Events that wait for a segment worker would be handled at the earlier rate.
         let is_slower =
             |before: &ProcessorView| view.limit.is_some_and(|limit| before.limit.is_none_or(|than| limit < than));
-        let needs_workers = |before| is_slower(before) || !view.definition.works_as(&before.definition);
+        let needs_workers = |before: &ProcessorView| {
+            is_slower(before)
+                || view.is_automatic != before.is_automatic
+                || !view.definition.works_as(&before.definition)
+        };
         if self.view.as_ref().is_some_and(needs_workers) {
             self.segments.values_mut().for_each(|owned| owned.replace_worker(now, effects));
             self.loans.replace_worker(effects);

@@ -27,6 +27,8 @@ pub(super) struct OwnedSegment {
     pub(super) phase: Phase,
     /// The next position to read.
     pub(super) from: Position,
+    /// The events that it was lately fed, and the positions among which they were.
+    density: (u64, u64),
     /// Whether the read in progress includes its events.
     pub(super) is_read: bool,
     /// The present segment worker, if any.
@@ -58,6 +60,9 @@ const HAND_OVER_AGAIN: Duration = Duration::from_millis(200);
 
 /// The wait before the log is told again that a segment cannot be handled here: other nodes may be able to by then.
 const STALL_AGAIN: Duration = Duration::from_secs(60);
+
+/// The events from which their density in the log is estimated.
+const DENSITY_EVENTS: u64 = 1_024;
 
 /// What is being done with the segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,6 +134,7 @@ impl OwnedSegment {
             // A claim that was renewed during a move gets no further calls, each of which could renew it again.
             phase: if segment_view.motion == Motion::Stay { Phase::Owned } else { Phase::Drained },
             from,
+            density: (0, 0),
             is_read: false,
             worker: None,
             is_paused: false,
@@ -369,12 +375,21 @@ impl OwnedSegment {
 
     /// Records that it is fed these events, and that it continues at `from`.
     pub(super) fn fed<T: EventNames>(&mut self, works: &[Work<T>], from: Position) {
+        let (events, positions) = self.density;
+        let kept = if events > DENSITY_EVENTS { 2 } else { 1 };
+        self.density = (events / kept + works.len() as u64, positions / kept + from.0.saturating_sub(self.from.0));
         self.from = from;
         for work in works {
             let bytes = work.event.bytes();
             self.unfinished.push_back((work.position, bytes));
             self.unfinished_bytes += bytes;
         }
+    }
+
+    /// Returns about how many of its events before `head` are not read yet.
+    pub(super) fn unread(&self, head: Position) -> u64 {
+        let (events, positions) = self.density;
+        head.0.saturating_sub(self.from.0).saturating_mul(events) / positions.max(1)
     }
 
     /// Returns the position before which all events are done.

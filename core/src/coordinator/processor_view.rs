@@ -7,7 +7,7 @@ use super::{Bounds, Hook};
 use crate::{
     claim::Motion,
     command::SequenceLease,
-    common::{Epoch, Generation, LogIndex, Moment, NodeId, Position, ProcessorId, SegmentId, Timestamp},
+    common::{Epoch, FeatureLevel, Generation, LogIndex, Moment, NodeId, Position, ProcessorId, SegmentId, Timestamp},
     processor::{
         Definition, Processor, SegmentRecord,
         dead_letter::{DeadLetterQueue, Loan, SequenceKey, WaitsFor},
@@ -32,6 +32,11 @@ pub struct ProcessorView {
     pub limit: Option<u32>,
     /// This node's part of the rate that an operator has limited, in millionths of an event per millisecond.
     pub rate: Option<u64>,
+    /// Whether it is [automatic](Processor::is_automatic).
+    pub is_automatic: bool,
+    /// The number of sequences set aside from which on a segment parks no slow one. Half of the limit is left for
+    /// failures.
+    pub parked_max: usize,
     /// Bytes of a cause that the log keeps.
     pub cause_bytes_max: u32,
     /// Whether the node is leaving: handlers that run longer than the bound are then stopped, not waited for.
@@ -163,6 +168,11 @@ impl ProcessorView {
             paused,
             limit: processor.rate,
             rate,
+            is_automatic: processor.is_automatic(),
+            parked_max: match state.level >= FeatureLevel::SAFE_DEFAULTS {
+                true => state.limits.sequences_max as usize / 2 / processor.segments.len(),
+                false => 0,
+            },
             cause_bytes_max,
             draining,
             returns_loans: !state.takes_work(session) || pending.is_some(),
@@ -194,7 +204,18 @@ impl ProcessorView {
         let mask = claim.map_or(0, |(segment, _)| segment.mask);
         let claim = claim.map(|(segment, epoch)| (segment.name(), epoch));
         let (batch_events_max, cause_bytes_max) = (bounds.batch_events_max, self.cause_bytes_max);
-        Settings { claim, mask, on_error, backoff, batch_events_max, cause_bytes_max, stalled }
+        let Self { is_automatic, parked_max, .. } = *self;
+        Settings {
+            claim,
+            mask,
+            on_error,
+            backoff,
+            batch_events_max,
+            cause_bytes_max,
+            stalled,
+            is_automatic,
+            parked_max,
+        }
     }
 }
 

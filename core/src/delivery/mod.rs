@@ -2,6 +2,8 @@
 //! whether a node or worker still gets events.
 
 pub mod evidence;
+pub mod grouping;
 pub mod interest;
 pub mod responsiveness;
+pub mod slots;
 pub mod unstored;

@@ -172,6 +172,12 @@ impl SetAside {
             .then(|| self.recorded.after(Duration::from_millis(u64::from(self.wait_ms))))
     }
 
+    /// Returns whether its first dead letter has not failed: the sequence is slow, or catches up after a failure.
+    #[must_use]
+    pub const fn is_parked(&self) -> bool {
+        self.attempts.is_empty() && self.cause.is_empty()
+    }
+
     /// Returns the dead letter that is tried next. If it is not [listed](DeadLetterQueue::to_list), it has no type yet.
     #[must_use]
     pub fn first(&self) -> DeadLetter {

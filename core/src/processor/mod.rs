@@ -1,6 +1,7 @@
 //! A processor: a named consumer with its own progress, cut into segments.
 
 pub mod blame;
+pub mod capacity;
 pub mod dead_letter;
 pub mod declaration;
 mod definition;
@@ -58,7 +59,7 @@ pub struct Processor {
     pub paused: bool,
     /// The most events that it may handle per second, on all nodes together, if an operator has limited this.
     pub rate: Option<u32>,
-    /// The numbers of segments between which it is split and merged automatically, if an operator has set them.
+    /// The numbers of segments between which an operator lets it be split and merged, or [`Scale::AUTOMATIC`].
     pub scale: Option<Scale>,
     /// Its latest replay, if it was ever reset to a position that it had passed.
     pub replay: Option<Replay>,
@@ -182,6 +183,19 @@ impl Processor {
             unlisted: self.unlisted,
             skipped: self.skipped,
         }
+    }
+
+    /// Returns whether nobody has chosen its segments. Then their number follows its processes, each process has
+    /// [slots](capacity), and the calls of a segment may overlap.
+    #[must_use]
+    pub fn is_automatic(&self) -> bool {
+        self.scale == Some(Scale::AUTOMATIC)
+    }
+
+    /// Returns the numbers of segments between which an operator lets it be split and merged.
+    #[must_use]
+    pub fn bounds(&self) -> Option<Scale> {
+        self.scale.filter(|_| !self.is_automatic())
     }
 
     /// Returns the segment that covers `hash`.

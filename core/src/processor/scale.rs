@@ -1,5 +1,5 @@
-//! Automatic scaling: the leader splits the segments of a processor that is behind, and merges them again once it has
-//! kept up for long. An operator sets the bounds.
+//! Scaling within an operator's bounds: the leader splits the segments of a processor that is behind, and merges them
+//! again once it has kept up for long.
 
 use core::time::Duration;
 
@@ -65,6 +65,9 @@ pub struct Scaler {
 }
 
 impl Scale {
+    /// Stands for no bounds: the processor is [automatic](super::Processor::is_automatic).
+    pub const AUTOMATIC: Self = Self { min: 0, max: 0 };
+
     /// Returns whether a processor can have these numbers of segments, of which `segments_max` are allowed.
     #[must_use]
     pub const fn is_valid(self, segments_max: u32) -> bool {

@@ -1,9 +1,12 @@
 //! What a failure makes of an event: a dead letter, a skipped event, or a stall of its segment.
 
-use super::{EventNames, FLOOD_REST, Fault, FaultKind, Flood, Phase, SetAsideSequence, Work, Worker};
+use super::{
+    EventNames, FLOOD_REST, Fault, FaultKind, Flood, Rest, SetAsideSequence, Work, Worker,
+    window::{Outcome, Stage},
+};
 use crate::{
     command::DeadLetterMove,
-    common::{Epoch, Moment, SegmentId},
+    common::Moment,
     processor::{
         OnError,
         dead_letter::{Failure, NO_HANDLER_WAIT, truncate},
@@ -11,21 +14,21 @@ use crate::{
 };
 
 impl<T: EventNames + Clone> Worker<T> {
-    /// Handles the failure of an event. Returns whether the event is done; otherwise it blocks the segment.
-    pub(super) fn failed(&mut self, now: Moment, work: Work<T>, attempt: u32, fault: Fault) -> bool {
-        let Some((segment, epoch)) = self.settings.claim else { return false };
-        let waits = match fault.kind {
-            FaultKind::Deferred => {
-                self.report_queued(work);
-                return true;
-            }
+    /// Returns whether the segment should wait with an event that has this fault.
+    pub(super) fn blocks(&self, fault: &Fault) -> bool {
+        match fault.kind {
             FaultKind::Unable | FaultKind::Outage | FaultKind::NoHandler => true,
             FaultKind::SetAside | FaultKind::Skip => false,
             FaultKind::Retry | FaultKind::Doubted | FaultKind::Left => self.settings.on_error == OnError::Stop,
-        };
-        if waits {
-            self.stall(now, segment, epoch, work, attempt, fault);
-            return false;
+        }
+    }
+
+    /// Reports an event that has failed, and that the segment does not wait with.
+    pub(super) fn failed(&mut self, now: Moment, work: Work<T>, attempt: u32, fault: Fault) {
+        let Some((segment, epoch)) = self.settings.claim else { return };
+        if self.blocks(&fault) {
+            // A later event is handled already, so this one becomes a dead letter that has used no attempt.
+            return self.report_queued(&work);
         }
         self.done += 1;
         if attempt > 1 {
@@ -34,7 +37,7 @@ impl<T: EventNames + Clone> Worker<T> {
         if fault.kind == FaultKind::Skip {
             let (position, sequence) = (work.position, self.sequence_of(&work));
             self.dead_letters.push(DeadLetterMove::Skipped { segment, epoch, sequence, position });
-            return true;
+            return;
         }
         let cause = fault.cause.clone();
         let failure = self.failure(self.attempt_seen(attempt), fault);
@@ -48,13 +51,17 @@ impl<T: EventNames + Clone> Worker<T> {
         self.dead_letters.push(DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure });
         if self.flood.is_one() && self.draining.takes_events() {
             self.flood = Flood::new(now);
-            self.phase = Phase::Flooded(now.after(FLOOD_REST), cause);
+            self.rest = Some(Rest::Flooded(now.after(FLOOD_REST), cause, work.event));
         }
-        true
     }
 
-    /// Blocks the segment at this event.
-    fn stall(&mut self, now: Moment, segment: SegmentId, epoch: Epoch, work: Work<T>, attempt: u32, fault: Fault) {
+    /// Blocks the segment at its first event, which has failed. The later ones that have failed are handled again.
+    pub(super) fn stall_at_head(&mut self, now: Moment) {
+        let position = self.window.work(0).position;
+        let Stage::Done(_, Some(outcome)) = self.window.rewind() else { return };
+        let (Outcome::Failed { fault, attempt, .. }, Some((segment, epoch))) = (*outcome, self.settings.claim) else {
+            return;
+        };
         let stays = fault.kind == FaultKind::Outage;
         let (unable, is_uncalled) = (fault.kind.is_unable() && !stays, stays || fault.kind == FaultKind::Unable);
         // Another node may have a handler for it, and takes the segment over at once.
@@ -69,7 +76,7 @@ impl<T: EventNames + Clone> Worker<T> {
             // The log moves a claim after a few attempts.
             failure.attempt = 0;
         }
-        let (position, until, cause) = (work.position, now.after(failure.wait()), failure.cause.clone());
+        let (until, cause) = (now.after(failure.wait()), failure.cause.clone());
         let stall = DeadLetterMove::Stall { segment, epoch, position, failure, unable };
         if unable {
             self.held_stall = Some(stall);
@@ -77,7 +84,7 @@ impl<T: EventNames + Clone> Worker<T> {
             self.report_stall(stall);
         }
         if self.draining.takes_events() {
-            self.phase = Phase::Stalled(work, attempt, until, cause);
+            self.rest = Some(Rest::Stalled(attempt, until, cause));
         }
     }
 
@@ -92,9 +99,9 @@ impl<T: EventNames + Clone> Worker<T> {
         if self.settings.on_error == OnError::Stop { attempt } else { 1 }
     }
 
-    pub(super) fn report_queued(&mut self, work: Work<T>) {
+    pub(super) fn report_queued(&mut self, work: &Work<T>) {
         let Some((segment, epoch)) = self.settings.claim else { return };
-        let (position, sequence, kind) = (work.position, self.sequence_of(&work), work.event.kind());
+        let (position, sequence, kind) = (work.position, self.sequence_of(work), work.event.kind());
         self.unprocessed.insert(sequence.clone(), self.reports + 1);
         self.unusual.insert(work.hash);
         self.dead_letters.push(DeadLetterMove::Queue { segment, epoch, sequence, position, kind });
@@ -115,11 +122,7 @@ impl<T: EventNames + Clone> Worker<T> {
                 FaultKind::Retry | FaultKind::Left => {
                     self.settings.on_error != OnError::Stop && attempt >= backoff.attempts
                 }
-                FaultKind::Doubted
-                | FaultKind::Unable
-                | FaultKind::Outage
-                | FaultKind::NoHandler
-                | FaultKind::Deferred => false,
+                FaultKind::Doubted | FaultKind::Unable | FaultKind::Outage | FaultKind::NoHandler => false,
             },
         }
     }

@@ -72,6 +72,10 @@ pub struct Settings {
     pub cause_bytes_max: u32,
     /// The event with which it waits since an earlier owner's failure (`on_error: stop`).
     pub stalled: Option<Stalled>,
+    /// Whether its processor is [automatic](crate::processor::Processor::is_automatic).
+    pub is_automatic: bool,
+    /// The number of sequences set aside from which on it parks no slow one.
+    pub parked_max: usize,
 }
 
 impl Settings {
@@ -120,17 +124,14 @@ pub enum FaultKind {
     Skip,
     /// Nothing: the handler was not called. Whatever `on_error` is, the segment waits with the event until some node
     /// can call the handler, so that a missing handler makes no dead letter of a healthy event; and a dead letter does
-    /// not come closer to its last attempt.
+    /// not come closer to its last attempt. If a later event is handled already, this one is parked instead.
     Unable,
     /// Like `Unable`, but no other node could do better, so the segment stays.
     Outage,
     /// The program of this node has no handler for the event, and that of another node has: the segment moves there.
     NoHandler,
-    /// The event was not handled, because an earlier one of its sequence failed in the same run.
+    /// The event was not handled, because an earlier one of its run was not.
     Left,
-    /// Like `Unable`, but a later event of the run is done, so that the segment cannot wait with this one. It becomes a
-    /// dead letter that has used no attempt.
-    Deferred,
 }
 
 impl FaultKind {
@@ -145,28 +146,56 @@ impl FaultKind {
 /// their run or try: dead letters of two components may have the same position.
 pub type EmittedFor = Vec<(Position, Output)>;
 
+/// Identifies a run among those that have not ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunId(pub usize);
+
+/// Whether other runs of the segment begin beside a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overlap {
+    /// They do not.
+    Never,
+    /// Only once it [continues](Ran::continues) with a slow call.
+    IfSlow,
+    /// Once it has [begun](Input::Began).
+    Always,
+}
+
+/// The results of a run: this many events were handled, then one failed, or the run was stopped, or none was left. The
+/// other events wait again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ran {
+    /// The run.
+    pub run: RunId,
+    /// The number of handled events.
+    pub handled: usize,
+    /// The failure of the next one, if it failed.
+    pub fault: Option<Fault>,
+    /// The results of the events after that one which the handler had already: those that failed have a fault.
+    pub later: Vec<Option<Fault>>,
+    /// What the handler emitted for events that it handled, in order.
+    pub emitted: EmittedFor,
+    /// How long the handler has taken for them.
+    pub took: Duration,
+    /// Whether the call with the next event is slow, and still runs. It is the only event of the run from now on.
+    pub continues: bool,
+}
+
 /// An input of a segment worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input<T> {
     /// Events of its segment, in log order, after all those it was fed before.
     Feed(Vec<Work<T>>),
-    /// The run is over: this many events were handled, then one failed, or the run was stopped, or none was left.
-    Ran {
-        /// The number of handled events.
-        handled: usize,
-        /// The failure of the next one, if it failed.
-        fault: Option<Fault>,
-        /// The results of the events after that one which were handled at the same time: those that failed have a
-        /// fault.
-        later: Vec<Option<Fault>>,
-        /// What the handler emitted for events that it handled.
-        emitted: EmittedFor,
-    },
+    /// A run beside which others [may begin](Overlap::Always) has got its slot.
+    Began(RunId),
+    /// A run has results.
+    Ran(Ran),
     /// A try of a sequence is over.
     Tried {
         /// The sequence.
         sequence: SequenceKey,
-        /// The dead letters that were tried, from the first one on: all but the last were handled.
+        /// The dead letters that were tried, from the first one on: all but the last were handled. There are none
+        /// if the try was called off.
         positions: Vec<Position>,
         /// The failure of the last one, if it failed.
         fault: Option<Fault>,
@@ -218,14 +247,18 @@ pub const TRY_DEAD_LETTERS_MAX: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "effects must be performed, in order"]
 pub enum Effect<T> {
-    /// Call the handler with these, in order within each sequence, until one fails. Answered by [`Input::Ran`].
+    /// Wait for a slot, and call the handler with these, in order, until one fails. Answered by [`Input::Ran`].
     Run {
+        /// The run.
+        run: RunId,
         /// In order; never empty.
         works: Vec<Work<T>>,
         /// The attempt of the first event; the others are at their first attempt.
         attempt: u32,
+        /// Whether other runs begin beside it.
+        overlap: Overlap,
     },
-    /// End the run after the event in the handler.
+    /// End all runs after the events that the handler has.
     StopRun,
     /// Call the handler with the first dead letter of a sequence, and then with the following ones, as long as they are
     /// handled: up to [`TRY_DEAD_LETTERS_MAX`], and until one emits events. Answered by [`Input::Tried`].

@@ -1,8 +1,9 @@
 //! A worker: handles the events of one segment, in order within each sequence.
 //!
-//! It is fed with events of its segment, calls the handler with a batch of them, and reports the results: events are
-//! handled, or become dead letters in the log. A sequence whose event failed is *set aside* from that moment on: its
-//! later events become dead letters too, while other sequences continue. Dead letters are retried when they are due.
+//! It is fed with events of its segment, schedules the calls of the handler, and reports the results:
+//! events are handled, or become dead letters in the log. A sequence whose event failed is *set aside* from that moment
+//! on: its later events become dead letters too, while other sequences continue. So is one that is too slow, without a
+//! failure. Dead letters are tried when they are due.
 //!
 //! A segment worker learns from [`Input::SetAside`] the state of the log: which of its sequences are set aside, as of
 //! which of its own reports. A sequence that it reported itself stays set aside until a later input says that it is
@@ -14,74 +15,54 @@
 mod failure;
 mod flood;
 mod message;
+mod parking;
+mod schedule;
 mod sequences;
 #[cfg(test)]
 pub(crate) mod tests;
+mod tries;
+mod window;
 
 use alloc::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     format,
     string::String,
     vec::Vec,
 };
 use core::mem::take;
 
-use self::flood::Flood;
+use self::{
+    flood::Flood,
+    parking::Parked,
+    schedule::{Pace, Run},
+    tries::Try,
+    window::Window,
+};
 pub use self::{
     flood::{FLOOD_REST, FLOOD_SEQUENCES_MIN, FLOOD_WINDOW},
     message::{
-        Effect, Emitted, EmittedFor, EventNames, FLOODED, Fault, FaultKind, Input, Report, Settings, Stalled, Status,
-        TRY_DEAD_LETTERS_MAX, Work,
+        Effect, Emitted, EmittedFor, EventNames, FLOODED, Fault, FaultKind, Input, Overlap, Ran, Report, RunId,
+        Settings, Stalled, Status, TRY_DEAD_LETTERS_MAX, Work,
     },
+    parking::PARK_AFTER,
+    schedule::{OVERTAKE_TIME_MAX, RUN_TIME, SLOW_CALL},
     sequences::{SetAsideSequence, SetAsideSequences},
+    tries::TRIES_MAX,
 };
 use crate::{
     command::DeadLetterMove,
-    common::{ComponentId, Epoch, Moment, Position, SegmentId},
-    processor::{
-        OnError, Sequencing,
-        dead_letter::{Found, SequenceKey},
-    },
+    common::{ComponentId, Moment},
+    processor::{OnError, Sequencing, capacity::Capacity, dead_letter::SequenceKey},
 };
 
-/// The number of dead letters that one segment worker tries at once.
-pub const TRIES_MAX: usize = 16;
-
-/// How many events a run may have if the handler is slow: enough to fill a batch, or for those at the same time.
-const RUN_EVENTS_MIN: usize = 16;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Phase<T> {
-    /// No handler runs.
-    Idle,
-    /// The handler has these events; the first is at this attempt.
-    Running(Vec<Work<T>>, u32),
-    /// This event blocks the segment until then, after this many attempts: `on_error: stop`, or a handler that cannot
-    /// be called.
-    Stalled(Work<T>, u32, Moment, String),
-    /// Too many sequences failed, the last for this cause: the segment is paused until then.
-    Flooded(Moment, String),
-}
-
-/// A try of a dead letter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Try {
-    /// The handler has it.
-    Running(SetAsideSequence),
-    /// Reported to the log in this report.
-    Reported(u64),
-}
-
-impl Try {
-    const fn runs(&self) -> bool {
-        matches!(self, Self::Running(_))
-    }
-
-    /// Returns the claim that its handler has received.
-    fn claim(&self) -> Option<(SegmentId, Epoch)> {
-        let Self::Running(waits) = self else { return None };
-        Some(waits.lease?.claim())
-    }
+/// Why no run begins.
+#[derive(Clone, Debug)]
+enum Rest<T> {
+    /// The first event blocks the segment after this many attempts, until then: `on_error: stop`, or a handler that
+    /// cannot be called.
+    Stalled(u32, Moment, String),
+    /// Too many sequences failed, the last for this cause at this event: the segment is paused until then.
+    Flooded(Moment, String, T),
 }
 
 /// See the [module](self).
@@ -90,8 +71,19 @@ pub struct Worker<T> {
     settings: Settings,
     /// The component that has the events of its segment, and the policy that names their sequences.
     component: (ComponentId, Sequencing),
-    phase: Phase<T>,
-    queue: VecDeque<Work<T>>,
+    window: Window<T>,
+    /// The runs, each at the index of its id.
+    runs: Vec<Option<Run<T>>>,
+    runs_begun: u64,
+    /// The last run that had begun when the flood breaker last counted a new one.
+    overlapped_until: u64,
+    /// How many calls of the segment may overlap.
+    overlap: usize,
+    pace: Pace,
+    rest: Option<Rest<T>>,
+    parked: BTreeMap<SequenceKey, Parked>,
+    /// The last report that the log has processed.
+    settled: u64,
     /// What the log says is set aside.
     set_aside: SetAsideSequences,
     /// Sequences reported as set aside, or as queued behind, in a report that the log has not processed yet.
@@ -106,11 +98,11 @@ pub struct Worker<T> {
     is_abandoned: bool,
     /// The number of attempts in a row at the stalled event for which the handler could not be called.
     unable_stalls: u32,
-    /// The hashes of all sequences in `unprocessed` and `tries`, and perhaps of some that have left them: an event with
-    /// another hash needs no look into the maps.
+    /// The hashes of all sequences in `unprocessed`, `tries` and `parked`, and perhaps of some that have left them: an
+    /// event with another hash needs no look into the maps.
     unusual: BTreeSet<u64>,
     flood: Flood,
-    /// How many events a run may have: not many more than the last one could handle.
+    /// How many events an exclusive run may have: not many more than the last one could handle.
     run_events_max: usize,
     paused: bool,
     /// Whether it has reported that it is paused and no handler runs.
@@ -148,8 +140,15 @@ impl<T: EventNames + Clone> Worker<T> {
         Self {
             settings,
             component: (component, sequencing.clone()),
-            phase: Phase::Idle,
-            queue: VecDeque::new(),
+            window: Window::new(),
+            runs: Vec::new(),
+            runs_begun: 0,
+            overlapped_until: 0,
+            overlap: 1,
+            pace: Pace::default(),
+            rest: None,
+            parked: BTreeMap::new(),
+            settled: 0,
             set_aside: SetAsideSequences::default(),
             unprocessed: BTreeMap::new(),
             tries: BTreeMap::new(),
@@ -170,26 +169,36 @@ impl<T: EventNames + Clone> Worker<T> {
         }
     }
 
+    /// Sets what the handler can take, which changes as workers come and go. Until then, the segment is serial.
+    pub fn set_capacity(&mut self, capacity: Capacity) {
+        // An event that fails may block the segment, so that no later one may be handled beside it.
+        let is_serial = self.settings.on_error == OnError::Stop;
+        self.overlap = if is_serial { 1 } else { capacity.overlap(self.settings.is_automatic) as usize };
+    }
+
     /// Takes one input and returns its effects.
     pub fn step(&mut self, now: Moment, input: Input<T>) -> Vec<Effect<T>> {
         let mut effects = Vec::new();
         self.take(now, input, &mut effects);
+        self.report_parked();
+        if self.draining == Draining::AfterTries && !self.is_trying() {
+            self.drain(&mut effects);
+        }
+        self.settle(now, &mut effects);
         if (!self.runs() || self.is_abandoned)
             && let Some(stall) = self.held_stall.take()
         {
             self.report_stall(stall);
         }
-        if self.draining == Draining::AfterTries && !self.tries.values().any(Try::runs) {
-            self.drain(&mut effects);
-        }
         if !self.is_abandoned {
-            self.begin(now, &mut effects);
             self.begin_tries(now, &mut effects);
         }
+        self.schedule(now, &mut effects);
         if let Some(report) = self.report() {
             effects.push(Effect::Report(report));
         }
         if self.paused && !self.pause_reported && !self.runs() {
+            assert_eq!(self.window.held(), 0, "S4");
             self.pause_reported = true;
             effects.push(Effect::ReportPaused);
         }
@@ -206,35 +215,38 @@ impl<T: EventNames + Clone> Worker<T> {
                 self.dead_letters.extend(claim.map(|(segment, epoch)| DeadLetterMove::Renew { segment, epoch }));
                 self.is_abandoned |= self.settings.claim.is_some();
                 self.take(now, *result, effects);
-                if matches!(self.phase, Phase::Running(..)) {
-                    effects.push(Effect::StopRun);
-                }
+                self.stop_runs(effects);
             }
             Input::Feed(works) => {
                 if self.draining.takes_events() {
-                    self.queue.extend(works);
+                    self.window.extend(works);
                 }
             }
-            Input::Ran { handled, fault, later, emitted } => self.ran(now, handled, fault, later, emitted),
+            Input::Began(run) => {
+                if let Some(Some(run)) = self.runs.get_mut(run.0) {
+                    run.began = Some(now);
+                }
+            }
+            Input::Ran(ran) => self.ran(now, ran),
             Input::Tried { sequence, positions, fault, emitted } => self.tried(&sequence, &positions, fault, emitted),
             Input::Listed { sequence, to, found } => self.listed(sequence, to, found),
             Input::SetAside { settled, sequences } => {
                 self.unprocessed.retain(|_, report| *report > settled);
                 self.tries.retain(|_, tried| !matches!(tried, Try::Reported(report) if *report <= settled));
                 self.unprocessed_stall.take_if(|report| *report <= settled);
-                self.set_aside = sequences;
-                let sequences = self.unprocessed.keys().chain(self.tries.keys());
+                (self.set_aside, self.settled) = (sequences, settled);
+                let sequences = self.unprocessed.keys().chain(self.tries.keys()).chain(self.parked.keys());
                 self.unusual = sequences.map(|sequence| sequence.hash()).collect();
             }
             Input::Available => {
-                if let Phase::Stalled(_, _, until, _) = &mut self.phase {
+                if let Some(Rest::Stalled(_, until, _)) = &mut self.rest {
                     *until = now;
                 }
             }
             Input::SetPaused(paused) => {
                 (self.paused, self.pause_reported) = (paused, false);
-                if paused && matches!(self.phase, Phase::Running(..)) {
-                    effects.push(Effect::StopRun);
+                if paused {
+                    self.stop_runs(effects);
                 }
             }
             Input::Drain => {
@@ -244,46 +256,71 @@ impl<T: EventNames + Clone> Worker<T> {
             }
             Input::Woken => {}
         }
+        self.rest.take_if(|rest| matches!(rest, Rest::Flooded(until, ..) if *until <= now));
     }
 
     /// Returns whether a handler runs.
     fn runs(&self) -> bool {
-        matches!(self.phase, Phase::Running(..)) || self.tries.values().any(Try::runs)
+        self.open_runs().next().is_some() || self.is_trying()
+    }
+
+    fn stop_runs(&self, effects: &mut Vec<Effect<T>>) {
+        effects.extend(self.open_runs().next().map(|_| Effect::StopRun));
     }
 
     /// Returns its status, for display.
     #[must_use]
     pub fn status(&self) -> Status {
-        let (phase, attempt, retry_at, reason) = match &self.phase {
+        let (phase, attempt, retry_at, reason) = match (&self.rest, self.runs.iter().flatten().next()) {
             _ if self.draining != Draining::No => ("handing-over", 0, None, None),
             _ if self.paused => ("paused", 0, None, Some("paused by an operator".into())),
-            Phase::Running(_, attempt) => ("handling", *attempt, None, None),
-            Phase::Stalled(_, attempt, until, cause) => ("stalled", *attempt, Some(*until), Some(cause.clone())),
-            Phase::Flooded(until, cause) => {
+            (Some(Rest::Stalled(attempt, until, cause)), _) => ("stalled", *attempt, Some(*until), Some(cause.clone())),
+            (Some(Rest::Flooded(until, cause, _)), _) => {
                 let reason = format!("paused because too many sequences fail; the last failure: {cause}");
                 (FLOODED, 0, Some(*until), Some(reason))
             }
-            Phase::Idle if self.set_aside.is_empty() => ("idle", 0, None, None),
-            Phase::Idle => {
-                let due = self.set_aside.schedule().next().map(|(due, _)| due);
-                ("waiting", 0, due, None)
-            }
+            (None, Some(run)) => ("handling", run.attempt, None, None),
+            (None, None) if self.first_tries() > 0 => ("handling", 1, None, None),
+            (None, None) if self.set_aside.is_empty() => ("idle", 0, None, None),
+            (None, None) => ("waiting", 0, self.set_aside.schedule().next().map(|(due, _)| due), None),
         };
-        Status { phase, queue: self.queue.len(), attempt, retry_at, reason }
+        // The calls of a run follow each other, so all but one of its events wait.
+        let begun = self.window.held() + self.open_runs().count() + usize::from(phase == "stalled");
+        let queue = if self.draining.takes_events() { self.window.len().saturating_sub(begun) } else { 0 };
+        Status { phase, queue, attempt, retry_at, reason }
     }
 
-    fn is_set_aside(&self, sequence: &SequenceKey) -> bool {
+    /// Returns the event that the reason in its status may quote.
+    #[must_use]
+    pub fn quoted(&self) -> Option<&T> {
+        match self.rest.as_ref()? {
+            Rest::Stalled(..) => self.window.head().map(|(work, _)| &work.event),
+            Rest::Flooded(.., event) => Some(event),
+        }
+    }
+
+    fn may_be_set_aside(&self, hash: u64) -> bool {
+        self.unusual.contains(&hash) || self.set_aside.contains_hash(hash)
+    }
+
+    fn is_set_aside(&self, work: &Work<T>) -> bool {
         // If its dead letters were dropped during a try, later events become dead letters, which wait until that try
         // ends.
-        self.set_aside.contains(sequence)
-            || self.unprocessed.contains_key(sequence)
-            || self.tries.get(sequence).is_some_and(Try::runs)
+        self.may_be_set_aside(work.hash) && {
+            let sequence = &self.sequence_of(work);
+            self.set_aside.get(sequence).is_some()
+                || self.unprocessed.contains_key(sequence)
+                || self.parked.contains_key(sequence)
+                || self.tries.get(sequence).is_some_and(Try::runs)
+        }
     }
 
-    /// Returns the events that the handler has, and the attempt at the first, with those at which it was not called.
-    pub(crate) fn running(&self) -> Option<(&[Work<T>], u32)> {
-        let Phase::Running(works, attempt) = &self.phase else { return None };
-        Some((works, *attempt + self.unable_stalls))
+    /// Returns the events of a run, the attempt at the first, with those at which the handler was not called, and
+    /// whether it is parked.
+    pub(crate) fn running(&self, id: RunId) -> Option<(impl Iterator<Item = &Work<T>>, u32, bool)> {
+        let run = self.runs.get(id.0)?.as_ref()?;
+        let open = self.window.of_run(id, run.first).take(run.len).map(|index| self.window.work(index));
+        Some((run.parked.iter().chain(open), run.attempt + self.unable_stalls, run.parked.is_some()))
     }
 
     /// Returns the attempt at the first dead letter of a sequence that is being tried.
@@ -303,235 +340,16 @@ impl<T: EventNames + Clone> Worker<T> {
         SequenceKey { component: *component, name: work.event.sequence(sequencing) }
     }
 
-    /// Calls the handler with the next events, if it is free and there are any.
-    fn begin(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
-        if !self.draining.takes_events() || self.paused {
-            return;
-        }
-        match &self.phase {
-            Phase::Running(..) => return,
-            Phase::Flooded(until, _) if now < *until => return effects.push(Effect::WakeAt(*until)),
-            Phase::Flooded(..) => self.phase = Phase::Idle,
-            Phase::Stalled(_, _, until, _) if now < *until => return effects.push(Effect::WakeAt(*until)),
-            Phase::Stalled(..) if self.unprocessed_stall.is_some() => return,
-            Phase::Stalled(work, attempts, ..) => {
-                let (works, attempt) = (Vec::from([work.clone()]), attempts + 1);
-                self.phase = Phase::Running(works.clone(), attempt);
-                return effects.push(Effect::Run { works, attempt: self.attempt_seen(attempt) });
-            }
-            Phase::Idle => {}
-        }
-        let mut works = Vec::new();
-        while let Some(work) = self.queue.front()
-            && works.len() < self.run_events_max.min(self.settings.batch_events_max)
-        {
-            let (position, stalled) = (work.position, self.settings.stalled);
-            let is_unusual = self.unusual.contains(&work.hash) || self.set_aside.contains_hash(work.hash);
-            let sequence = is_unusual.then(|| self.sequence_of(work));
-            let is_set_aside = sequence.as_ref().is_some_and(|sequence| self.is_set_aside(sequence));
-            // Dead letters are reported in order with the handled events, and a stalled event is tried alone: a batch
-            // ends there.
-            if (is_set_aside || stalled.is_some_and(|stalled| position >= stalled.position)) && !works.is_empty() {
-                break;
-            }
-            // A segment can have waited for a worker that names sequences, and then with an event of any sequence.
-            if !is_set_aside && self.resumes_stall(now, position) {
-                return self.begin(now, effects);
-            }
-            let work = self.queue.pop_front().expect("its front was checked just now");
-            if is_set_aside {
-                self.report_queued(work);
-            } else {
-                self.flood.saw(now, work.hash);
-                works.push(work);
-            }
-        }
-        if !works.is_empty() {
-            self.phase = Phase::Running(works.clone(), 1);
-            effects.push(Effect::Run { works, attempt: 1 });
-        }
-    }
-
-    /// Resumes the stall of an earlier owner at the same event.
-    fn resumes_stall(&mut self, now: Moment, front: Position) -> bool {
-        let Some(stalled) = self.settings.stalled.filter(|stalled| front >= stalled.position) else { return false };
-        self.settings.stalled = None;
-        if front != stalled.position {
-            return false;
-        }
-        let work = self.queue.pop_front().expect("its front was checked just now");
-        if self.settings.on_error == OnError::Stop {
-            // The log has only the wait, which goes on doubling.
-            let is_longer =
-                |n: &u32| self.settings.backoff.wait(stalled.attempts + 1 + n, 0) > stalled.due.since(now) * 3 / 2;
-            self.unable_stalls = (0..u32::BITS).find(is_longer).unwrap_or(u32::BITS);
-        }
-        self.phase =
-            Phase::Stalled(work, stalled.attempts, stalled.due, "has waited since an earlier owner failed".into());
-        true
-    }
-
-    fn ran(
-        &mut self,
-        now: Moment,
-        handled: usize,
-        fault: Option<Fault>,
-        later: Vec<Option<Fault>>,
-        emitted: EmittedFor,
-    ) {
-        let Phase::Running(works, attempt) = core::mem::replace(&mut self.phase, Phase::Idle) else {
-            return; // an abandoned run
-        };
-        if attempt > 1 && handled == 0 && fault.is_none() {
-            // Its retry was called off before it began: it waits as before.
-            if let Some(work) = works.into_iter().next().filter(|_| self.draining.takes_events()) {
-                self.phase = Phase::Stalled(work, attempt - 1, now, "its retry was interrupted".into());
-            }
-            return;
-        }
-        self.held_stall = None;
-        let was_stalled = attempt > 1 || self.unable_stalls > 0;
-        if handled > 0 || fault.as_ref().is_none_or(|fault| !fault.kind.is_unable()) {
-            self.unable_stalls = 0;
-        }
-        self.emitted.extend(emitted.into_iter().map(|(position, output)| Emitted {
-            position,
-            dead_letter: None,
-            output,
-        }));
-        // Events that a run does not get to are put back into the queue, which costs time.
-        if fault.is_none() {
-            let handled = if handled < works.len() { handled } else { self.run_events_max };
-            let max = self.settings.batch_events_max.max(RUN_EVENTS_MIN);
-            self.run_events_max = handled.saturating_mul(2).clamp(RUN_EVENTS_MIN, max);
-        }
-        let mut works = works.into_iter();
-        self.done += handled.min(works.len());
-        let first = works.as_slice().first().map(|work| work.position);
-        if handled > 0
-            && was_stalled
-            && let (Some(position), Some((segment, epoch))) = (first, self.settings.claim)
-        {
-            self.dead_letters.push(DeadLetterMove::Resume { segment, epoch, position });
-        }
-        let mut rest = works.by_ref().skip(handled).peekable();
-        if let Some(fault) = fault
-            && let Some(work) = rest.next()
-        {
-            self.flood.next_run();
-            let mut last = work.position;
-            let mut is_done = self.failed(now, work, if handled == 0 { attempt } else { 1 }, fault);
-            // What follows an event that blocks the segment is handled again after it: events are done in order.
-            for fault in later {
-                let Some(work) = rest.next_if(|_| is_done) else { break };
-                last = work.position;
-                match fault {
-                    // Its sequence was set aside just now.
-                    Some(fault) if fault.kind == FaultKind::Left && self.is_set_aside(&self.sequence_of(&work)) => {
-                        self.report_queued(work);
-                    }
-                    Some(fault) => is_done = self.failed(now, work, 1, fault),
-                    None => self.done += 1,
-                }
-            }
-            if !is_done {
-                self.emitted.retain(|emitted| emitted.dead_letter.is_some() || emitted.position < last);
-            }
-        }
-        let rest: Vec<_> = rest.collect();
-        if self.draining.takes_events() {
-            rest.into_iter().rev().for_each(|work| self.queue.push_front(work));
-        }
-    }
-
-    /// Tries the dead letters that are due.
-    fn begin_tries(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
-        let may_move = self.held_stall.is_some() || self.unprocessed_stall.is_some();
-        if self.draining != Draining::No || self.paused || may_move {
-            return;
-        }
-        let mut running = self.tries.values().filter(|tried| tried.runs()).count();
-        for (due, (sequence, waits)) in self.set_aside.schedule() {
-            let Some(lease) = waits.lease.filter(|_| !self.tries.contains_key(sequence)) else { continue };
-            if due > now {
-                return effects.push(Effect::WakeAt(due));
-            }
-            if waits.is_recalled {
-                self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
-                self.dead_letters.push(DeadLetterMove::Return { lease, sequence: sequence.clone() });
-                continue;
-            }
-            if running >= TRIES_MAX {
-                return;
-            }
-            running += 1;
-            self.tries.insert(sequence.clone(), Try::Running(*waits));
-            let SetAsideSequence { position, attempts, mask, replaying, .. } = *waits;
-            let (sequence, attempt) = (sequence.clone(), attempts + 1);
-            effects.push(match waits.unlisted {
-                Some(last) => Effect::List { sequence, from: position, last },
-                None => Effect::Try { sequence, position, attempt, lease, mask, replaying },
-            });
-        }
-    }
-
-    fn tried(&mut self, sequence: &SequenceKey, positions: &[Position], fault: Option<Fault>, mut emitted: EmittedFor) {
-        let Some(Try::Running(first)) = self.tries.get(sequence).copied() else { return };
-        self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
-        let (Some(lease), Some((last, handled))) = (first.lease, positions.split_last()) else { return };
-        if fault.is_none() || !handled.is_empty() {
-            self.flood.recovered(sequence.hash());
-        }
-        let done = |position, skipped| DeadLetterMove::Done { lease, sequence: sequence.clone(), position, skipped };
-        self.dead_letters.extend(handled.iter().map(|position| done(*position, false)));
-        let (position, untried) = (*last, SetAsideSequence::untried(*last));
-        let waits = if handled.is_empty() { first } else { SetAsideSequence { revision: first.revision, ..untried } };
-        if let Some((_, output)) = emitted.pop() {
-            return self.emitted.push(Emitted { position, dead_letter: Some((lease, sequence.clone())), output });
-        }
-        let skipped = fault.as_ref().is_some_and(|fault| fault.kind == FaultKind::Skip);
-        self.dead_letters.push(match fault.filter(|_| !skipped) {
-            None => done(position, skipped),
-            Some(fault) => {
-                let unable = fault.kind.is_unable();
-                let failure = if unable { self.unable(&waits, fault) } else { self.failure(waits.attempts + 1, fault) };
-                let (sequence, revision) = (sequence.clone(), waits.revision);
-                DeadLetterMove::Tried { lease, sequence, position, revision, failure, unable }
-            }
-        });
-    }
-
-    /// Takes the dead letters of a sequence that were found in the log.
-    fn listed(&mut self, sequence: SequenceKey, to: Position, found: Found) {
-        let Some(Try::Running(SetAsideSequence { position: from, lease: Some(lease), .. })) = self.tries.get(&sequence)
-        else {
-            return;
-        };
-        let (from, lease, found) = (*from, *lease, found.dead_letters);
-        if to <= from {
-            // It could not be read, and is read again.
-            self.tries.remove(&sequence);
-            return;
-        }
-        self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
-        self.dead_letters.push(DeadLetterMove::List { lease, sequence, from, to, found });
-    }
-
     /// Ends the handling of events.
     fn drain(&mut self, effects: &mut Vec<Effect<T>>) {
-        if matches!(self.phase, Phase::Running(..)) {
-            effects.push(Effect::StopRun);
-        } else {
-            self.phase = Phase::Idle;
-        }
-        self.queue.clear();
-        self.draining = Draining::Asked;
+        self.stop_runs(effects);
+        (self.rest, self.draining) = (None, Draining::Asked);
     }
 
     /// Returns the next report, if there is anything to report.
     fn report(&mut self) -> Option<Report> {
-        // The renewal would void what the run has handled.
-        if self.is_abandoned && matches!(self.phase, Phase::Running(..)) {
+        // The renewal would void what the runs have handled.
+        if self.is_abandoned && self.open_runs().next().is_some() {
             return None;
         }
         let drained = !self.runs() && self.draining == Draining::Asked;
@@ -539,6 +357,7 @@ impl<T: EventNames + Clone> Worker<T> {
             return None;
         }
         if drained {
+            assert_eq!(self.window.held(), 0, "S4");
             self.draining = Draining::Reported;
         }
         self.reports += 1;

@@ -70,8 +70,13 @@ impl SetAsideSequences {
         self.0.iter().flat_map(|all| &all.sequences)
     }
 
-    pub(super) fn contains(&self, sequence: &SequenceKey) -> bool {
-        self.0.as_ref().is_some_and(|all| all.sequences.binary_search_by_key(&sequence, |(key, _)| key).is_ok())
+    pub(super) fn len(&self) -> usize {
+        self.0.as_ref().map_or(0, |all| all.sequences.len())
+    }
+
+    pub(super) fn get(&self, sequence: &SequenceKey) -> Option<&SetAsideSequence> {
+        let all = &self.0.as_ref()?.sequences;
+        Some(&all[all.binary_search_by_key(&sequence, |(key, _)| key).ok()?].1)
     }
 
     pub(super) fn contains_hash(&self, hash: u64) -> bool {
@@ -124,7 +129,7 @@ mod tests {
             });
             let (indexed, plain): (SetAsideSequences, BTreeMap<_, _>) = (entries.clone().collect(), entries.collect());
             for key in (0..20).map(key) {
-                let found = [indexed.contains(&key), indexed.contains_hash(key.hash())];
+                let found = [indexed.get(&key).is_some(), indexed.contains_hash(key.hash())];
                 prop_assert_eq!(found, [plain.contains_key(&key); 2]);
             }
             let mut schedule: Vec<_> = plain.iter().filter_map(|(key, waits)| Some((waits.due?, key))).collect();

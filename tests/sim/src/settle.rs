@@ -124,12 +124,12 @@ impl Settling<'_> {
         loop {
             let slowest = members.iter().map(|(_, process)| process.cluster.log_time()).min().unwrap_or_default();
             // A node that was behind gets its full share back only after minutes.
-            let reducing = members.iter().map(|(_, it)| &it.cluster).find(|it| it.has_reduced_shares());
+            let reducing = members.iter().map(|(_, it)| &it.cluster).find(|it| it.places_by_load());
             let caught_up = process.cluster.with_state(|state, _| {
                 let head = |p: &Processor| state.head(p.definition.context);
                 let all = state.processors.values().filter(|p| p.role != Role::Previous);
                 let is_scaled = |p: &Processor| {
-                    p.scale.is_none_or(|scale| (scale.min..=scale.max).contains(&(p.segments.len() as u32)))
+                    p.bounds().is_none_or(|scale| (scale.min..=scale.max).contains(&(p.segments.len() as u32)))
                 };
                 let mut done = all.map(|p| p.low() == Some(head(p)) && p.set_aside.is_empty() && is_scaled(p));
                 let has_cooldown = state.balance_view(slowest).next_cooldown_end().is_some();

@@ -47,7 +47,7 @@ fn settled(mut view: BalanceView) -> (BalanceView, usize) {
         let arrives = claims.find(|claim| claim.motion != Motion::Stay);
         let is_settled = arrives.is_none() && planned.is_empty();
         if let Some(claim) = arrives {
-            (claim.owner, claim.motion) = (going(claim), Motion::Stay);
+            (claim.owner, claim.motion) = (claim.going(), Motion::Stay);
         }
         for (node, count) in promised(&view) {
             let max = view.nodes.iter().find(|c| c.node == node).and_then(|c| c.segments_max).unwrap_or(u32::MAX);

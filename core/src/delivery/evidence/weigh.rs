@@ -7,7 +7,7 @@ use super::{Evidence, Failed, RetryDecision};
 use crate::{
     common::Moment,
     processor::blame::{Attempted, PlaceId},
-    segment_worker::{EventNames, Fault, FaultKind, Input, Work, Worker},
+    segment_worker::{EventNames, Fault, FaultKind, Input, Ran, Work, Worker},
 };
 
 impl Evidence {
@@ -30,18 +30,18 @@ impl Evidence {
                 }
                 return;
             }
-            Input::Ran { handled, fault, later, .. } => {
-                let Some((works, attempt)) = worker.running() else { return };
+            Input::Ran(Ran { run, handled, fault, later, .. }) => {
+                let Some((works, attempt, is_dead_letter)) = worker.running(*run) else { return };
                 let faults = fault.as_mut().map(Some).into_iter().chain(later.iter_mut().map(Option::as_mut));
                 let failed = |nth: usize, work: &Work<T>| Failed {
                     sequence: worker.sequence_of(work),
                     position: work.position,
                     attempt: if nth == 0 { attempt } else { 1 },
-                    is_dead_letter: false,
+                    is_dead_letter,
                     is_borrowed: false,
                 };
-                let results = works.iter().enumerate().skip(*handled).zip(faults);
-                (*handled > 0, results.map(|((nth, work), fault)| fault.map(|it| (failed(nth, work), it))).collect())
+                let results = faults.zip(works.enumerate().skip(*handled));
+                (*handled > 0, results.map(|(fault, (nth, work))| fault.map(|it| (failed(nth, work), it))).collect())
             }
             Input::Tried { sequence, positions, fault, .. } => {
                 let (Some(attempt), Some(last)) = (worker.trying(sequence), positions.last()) else { return };
@@ -68,13 +68,10 @@ impl Evidence {
                 Some(_) => {}
             }
         }
-        let done = results.iter().rposition(Option::is_none).unwrap_or(0);
-        for (nth, result) in results.iter_mut().enumerate() {
-            let Some((failed, fault)) = result.as_mut().filter(|(_, it)| it.kind == FaultKind::Retry) else { continue };
+        for (failed, fault) in results.iter_mut().flatten().filter(|(_, fault)| fault.kind == FaultKind::Retry) {
             fault.kind = match self.decide_retry(now, call, failed) {
                 RetryDecision::Retry => FaultKind::Retry,
                 RetryDecision::Doubted => FaultKind::Doubted,
-                RetryDecision::Wait if nth < done => FaultKind::Deferred,
                 RetryDecision::Wait => FaultKind::Outage,
                 RetryDecision::Dead => FaultKind::SetAside,
             };
@@ -87,10 +84,9 @@ impl Evidence {
     where
         T: EventNames + Clone,
     {
-        let (Input::Ran { handled, fault, .. }, Some((works, _))) = (result.result(), worker.running()) else {
-            return None;
-        };
-        works.get(*handled).zip(fault.as_ref().filter(|fault| is_evidence(fault)))
+        let Input::Ran(Ran { run, handled, fault, .. }) = result.result() else { return None };
+        let fault = fault.as_ref().filter(|fault| is_evidence(fault))?;
+        Some((worker.running(*run)?.0.nth(*handled)?, fault))
     }
 }
 
@@ -99,7 +95,7 @@ impl Evidence {
 fn is_evidence(fault: &Fault) -> bool {
     match fault.kind {
         FaultKind::Retry => true,
-        FaultKind::Unable | FaultKind::Outage | FaultKind::Deferred => fault.after != Some(Duration::ZERO),
+        FaultKind::Unable | FaultKind::Outage => fault.after != Some(Duration::ZERO),
         FaultKind::Doubted | FaultKind::SetAside | FaultKind::Skip | FaultKind::NoHandler | FaultKind::Left => false,
     }
 }

@@ -320,7 +320,8 @@ impl State {
 
     fn scale(&mut self, index: LogIndex, name: &str, scale: Option<Scale>) -> Outcome {
         let max = self.limits.segments_max;
-        if let Some(Scale { min, max: wanted }) = scale.filter(|scale| !scale.is_valid(max)) {
+        let is_automatic = scale == Some(Scale::AUTOMATIC) && self.level >= FeatureLevel::SAFE_DEFAULTS;
+        if let Some(Scale { min, max: wanted }) = scale.filter(|scale| !is_automatic && !scale.is_valid(max)) {
             return invalid(Invalid::Scale { min, wanted, max });
         }
         self.set_option(index, name, scale, |processor| &mut processor.scale)

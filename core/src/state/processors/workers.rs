@@ -4,6 +4,8 @@
 use alloc::boxed::Box;
 use core::time::Duration;
 
+use uuid::Uuid;
+
 use crate::{
     command::{Announcement, DeadLetterMove, NotFound, Outcome, RefusalReason, WorkerChange},
     common::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
@@ -11,6 +13,7 @@ use crate::{
         Processor, Stall,
         dead_letter::Failure,
         declaration::{Declared, NamedBy, Policy},
+        scale::Scale,
     },
     state::{State, not_found, processor_not_found, segments::advance::Held},
 };
@@ -112,12 +115,15 @@ impl State {
                 self.set_trouble(index, (*node, *session), *id, trouble)
             }
             WorkerChange::Crash(node, id, crash) => self.add_crash(index, *node, *id, crash),
+            WorkerChange::Reshape(id, reshape, parts) => self.reshape_toward(index, *id, *reshape, *parts),
+            WorkerChange::Automatic { operation, processor } => {
+                // The operation may have redefined an older processor.
+                let (id, now) = (self.created_by(*operation, index, processor), self.recorded);
+                let new = id.and_then(|id| self.processors.get_mut(&id)).filter(|it| it.created == now);
+                Outcome::Changed(new.map(|new| new.scale = Some(Scale::AUTOMATIC)).is_some().into())
+            }
             WorkerChange::EmitTo { operation, processor, context } => {
-                let last = self.operations.back().map(|last| (last.operation, last.index, &last.outcome));
-                let id = self.issued.processor;
-                if last != Some((*operation, index, &Outcome::Changed(1))) || self.names.get(processor) != Some(&id) {
-                    return Outcome::Changed(0);
-                }
+                let Some(id) = self.created_by(*operation, index, processor) else { return Outcome::Changed(0) };
                 self.emit_targets.entry(id).or_insert(*context);
                 Outcome::Changed(1)
             }
@@ -136,6 +142,13 @@ impl State {
                 Outcome::Changed(is_new.into())
             }
         }
+    }
+
+    /// Returns the latest processor, if it has this name and the previous command of this entry is this operation.
+    fn created_by(&self, operation: Uuid, index: LogIndex, name: &str) -> Option<ProcessorId> {
+        let last = self.operations.back().map(|last| (last.operation, last.index, &last.outcome));
+        let id = self.issued.processor;
+        (last == Some((operation, index, &Outcome::Changed(1))) && self.names.get(name) == Some(&id)).then_some(id)
     }
 
     /// Gives a claim a new epoch after an attempt under it was abandoned, unless it has one already. P5 depends on

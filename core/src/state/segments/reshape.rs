@@ -87,13 +87,35 @@ impl State {
         self.begin_reshape(index, name)
     }
 
+    /// Begins an operator's split or merge. That is a choice of segments, so the processor is not automatic any more.
     fn begin_reshape(&mut self, index: LogIndex, name: &str) -> Outcome {
         if let Some(id) = self.id_of(name) {
-            self.processors.entry(id).and_modify(|processor| processor.changed = index);
+            self.processors.entry(id).and_modify(|it| (it.scale, it.changed) = (it.bounds(), index));
             self.reshape(index, id, None);
         }
         self.mark_changed(index);
         Outcome::Changed(1)
+    }
+
+    /// Marks the segments of an automatic processor that are not yet one of so many equal parts.
+    pub(in crate::state) fn reshape_toward(
+        &mut self,
+        index: LogIndex,
+        id: ProcessorId,
+        reshape: Reshape,
+        parts: u32,
+    ) -> Outcome {
+        let Some(processor) = self.processors.get_mut(&id) else { return not_found(NotFound::ProcessorNumber(id)) };
+        let marked = processor.to_reshape(reshape, parts, &self.limits);
+        for segment in &marked {
+            processor.segments.entry(*segment).and_modify(|record| record.reshape = Some(reshape));
+        }
+        if !marked.is_empty() {
+            processor.changed = index;
+            self.reshape(index, id, None);
+            self.mark_changed(index);
+        }
+        Outcome::Changed(marked.len() as u64)
     }
 
     /// Splits and merges the marked segments that have no owner any more. `node`, which has just handed one over, owns
@@ -186,6 +208,25 @@ impl Processor {
             Some(Reshape::Split | Reshape::Merge) => true,
             Some(Reshape::MergeLast) => self.sibling_of(record).is_none_or(|other| other.claim.owner.is_none()),
         }
+    }
+
+    /// Returns the segments that can be split or merged now, so that an automatic processor gets so many equal ones.
+    /// A blocked segment stays as it is, because it would forget its attempts.
+    #[must_use]
+    pub fn to_reshape(&self, reshape: Reshape, parts: u32, limits: &Limits) -> Vec<SegmentId> {
+        let is_free = |record: &&SegmentRecord| record.reshape.is_none() && record.stalled.is_none();
+        let free = self.segments.values().filter(is_free).filter(|_| self.is_automatic() && !self.role.is_released());
+        let name = |record: &SegmentRecord| record.segment.name();
+        if reshape == Reshape::Split {
+            let pending = self.segments.values().filter(|record| record.reshape == Some(Reshape::Split)).count();
+            let room = (limits.segments_max as usize).saturating_sub(self.segments.len() + pending);
+            return free.filter(|record| record.segment.mask < parts / 2).take(room).map(name).collect();
+        }
+        let can_merge = |record: &&SegmentRecord| {
+            let other = self.sibling_of(record).filter(is_free);
+            record.segment.mask >= parts && other.is_some_and(|it| merged(record, it, limits.token_items_max).is_ok())
+        };
+        free.filter(can_merge).map(name).collect()
     }
 
     /// Returns whether a free segment is to be merged with a sibling whose owner still waits for its handlers.

@@ -3,18 +3,15 @@
 
 mod attempts;
 mod identity;
+mod run;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::Future,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 
 use evener_core::{
     backoff::doubled,
     common::{Epoch, Generation, Position, SegmentId},
     coordinator::Hook,
+    delivery::grouping::Grouping,
     effects::process::AsOf,
     processor::{Sequencing, replay::ReplayPhase},
 };
@@ -26,15 +23,17 @@ use hyper_util::{
 };
 use prost::Message;
 use tokio::{
-    sync::mpsc::unbounded_channel,
     task::JoinSet,
     time::{Instant, error::Elapsed, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming, body::Body, metadata::MetadataMap};
 
-use self::attempts::{Attempt, Attempts};
 pub use self::identity::Identity;
+use self::{
+    attempts::{Attempt, Attempts},
+    run::Unsent,
+};
 use super::{Client, access::Access, address::is_https, handshake, transport::Transport};
 use crate::{
     codes,
@@ -87,17 +86,17 @@ pub struct Work {
 
 impl Work {
     fn offer(&self) -> Offer {
+        let capacity = self.runner.capacity();
         Offer {
             processor: self.processor.to_string(),
             credits: CREDITS_MAX,
             checkpoint: self.runner.store().is_some(),
             hooks: self.runner.has_hooks(),
             lacks_before_replay: self.runner.clears_tables() == Some(false),
-            concurrency: u32::try_from(self.runner.concurrency()).unwrap_or(u32::MAX),
+            concurrency: capacity.concurrency.unwrap_or(0),
+            slots: Some(capacity.slots.unwrap_or(0)),
+            runs: true,
             functions: self.functions.clone(),
-            in_order: self.runner.concurrency() == 1,
-            // The node may refuse what a handler emits: the worker does not know then that the event has failed.
-            checks_after: !self.emits,
             batches: self.batches.clone(),
             heartbeats: true,
             worker: self.identity.name.clone(),
@@ -107,11 +106,9 @@ impl Work {
             own_streams: self.runner.has_own_streams(),
             own_ranges: true,
             own_records: true,
-            own_states: BTreeMap::new(),
-            row_credits: 0,
-            shares_transactions: self.runner.shares_transactions(),
+            shares_transactions: self.runner.grouping() == Grouping::Shared,
             types: self.identity.types.clone(),
-            takes_other_types: false,
+            ..Offer::default()
         }
     }
 }
@@ -120,9 +117,9 @@ impl Work {
 /// components.
 pub fn batches(runner: &dyn Runner, sequencing: &Sequencing) -> BTreeMap<String, u32> {
     let names = sequencing.components().map(|(id, _)| sequencing.component_name(id).unwrap_or_default());
-    let with_size = |name: &str| {
-        let events = runner.component(name).as_deref().unwrap_or(runner).batch_events_max();
-        (events > 1).then(|| (name.to_owned(), u32::try_from(events).unwrap_or(u32::MAX)))
+    let with_size = |name: &str| match runner.component(name).as_deref().unwrap_or(runner).grouping() {
+        Grouping::Batch(events) => Some((name.to_owned(), u32::try_from(events).unwrap_or(u32::MAX))),
+        _ => None,
     };
     names.filter_map(with_size).collect()
 }
@@ -237,7 +234,6 @@ impl Worker {
         let (mut requests, outgoing) = mpsc::channel(CREDITS_MAX as usize + 2);
         let request = |request| WorkRequest { request: Some(request) };
         let (Work { processor, runner, .. }, offer) = (self.work.clone(), self.work.offer());
-        let in_order = offer.in_order;
         let _ = requests.send(request(Request::Offer(offer))).await;
         let outgoing = tonic::Request::from_parts(self.metadata.clone(), tonic::Extensions::new(), outgoing);
         let stop = self.stop.clone();
@@ -247,9 +243,7 @@ impl Worker {
         // If the connection is lost, its events have failed: the handlers end when this is dropped.
         let mut running = JoinSet::new();
         let mut attempts = Attempts::new(requests.clone());
-        // The events of each segment that wait for the earlier ones.
-        let mut segments = BTreeMap::new();
-        let mut is_stopping = false;
+        let (shared, mut is_stopping) = (Arc::new(self.clone()), false);
         loop {
             if !is_stopping && self.should_stop() {
                 is_stopping = true;
@@ -269,39 +263,34 @@ impl Worker {
                         tracing::warn!(%processor, reason, "cancelling a handler");
                     }
                 }
-                // Events that are set aside do not wait for those of their segment.
-                Some(Some(Response::Delivery(delivery))) if in_order && !delivery.set_aside => {
-                    let segment = segments.entry(delivery.segment).or_insert_with(|| {
-                        let (segment, mut waiting) = unbounded_channel();
-                        let (worker, mut requests) = (self.clone(), requests.clone());
-                        let (processor, id) = (worker.work.processor.clone(), SegmentId(delivery.segment));
-                        let handling = self.handlers.spawn(processor, id, |timer| async move {
-                            let mut unhandled = Unhandled::default();
-                            while let Some((delivery, attempt)) = waiting.recv().await {
-                                let timer = timer.clone();
-                                let run = |runner, batch| async move { timer.handle_batch(&runner, batch).await };
-                                let answer = match unhandled.leaves(&delivery) {
-                                    Some(answer) => answer,
-                                    None => worker.handle(delivery, attempt, run).await,
-                                };
-                                unhandled.learn(&answer);
-                                let _ = requests.send(request(Request::Answer(answer))).await;
-                            }
-                        });
-                        running.spawn(async move { drop(handling.await) });
-                        segment
+                Some(Some(Response::Run(evener::Run { deliveries, begin_within_ms }))) => {
+                    let until = Instant::now() + Duration::from_millis(begin_within_ms.into());
+                    let (unsent, segment) = (Unsent::default(), deliveries.first().map_or(0, |first| first.segment));
+                    let add = |delivery: evener::Delivery| {
+                        let attempt = attempts.add(delivery.delivery, Some(unsent.clone()));
+                        (delivery, attempt)
+                    };
+                    let (deliveries, worker, requests) =
+                        (deliveries.into_iter().map(add).collect(), shared.clone(), requests.clone());
+                    let handling = self.handlers.spawn(processor.clone(), SegmentId(segment), |timer| async move {
+                        let handle = |delivery, attempt| {
+                            let timer = timer.clone();
+                            let run = |runner, batch| async move { timer.handle_batch(&runner, batch).await };
+                            worker.handle(delivery, attempt, run)
+                        };
+                        unsent.run(deliveries, until, requests, handle).await;
                     });
-                    let attempt = attempts.add(delivery.delivery);
-                    let _ = segment.send((delivery, attempt));
+                    running.spawn(async move { drop(handling.await) });
                 }
                 Some(Some(Response::Delivery(delivery))) => {
-                    let (handlers, attempt) = (self.handlers.clone(), attempts.add(delivery.delivery));
+                    let (handlers, attempt) = (self.handlers.clone(), attempts.add(delivery.delivery, None));
                     let answer = self.handle(delivery, attempt, move |runner, batch| handlers.run_batch(runner, batch));
                     let mut requests = requests.clone();
                     running.spawn(async move { drop(requests.send(request(Request::Answer(answer.await))).await) });
                 }
                 Some(Some(Response::Hook(hook))) => {
-                    let (answer, mut requests) = (self.run_hook(attempts.add(hook.number), hook), requests.clone());
+                    let (answer, mut requests) =
+                        (self.run_hook(attempts.add(hook.number, None), hook), requests.clone());
                     running.spawn(async move { drop(requests.send(request(Request::Answer(answer.await))).await) });
                 }
                 Some(Some(Response::Claim(claim))) => {
@@ -469,28 +458,6 @@ impl Worker {
     }
 }
 
-/// The latest events of a segment that were neither handled nor skipped.
-#[derive(Default)]
-struct Unhandled(BTreeSet<u64>);
-
-impl Unhandled {
-    /// Returns the answer to an event that must not be handled, because it follows one of these.
-    fn leaves(&self, delivery: &evener::Delivery) -> Option<Answer> {
-        let follows = delivery.after != 0 && self.0.contains(&delivery.after);
-        follows.then(|| Answer { delivery: delivery.delivery, verdict: TheirVerdict::Left.into(), ..Answer::default() })
-    }
-
-    fn learn(&mut self, answer: &Answer) {
-        if !matches!(answer.verdict(), TheirVerdict::Handled | TheirVerdict::HandledWithTimers | TheirVerdict::Skip) {
-            self.0.insert(answer.delivery);
-            if self.0.len() > CREDITS_MAX as usize {
-                // A delivery names only one that was unanswered when it was sent.
-                self.0.pop_first();
-            }
-        }
-    }
-}
-
 /// Names the sequences of events.
 fn names(runner: &dyn Runner, asked: NameSequences) -> SequenceNames {
     let name = |event| Ok(sequence_of(runner, &stored(event)?.into()));
@@ -530,8 +497,9 @@ fn answer(delivery: u64, verdict: Verdict, progress: &SegmentCheckpoint) -> Answ
         Verdict::Unable { cause, after: Some(after) } => {
             Answer { retry_after_ms: Some(millis(after)), ..answer(TheirVerdict::Unable, cause) }
         }
-        Verdict::Unable { cause, .. } | Verdict::NoHandler { cause } => answer(TheirVerdict::Retry, cause),
-        Verdict::Left { cause } => answer(TheirVerdict::Left, cause),
+        Verdict::Unable { cause, .. } | Verdict::NoHandler { cause } | Verdict::Left { cause } => {
+            answer(TheirVerdict::Retry, cause)
+        }
         Verdict::SetAside { cause } => answer(TheirVerdict::SetAside, cause),
         Verdict::Skip { cause } => answer(TheirVerdict::Skip, cause),
     }

@@ -4,13 +4,16 @@ use std::{sync::Arc, time::Duration};
 
 use evener_core::{
     common::{Epoch, Generation, SegmentId},
+    delivery::{grouping::Grouping, slots::Rank},
     events::Event as RawEvent,
-    processor::replay::ReplayPhase,
+    processor::{capacity::Capacity, replay::ReplayPhase},
 };
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::{EmittedEvents, OpenTransaction, Reset, Result, SegmentCheckpoint, SequenceGuard, Store, Tables, Timing};
+use super::{
+    EmittedEvents, OpenTransaction, Reset, Result, SegmentCheckpoint, SequenceGuard, Slot, Store, Tables, Timing,
+};
 use crate::event::LogEvent;
 
 /// The maximum bytes of a stored cause; longer ones are truncated. The replicated state may hold thousands of causes.
@@ -108,7 +111,7 @@ pub enum Verdict {
         /// What it has no handler for.
         cause: String,
     },
-    /// The event was not handled, because an earlier one of its sequence was not.
+    /// The event was not handled, because an earlier one of its segment was not.
     Left {
         /// That this is so.
         cause: String,
@@ -130,14 +133,17 @@ impl Verdict {
 /// The names of the sequences of events, or why there are none.
 pub type SequenceNames = BoxFuture<'static, std::result::Result<Vec<String>, String>>;
 
-/// The results of pipelined deliveries.
-#[derive(Clone, Debug)]
+/// The results of deliveries that were sent ahead.
+#[doc(hidden)]
+#[derive(Default)]
 pub struct Row {
-    /// The verdicts on the leading events; there is at least one. The other events must be handled again: only the
-    /// first event in a pipeline can be blamed for a program's exit.
+    /// The verdicts on the leading events. The others are handled later: only the first can be blamed for a program's
+    /// exit.
     pub verdicts: Vec<Verdict>,
     /// The time spent handling the events. Time in transit may be excluded.
     pub took: Duration,
+    /// The verdict on the next event, if its call is slow and still runs.
+    pub running: Option<BoxFuture<'static, Verdict>>,
 }
 
 /// Handles the events of one processor on this node: functions, or programs.
@@ -147,14 +153,19 @@ pub trait Runner: Send + Sync + 'static {
     /// later delivery.
     fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict>;
 
-    /// Returns how many events of a segment it handles at the same time, each in a call of its own.
-    fn concurrency(&self) -> usize {
-        1
+    /// Returns how many calls it takes at the same time.
+    fn capacity(&self) -> Capacity {
+        Capacity::SERIAL
     }
 
-    /// Returns whether a batch makes it handle one event after the other, in one transaction.
-    fn shares_transactions(&self) -> bool {
-        false
+    /// Waits for a slot of the worker that has a segment. `None` if the calls run in the slots of this node.
+    fn slot(&self, _segment: SegmentId, _rank: Rank) -> Option<BoxFuture<'static, Slot>> {
+        None
+    }
+
+    /// Returns how many events it takes together, and how.
+    fn grouping(&self) -> Grouping {
+        Grouping::Single
     }
 
     /// Returns the time for one attempt, if the program limits it.
@@ -177,44 +188,16 @@ pub trait Runner: Send + Sync + 'static {
         None
     }
 
-    /// Returns whether it handles nothing of a pipeline after a failure, and does not tell which event has failed.
-    fn row_fails_whole(&self) -> bool {
-        false
-    }
-
-    /// Returns how many events it takes in one call.
-    fn batch_events_max(&self) -> usize {
-        1
-    }
-
-    /// Handles consecutive events together, at most [`batch_events_max`](Self::batch_events_max) of them and at least
-    /// one: all of them, or none.
+    /// Handles consecutive events together, as a batch or in one transaction: all of them, or none.
     fn run_batch(&self, mut deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
         debug_assert_eq!(deliveries.len(), 1, "it takes one event at a time");
         self.run(deliveries.swap_remove(0))
     }
 
-    /// Returns how many deliveries can be pipelined, so that a program gets its next event sooner.
-    fn row_max(&self) -> usize {
-        1
-    }
-
-    /// Returns whether a pipeline may contain several events of a sequence: if one of them fails, it
-    /// [leaves](Verdict::Left) the others.
-    fn row_repeats(&self) -> bool {
-        false
-    }
-
-    /// Handles events of a segment one after the other, at most [`row_max`](Self::row_max) of them and at least one.
+    /// Handles events of a segment one after the other, which it gets together. There is at least one.
     fn run_row(&self, mut deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
         let (begun, first) = (Instant::now(), self.run(deliveries.swap_remove(0)));
-        Box::pin(async move { Row { verdicts: vec![first.await], took: begun.elapsed() } })
-    }
-
-    /// Returns the minimum pipeline length, provided that enough events of different sequences are available: the
-    /// program handles that many concurrently. Returns 1 if the program handles events one at a time.
-    fn row_min(&self) -> usize {
-        1
+        Box::pin(async move { Row { verdicts: vec![first.await], took: begun.elapsed(), running: None } })
     }
 
     /// Returns the runner of the component with this name, if it has one.

@@ -9,8 +9,9 @@ use std::{
 };
 
 use evener_core::{
+    delivery::grouping::Grouping,
     events::{Criteria, Criterion},
-    processor::{PAYLOAD_NAME_BYTES_MAX, dead_letter::truncate, replay::ReplayPhase},
+    processor::{PAYLOAD_NAME_BYTES_MAX, capacity::Capacity, dead_letter::truncate, replay::ReplayPhase},
 };
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::Instant;
@@ -77,8 +78,8 @@ pub(super) struct FunctionRunner {
     pub sequence: Option<SequenceFunction>,
     /// Decides about events that fail, if the program does.
     decide: Option<FailurePolicy>,
-    /// The events of a segment that are handled at the same time.
-    pub concurrency: usize,
+    /// What the program has stated about its calls.
+    pub capacity: Capacity,
     /// The time for one attempt, if the program limits it.
     /// `None` unless the program has chosen, and [`UNLIMITED`] if it has chosen none.
     pub deadline: Option<Duration>,
@@ -126,7 +127,7 @@ impl FunctionRunner {
             shares: None,
             sequence: None,
             decide: None,
-            concurrency: 1,
+            capacity: Capacity::default(),
             deadline: None,
             components: BTreeMap::new(),
             criteria: Arc::default(),
@@ -271,10 +272,6 @@ impl Runner for FunctionRunner {
         self.emit_to.clone()
     }
 
-    fn shares_transactions(&self) -> bool {
-        self.shares == Some(true) && self.store.is_some()
-    }
-
     fn component(&self, name: &str) -> Option<Arc<dyn Runner>> {
         Some(self.components.get(name)?.clone())
     }
@@ -315,12 +312,18 @@ impl Runner for FunctionRunner {
         self.emits_in_replay
     }
 
-    fn concurrency(&self) -> usize {
-        self.concurrency
+    fn capacity(&self) -> Capacity {
+        // A `Checkpoint` records the progress of a segment in order.
+        let capacity = Capacity { is_exact: self.store.is_some(), ..self.capacity };
+        if capacity.is_exact || self.batch.is_some() { capacity.serial() } else { capacity }
     }
 
-    fn batch_events_max(&self) -> usize {
-        if self.batch.is_some() { BATCH_EVENTS_MAX } else { 1 }
+    fn grouping(&self) -> Grouping {
+        match self.batch {
+            Some(_) => Grouping::Batch(BATCH_EVENTS_MAX),
+            None if self.shares == Some(true) && self.store.is_some() => Grouping::Shared,
+            None => Grouping::Single,
+        }
     }
 
     fn run_batch(&self, mut deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {

@@ -40,6 +40,9 @@ pub enum Incomplete {
     /// It cannot handle several events of a segment at the same time.
     #[error("the processor {0:?} cannot have `.concurrency({1})`: {2}")]
     Concurrency(String, usize, &'static str),
+    /// Its slots are out of bounds.
+    #[error("the processor {0:?} cannot have `.slots({1})`: a node or worker has 1 to 1,024 slots for a processor")]
+    Slots(String, u32),
     /// Its start time is malformed.
     #[error("the processor {0:?} cannot start there: {1}")]
     Start(String, String),

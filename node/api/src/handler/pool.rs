@@ -1,6 +1,7 @@
 //! The threads of handlers. They are separate, so that a blocking handler does not delay heartbeats.
 
 use std::{
+    collections::BTreeMap,
     future::Future,
     io,
     panic::AssertUnwindSafe,
@@ -15,11 +16,12 @@ use evener_core::{
     processor::replay::{Committed, ReplayPhase},
 };
 use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{
-    Delivery, Error, HandlerTimer, HandlerWatch, Reset, Result, Row, Runner, SequenceLocks, Spans, Verdict,
+    Delivery, Error, HandlerTimer, HandlerWatch, Reset, Result, Row, Runner, SequenceLocks, Slots, Spans, Verdict,
     function_runner::message,
 };
 use crate::process::threads::Threads;
@@ -36,6 +38,8 @@ pub struct Handlers {
     threads: Threads,
     watch: HandlerWatch,
     sequence_locks: SequenceLocks,
+    /// The slots of this process, by the name of their processor.
+    slots: Arc<Mutex<BTreeMap<Arc<str>, Slots>>>,
     /// The segments that are being closed.
     closing: TaskTracker,
 }
@@ -63,6 +67,7 @@ impl Handlers {
             threads,
             watch: HandlerWatch::default(),
             sequence_locks: SequenceLocks::default(),
+            slots: Arc::default(),
             closing: TaskTracker::new(),
         }
     }
@@ -128,6 +133,15 @@ impl Handlers {
         &self.sequence_locks
     }
 
+    /// Returns the slots of this process for a processor, which are this many from now on.
+    pub fn slots(&self, processor: &Arc<str>, limit: u32) -> Slots {
+        let mut all = self.slots.lock();
+        all.retain(|_, slots| slots.is_shared());
+        let slots = all.entry(processor.clone()).or_insert_with(|| Slots::new(limit));
+        slots.set_limit(limit);
+        slots.clone()
+    }
+
     /// Returns the watch that reports handlers that block their thread.
     #[must_use]
     pub fn watch(&self) -> &HandlerWatch {
@@ -163,10 +177,16 @@ impl HandlerTimer {
     /// Handles events one after the other, as [`Runner::run_row`] says.
     pub(crate) async fn handle_row(&self, runner: &Arc<dyn Runner>, deliveries: Vec<Delivery>) -> Row {
         deliveries.iter().take(1).for_each(|first| self.begin(first, deliveries.len() > 1));
-        let _guards: Vec<_> = deliveries.iter().map(|delivery| delivery.guard.clone()).collect();
+        let mut guards: Vec<_> = deliveries.iter().map(|it| (it.guard.clone(), it.stored.clone())).collect();
         let spans = Spans::begin(&deliveries);
-        let row = runner.run_row(deliveries).await;
-        self.end();
+        let mut row = runner.run_row(deliveries).await;
+        if let Some(running) = row.running.take() {
+            let (guard, event) = guards.swap_remove(row.verdicts.len());
+            self.continue_with(event);
+            row.running = Some(Box::pin(running.inspect(move |_| drop(guard))));
+        } else {
+            self.end();
+        }
         if let Some(spans) = spans {
             spans.end(&row.verdicts);
         }

@@ -12,7 +12,7 @@ use evener_core::{
     command::DEADLINES,
     common::ContextId,
     events::{Criteria, context},
-    processor::{self, Definition, OnError, Sequencing, version},
+    processor::{self, Definition, OnError, Sequencing, capacity::SEGMENTS, version},
 };
 use futures::{FutureExt, future::BoxFuture};
 
@@ -28,9 +28,6 @@ use super::{
     reset::{HookCall, Hooks},
 };
 use crate::{event::LogEvent, model::start::Start};
-
-/// The default number of segments: enough to distribute evenly over a few nodes, few enough to inspect.
-pub const SEGMENTS: u32 = 16;
 
 /// Returns the database of a handler's `Checkpoint`, if it takes one.
 type StoreOf<S> = Arc<dyn Fn(&S) -> Option<Arc<dyn Store>> + Send + Sync>;
@@ -65,7 +62,6 @@ pub struct Processor<S = ()> {
     hooks: Hooks<S>,
     /// The databases of its handlers, and of the hook that prepares a replay.
     stores: Vec<StoreOf<S>>,
-    concurrency: usize,
     /// Its components, each as a processor of this name. Then it has no handlers of its own.
     components: Vec<Self>,
 }
@@ -99,6 +95,10 @@ struct Options {
     decide: Option<FailurePolicy>,
     /// `None` unless the program has chosen.
     shares_transactions: Option<bool>,
+    /// Whether the program has chosen the number of segments.
+    has_segments: bool,
+    concurrency: Option<usize>,
+    slots: Option<u32>,
     deadline: Option<Duration>,
     emit_to: Option<String>,
     /// The outermost comes first.
@@ -107,7 +107,7 @@ struct Options {
 
 impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// Creates a processor without handlers. The name is its identity in the cluster: its progress is stored under it.
-    /// By default it has 16 segments, begins with the first event of the log, handles the events of one key (or of one
+    /// By default it scales with its nodes or workers, begins with the first event of the log, handles the events of one key (or of one
     /// stream, if they have no key) one after the other, retries a failed event after 1 s, doubling up to 60 s, with
     /// ten attempts in all, and sets its sequence aside meanwhile.
     ///
@@ -137,7 +137,6 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             batch: None,
             hooks: Hooks::NONE,
             stores: Vec::new(),
-            concurrency: 1,
             components: Vec::new(),
         }
     }
@@ -360,21 +359,31 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         self
     }
 
-    /// Sets the number of segments at creation: 16 by default, at most the cluster's limit `segments_max` (16,384). It
-    /// bounds how many events all nodes together handle at a time. An existing processor keeps its segments; if the
-    /// number differs, the node logs a warning at start and `evener processor show` reports it.
+    /// Fixes the number of segments at creation, at most the cluster's limit `segments_max` (16,384). Each segment then
+    /// handles one event at a time, unless it has a [`concurrency`](Self::concurrency). By default the cluster chooses
+    /// the segments. An existing processor keeps its segments; if the number differs, the node logs a warning at start
+    /// and `evener processor show` reports it.
     pub fn segments(mut self, count: u32) -> Self {
-        self.definition.segments = count;
+        (self.definition.segments, self.options.has_segments) = (count, true);
         self
     }
 
-    /// Sets how many events of each segment are handled at the same time: by default one. Events of one sequence are
-    /// still handled one after the other. It helps handlers that wait, for example for another service.
+    /// Sets how many calls of its handlers run at the same time in each node or worker, from 1 to 1,024: by default 16,
+    /// or 16 times its [`concurrency`](Self::concurrency). Events of one sequence are still handled one after the
+    /// other. Raise it for handlers that wait, and lower it to spare a database.
+    pub fn slots(mut self, calls: u32) -> Self {
+        self.options.slots = Some(calls);
+        self
+    }
+
+    /// Sets how many events of each segment are handled at the same time: by default as many as there are free
+    /// [`slots`](Self::slots), or one if the processor has fixed [`segments`](Self::segments). With 1, each segment
+    /// handles its events in the order of the log.
     ///
-    /// In a node, the handler calls of a segment share a thread, so they overlap only while they wait. The processor is
-    /// refused if handlers take a `Checkpoint` or batches, or if the segment stops at a failure ([`OnError::Stop`]).
+    /// More than 1 is refused if handlers take a `Checkpoint` or batches, or if the segment stops at a failure
+    /// ([`OnError::Stop`]).
     pub fn concurrency(mut self, events: usize) -> Self {
-        self.concurrency = events;
+        self.options.concurrency = Some(events);
         self
     }
 

@@ -1,28 +1,31 @@
-//! A run: the events that a worker passes to its handler at once, handled in one task.
-
-mod shared;
+//! A run: the events that the [scheduler](evener_core::segment_worker) passes to a handler in one slot and one task.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     future::Future,
+    mem::take,
+    pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
+    task::Poll,
     time::Duration,
 };
 
 use evener_core::{
     common::Position,
-    effects::checkpoint::{conflict_wait, next_shared},
+    delivery::grouping::{Grouping, Sizing},
+    effects::checkpoint::conflict_wait,
     processor::OnError,
-    segment_worker::{Fault, FaultKind, Work},
+    segment_worker::{Fault, FaultKind, Overlap, RUN_TIME, Ran, SLOW_CALL, Work},
 };
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{future::BoxFuture, poll};
 use tokio::{
     task::coop::consume_budget,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout_at},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     Delivery, HandlerTimer, OwnStream, Row, Runner, SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing, Verdict,
@@ -30,11 +33,6 @@ use super::{
 };
 use crate::event::LogEvent;
 
-/// How long a run lasts before its results are reported, unless a single event takes longer: if the process is killed,
-/// unreported events are handled again.
-const RUN_MAX: Duration = Duration::from_millis(5);
-/// How many times as long as the last row the next one is at most. Its events should take no longer than a run.
-const ROW_GROWTH: usize = 4;
 /// How often a run checks that its lease is held: a small part of the time that the lease leaves.
 const LEASE_CHECK: Duration = Duration::from_millis(1);
 
@@ -110,22 +108,7 @@ pub(crate) fn unless_unwanted(host: &impl Host, event: &LogEvent, verdict: Verdi
     }
 }
 
-/// The results of a run: of as many events from the first one on, and of those that follow if one failed.
-#[derive(Debug, Default, PartialEq)]
-pub struct Ran {
-    /// The number of events before the first one that failed or was not handled.
-    pub handled: usize,
-    /// The fault of the next one, if it failed.
-    pub fault: Option<Fault>,
-    /// The results of the events after that one which were handled at the same time.
-    pub later: Vec<Option<Fault>>,
-}
-
-impl Ran {
-    const fn until(handled: usize, fault: Option<Fault>) -> Self {
-        Self { handled, fault, later: Vec::new() }
-    }
-}
+type Works = [Work<Arc<LogEvent>>];
 
 /// See the module.
 pub struct Run<H, D> {
@@ -139,10 +122,12 @@ pub struct Run<H, D> {
     pub processor: u64,
     /// What is done if an event fails for the last time.
     pub on_error: OnError,
-    /// The length of the next row or of a halved batch, kept from run to run.
-    pub row_length: Arc<AtomicUsize>,
-    /// Set to end the run after the event that is being handled.
-    pub stop: Arc<AtomicBool>,
+    /// Whether other runs of the segment begin beside it.
+    pub overlap: Overlap,
+    /// See [`Sizing::kept`].
+    pub group_size: Arc<AtomicUsize>,
+    /// Cancelled to end the run after the event that is being handled.
+    pub stop: CancellationToken,
     /// That of its deliveries. Nothing is begun after one of them was abandoned.
     pub timing: Timing,
     /// That of its deliveries, which knows of their lock conflicts.
@@ -151,73 +136,223 @@ pub struct Run<H, D> {
     pub deliver: D,
 }
 
-impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H, D> {
-    /// Handles the events, the first at this attempt, until one fails or the run is to end. Adds the events that they
-    /// emitted.
-    pub async fn handle(
-        &self,
-        timer: &HandlerTimer,
-        works: Vec<Work<Arc<LogEvent>>>,
-        mut attempt: u32,
-        emitted: &mut Emitted,
-    ) -> Ran {
+/// The answer to a group of events.
+enum Called<'r> {
+    /// One verdict on so many of them.
+    Together(usize, Verdict),
+    /// Like a [`Row`].
+    Each(Vec<Verdict>, Duration, Option<BoxFuture<'r, Verdict>>),
+}
+
+impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Sync> Run<H, D> {
+    /// Handles the events, the first at this attempt, until one fails or the run is to end. If a call is slow,
+    /// `continues` gets the results so far, and the run ends with that call.
+    pub async fn handle(&self, timer: &HandlerTimer, works: &Works, mut attempt: u32, continues: impl Fn(Ran)) -> Ran {
+        let mut ran = Ran::default();
         if !self.host.may_begin().await {
-            return Ran::default();
+            return ran;
         }
-        if self.runner.batch_events_max() > 1 {
-            return self.handle_batches(timer, works, attempt, emitted).await;
-        }
-        if self.runner.shares_transactions() {
-            return self.handle_shared(timer, &works, attempt, emitted).await;
-        }
-        // An event that fails may block the segment, so that no later one may be handled beside it.
-        let stops_at_failures = self.on_error == OnError::Stop;
-        if self.runner.concurrency() > 1 && !stops_at_failures {
-            return self.handle_concurrently(timer, &works, attempt, emitted).await;
-        }
-        if self.runner.row_max() > 1 && (!stops_at_failures || self.runner.row_fails_whole()) {
-            return self.handle_rows(timer, &works, attempt, emitted).await;
-        }
-        let (begun, mut handled, mut checked) = (Instant::now(), 0, None);
-        let mut now = begun;
-        for work in works {
-            if self.is_over() || (handled > 0 && !self.continues(now - begun)) {
-                break;
-            }
-            let guard = match self.lock(&work).await {
-                Ok(guard) => guard,
-                Err(verdict) => {
-                    return Ran::until(handled, self.host.accept(&work.event, work.replaying, verdict, emitted));
-                }
+        let (grouping, begun) = (self.grouping(), Instant::now());
+        let mut sizing = Sizing::new(grouping, self.group_size.load(Relaxed));
+        let returns_rest = self.overlap == Overlap::IfSlow || (self.overlap == Overlap::Always && works.len() > 1);
+        let (mut now, mut checked, mut has_continued) = (begun, None, false);
+        // A worker that takes other groups may have connected since the run began.
+        while ran.handled < works.len()
+            && !(self.stop.is_cancelled() || self.timing.is_abandoned() || has_continued || ran.fault.is_some())
+            && (ran.handled == 0 || (now - begun <= RUN_TIME && self.grouping() == grouping))
+        {
+            let group = self.group(&works[ran.handled..], (grouping, sizing.size()), attempt);
+            let checks_lease = checked.is_none_or(|checked| now - checked > LEASE_CHECK);
+            checked = if checks_lease { Some(now) } else { checked };
+            let mut go_on = |ran: &mut Ran, since: Instant| {
+                continues(Ran { took: ran.took + since.elapsed(), continues: true, ..take(ran) });
+                has_continued = true;
             };
-            if checked.is_none_or(|checked| now - checked > LEASE_CHECK) {
-                self.host.lease_held().await;
-                now = Instant::now();
-                checked = Some(now);
+            let mut call = pin!(self.call(timer, grouping, group, (attempt, checks_lease)));
+            let called = match poll!(&mut call) {
+                Poll::Ready(called) => called,
+                Poll::Pending if returns_rest && group.len() == 1 => match timeout_at(now + SLOW_CALL, &mut call).await
+                {
+                    Ok(called) => called,
+                    Err(_) => {
+                        go_on(&mut ran, now);
+                        call.await
+                    }
+                },
+                Poll::Pending => call.await,
+            };
+            let (started, handled) = (std::mem::replace(&mut now, Instant::now()), ran.handled);
+            match called {
+                Called::Together(_, verdict) if self.backs_off(&verdict).await => break,
+                Called::Together(count, verdict) => {
+                    ran.took += now - started;
+                    self.take_together(&mut ran, (grouping, &mut sizing), &group[..count], (verdict, now - started));
+                }
+                Called::Each(verdicts, took, running) => {
+                    let (answered, sent) = (verdicts.len(), group.len());
+                    self.take_each(&mut ran, (grouping, &mut sizing), group, verdicts);
+                    ran.took += took;
+                    if let Some(running) = running {
+                        if returns_rest && ran.fault.is_none() {
+                            go_on(&mut ran, now);
+                        }
+                        let verdict = running.await;
+                        now = Instant::now();
+                        ran.took += now - started;
+                        self.accept(&mut ran, &group[answered], verdict);
+                    } else if answered == 0 {
+                        break;
+                    }
+                    if ran.fault.is_none() {
+                        sizing.handled((answered, sent), took, self.timing.allowed);
+                    }
+                }
             }
-            let delivery = (self.deliver)(work.event.clone(), attempt, work.replaying, guard);
-            let verdict = stubs::one(&self.host, delivery, |delivery| timer.handle(&self.runner, delivery)).await;
-            let verdict = unless_unwanted(&self.host, &work.event, verdict);
-            let ended = Instant::now();
-            self.host.observe(ended - now);
-            now = ended;
-            if self.backs_off(&verdict).await {
-                break;
-            }
-            if let Some(fault) = self.host.accept(&work.event, work.replaying, verdict, emitted) {
-                return Ran::until(handled, Some(fault));
-            }
-            handled += 1;
-            attempt = 1;
+            attempt = if ran.handled > handled { 1 } else { attempt };
             // Handlers that never wait would keep the thread from other tasks.
             consume_budget().await;
         }
-        Ran::until(handled, None)
+        self.group_size.store(sizing.kept, Relaxed);
+        ran
     }
 
-    /// Returns whether a run without batches goes on. A worker that takes batches may have connected since it began.
-    fn continues(&self, elapsed: Duration) -> bool {
-        elapsed <= RUN_MAX && self.runner.batch_events_max() <= 1
+    fn grouping(&self) -> Grouping {
+        match self.runner.grouping() {
+            // An event that fails may block the segment, so that no later one may be sent ahead.
+            Grouping::Piped(_) | Grouping::Ahead(_) if self.on_error == OnError::Stop => Grouping::Single,
+            grouping => grouping,
+        }
+    }
+
+    /// Returns the next events that go to the handler together. An event that it has no handler for is alone.
+    fn group<'w>(&self, works: &'w Works, (grouping, size): (Grouping, usize), attempt: u32) -> &'w Works {
+        let first = &works[0];
+        let is_suspect = || attempt > 1 || self.checkpoint.is_suspect(first.position);
+        let size = match grouping {
+            Grouping::Single => return &works[..1],
+            Grouping::Batch(_) => size.min(self.checkpoint.batch_events_max()),
+            Grouping::Piped(_) | Grouping::Ahead(_) if attempt > 1 => 1,
+            Grouping::Acknowledged(_) if is_suspect() => 1,
+            Grouping::Shared if is_suspect() || !self.checkpoint.allows_sharing() => 1,
+            _ => size,
+        };
+        let mut sequences = BTreeSet::new();
+        let mut fits = |work: &Work<Arc<LogEvent>>| match grouping {
+            // A call says once for all of its events whether they are replays.
+            Grouping::Batch(_) | Grouping::Shared => work.replaying == first.replaying,
+            Grouping::Piped(_) => sequences.insert(work.hash),
+            // The next event of a sequence is handled although one was skipped, and the worker does not know that.
+            Grouping::Acknowledged(_) if self.on_error == OnError::Skip => sequences.insert(work.hash),
+            _ => true,
+        };
+        &works[..works.iter().take(size).take_while(|work| fits(work) && self.runner.knows(&work.event)).count().max(1)]
+    }
+
+    async fn call<'r>(
+        &'r self,
+        timer: &HandlerTimer,
+        grouping: Grouping,
+        group: &Works,
+        (attempt, checks_lease): (u32, bool),
+    ) -> Called<'r> {
+        let (Grouping::Single | Grouping::Shared, [work]) = (grouping, group) else {
+            return Box::pin(self.call_group(timer, grouping, group, attempt)).await;
+        };
+        let guard = match self.lock(work).await {
+            Ok(guard) => guard,
+            Err(verdict) => return Called::Together(1, verdict),
+        };
+        if checks_lease {
+            self.host.lease_held().await;
+        }
+        let delivery = (self.deliver)(work.event.clone(), attempt, work.replaying, guard);
+        Called::Together(1, stubs::one(&self.host, delivery, |delivery| timer.handle(&self.runner, delivery)).await)
+    }
+
+    async fn call_group<'r>(
+        &'r self,
+        timer: &HandlerTimer,
+        grouping: Grouping,
+        group: &Works,
+        attempt: u32,
+    ) -> Called<'r> {
+        let mut deliveries = match self.deliveries(group, attempt).await {
+            Ok(deliveries) => deliveries,
+            Err(verdict) => return Called::Together(1, verdict),
+        };
+        if matches!(grouping, Grouping::Batch(_) | Grouping::Shared) {
+            let call = |batch| timer.handle_batch(&self.runner, batch);
+            let (count, verdict) = stubs::batch(&self.host, deliveries, call).await;
+            return Called::Together(count, verdict);
+        }
+        let mut prepared = match stubs::prepare_row(&self.host, &mut deliveries).await {
+            Ok(prepared) => prepared.into_iter(),
+            Err(verdicts) => return Called::Each(verdicts, Duration::ZERO, None),
+        };
+        let begun = Instant::now();
+        let Row { verdicts, took, running } = timer.handle_row(&self.runner, deliveries).await;
+        let (each, mut completed) =
+            (begun.elapsed() / verdicts.len().max(1) as u32, Vec::with_capacity(verdicts.len()));
+        for (verdict, event) in verdicts.into_iter().zip(prepared.by_ref()) {
+            self.host.observe(each);
+            completed.push(event.complete(&self.host, verdict).await);
+        }
+        let host = &self.host;
+        let running = running.zip(prepared.next()).map(|(running, event)| -> BoxFuture<'r, _> {
+            Box::pin(async move {
+                let verdict = running.await;
+                host.observe(begun.elapsed());
+                event.complete(host, verdict).await
+            })
+        });
+        Called::Each(completed, took, running)
+    }
+
+    /// Takes the verdict on events that succeed or fail together.
+    fn take_together(
+        &self,
+        ran: &mut Ran,
+        (grouping, sizing): (Grouping, &mut Sizing),
+        group: &Works,
+        (verdict, took): (Verdict, Duration),
+    ) {
+        self.host.observe(took);
+        if grouping == Grouping::Shared && group.len() > 1 && verdict != Verdict::Handled {
+            self.checkpoint.suspect(group);
+            if !self.timing.is_abandoned() && !matches!(verdict, Verdict::Unable { .. }) {
+                return;
+            }
+        }
+        self.accept(ran, &group[0], verdict);
+        match ran.fault.take() {
+            Some(fault) => ran.fault = sizing.failed(group.len(), fault, self.timing.is_abandoned()),
+            None => {
+                group[1..].iter().for_each(|work| self.accept(ran, work, Verdict::Handled));
+                sizing.handled((group.len(), group.len()), took, self.timing.allowed.or(self.runner.deadline()));
+            }
+        }
+    }
+
+    /// Takes the verdicts on the leading events of those that were sent ahead.
+    fn take_each(&self, ran: &mut Ran, (grouping, sizing): (Grouping, &mut Sizing), group: &Works, all: Vec<Verdict>) {
+        let before = ran.handled;
+        group.iter().zip(all).for_each(|(work, verdict)| self.accept(ran, work, verdict));
+        if let (Grouping::Acknowledged(_), unhandled @ [_, _, ..]) = (grouping, &group[ran.handled - before..])
+            && let Some(fault) = ran.fault.take()
+        {
+            self.checkpoint.suspect(unhandled);
+            (ran.fault, ran.later) = (sizing.failed(unhandled.len(), fault, self.timing.is_abandoned()), Vec::new());
+        }
+    }
+
+    /// Adds the result of the next event.
+    fn accept(&self, ran: &mut Ran, work: &Work<Arc<LogEvent>>, verdict: Verdict) {
+        let verdict = unless_unwanted(&self.host, &work.event, verdict);
+        match self.host.accept(&work.event, work.replaying, verdict, &mut ran.emitted) {
+            result if ran.fault.is_some() => ran.later.push(result),
+            None => ran.handled += 1,
+            fault => ran.fault = fault,
+        }
     }
 
     /// Waits briefly after a lock conflict, and returns whether there was one. The next run repeats its events.
@@ -234,226 +369,9 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery> Run<H,
         self.locks.lock_in_time(self.processor, work.hash, has_deadline).await
     }
 
-    fn is_over(&self) -> bool {
-        self.stop.load(Relaxed) || self.timing.is_abandoned()
-    }
-
-    /// Handles several events at the same time, in order within each sequence. They are begun in order, and all that
-    /// were begun are finished, so that none has to be handled again.
-    async fn handle_concurrently(
-        &self,
-        timer: &HandlerTimer,
-        works: &[Work<Arc<LogEvent>>],
-        attempt: u32,
-        emitted: &mut Emitted,
-    ) -> Ran {
-        let (begun, mut next, mut failed) = (Instant::now(), 0, false);
-        let (mut running, mut sequences) = (FuturesUnordered::new(), BTreeSet::new());
-        let mut faults = vec![None; works.len()];
-        loop {
-            while let Some(work) = works.get(next)
-                && !failed
-                && running.len() < self.runner.concurrency()
-                // Until the first one ends, as many are begun as the handler takes.
-                && (next == running.len() || begun.elapsed() <= RUN_MAX)
-                && !self.is_over()
-                // An event that the program has no handler for blocks the segment, so it is alone.
-                && (running.is_empty() || self.runner.knows(&work.event))
-                && sequences.insert(work.hash)
-            {
-                running.push(self.handle_one(timer, next, work, if next == 0 { attempt } else { 1 }));
-                next += 1;
-                if !self.runner.knows(&work.event) {
-                    break;
-                }
-            }
-            let Some((nth, verdict)) = running.next().await else { break };
-            let work = &works[nth];
-            sequences.remove(&work.hash);
-            faults[nth] = self.host.accept(&work.event, work.replaying, verdict, emitted);
-            failed |= faults[nth].is_some();
-        }
-        emitted.sort_by_key(|(position, _)| *position);
-        faults.truncate(next);
-        // An event that blocks the segment is handled again with all that follow it. If one of them is done, it
-        // becomes a dead letter instead.
-        let done = faults.iter().rposition(Option::is_none).unwrap_or(0);
-        for fault in faults[..done].iter_mut().flatten().filter(|fault| fault.kind == FaultKind::Unable) {
-            fault.kind = FaultKind::Deferred;
-        }
-        let handled = faults.iter().position(Option::is_some).unwrap_or(next);
-        let mut rest = faults.into_iter().skip(handled);
-        Ran { handled, fault: rest.next().flatten(), later: rest.collect() }
-    }
-
-    /// Handles an event, and returns its verdict with its number.
-    async fn handle_one(
-        &self,
-        timer: &HandlerTimer,
-        nth: usize,
-        work: &Work<Arc<LogEvent>>,
-        attempt: u32,
-    ) -> (usize, Verdict) {
-        let guard = match self.lock(work).await {
-            Ok(guard) => guard,
-            Err(verdict) => return (nth, verdict),
-        };
-        self.host.lease_held().await;
-        let (begun, delivery) = (Instant::now(), (self.deliver)(work.event.clone(), attempt, work.replaying, guard));
-        let call = |delivery| timer.concurrently(delivery, |delivery| timer.handle(&self.runner, delivery));
-        let verdict = stubs::one(&self.host, delivery, call).await;
-        self.host.observe(begun.elapsed());
-        (nth, unless_unwanted(&self.host, &work.event, verdict))
-    }
-
-    /// Passes events to the handler in rows, which are longer the faster it is. If one fails, those after it in its row
-    /// are of other sequences, or the worker leaves them.
-    async fn handle_rows(
-        &self,
-        timer: &HandlerTimer,
-        works: &[Work<Arc<LogEvent>>],
-        mut attempt: u32,
-        emitted: &mut Emitted,
-    ) -> Ran {
-        let (begun, mut handled, row_min) = (Instant::now(), 0, self.runner.row_min());
-        while handled < works.len() && !self.is_over() && (handled == 0 || self.continues(begun.elapsed())) {
-            let size = self.row_length.load(Relaxed).clamp(row_min, self.runner.row_max().max(row_min));
-            // An event that is tried again is alone, since the others are not.
-            let fails_whole = self.runner.row_fails_whole();
-            let is_alone = attempt > 1 || (fails_whole && self.checkpoint.is_suspect(works[handled].position));
-            let row = self.row(&works[handled..], if is_alone { 1 } else { size });
-            let Row { verdicts, took } = self.handle_row(timer, row, attempt).await;
-            let accept = |(work, verdict): (&Work<Arc<LogEvent>>, Verdict)| {
-                let verdict = unless_unwanted(&self.host, &work.event, verdict);
-                self.host.accept(&work.event, work.replaying, verdict, emitted)
-            };
-            let faults: Vec<Option<Fault>> = row.iter().zip(verdicts).map(accept).collect();
-            if let Some(failed) = faults.iter().position(Option::is_some) {
-                let mut rest = faults.into_iter().skip(failed);
-                if fails_whole && let unhandled @ [_, _, ..] = &row[failed..] {
-                    self.checkpoint.suspect(unhandled);
-                    return Ran::until(
-                        handled + failed,
-                        rest.next().flatten().map(|it| shared::of_one_among(unhandled, it)),
-                    );
-                }
-                return Ran { handled: handled + failed, fault: rest.next().flatten(), later: rest.collect() };
-            }
-            let next = if faults.len() < row.len() {
-                row_min
-            } else {
-                let each = (took.as_nanos() / row.len() as u128).max(1);
-                let in_time = usize::try_from(RUN_MAX.as_nanos() / each).unwrap_or(usize::MAX);
-                // A row with one acknowledgement may take long for its commit, however few events it has.
-                let shared = if fails_whole { next_shared(row.len(), took, self.host.deadline()) } else { 0 };
-                in_time.max(shared).clamp(row_min, (size * ROW_GROWTH).min(self.runner.row_max()))
-            };
-            self.row_length.store(next, Relaxed);
-            (handled, attempt) = (handled + faults.len(), 1);
-        }
-        Ran::until(handled, None)
-    }
-
-    /// Returns the next events for a row. An event that the program has no handler for is alone.
-    fn row<'w>(&self, works: &'w [Work<Arc<LogEvent>>], size: usize) -> &'w [Work<Arc<LogEvent>>] {
-        // The next event of a sequence is handled although one was skipped, and the program does not know that.
-        let repeats = self.runner.row_repeats() && self.on_error != OnError::Skip;
-        let mut sequences = BTreeSet::new();
-        let fits =
-            |work: &&Work<Arc<LogEvent>>| self.runner.knows(&work.event) && (repeats || sequences.insert(work.hash));
-        &works[..works.iter().take(size).take_while(fits).count().max(1)]
-    }
-
-    async fn handle_row(&self, timer: &HandlerTimer, row: &[Work<Arc<LogEvent>>], attempt: u32) -> Row {
-        let deliveries = match self.deliveries(row, attempt).await {
-            Ok(deliveries) => deliveries,
-            Err(verdict) => return Row { verdicts: vec![verdict], took: Duration::ZERO },
-        };
-        let begun = Instant::now();
-        let row = stubs::row(&self.host, deliveries, |row| timer.handle_row(&self.runner, row)).await;
-        let one_by_one = if self.runner.row_min() > 1 { 1 } else { row.verdicts.len().max(1) };
-        let each = begun.elapsed() / u32::try_from(one_by_one).unwrap_or(u32::MAX);
-        row.verdicts.iter().for_each(|_| self.host.observe(each));
-        row
-    }
-
-    /// Handles the events in batches. A batch that fails is halved until the event that fails is alone, unless no event
-    /// is at fault.
-    async fn handle_batches(
-        &self,
-        timer: &HandlerTimer,
-        works: Vec<Work<Arc<LogEvent>>>,
-        mut attempt: u32,
-        emitted: &mut Emitted,
-    ) -> Ran {
-        let (begun, events_max) = (Instant::now(), self.runner.batch_events_max());
-        let halved = self.row_length.load(Relaxed);
-        let (mut handled, mut size) = (0, if halved > 0 { halved.min(events_max) } else { events_max });
-        while handled < works.len() && !self.is_over() && (handled == 0 || begun.elapsed() <= RUN_MAX) {
-            let next = &works[handled..works.len().min(handled + size.min(self.checkpoint.batch_events_max()))];
-            // A request says once for all of its events whether they are replays.
-            let batch = next.chunk_by(|a, b| a.replaying == b.replaying).next().unwrap_or(next);
-            // An event that the program has no handler for is alone in its batch.
-            let known = batch.iter().position(|work| !self.runner.knows(&work.event)).unwrap_or(batch.len());
-            let batch = &batch[..known.max(1)];
-            let (count, verdict) = self.handle_batch(timer, batch, attempt).await;
-            if self.backs_off(&verdict).await {
-                break;
-            }
-            let batch = &batch[..count];
-            let verdict = unless_unwanted(&self.host, &batch[0].event, verdict);
-            let mut accept =
-                |work: &Work<Arc<LogEvent>>, verdict| self.host.accept(&work.event, work.replaying, verdict, emitted);
-            match accept(&batch[0], verdict) {
-                None => {
-                    batch[1..].iter().for_each(|work| drop(accept(work, Verdict::Handled)));
-                    (handled, attempt) = (handled + batch.len(), 1);
-                    if batch.len() == size {
-                        self.row_length.store(2 * size, Relaxed);
-                    }
-                    size = (2 * size).min(events_max);
-                }
-                // A program that hangs or has ended cannot take the half now: a later run continues to halve.
-                Some(fault) if fault.kind.is_unable() => {
-                    self.row_length.store(size, Relaxed);
-                    return Ran::until(handled, Some(fault));
-                }
-                Some(fault) if batch.len() == 1 => return Ran::until(handled, Some(fault)),
-                // The half must not run beside the batch. The worker that resumes the stall begins with small batches.
-                Some(fault) if self.timing.is_abandoned() => {
-                    self.row_length.store(batch.len() / 2, Relaxed);
-                    let after = Some(Duration::ZERO);
-                    return Ran::until(handled, Some(Fault { kind: FaultKind::Unable, after, ..fault }));
-                }
-                // The handler asks to be left alone for a while, and it is not known which event failed.
-                Some(fault) if fault.after.is_some() => {
-                    return Ran::until(handled, Some(Fault { kind: FaultKind::Unable, ..fault }));
-                }
-                Some(_) => size = batch.len() / 2,
-            }
-        }
-        Ran::until(handled, None)
-    }
-
-    async fn handle_batch(
-        &self,
-        timer: &HandlerTimer,
-        batch: &[Work<Arc<LogEvent>>],
-        attempt: u32,
-    ) -> (usize, Verdict) {
-        let deliveries = match self.deliveries(batch, attempt).await {
-            Ok(deliveries) => deliveries,
-            Err(verdict) => return (1, verdict),
-        };
-        let begun = Instant::now();
-        let handled = stubs::batch(&self.host, deliveries, |batch| timer.handle_batch(&self.runner, batch)).await;
-        self.host.observe(begun.elapsed());
-        handled
-    }
-
     /// Waits until no event of these sequences is being handled, and returns the deliveries. They end before an event
     /// that waits too long; the error is the verdict on that event if it is the first one.
-    async fn deliveries(&self, works: &[Work<Arc<LogEvent>>], attempt: u32) -> Result<Vec<Delivery>, Verdict> {
+    async fn deliveries(&self, works: &Works, attempt: u32) -> Result<Vec<Delivery>, Verdict> {
         let (mut guards, mut deliveries) = (BTreeMap::new(), Vec::with_capacity(works.len()));
         for work in works {
             let guard = match guards.entry(work.hash) {

@@ -1,9 +1,10 @@
 //! Events that are erased on their way to a handler, or while it runs. Every call is checked before and after: a
 //! handler gets no erased payload, and its cause of failure, which may quote one, is not reported.
+//! The host also prepares and completes the calls of process managers here.
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Delivery, Host, Row, Verdict, managed};
+use super::{Delivery, Host, OwnStream, Verdict};
 use crate::event::LogEvent;
 
 /// Calls a handler with one event, unless that is passed over.
@@ -17,7 +18,7 @@ pub(super) async fn one<F: Future<Output = Verdict>>(
     }
     let event = delivery.stored.clone();
     let verdict = match delivery.emitted.own_stream.clone() {
-        Some(own) => Box::pin(managed::one(host, own, delivery, call)).await,
+        Some(own) => Box::pin(managed(host, own, delivery, call)).await,
         None => call(delivery).await,
     };
     let verdict = reviewed(host, &event, verdict).await;
@@ -39,23 +40,54 @@ pub(super) async fn batch<F: Future<Output = Verdict>>(
     (events.len(), if may_quote_erased(&verdict, &events) { again() } else { verdict })
 }
 
-/// Calls a handler with the leading events of a row, or passes over them.
-pub(super) async fn row<F: Future<Output = Row>>(
+/// An event that is sent ahead, with its own stream if it goes to a process manager.
+pub(super) struct Prepared(Arc<LogEvent>, Option<Arc<OwnStream>>);
+
+/// Keeps the leading events that can be sent ahead. Fails with their verdicts if no handler is to get the first.
+pub(super) async fn prepare_row(
     host: &impl Host,
-    mut deliveries: Vec<Delivery>,
-    call: impl FnOnce(Vec<Delivery>) -> F,
-) -> Row {
-    let Some(events) = keep_leading(host, &mut deliveries) else {
-        return Row { verdicts: vec![Verdict::Handled; deliveries.len()], took: Duration::ZERO };
-    };
-    let mut row = managed::row(host, deliveries, call).await;
-    for (verdict, event) in row.verdicts.iter_mut().zip(events) {
-        *verdict = reviewed(host, &event, std::mem::replace(verdict, Verdict::Handled)).await;
-        if may_quote_erased(verdict, &[event]) {
-            *verdict = again();
+    deliveries: &mut Vec<Delivery>,
+) -> Result<Vec<Prepared>, Vec<Verdict>> {
+    let events = keep_leading(host, deliveries).ok_or_else(|| vec![Verdict::Handled; deliveries.len()])?;
+    let mut prepared = Vec::with_capacity(events.len());
+    for (delivery, event) in deliveries.iter_mut().zip(events) {
+        let own = delivery.emitted.own_stream.clone();
+        let verdict = if own.is_some() { Box::pin(host.before_process(delivery)).await } else { None };
+        match verdict {
+            Some(verdict) if prepared.is_empty() => {
+                return Err(vec![Prepared(event, None).complete(host, verdict).await]);
+            }
+            Some(_) => break,
+            None => prepared.push(Prepared(event, own)),
         }
     }
-    row
+    deliveries.truncate(prepared.len());
+    Ok(prepared)
+}
+
+impl Prepared {
+    /// Returns the verdict that follows from that of the handler.
+    pub(super) async fn complete(self, host: &impl Host, mut verdict: Verdict) -> Verdict {
+        let Self(event, own) = self;
+        if let Some(own) = own {
+            verdict = Box::pin(host.after_process(own, event.position, verdict)).await;
+        }
+        let verdict = reviewed(host, &event, verdict).await;
+        if may_quote_erased(&verdict, &[event]) { again() } else { verdict }
+    }
+}
+
+/// Calls a process manager with one event, unless the host has a verdict on it.
+async fn managed<F: Future<Output = Verdict>>(
+    host: &impl Host,
+    own: Arc<OwnStream>,
+    mut delivery: Delivery,
+    call: impl FnOnce(Delivery) -> F,
+) -> Verdict {
+    match host.before_process(&mut delivery).await {
+        Some(verdict) => verdict,
+        None => host.after_process(own, delivery.stored.position, call(delivery).await).await,
+    }
 }
 
 /// Lets the host review what a handler has emitted.

@@ -56,8 +56,6 @@ struct RunningHandler {
     current: Mutex<Option<Begun>>,
     /// Whether that call is running.
     is_calling: AtomicBool,
-    /// The calls that run at the same time as others.
-    concurrent: Mutex<Vec<Begun>>,
     /// When the current poll began, or the current event if that was later, in milliseconds since the start plus one; 0
     /// between polls.
     since: AtomicU64,
@@ -167,12 +165,9 @@ impl HandlerWatch {
         let (now, mut found) = (self.now(), Vec::new());
         let rows: Vec<Arc<RunningHandler>> = self.0.running.lock().rows.values().cloned().collect();
         for row in rows {
-            let mut calls = row.concurrent.lock().clone();
-            if calls.is_empty() && row.is_calling.load(Relaxed) {
-                calls.extend(row.current.lock().clone());
-            }
+            let call = row.current.lock().clone().filter(|_| row.is_calling.load(Relaxed));
             let blocked = Duration::from_millis(row.blocked(now).map_or(0, |held| held.held_ms));
-            for Begun { event, at, epoch, allowed, is_batch, is_lent, attempt } in calls {
+            if let Some(Begun { event, at, epoch, allowed, is_batch, is_lent, attempt }) = call {
                 let (processor, segment) = (row.processor.clone(), row.segment);
                 let elapsed = Duration::from_millis(now.saturating_sub(at));
                 let call = LongCall {
@@ -266,8 +261,8 @@ impl HandlerWatch {
 
     /// Registers a task that calls handlers of this segment.
     pub(crate) fn register(&self, processor: Arc<str>, segment: SegmentId) -> HandlerTimer {
-        let (current, is_calling, concurrent, since, logged) = Default::default();
-        let row = Arc::new(RunningHandler { processor, segment, current, is_calling, concurrent, since, logged });
+        let (current, is_calling, since, logged) = Default::default();
+        let row = Arc::new(RunningHandler { processor, segment, current, is_calling, since, logged });
         let mut table = self.0.running.lock();
         let number = table.next;
         table.next += 1;
@@ -332,17 +327,11 @@ impl HandlerTimer {
         self.row.is_calling.store(false, Relaxed);
     }
 
-    /// Runs the call of an event while others of the same task run.
-    pub(crate) async fn concurrently<F: Future>(
-        &self,
-        delivery: Delivery,
-        call: impl FnOnce(Delivery) -> F,
-    ) -> F::Output {
-        let position = delivery.stored.position;
-        self.row.concurrent.lock().push(Begun::new(&delivery, self.watch.now(), false));
-        let output = call(delivery).await;
-        self.row.concurrent.lock().retain(|begun| begun.event.position != position);
-        output
+    /// Records that only this event of the latest call is left.
+    pub(crate) fn continue_with(&self, event: Arc<LogEvent>) {
+        if let Some(begun) = &mut *self.row.current.lock() {
+            (begun.event, begun.is_batch) = (event, false);
+        }
     }
 
     /// Returns a future that measures the polls of `task`, which calls the handlers.

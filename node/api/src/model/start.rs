@@ -44,11 +44,13 @@ pub struct CreateRequest {
     pub promote: bool,
     /// Whether it gets the stubs of erased events.
     pub stubs: bool,
+    /// Whether its segments are left to the cluster.
+    pub is_automatic: bool,
 }
 
 impl From<Definition> for CreateRequest {
     fn from(definition: Definition) -> Self {
-        Self { definition, start_time: None, promote: false, stubs: false }
+        Self { definition, start_time: None, promote: false, stubs: false, is_automatic: false }
     }
 }
 
@@ -99,7 +101,7 @@ impl Start {
             Self::Position(position) => (processor::Start::At(Position(position)), None),
             Self::Time(text) => (processor::Start::default(), Some(reset::time(&text)?)),
         };
-        Ok(CreateRequest { definition: Definition { start, ..definition }, start_time, promote: false, stubs: false })
+        Ok(CreateRequest { start_time, ..Definition { start, ..definition }.into() })
     }
 }
 

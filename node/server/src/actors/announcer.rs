@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
-    balance::{Layout, Quotas},
+    balance::{Layout, Quotas, slot_shares},
     command::{Command, WorkerChange},
     common::{NodeId, ProcessorId, SessionId},
     erasure::StorageChange,
@@ -22,9 +22,9 @@ use crate::{
 /// The wait before an announcement, in which a worker that knows several nodes connects to all of them.
 const SETTLE_WAIT: Duration = Duration::from_millis(50);
 
-/// This node's quotas for each processor, with the layout from which they were computed: most changes of the state
+/// The quotas of all nodes for each processor, with the layout from which they were computed: most changes of the state
 /// leave that as it is.
-type KnownQuotas = BTreeMap<ProcessorId, (Layout, Quotas)>;
+type KnownQuotas = BTreeMap<ProcessorId, (Layout, BTreeMap<NodeId, Quotas>)>;
 
 /// Keeps the log in step with the connected workers, until the node stops.
 pub(crate) async fn run(services: Arc<NodeServices>, remote: RemoteWorkers, embedded: BTreeMap<String, bool>) {
@@ -84,8 +84,10 @@ fn reconcile(
     known.retain(|id, _| state.processors.contains_key(id));
     let announcement = |processor: &Processor| {
         let (id, name) = (processor.id, &processor.definition.name);
-        let quotas = quotas(state, me, processor, known);
-        let own = remote.place(name, Placement { quotas, ..placement(state, live, processor) });
+        let all = quotas(state, processor, known);
+        let quotas = all.map(|all| all.get(&me).cloned().unwrap_or_default());
+        let slot_shares = all.map(|all| slot_shares(all, me)).unwrap_or_default();
+        let own = remote.place(name, Placement { quotas, slot_shares, ..placement(state, live, processor) });
         let instances: Vec<u32> = remote.shares(name).into_iter().map(|(instance, _)| instance).collect();
         let is_news = live.announced(id) != own || state.instances_at(me, id) != instances;
         is_news.then_some(Command::Workers(WorkerChange::AnnounceInstances(me, live.session, id, own, instances)))
@@ -102,7 +104,13 @@ fn placement(state: &State, live: &Session, processor: &Processor) -> Placement 
     let is_served_elsewhere = !state.capable(live, processor) && state.sessions.keys().copied().any(takes_over);
     let owned = owned.map(|(id, _)| *id).collect();
     let has_peers = state.members.len() > 1;
-    let mut placement = Placement { owned, has_peers, is_served_elsewhere, ..Placement::default() };
+    let mut placement = Placement {
+        owned,
+        has_peers,
+        is_served_elsewhere,
+        is_automatic: processor.is_automatic(),
+        ..Placement::default()
+    };
     for other in state.sessions.values().filter(|other| other.node != live.node) {
         let announced = other.announced(processor.id);
         placement.is_responsive_elsewhere |= announced.has_responsive() && state.takes_work(other);
@@ -111,13 +119,17 @@ fn placement(state: &State, live: &Session, processor: &Processor) -> Placement 
     placement
 }
 
-/// Returns how many of this node's segments each of its workers gets.
-fn quotas(state: &State, me: NodeId, processor: &Processor, known: &mut KnownQuotas) -> Option<Quotas> {
+/// Returns how many of its segments each node gives to each of its workers.
+fn quotas<'k>(
+    state: &State,
+    processor: &Processor,
+    known: &'k mut KnownQuotas,
+) -> Option<&'k BTreeMap<NodeId, Quotas>> {
     let layout = state.layout(processor)?;
     let (from, quotas) = known.entry(processor.id).or_default();
     if *from != layout {
-        *quotas = layout.quotas().remove(&me).unwrap_or_default();
+        *quotas = layout.quotas();
         *from = layout;
     }
-    Some(quotas.clone())
+    Some(quotas)
 }

@@ -1,12 +1,10 @@
-//! The balancer: while this node is the leader, it continuously reconciles the claims with the plan, and compares how
-//! far the nodes have come.
+//! The balancer: while this node is the leader, it continuously reconciles the claims with the plan.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    balance::{CHECK_EVERY, MOVES_MAX, PARTS, plan},
+    balance::{MOVES_MAX, plan},
     command::{Assign, Command},
-    common::{Moment, NodeId},
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::{sync::OwnedSemaphorePermit, task::JoinSet};
@@ -32,10 +30,6 @@ pub(crate) enum Message {
 pub(crate) struct State {
     services: Arc<NodeServices>,
     proposing: bool,
-    /// When the loads are compared next; `None` while another node is the leader.
-    compares_at: Option<Moment>,
-    /// The last share of each node that was logged.
-    shares: BTreeMap<NodeId, u32>,
     tasks: JoinSet<()>,
     timer: Timer,
     row: StatusRow,
@@ -49,9 +43,14 @@ impl Actor for Balancer {
     async fn pre_start(&self, me: ActorRef<Message>, services: Arc<NodeServices>) -> Result<State, ActorProcessingErr> {
         let row = StatusRow::new(&services.board, "balancer", "balancer", Some("node"), services.wall());
         let mut tasks = JoinSet::new();
-        tasks.spawn(watch_as_leader(services.clone(), me, |permit| Message::Refresh(Some(permit))));
-        let (compares_at, shares, timer) = (None, BTreeMap::new(), Timer::default());
-        Ok(State { services, proposing: false, compares_at, shares, tasks, timer, row })
+        tasks.spawn(watch_as_leader(services.clone(), me.clone(), |permit| Message::Refresh(Some(permit))));
+        let node = services.clone();
+        tasks.spawn(async move {
+            while me.cast(Message::Refresh(None)).is_ok() {
+                node.replan.notified().await;
+            }
+        });
+        Ok(State { services, proposing: false, tasks, timer: Timer::default(), row })
     }
 
     async fn handle(
@@ -68,7 +67,6 @@ impl Actor for Balancer {
                 error = result.err();
             }
         }
-        state.compare_loads(&me);
         if error.is_some() {
             state.wake(&me, RETRY_DELAY);
         } else if !state.proposing && state.services.leads() {
@@ -77,9 +75,7 @@ impl Actor for Balancer {
         let phase = match state.services.leads() {
             false => "idle: another node is the leader",
             true if state.proposing => "moving",
-            true if state.services.cluster().has_reduced_shares() => {
-                "even, with smaller shares for nodes that were behind"
-            }
+            true if state.services.cluster().places_by_load() => "even by load, since a node was behind",
             true => "even",
         };
         state.row.set_phase(state.services.wall(), phase, 0, error);
@@ -88,29 +84,6 @@ impl Actor for Balancer {
 }
 
 impl State {
-    /// Compares how far the nodes have come, if it is time.
-    fn compare_loads(&mut self, me: &ActorRef<Message>) {
-        let (now, cluster) = (self.services.now(), self.services.cluster());
-        // With a single node there is nothing to compare, so no timer runs.
-        if !self.services.leads() || self.services.look(|state, _| state.sessions.len() < 2) {
-            if self.compares_at.take().is_some() {
-                cluster.forget_loads();
-            }
-            return;
-        }
-        if self.compares_at.is_none_or(|at| at <= now) {
-            self.compares_at = Some(now.after(CHECK_EVERY));
-            for (node, parts) in cluster.compare_loads(now) {
-                let name = self.services.look(|state, _| state.members.get(&node).map(|member| member.name.clone()));
-                let name = name.unwrap_or_default();
-                let is_reduced = self.shares.insert(node, parts).unwrap_or(PARTS) > parts;
-                let why = if is_reduced { "it is behind while others are not" } else { "it keeps up" };
-                tracing::info!(node = name, "its share of the segments becomes {parts}/{PARTS}: {why}");
-            }
-        }
-        self.wake(me, CHECK_EVERY);
-    }
-
     fn balance(&mut self, me: &ActorRef<Message>) {
         let now = self.services.log_time();
         let (generation, view) =

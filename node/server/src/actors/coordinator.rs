@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use evener_api::internal::Blocker;
 use evener_core::{
     backoff::doubled,
+    balance::CHECK_EVERY,
     command::{Command, HandOver, Outcome},
     common::{Epoch, LogIndex, Moment, NodeId, Position, ProcessorId, SegmentId, SessionId},
     coordinator::{Coordinator, Effect, Halt, Hook, Input, PREPARING, ProcessorView, STALLED, SegmentStatus, WorkerId},
@@ -97,6 +98,8 @@ pub(crate) struct State {
     head: Position,
     /// Whether [`CoordinatorMessage::Reported`] is in the mailbox.
     has_reports: bool,
+    /// When the unread events of the segments are noted next.
+    notes_unread_at: Moment,
     ticking: Tick,
     /// Whether the progress of the last tick was routine.
     is_routine: bool,
@@ -144,6 +147,7 @@ impl Actor for CoordinatorActor {
             subscription,
             head: Position(0),
             has_reports: false,
+            notes_unread_at: Moment(0),
             ticking: Tick::default(),
             is_routine: false,
             tick: TICK,
@@ -527,6 +531,12 @@ impl State {
     }
 
     fn publish(&mut self) {
+        let Arguments { services, id, .. } = &self.arguments;
+        if services.now() >= self.notes_unread_at {
+            self.notes_unread_at = services.now().after(CHECK_EVERY / 4);
+            let tally = |segment| services.metrics.activity.tally(*id, Some(segment));
+            self.machine.unread().for_each(|(segment, events)| tally(segment).set_unread(events));
+        }
         let (mut busy, mut open, mut count, mut reason, mut stalls) = (false, 0, 0, None, Vec::new());
         let (mut blockers, slowed_by) = (Vec::new(), self.database.slowed_by());
         for segment in self.machine.segments() {

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! node ─┬─ balancer          plans, while this node is the leader
-//!       ├─ scaler            splits and merges segments, while this node is the leader
+//!       ├─ scaler            splits and merges segments within an operator's bounds, while this node is the leader
+//!       ├─ loads             moves and splits segments where events wait
 //!       ├─ announcer         keeps the log in step with the connected workers
 //!       ├─ watcher           tells the root when processors may have changed
 //!       ├─ troubles          keeps the log in step with what this node concludes about failures
@@ -23,6 +24,7 @@ mod announcer;
 mod balancer;
 mod coordinator;
 mod database_check;
+mod loads;
 mod progress_sender;
 mod root;
 mod scaler;

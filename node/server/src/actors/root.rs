@@ -47,6 +47,7 @@ pub(super) enum Child {
     Announcer,
     Watcher,
     Troubles,
+    Loads,
     Coordinator(ProcessorId),
 }
 
@@ -86,7 +87,7 @@ impl Actor for Root {
         let row = StatusRow::new(&arguments.services.board, "node", "node", None, arguments.services.wall());
         let (children, stopping, waiting, failures) = Default::default();
         let mut state = State { arguments, children, stopping, waiting, failures, progress_sender: None, row };
-        let tasks = [Child::Announcer, Child::Watcher, Child::Troubles];
+        let tasks = [Child::Announcer, Child::Watcher, Child::Troubles, Child::Loads];
         for child in tasks.into_iter().chain([Child::ProgressSender, Child::Balancer, Child::Scaler]) {
             state.spawn(&me, child).await?;
         }
@@ -214,6 +215,10 @@ impl State {
             }
             Child::Troubles => {
                 let run = super::troubles::run(services, self.arguments.runners.clone());
+                Actor::spawn_linked(None, Task, run.boxed(), root).await?.0.get_cell()
+            }
+            Child::Loads => {
+                let run = super::loads::run(services, self.arguments.runners.settings.remote.clone());
                 Actor::spawn_linked(None, Task, run.boxed(), root).await?.0.get_cell()
             }
             Child::Watcher => {

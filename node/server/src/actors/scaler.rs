@@ -100,7 +100,7 @@ impl State {
     /// Returns the processors that are scaled, without the ages of their oldest events.
     fn scaled(&self) -> Vec<Scaled> {
         self.services.look(|state, _| {
-            let scaled = |processor: &Processor| Some(scaled(state, processor, processor.scale?));
+            let scaled = |processor: &Processor| Some(scaled(state, processor, processor.bounds()?));
             state.processors.values().filter_map(scaled).collect()
         })
     }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    mem::take,
     sync::Arc,
 };
 
@@ -13,10 +12,9 @@ use evener_core::{
     coordinator::{self, WorkerId},
     processor::{Processor, Sequencing, dead_letter::SequenceKey},
     segment::Segment,
-    segment_worker::{Effect, FLOODED, Input, Settings, Work},
+    segment_worker::{Effect, FLOODED, Input, Overlap, Ran, RunId, Settings, Work},
 };
 use futures::FutureExt;
-use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
@@ -84,8 +82,6 @@ pub(crate) struct State {
     /// When the next combined log line is due.
     log_at: Option<Moment>,
     row: StatusRow,
-    /// The events that have failed in the current run.
-    failed: Arc<Mutex<Vec<LogEvent>>>,
     /// The most events of the next run, if it is noted.
     noted_max: usize,
     /// Ends the wait at a failed event once that is erased.
@@ -105,6 +101,7 @@ impl Actor for WorkerActor {
         let (segment, epoch) = settings.claim.unwrap_or_default();
         let (handlers, checkpoint) = (services.handlers.clone(), arguments.checkpoint(segment, settings.mask, epoch));
         let (reset, evidence) = (reset.clone(), services.evidence(arguments.processor_id));
+        let handlers = (handlers, &arguments.runner);
         let handling = Handling::new(processor.clone(), sequencing, *settings, reset, handlers, checkpoint, evidence);
         let mut tasks = JoinSet::new();
         if let Some(mut available) = arguments.runner.available() {
@@ -128,7 +125,6 @@ impl Actor for WorkerActor {
             timer: Timer::default(),
             log_at: None,
             row,
-            failed: Arc::default(),
             noted_max: FIRST_NOTED_MAX,
             erasure_watch: None,
         })
@@ -141,22 +137,22 @@ impl Actor for WorkerActor {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         let now = state.arguments.services.now();
-        let failed =
-            matches!(input.result(), Input::Ran { fault: Some(_), .. }).then(|| take(&mut *state.failed.lock()));
+        let has_ran = matches!(input.result(), Input::Ran(_));
         for effect in state.handling.step(now, input) {
             state.perform(&me, effect);
         }
         while state.tasks.try_join_next().is_some() {}
         state.log_failures(&me, now);
         state.publish();
-        if let Some(failed) = failed.filter(|_| state.handling.machine.status().reason.is_some()) {
-            state.watch_for_erasure(me, failed);
+        if let Some(failed) = state.handling.machine.quoted().filter(|event| has_ran && !event.is_erased()) {
+            state.watch_for_erasure(me, vec![LogEvent::clone(failed)]);
         }
         Ok(())
     }
 
     async fn post_stop(&self, _: ActorRef<Self::Msg>, state: &mut State) -> Result<(), ActorProcessingErr> {
-        state.handling.cancel_run();
+        state.handling.cancel_runs();
+        state.tally.set_waiting(0, state.handling.capacity());
         state.tasks.shutdown().await;
         state.handling.log(state.arguments.services.now(), true);
         state.close();
@@ -169,8 +165,8 @@ impl State {
         let me = me.clone();
         let answer = move |input| drop(me.cast(input));
         match effect {
-            Effect::Run { works, attempt } => self.run(works, attempt, answer),
-            Effect::StopRun => self.handling.stop_run(),
+            Effect::Run { run, works, attempt, overlap } => self.run((run, overlap), works, attempt, answer),
+            Effect::StopRun => self.handling.stop_runs(),
             Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
                 self.try_dead_letters(sequence, NextDeadLetter { position, attempt, replaying }, (lease, mask), answer);
             }
@@ -196,12 +192,12 @@ impl State {
 
     fn run(
         &mut self,
+        (run, overlap): (RunId, Overlap),
         mut works: Vec<Work<Arc<LogEvent>>>,
         attempt: u32,
-        answer: impl FnOnce(Input<Arc<LogEvent>>) + Send + 'static,
+        answer: impl Fn(Input<Arc<LogEvent>>) + Send + Sync + 'static,
     ) {
         let Arguments { services, processor_id, settings, sequencing, .. } = &self.arguments;
-        self.failed.lock().clear();
         let next = Next {
             first: (works[0].position, attempt),
             part: settings.segment(),
@@ -212,15 +208,14 @@ impl State {
         let (count, admission) = match precautions::plan(services, *processor_id, &next) {
             Plan::Call(count, _, admission) => (count, admission),
             Plan::Refuse(fault) => {
-                return answer(Input::Ran { handled: 0, fault: Some(fault), later: Vec::new(), emitted: Vec::new() });
+                return answer(Input::Ran(Ran { run, fault: Some(fault), ..Ran::default() }));
             }
         };
         works.truncate(count);
         let (runner, mut host) = self.host(sequencing.component_of(settings.segment()).0, None);
-        host.failed = Some(self.failed.clone());
         let record = host.order_run(settings.claim.unwrap_or_default(), &mut works);
-        self.handling.run((runner, host), works, attempt, admission, move |ran| {
-            record.into_iter().for_each(|record| record(&ran));
+        self.handling.run((runner, host), (run, overlap), (works, attempt), admission, move |ran| {
+            record.iter().for_each(|record| record(&ran));
             answer(ran);
         });
     }
@@ -322,7 +317,6 @@ impl State {
             round: services.look(|state, _| state.storage.round),
             component_id,
             session: *services.session().borrow(),
-            failed: None,
             timers: evener_api::internal::TimerSink::open(),
             own_streams: None,
             awaited: None,
@@ -355,6 +349,7 @@ impl State {
 
     fn publish(&mut self) {
         let status = self.handling.machine.status();
+        self.tally.set_waiting(status.queue, self.handling.capacity());
         let services = &self.arguments.services;
         let flood = (status.phase == FLOODED).then_some(self.arguments.settings.claim).flatten();
         let stall = flood.map(|(segment, epoch)| LocalStall {

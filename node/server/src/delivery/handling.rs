@@ -3,25 +3,23 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::AtomicUsize},
 };
 
 use evener_api::internal::{
-    DeadLetterHost, DeadLetterRun, EmittedEvents, Handlers, Host, NextDeadLetter, OpenTransaction, Ran, Run,
-    SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing,
+    DeadLetterHost, DeadLetterRun, EmittedEvents, Handlers, Host, NextDeadLetter, OpenTransaction, Run,
+    SegmentCheckpoint, SequenceGuard, SequenceLocks, Slot, Slots, Timing,
 };
 use evener_core::{
     command::SequenceLease,
-    common::{Generation, Moment, Position},
+    common::{Generation, Moment, Position, SegmentId},
     coordinator::ProcessorView,
-    processor::{Sequencing, blame::Attempted, dead_letter::SequenceKey},
-    segment_worker::{Effect, FaultKind, Input, Settings, Work, Worker},
+    delivery::slots::Rank,
+    processor::{Sequencing, blame::Attempted, capacity::Capacity, dead_letter::SequenceKey},
+    segment_worker::{Effect, FaultKind, Input, Overlap, Ran, RunId, Settings, Work, Worker},
 };
 use futures::future::{BoxFuture, OptionFuture};
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     evidence::SharedEvidence,
@@ -44,19 +42,29 @@ pub struct Handling {
     handlers: Handlers,
     /// The progress of the segment in the program's database, if its handlers write to one.
     checkpoint: Arc<SegmentCheckpoint>,
-    /// Set to end a run after the current event.
-    stop: Arc<AtomicBool>,
-    /// The latest run. Dropping it cancels its handler.
-    run: Option<AbortOnDropHandle<()>>,
-    /// See [`Run::row_length`].
-    row_length: Arc<AtomicUsize>,
+    /// The handlers of the segment's component.
+    runner: Arc<dyn Runner>,
+    /// The slots of this process, if they are limited.
+    slots: Option<Slots>,
+    /// Cancelled to end the runs after their current events, and to call off the calls that wait for a slot.
+    stop: CancellationToken,
+    /// The latest run with each id. Dropping it cancels its handler.
+    runs: BTreeMap<RunId, AbortOnDropHandle<()>>,
+    /// See [`Run::group_size`].
+    group_size: Arc<AtomicUsize>,
     skips: Skips,
     failures: Failures,
     evidence: Arc<SharedEvidence>,
-    /// The run, under `None`, and the tries whose results are to be weighed.
-    calls: BTreeMap<Option<SequenceKey>, (Timing, Attempted)>,
+    /// The runs and tries whose results are to be weighed.
+    calls: BTreeMap<Call, (Timing, Attempted)>,
     /// The time of the latest input.
     now: Moment,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Call {
+    Run(RunId),
+    Try(SequenceKey),
 }
 
 /// What a run or a try has to wait for before its handler is called. By default nothing.
@@ -89,22 +97,27 @@ impl Handling {
         sequencing: &Sequencing,
         settings: Settings,
         reset: LatestReset,
-        handlers: Handlers,
+        (handlers, runner): (Handlers, &Arc<dyn Runner>),
         checkpoint: Arc<SegmentCheckpoint>,
         evidence: Arc<SharedEvidence>,
     ) -> Self {
+        let component = sequencing.component_name(sequencing.component_of(settings.segment()).0);
+        let runner = component.and_then(|name| runner.component(name)).unwrap_or_else(|| runner.clone());
+        let slots = runner.capacity().slots(settings.is_automatic).map(|limit| handlers.slots(&processor, limit));
         Self {
             machine: Worker::new(settings, sequencing),
             settings,
             processor,
-            component: sequencing.component_name(sequencing.component_of(settings.segment()).0).map(str::to_owned),
+            component: component.map(str::to_owned),
             reset,
             handlers,
             checkpoint,
-            stop: Arc::default(),
-            run: None,
+            runner,
+            slots,
+            stop: CancellationToken::new(),
+            runs: BTreeMap::new(),
             // The stall may be that of a batch with an event that hangs or ends its handler.
-            row_length: Arc::new(usize::from(settings.stalled.is_some()).into()),
+            group_size: Arc::new(usize::from(settings.stalled.is_some()).into()),
             skips: Skips::default(),
             failures: Failures::new(&settings),
             evidence,
@@ -116,16 +129,28 @@ impl Handling {
     /// Takes one input, records its reports in the checkpoint and for the log, and returns all its effects.
     pub fn step(&mut self, now: Moment, mut input: Input<Arc<LogEvent>>) -> Vec<Effect<Arc<LogEvent>>> {
         self.now = now;
+        self.machine.set_capacity(self.capacity());
         let call = match input.result() {
-            Input::Ran { .. } => self.calls.remove(&None),
-            Input::Tried { sequence, .. } => self.calls.remove(&Some(sequence.clone())),
+            Input::Began(run) => {
+                self.calls.entry(Call::Run(*run)).and_modify(|(_, call)| call.began = now);
+                None
+            }
+            Input::Ran(Ran { run, continues: true, .. }) => self.calls.get(&Call::Run(*run)).cloned(),
+            Input::Ran(Ran { run, .. }) => self.calls.remove(&Call::Run(*run)),
+            Input::Tried { sequence, positions, .. } => {
+                self.calls.remove(&Call::Try(sequence.clone())).filter(|_| !positions.is_empty())
+            }
+            Input::SetPaused(true) => {
+                self.stop_runs();
+                None
+            }
             _ => None,
         };
         if let Some((timing, mut call)) = call {
             timing.describe(&mut call);
             self.evidence.weigh(now, &self.machine, &call, &mut input);
         }
-        if let Input::Ran { fault: Some(fault), .. } | Input::Tried { fault: Some(fault), .. } = input.result()
+        if let Input::Ran(Ran { fault: Some(fault), .. }) | Input::Tried { fault: Some(fault), .. } = input.result()
             && fault.kind == FaultKind::Skip
         {
             self.skips.set_handler_cause(&fault.cause);
@@ -143,6 +168,11 @@ impl Handling {
         effects
     }
 
+    /// Returns how many calls the handler takes at the same time.
+    pub fn capacity(&self) -> Capacity {
+        self.runner.capacity()
+    }
+
     /// Logs the lines that are due, or all if this is the `last` call. Returns whether failures wait to be logged.
     pub fn log(&mut self, now: Moment, last: bool) -> bool {
         if last && let Some(line) = self.skips.flush(now) {
@@ -154,20 +184,20 @@ impl Handling {
         self.failures.has_pending()
     }
 
-    /// Calls the handler with one event after the other, until one fails or the run is to end.
+    /// Waits for a slot, and calls the handler with one event after the other, until one fails or the run is to end.
     pub fn run(
         &mut self,
         (runner, host): (Arc<dyn Runner>, impl Host),
-        works: Vec<Work<Arc<LogEvent>>>,
-        attempt: u32,
+        (id, overlap): (RunId, Overlap),
+        (works, attempt): (Vec<Work<Arc<LogEvent>>>, u32),
         admission: Admission,
-        answer: impl FnOnce(Input<Arc<LogEvent>>) + Send + 'static,
+        answer: impl Fn(Input<Arc<LogEvent>>) + Send + Sync + 'static,
     ) {
-        self.stop = Arc::default();
         let (segment, epoch) = self.settings.claim.unwrap_or_default();
         // An event that has blocked the segment is alone in its run.
         let repeated = if let [only] = &works[..] { Some((only.hash, only.position, attempt > 1)) } else { None };
-        let timing = self.begin_call(None, repeated, &host, &admission);
+        let slot = self.slot(&runner, segment, Rank { calls: self.calls.len(), position: works[0].position });
+        let timing = self.begin_call(Call::Run(id), repeated, &host, &admission);
         let deliver =
             self.delivery(&host, SequenceLease::Claim(segment, epoch), self.settings.mask, None, timing.clone());
         let run = Run {
@@ -176,28 +206,36 @@ impl Handling {
             locks: self.handlers.sequence_locks().clone(),
             processor: SequenceLocks::of_processor(&self.processor),
             on_error: self.settings.on_error,
-            row_length: self.row_length.clone(),
+            overlap,
+            group_size: self.group_size.clone(),
             stop: self.stop.clone(),
             checkpoint: self.checkpoint.clone(),
             deliver,
             timing,
         };
-        self.run = Some(self.handlers.spawn(self.processor.clone(), segment, |timer| async move {
-            let (admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
-            let Ran { handled, fault, later } = run.handle(&timer, works, attempt, &mut emitted).await;
-            drop(admitted);
-            answer(marked(Input::Ran { handled, fault, later, emitted }, &run.timing));
-        }));
+        let task = self.handlers.spawn(self.processor.clone(), segment, |timer| async move {
+            let (admitted, slot) = (OptionFuture::from(admission.wait).await, slot.await);
+            let mut ran = Ran::default();
+            if slot.is_some() {
+                if overlap == Overlap::Always {
+                    answer(Input::Began(id));
+                }
+                ran = run.handle(&timer, &works, attempt, |ran| answer(Input::Ran(Ran { run: id, ..ran }))).await;
+            }
+            drop((admitted, slot));
+            answer(marked(Input::Ran(Ran { run: id, ..ran }), &run.timing));
+        });
+        self.runs.insert(id, task);
     }
 
-    /// Ends the run after the current event.
-    pub fn stop_run(&self) {
-        self.stop.store(true, Relaxed);
+    /// Ends the runs after their current events.
+    pub fn stop_runs(&mut self) {
+        std::mem::take(&mut self.stop).cancel();
     }
 
-    /// Cancels the handler of the run.
-    pub(crate) fn cancel_run(&mut self) {
-        if self.run.take().is_some_and(|run| !run.is_finished()) {
+    /// Cancels the handlers of the runs.
+    pub(crate) fn cancel_runs(&mut self) {
+        if std::mem::take(&mut self.runs).values().any(|run| !run.is_finished()) {
             let (processor, segment) = (&self.processor, self.segment());
             tracing::info!(%processor, segment, "cancelled a handler that was running");
         }
@@ -215,21 +253,44 @@ impl Handling {
     ) -> impl Future<Output = Input<Arc<LogEvent>>> + Send + use<H> {
         let (handlers, processor) = (self.handlers.clone(), self.processor.clone());
         let repeated = Some((sequence.hash(), first.position, first.attempt > 1));
-        let timing = self.begin_call(Some(&sequence), repeated, &host, &admission);
+        // Retries need no slot, so that those which hang delay no other event.
+        let rank = Rank { calls: 0, position: first.position };
+        let slot = (first.attempt == 1).then(|| self.slot(&runner, lease.claim().0, rank));
+        let timing = self.begin_call(Call::Try(sequence.clone()), repeated, &host, &admission);
         let deliver = self.delivery(&host, lease, mask, Some(checkpoint), timing.clone());
         let run = DeadLetterRun { host, handlers, runner, processor, lease, timing, deliver };
         async move {
             let (_admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
-            let (positions, fault) = run.handle(&sequence, first, &mut emitted).await;
+            let (positions, fault) = match OptionFuture::from(slot).await {
+                Some(None) => (Vec::new(), None),
+                _slot => run.handle(&sequence, first, &mut emitted).await,
+            };
             marked(Input::Tried { sequence, positions, fault, emitted }, &run.timing)
         }
+    }
+
+    /// Waits for a slot. Returns none if the segment is to stop meanwhile.
+    fn slot(
+        &self,
+        runner: &Arc<dyn Runner>,
+        segment: SegmentId,
+        rank: Rank,
+    ) -> impl Future<Output = Option<Slot>> + Send + use<> {
+        let (of_worker, own) = (runner.slot(segment, rank), self.slots.clone());
+        self.stop.clone().run_until_cancelled_owned(async move {
+            match (of_worker, own) {
+                (Some(slot), _) => slot.await,
+                (None, Some(slots)) => slots.acquire(rank).await,
+                (None, None) => Slot::default(),
+            }
+        })
     }
 
     /// Records that a run begins, or a try of a sequence. `repeated` is its first event, if that may have failed
     /// before, with whether it is known to have.
     fn begin_call(
         &mut self,
-        sequence: Option<&SequenceKey>,
+        key: Call,
         repeated: Option<(u64, Position, bool)>,
         host: &impl Host,
         admission: &Admission,
@@ -237,7 +298,7 @@ impl Handling {
         let avoided = repeated.map(|(hash, position, is_retry)| self.evidence.lock().avoided(hash, position, is_retry));
         let timing = Timing::avoiding(host.deadline(), avoided.unwrap_or_default());
         let call = Attempted { began: self.now, is_alone: admission.is_alone, ..Attempted::default() };
-        self.calls.insert(sequence.cloned(), (timing.clone(), call));
+        self.calls.insert(key, (timing.clone(), call));
         timing
     }
 

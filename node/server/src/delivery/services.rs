@@ -64,6 +64,8 @@ pub struct NodeServices {
     turns: Mutex<BTreeMap<ProcessorId, Arc<Turn>>>,
     /// Notified when this node may have come to other conclusions about failures.
     pub(crate) concluded: Arc<Notify>,
+    /// Notified when segments are placed by their load, so that the balancer plans again.
+    pub(crate) replan: Notify,
     pub(crate) notes: Arc<Notes>,
     /// Set once the log knows the notes of the previous process. No handler is called before.
     pub(crate) is_crash_known: watch::Sender<bool>,
@@ -98,6 +100,7 @@ impl NodeServices {
             evidence: Mutex::default(),
             turns: Mutex::default(),
             concluded: Arc::default(),
+            replan: Notify::new(),
             notes: Arc::default(),
             is_crash_known: watch::Sender::new(false),
             default_deadline: DEFAULT_DEADLINE,

@@ -13,11 +13,13 @@ use std::{
 };
 
 use evener_core::{
+    balance::Load,
     common::{LogIndex, Position, ProcessorId, SegmentId},
-    processor::dead_letter::truncate,
+    processor::{capacity::Capacity, dead_letter::truncate},
     state::State,
 };
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::api::Rates;
@@ -44,9 +46,22 @@ pub(crate) struct Tally {
     failed: AtomicU64,
     calls: AtomicU64,
     nanos: AtomicU64,
+    /// The events that wait in its segment worker, and those that are not read yet.
+    waiting: AtomicU64,
+    unread: AtomicU64,
+    capacity: Mutex<Capacity>,
     earlier: Mutex<VecDeque<(Instant, Counts)>>,
     failure: Mutex<Option<Failure>>,
 }
+
+/// Asks a node for the loads of its segments of these processors.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LoadQuestion {
+    pub loads_of: Vec<ProcessorId>,
+}
+
+/// The answer, by the numbers of the processors and of their segments.
+pub(crate) type NodeLoads = BTreeMap<u32, BTreeMap<u32, Load>>;
 
 /// The values of counters, or their growth.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,6 +102,12 @@ impl Activity {
         own.map(|((_, segment), tally)| (*segment, tally.clone())).collect()
     }
 
+    /// Returns the loads of the segments that this node has worked on.
+    pub(crate) fn loads(&self, question: &LoadQuestion) -> NodeLoads {
+        let of = |id| self.of(id).into_iter().filter_map(|(segment, tally)| Some((segment?.0, tally.load()))).collect();
+        question.loads_of.iter().map(|id| (id.0, of(*id))).collect()
+    }
+
     /// Returns the counts of each processor since this node has started.
     pub(crate) fn totals(&self) -> BTreeMap<ProcessorId, Counts> {
         let mut totals = BTreeMap::<_, Counts>::new();
@@ -124,6 +145,22 @@ impl Tally {
     pub(crate) fn observe(&self, took: Duration) {
         self.calls.fetch_add(1, Relaxed);
         self.nanos.fetch_add(u64::try_from(took.as_nanos()).unwrap_or_default(), Relaxed);
+    }
+
+    pub(crate) fn set_waiting(&self, events: usize, capacity: Capacity) {
+        self.waiting.store(events as u64, Relaxed);
+        *self.capacity.lock() = capacity;
+    }
+
+    pub(crate) fn set_unread(&self, events: u64) {
+        self.unread.store(events, Relaxed);
+    }
+
+    fn load(&self) -> Load {
+        // The unread events are noted only now and then, so they may be outdated once nothing waits.
+        let waiting = self.waiting.load(Relaxed);
+        let backlog = if waiting > 0 { waiting + self.unread.load(Relaxed) } else { 0 };
+        Load { backlog, done: self.handled.load(Relaxed), capacity: *self.capacity.lock() }
     }
 
     fn counts(&self) -> Counts {

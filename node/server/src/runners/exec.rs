@@ -57,7 +57,7 @@ use std::{
 };
 
 use evener_api::internal::stubs;
-use evener_core::common::SegmentId;
+use evener_core::{common::SegmentId, delivery::grouping::Grouping};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -307,18 +307,13 @@ impl Runner for ExecRunner {
         Box::pin(async move { shared.run(&[delivery]).await.swap_remove(0) })
     }
 
-    fn row_min(&self) -> usize {
-        self.0.settings.concurrency
-    }
-
-    fn row_max(&self) -> usize {
-        // A program that handles several at the same time never has more than it has asked for.
-        if self.row_min() > 1 { self.row_min() } else { ROW_MAX }
+    fn grouping(&self) -> Grouping {
+        Grouping::Piped(ROW_MAX)
     }
 
     fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
         let (begun, shared) = (Instant::now(), self.0.clone());
-        Box::pin(async move { Row { verdicts: shared.run(&deliveries).await, took: begun.elapsed() } })
+        Box::pin(async move { Row { verdicts: shared.run(&deliveries).await, took: begun.elapsed(), running: None } })
     }
 
     fn close(&self, segment: SegmentId) -> BoxFuture<'static, ()> {

@@ -1,8 +1,8 @@
 //! Handlers in workers, which connect to this node, in any language, over the `Work` stream of gRPC. A worker offers
 //! itself for a processor, gets events of the segments that this node owns, and answers each with a verdict.
 //!
-//! A worker has at most as many unanswered events as its credits, and one of each segment unless it offers to handle
-//! several at the same time, or to keep them in order. If it is disconnected, its unanswered events have failed, since
+//! A worker has at most as many unanswered calls as its credits, and one of each segment unless it offers to handle
+//! several at the same time. If it is disconnected, its unanswered events have failed, since
 //! one of them may be the cause, which [`evener_core::processor::blame`] finds; and so has an event whose deadline
 //! passes. Its handler may still run in both cases, so the attempt is abandoned, and the next one has a higher epoch.
 //! Segments go to the nodes that have workers: see `placement`.
@@ -29,11 +29,11 @@ use std::{
     time::Duration,
 };
 
-use evener_api::internal::{CREDITS_MAX, SequenceGuard, Tables, Timing, missed};
+use evener_api::internal::{CREDITS_MAX, SequenceGuard, Slot, Tables, Timing, missed};
 use evener_core::{
     common::SegmentId,
-    delivery::responsiveness::WorkerStatus,
-    processor::{CONCURRENCY_MAX, replay::ReplayPhase},
+    delivery::{grouping::Grouping, responsiveness::WorkerStatus, slots::Rank},
+    processor::{CONCURRENCY_MAX, capacity::Capacity, replay::ReplayPhase},
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -59,7 +59,7 @@ use crate::{
     handler::{Delivery, Reset, Result as Handled, Row, Runner, SequenceNames, Verdict},
 };
 
-/// The permits for the events of a segment. An event takes an equal part of them: all, if its worker handles one at a
+/// The permits for the calls of a segment. A call takes an equal part of them: all, if its worker handles one at a
 /// time. So workers that differ in that number can replace each other.
 const SEGMENT_PERMITS: u32 = CONCURRENCY_MAX;
 /// Workers of one processor that may be connected to one node.
@@ -83,7 +83,8 @@ impl fmt::Debug for RemoteWorkers {
 /// Held while an event of a segment is unanswered, or a hook, even after its delivery was cancelled, until its
 /// deadline. There is none if the sequence is set aside: its events are tried independently of their segment.
 struct Guard {
-    permits: OwnedSemaphorePermit,
+    /// The events of a row share them.
+    permits: Arc<OwnedSemaphorePermit>,
     _sequence: SequenceGuard,
     /// The other sequences of a batch.
     _others: Vec<SequenceGuard>,
@@ -161,32 +162,40 @@ impl Remote {
             let guard = self.guards(&[&delivery], &worker).await.pop().flatten();
             return self.run_with_checkpoint(vec![delivery], component, guard).await;
         }
-        verdict(self.ask(Task::Handle(delivery, component, None, 0), None).await)
+        verdict(self.ask(Task::Handle(delivery, component, None), None).await)
     }
 
     /// Gives a worker events of one segment, and returns its verdicts on the first ones.
     async fn run_row(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Row {
         let (timing, segment) = (deliveries[0].timing.clone(), deliveries[0].segment);
-        let handle = |delivery| Task::Handle(delivery, component.clone(), None, 0);
-        let waiting = match self.give(deliveries.into_iter().map(handle).collect(), Vec::new(), Some(&timing)).await {
+        let tasks = deliveries.into_iter().map(|delivery| Task::Handle(delivery, component.clone(), None)).collect();
+        let waiting = match self.give((tasks, true), Vec::new(), Some(&timing)).await {
             Ok(waiting) => waiting,
             Err(no_answer) => {
-                return Row { verdicts: vec![self.before_move(verdict(Err(no_answer)))], took: Duration::ZERO };
+                return Row { verdicts: vec![self.before_move(verdict(Err(no_answer)))], ..Row::default() };
             }
         };
-        waiting.answers.complete().await;
-        let (took, replies) = (waiting.answers.took(), waiting.answers.take());
-        let given = replies.len();
-        let mut verdicts: Vec<_> = replies.into_iter().map_while(|reply| Some(verdict(Ok(reply?)))).collect();
+        let is_running = waiting.answers.run_ended().await;
+        let (took, replies) = (waiting.answers.took(), waiting.answers.take(0));
+        let mut verdicts: Vec<_> = replies.into_iter().map(|reply| verdict(Ok(reply))).collect();
         self.pool.aftermath.count(segment, &verdicts);
-        if verdicts.len() < given {
-            let no_answer = abandon(&waiting, Some(&timing));
-            // The answers to earlier events may be lost with a worker, so only the first can be what ended it.
-            if verdicts.is_empty() || !matches!(no_answer, NoAnswer::Lost(_)) {
-                verdicts.push(verdict(Err(no_answer)));
-            }
+        let next = verdicts.len();
+        if !waiting.answers.lacks(next) {
+            return Row { verdicts, took, running: None };
         }
-        Row { verdicts, took }
+        if is_running {
+            let running = async move {
+                waiting.answers.complete().await;
+                verdict(waiting.answers.take(next).pop().ok_or_else(|| abandon(&waiting, Some(&timing))))
+            };
+            return Row { verdicts, took, running: Some(Box::pin(running)) };
+        }
+        let no_answer = abandon(&waiting, Some(&timing));
+        // The answers to earlier events may be lost with a worker, so only the first can be what ended it.
+        if verdicts.is_empty() || !matches!(no_answer, NoAnswer::Lost(_)) {
+            verdicts.push(verdict(Err(no_answer)));
+        }
+        Row { verdicts, took, running: None }
     }
 
     /// Waits until this worker can take these events of a segment, beside those that are unanswered.
@@ -194,9 +203,8 @@ impl Remote {
         let Some(first) = deliveries.first().filter(|delivery| !delivery.is_set_aside) else {
             return deliveries.iter().map(|_| None).collect();
         };
-        let each = worker.permits();
-        let mut permits =
-            self.pool.permits_of(first.segment).acquire_many_owned(each * deliveries.len() as u32).await.ok();
+        let permits = self.pool.permits_of(first.segment).acquire_many_owned(worker.permits(self.pool.is_automatic()));
+        let permits = permits.await.ok().map(Arc::new);
         let (mut sequences, mut guards) = (BTreeMap::new(), Vec::with_capacity(deliveries.len()));
         for delivery in deliveries {
             let sequence = match sequences.entry(delivery.guard.sequence()) {
@@ -206,8 +214,11 @@ impl Remote {
                     place.insert(self.pool.sequences.lock(0, sequence).await)
                 }
             };
-            let permits = permits.as_mut().and_then(|permits| permits.split(each as usize));
-            guards.push(permits.map(|permits| Guard { permits, _sequence: sequence.clone(), _others: Vec::new() }));
+            guards.push(permits.clone().map(|permits| Guard {
+                permits,
+                _sequence: sequence.clone(),
+                _others: Vec::new(),
+            }));
         }
         guards
     }
@@ -221,9 +232,9 @@ impl Remote {
     /// Does the same for the attempt that has this timing, if the task is part of one.
     async fn ask_for(&self, timing: Option<&Timing>, task: Task, guard: Option<Guard>) -> Result<Reply, NoAnswer> {
         let of_handler = timing.filter(|_| task.delivery().is_some());
-        let waiting = self.give(vec![task], vec![guard], timing).await?;
+        let waiting = self.give((vec![task], false), vec![guard], timing).await?;
         waiting.answers.complete().await;
-        waiting.answers.take().pop().flatten().ok_or_else(|| abandon(&waiting, of_handler))
+        waiting.answers.take(0).pop().ok_or_else(|| abandon(&waiting, of_handler))
     }
 
     /// Waits until a worker can take these tasks, and notes it as the place of their attempt.
@@ -246,7 +257,7 @@ impl Remote {
     /// of events that have none yet.
     async fn give(
         &self,
-        mut tasks: Vec<Task>,
+        (mut tasks, is_row): (Vec<Task>, bool),
         mut guards: Vec<Option<Guard>>,
         timing: Option<&Timing>,
     ) -> Result<Waiting, NoAnswer> {
@@ -267,8 +278,10 @@ impl Remote {
             if tasks[0].delivery().is_some() {
                 // Another worker may take fewer than the one that was connected before.
                 let is_suspect = tasks[0].waiting_segment().is_some_and(|it| self.pool.aftermath.has_suspects(it));
-                tasks.truncate(if is_suspect && worker.answers_ahead() { 1 } else { worker.takes(&tasks) });
-                let permits = worker.permits() as usize;
+                if !(worker.abilities.hides_failures || (worker.answers_ahead() && !is_suspect)) {
+                    tasks.truncate(1);
+                }
+                let permits = worker.permits(self.pool.is_automatic()) as usize;
                 let is_enough =
                     |guard: &Option<Guard>| guard.as_ref().is_some_and(|guard| guard.permits.num_permits() >= permits);
                 if guards.len() != tasks.len() || !guards.iter().all(is_enough) {
@@ -276,7 +289,7 @@ impl Remote {
                     let deliveries: Vec<_> = tasks.iter().filter_map(Task::delivery).collect();
                     guards = self.guards(&deliveries, &worker).await;
                 }
-                credits = self.credits(&worker, tasks.len() as u32).await?;
+                credits = self.credit(&worker).await?;
                 // The guards may have been those of a task at which it is stuck now.
                 if credits.is_none() || worker.is_stuck_at(&tasks) {
                     continue;
@@ -285,17 +298,16 @@ impl Remote {
             if tasks.iter().filter_map(Task::delivery).any(evener_api::internal::stubs::is_outdated) {
                 return Err(NoAnswer::Unable("an event was erased while it waited for a worker".into()));
             }
-            match worker.give(tasks, credits, std::mem::take(&mut guards), allowed) {
+            match worker.give(tasks, (credits, is_row), std::mem::take(&mut guards), allowed) {
                 Ok(waiting) => return Ok(waiting),
                 Err(unused) => (tasks, guards) = unused,
             }
         }
     }
 
-    /// Waits until a worker can take so many more events. Returns `None` if it gets no events any more.
-    async fn credits(&self, worker: &Arc<RemoteWorker>, count: u32) -> Result<Option<OwnedSemaphorePermit>, NoAnswer> {
-        let (mut credits, mut workers) =
-            (pin!(worker.credits.clone().acquire_many_owned(count)), self.pool.workers.subscribe());
+    /// Waits until a worker can take another call. Returns `None` if it gets no events any more.
+    async fn credit(&self, worker: &Arc<RemoteWorker>) -> Result<Option<OwnedSemaphorePermit>, NoAnswer> {
+        let (mut credits, mut workers) = (pin!(worker.credits.clone().acquire_owned()), self.pool.workers.subscribe());
         loop {
             tokio::select! {
                 biased;
@@ -358,25 +370,32 @@ impl Runner for RemoteRunner {
         Box::pin(async move { remote.before_move(remote.run(delivery, component).await) })
     }
 
-    /// While workers that differ in this number replace each other, the lowest counts.
-    fn concurrency(&self) -> usize {
-        let workers = self.remote.pool.workers.borrow();
-        workers.iter().map(|worker| worker.concurrency()).min().unwrap_or(1) as usize
+    /// While workers that differ in this replace each other, the one with the fewest calls for a segment counts.
+    fn capacity(&self) -> Capacity {
+        let (workers, is_automatic) = (self.remote.pool.workers.borrow(), self.remote.pool.is_automatic());
+        let all = workers.iter().map(|worker| worker.abilities.capacity(&self.component));
+        all.min_by_key(|capacity| capacity.overlap(is_automatic)).unwrap_or(Capacity::SERIAL)
     }
 
-    fn batch_events_max(&self) -> usize {
+    fn slot(&self, segment: SegmentId, rank: Rank) -> Option<BoxFuture<'static, Slot>> {
+        let pool = self.remote.pool.clone();
+        Some(Box::pin(async move { pool.slot(segment, rank).await }))
+    }
+
+    /// Workers that differ in this get single events, or the smallest of their batches.
+    fn grouping(&self) -> Grouping {
         let workers = self.remote.pool.workers.borrow();
-        workers.iter().map(|worker| worker.abilities.batch_events_max(&self.component)).min().unwrap_or(1)
+        let common = |a, b| match (a, b) {
+            (Grouping::Batch(a), Grouping::Batch(b)) => Grouping::Batch(a.min(b)),
+            _ if a == b => a,
+            _ => Grouping::Single,
+        };
+        workers.iter().map(|it| it.abilities.grouping(&self.component)).reduce(common).unwrap_or(Grouping::Single)
     }
 
     fn run_batch(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
         let Self { remote, component } = self.clone();
         Box::pin(async move { remote.before_move(remote.run_batch(deliveries, component).await) })
-    }
-
-    fn row_max(&self) -> usize {
-        let workers = self.remote.pool.workers.borrow();
-        workers.iter().map(|worker| worker.row_max()).min().unwrap_or(1) as usize
     }
 
     /// The worker that a run waits for may have a process manager.
@@ -386,18 +405,6 @@ impl Runner for RemoteRunner {
 
     fn has_manager(&self) -> Option<bool> {
         self.remote.pool.workers.borrow().iter().map(|it| it.abilities.has_own_streams(&self.component)).max()
-    }
-
-    fn shares_transactions(&self) -> bool {
-        self.remote.pool.workers.borrow().iter().map(|it| it.abilities.shares(&self.component)).min() == Some(true)
-    }
-
-    fn row_fails_whole(&self) -> bool {
-        self.remote.pool.workers.borrow().iter().map(|it| it.abilities.hides_failures).min() == Some(true)
-    }
-
-    fn row_repeats(&self) -> bool {
-        self.remote.pool.workers.borrow().iter().all(|worker| worker.abilities.checks_after)
     }
 
     fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {

@@ -46,7 +46,8 @@ use axum::{body::Bytes, http::Request};
 use evener_api::internal::Timing;
 use evener_core::{
     common::{ClusterId, Position, ProcessorId, SegmentId},
-    processor::{CONCURRENCY_MAX, blame::Refusal},
+    delivery::grouping::Grouping,
+    processor::{CONCURRENCY_MAX, blame::Refusal, capacity::Capacity},
 };
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
@@ -107,8 +108,8 @@ struct Shared {
     target: Result<Target, String>,
     /// The most events of a request, if the receiver takes batches.
     batch: Option<usize>,
-    /// How many events of a segment are posted at the same time.
-    concurrency: usize,
+    /// How many events of a segment are posted at the same time; 1 unless the processor states more.
+    concurrency: u32,
     client: Client<Connector, Full<Bytes>>,
     settings: Arc<Settings>,
     free: Semaphore,
@@ -131,7 +132,7 @@ impl WebhookRunner {
         let target = Target::new(url, &settings.hosts, |variable| std::env::var(variable).ok());
         let client = client(CONNECT_WAIT.min(settings.answer_wait / 2));
         let batch = (events_max > 1).then_some(events_max as usize);
-        let (concurrency, free) = (concurrency as usize, Semaphore::new(REQUESTS_MAX));
+        let free = Semaphore::new(REQUESTS_MAX);
         let held = Mutex::default();
         Self(Arc::new(Shared { origin, target, batch, concurrency, client, settings, free, original, held }))
     }
@@ -208,12 +209,13 @@ impl Runner for WebhookRunner {
         Box::pin(async move { shared.run(&[delivery]).await })
     }
 
-    fn concurrency(&self) -> usize {
-        self.0.concurrency
+    fn capacity(&self) -> Capacity {
+        let capacity = Capacity { concurrency: Some(self.0.concurrency).filter(|it| *it > 1), ..Capacity::default() };
+        if self.0.batch.is_some() { capacity.serial() } else { capacity }
     }
 
-    fn batch_events_max(&self) -> usize {
-        self.0.batch.unwrap_or(1)
+    fn grouping(&self) -> Grouping {
+        self.0.batch.map_or(Grouping::Single, Grouping::Batch)
     }
 
     fn run_batch(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {

@@ -56,7 +56,7 @@ use evener_core::{
     common::{FeatureLevel, NodeId, ProcessorId, SessionId},
     erasure::{self, StorageChange, Target},
     events::{Event, append::Append, timer::Effect},
-    processor::{Handler, Sequencing},
+    processor::{Handler, Sequencing, scale::Scale},
 };
 
 use super::{
@@ -202,6 +202,7 @@ const fn version_of_workers(change: &WorkerChange) -> u16 {
         Receipts(..) | Repair(..) | Declare(..) | HandleAdded(_) => 13,
         EmitTo { .. } => 14,
         AnnounceInstances(..) | Trouble(..) | Crash(..) => 15,
+        WorkerChange::Automatic { .. } | WorkerChange::Reshape(..) => 16,
     }
 }
 
@@ -225,6 +226,7 @@ fn version_of_change(change: &Change) -> u16 {
             5
         }
         Change::Edit(_, edit) if matches!(edit.handler, Some(Handler::WebhookBatch(..))) => 5,
+        Change::Scale(_, Some(Scale::AUTOMATIC)) => 16,
         Change::Scale(..) | Change::MergeContexts(..) => 5,
         Change::Create(definition) if matches!(definition.handler, Handler::Remote) => 4,
         Change::Create(definition) if matches!(definition.sequencing, Sequencing::FirstOf(_)) => 4,

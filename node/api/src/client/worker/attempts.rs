@@ -9,6 +9,7 @@ use std::{
 use futures::channel::mpsc;
 use tokio::time::timeout;
 
+use super::run::Unsent;
 use crate::{
     handler::{CREDITS_MAX, Deadline, Delivery, SequenceGuard, SequenceLocks, Verdict},
     wire::protobuf::generated::evener::{Extend, WorkRequest, work_request::Request},
@@ -34,7 +35,8 @@ impl Attempts {
         Self { received: VecDeque::new(), requests: Arc::new(requests) }
     }
 
-    pub(super) fn add(&mut self, number: u64) -> Attempt {
+    /// Adds a delivery or a hook, with the run that it is part of.
+    pub(super) fn add(&mut self, number: u64, run: Option<Unsent>) -> Attempt {
         while self.received.pop_front_if(|(_, deadline)| deadline.has_ended()).is_some() {}
         if self.received.len() >= KEPT_MAX {
             self.received.retain(|(_, deadline)| !deadline.has_ended());
@@ -42,6 +44,10 @@ impl Attempts {
         let (shared, mut own) = (self.requests.clone(), None);
         let deadline = Deadline::new(move |time| {
             let extend = Extend { delivery: number, deadline_ms: u32::try_from(time.as_millis()).unwrap_or(u32::MAX) };
+            // The answer to an earlier delivery would set the deadline anew.
+            if let Some(answers) = run.as_ref().and_then(|run| run.end(Duration::ZERO)) {
+                let _ = mpsc::Sender::clone(&shared).try_send(answers);
+            }
             // Each sender has a place for one request, so only a second one is dropped if the connection takes nothing.
             let own = own.get_or_insert_with(|| mpsc::Sender::clone(&shared));
             let _ = own.try_send(WorkRequest { request: Some(Request::Extend(extend)) });
@@ -119,9 +125,9 @@ mod tests {
     #[test]
     fn ended_attempts_are_forgotten_behind_one_that_hangs() {
         let mut attempts = Attempts::new(mpsc::channel(1).0);
-        let hung = attempts.add(0);
+        let hung = attempts.add(0, None);
         for number in 1..3 * KEPT_MAX as u64 {
-            drop(attempts.add(number));
+            drop(attempts.add(number, None));
             assert!(attempts.received.len() <= KEPT_MAX);
         }
         assert!(attempts.cancel(0) && hung.0.is_cancelled());
@@ -131,7 +137,7 @@ mod tests {
     fn only_an_unanswered_attempt_is_extended_or_cancelled() {
         let (requests, mut sent) = mpsc::channel(8);
         let mut attempts = Attempts::new(requests);
-        let (running, answered) = (attempts.add(1), attempts.add(2));
+        let (running, answered) = (attempts.add(1, None), attempts.add(2, None));
         let kept = answered.0.clone();
         drop(answered);
         for deadline in [&kept, &running.0] {

@@ -5,7 +5,11 @@ use std::{mem::take, sync::Arc};
 use evener_core::{
     command::DEADLINES,
     events::{Criteria, Criterion},
-    processor::{OnError, Sequencing, component},
+    processor::{
+        OnError, Sequencing,
+        capacity::{Capacity, SLOTS_MAX},
+        component,
+    },
 };
 
 use super::{Options, Processor};
@@ -64,19 +68,21 @@ impl Processor {
         let request = start.create(definition).map_err(|error| Incomplete::Start(name, error.message))?;
         let Options { promotes: promote, emits_in_replay, stubs, deadline, .. } = self.options;
         let shares = components.iter().chain([&self]).filter_map(|part| part.options.shares_transactions).min();
-        let (decide, concurrency) = (self.options.decide.clone(), self.concurrency);
+        let Options { has_segments, concurrency, slots, .. } = self.options;
+        let concurrency = concurrency.map(|it| u32::try_from(it).unwrap_or(u32::MAX)).or(has_segments.then_some(1));
+        let (decide, capacity) = (self.options.decide.clone(), Capacity { slots, concurrency, is_exact: false });
         let (emit_to, wrappers) = (self.options.emit_to.take(), take(&mut self.options.wrappers));
         let runner = |part: Self| {
             let mut runner = part.runner(store.clone(), emits_in_replay).deciding(decide.clone());
             runner.criteria = criteria.clone();
-            (runner.concurrency, runner.deadline, runner.shares) = (concurrency, deadline, shares);
+            (runner.capacity, runner.deadline, runner.shares) = (capacity, deadline, shares);
             wrappers.iter().rev().fold(runner, FunctionRunner::wrapped)
         };
         let runner_of = |part: Self| (part.definition.name.clone(), Arc::new(runner(part)));
         let runners = components.into_iter().map(runner_of).collect();
         let mut runner = runner(self);
         (runner.components, runner.emit_to) = (runners, emit_to);
-        Ok((CreateRequest { promote, stubs, ..request }, Arc::new(runner)))
+        Ok((CreateRequest { promote, stubs, is_automatic: !has_segments, ..request }, Arc::new(runner)))
     }
 
     /// Warns if it is restricted to a tag that none of these types declares.
@@ -113,7 +119,11 @@ impl Processor {
 
     /// Checks that events of a segment can be handled at the same time, if they are to be.
     fn check_concurrency(&self, has_store: bool, has_batches: bool) -> Result<(), Incomplete> {
-        let why = match self.concurrency {
+        if let Some(slots) = self.options.slots.filter(|slots| !(1..=SLOTS_MAX).contains(slots)) {
+            return Err(Incomplete::Slots(self.definition.name.clone(), slots));
+        }
+        let concurrency = self.options.concurrency.unwrap_or(1);
+        let why = match concurrency {
             0 => "at least one event is handled at a time",
             1 => return Ok(()),
             _ if has_store => "a `Checkpoint` records the progress of a segment in order",
@@ -123,7 +133,7 @@ impl Processor {
             }
             _ => return Ok(()),
         };
-        Err(Incomplete::Concurrency(self.definition.name.clone(), self.concurrency, why))
+        Err(Incomplete::Concurrency(self.definition.name.clone(), concurrency, why))
     }
 
     /// Returns the event types of each of its handlers.

@@ -41,7 +41,6 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
             definition: self.definition,
             options: self.options,
             hooks,
-            concurrency: self.concurrency,
             components: self.components.into_iter().map(|component| component.with_state(state.clone())).collect(),
         }
     }

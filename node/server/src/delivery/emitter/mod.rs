@@ -29,7 +29,6 @@ use evener_store::events::{
     ReadError,
     history::{HistorySearch, SHORT_CHECK_PROBES_MAX},
 };
-use parking_lot::Mutex;
 
 pub(crate) use self::causes::shown_id;
 pub(crate) use self::redelivery::sift;
@@ -67,8 +66,6 @@ pub(crate) struct HandlingNode {
     pub round: evener_core::common::LogIndex,
     /// The session in which the events were assigned to this node.
     pub session: Option<SessionId>,
-    /// Collects the events that fail in a run, which the segment worker's status may quote.
-    pub failed: Option<Arc<Mutex<Vec<LogEvent>>>>,
     pub timers: TimerSink,
     pub own_streams: Option<Arc<OwnStreams>>,
     /// The event whose emissions the log must have before a handler is called.
@@ -95,11 +92,7 @@ impl Host for HandlingNode {
         }
         let verdict = self.emit(event, replaying, verdict, emitted);
         self.count(event, &verdict);
-        let fault = fault_of(verdict, self.random())?;
-        if let Some(failed) = self.failed.as_ref().filter(|_| !event.is_erased()) {
-            failed.lock().push(event.clone());
-        }
-        Some(fault)
+        fault_of(verdict, self.random())
     }
 
     fn wants_stubs(&self) -> bool {

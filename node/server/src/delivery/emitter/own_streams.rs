@@ -8,7 +8,7 @@ use evener_core::{
     delivery::unstored,
     effects::process,
     processor::{Sequencing, version::split},
-    segment_worker::{Input, Work},
+    segment_worker::{Input, Ran, Work},
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -33,12 +33,12 @@ impl HandlingNode {
     }
 
     /// Shortens a run so that each event finds the state of its sequence in the log. Returns the function that must get
-    /// its result before the next run begins.
+    /// its results before the next run begins.
     pub(crate) fn order_run(
         &mut self,
         (segment, epoch): (SegmentId, Epoch),
         works: &mut Vec<Work<Arc<LogEvent>>>,
-    ) -> Option<impl FnOnce(&Input<Arc<LogEvent>>) + Send + use<>> {
+    ) -> Option<impl Fn(&Input<Arc<LogEvent>>) + Send + Sync + use<>> {
         self.own_streams.as_ref()?;
         let (services, processor) = (self.services.clone(), self.processor_id);
         let (count, awaited) = services.look(|state, _| services.unstored.lock().run(state, processor, works));
@@ -46,11 +46,11 @@ impl HandlingNode {
         self.awaited = awaited;
         let sequences: Vec<_> = works.iter().map(|work| (work.position, work.hash)).collect();
         Some(move |ran: &Input<Arc<LogEvent>>| {
-            let Input::Ran { emitted, .. } = ran.result() else { return };
+            let Input::Ran(Ran { emitted, .. }) = ran.result() else { return };
             let claim = (services.me(), segment, epoch);
             let has_emitted = |position| emitted.iter().any(|(cause, _)| *cause == position);
             services.look(|state, _| {
-                for (position, sequence) in sequences.into_iter().filter(|(position, _)| has_emitted(*position)) {
+                for (position, sequence) in sequences.iter().copied().filter(|(position, _)| has_emitted(*position)) {
                     services.unstored.lock().add(state, sequence, unstored::Cause { processor, claim, position });
                 }
             });

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use evener_core::common::SegmentId;
 use parking_lot::Mutex;
 
-use super::worker::ROW_MAX;
+use super::task::ROW_MAX;
 use crate::handler::Verdict;
 
 /// See the [module](self).
@@ -27,12 +27,12 @@ struct Counts {
 impl Aftermath {
     /// Records that a worker was lost.
     pub(super) fn begin(&self) {
-        *self.0.lock() = Counts { left: BTreeMap::new(), default: ROW_MAX as usize };
+        *self.0.lock() = Counts { left: BTreeMap::new(), default: ROW_MAX };
     }
 
     /// Records that a segment may have come from another node.
     pub(super) fn arrive(&self, segment: SegmentId) {
-        self.0.lock().left.insert(segment, ROW_MAX as usize);
+        self.0.lock().left.insert(segment, ROW_MAX);
     }
 
     /// Counts the events of a segment whose handlers have run.

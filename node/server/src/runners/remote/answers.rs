@@ -15,8 +15,8 @@ pub(super) struct Answers {
     /// The time for each answer, from the previous one on; `None` if it may take any time.
     allowed: Option<Duration>,
     state: Mutex<State>,
-    /// Notified once, when no answer can follow any more.
-    complete: Notify,
+    /// Notified when no answer can follow any more, and when the worker ends their run.
+    changed: Notify,
 }
 
 struct State {
@@ -32,6 +32,9 @@ struct State {
     /// The deadline of the next answer.
     until: Option<Instant>,
     late: Option<Late>,
+    /// The time that the worker has stated for their run.
+    took: Option<Duration>,
+    has_run_ended: bool,
 }
 
 /// A missed deadline.
@@ -55,15 +58,48 @@ impl Answers {
         let replies = std::iter::repeat_with(|| None).take(count).collect();
         let given = Instant::now();
         let until = allowed.map(|allowed| given + allowed);
-        let state = State { replies, slots: count, given, first: None, answered: given, until, late: None };
-        let answers = Arc::new(Self { allowed, state: Mutex::new(state), complete: Notify::new() });
+        let state = State {
+            replies,
+            slots: count,
+            given,
+            first: None,
+            answered: given,
+            until,
+            late: None,
+            took: None,
+            has_run_ended: false,
+        };
+        let answers = Arc::new(Self { allowed, state: Mutex::new(state), changed: Notify::new() });
         let shared = answers.clone();
         (answers, (0..count).map(move |nth| AnswerSlot { answers: shared.clone(), nth }))
     }
 
     /// Waits until no answer can follow any more.
     pub(super) async fn complete(&self) {
-        self.complete.notified().await;
+        self.wait(|state| state.slots == 0).await;
+    }
+
+    /// Waits until at most the answer to one slow call can follow. Returns whether it can.
+    pub(super) async fn run_ended(&self) -> bool {
+        self.wait(|state| state.slots <= usize::from(state.has_run_ended)).await;
+        self.state.lock().slots > 0
+    }
+
+    async fn wait(&self, is_over: impl Fn(&State) -> bool) {
+        while !is_over(&self.state.lock()) {
+            self.changed.notified().await;
+        }
+    }
+
+    /// Records the time that the worker has stated.
+    pub(super) fn set_took(&self, took: Duration) {
+        self.state.lock().took = Some(took);
+    }
+
+    /// Records that the worker begins no further task.
+    pub(super) fn end_run(&self) {
+        self.state.lock().has_run_ended = true;
+        self.changed.notify_one();
     }
 
     /// Returns the deadline of the next answer.
@@ -76,19 +112,26 @@ impl Answers {
         self.state.lock().late
     }
 
-    /// Returns how long the worker took for the tasks that it did one after the other. The times between its answers
-    /// tell that. One answer alone tells it only if the task took much longer than its way.
+    /// Returns how long the worker took for the tasks that it did one after the other. Unless it has stated that, the
+    /// times between its answers tell. One answer alone tells only if the task took much longer than its way.
     pub(super) fn took(&self) -> Duration {
-        let State { given, first, answered, replies, .. } = &*self.state.lock();
+        let State { given, first, answered, replies, took, .. } = &*self.state.lock();
         match (first, replies.len()) {
+            _ if let Some(took) = took => *took,
             (Some(first), count @ 2..) => answered.duration_since(*first).mul_f64(count as f64 / (count - 1) as f64),
             _ => Some(answered.duration_since(*given)).filter(|took| *took > WAY_MAX).unwrap_or_default(),
         }
     }
 
-    /// Returns the answers, in the order of the tasks.
-    pub(super) fn take(&self) -> Vec<Option<Reply>> {
-        std::mem::take(&mut self.state.lock().replies)
+    /// Takes the answers from this one on, as far as none is missing or returned.
+    pub(super) fn take(&self, from: usize) -> Vec<Reply> {
+        let is_answer = |reply: &mut Reply| !matches!(reply, Reply::Returned);
+        self.state.lock().replies[from..].iter_mut().map_while(|reply| reply.take_if(is_answer)).collect()
+    }
+
+    /// Returns whether a task has neither an answer nor was returned. Its answer must not have been taken.
+    pub(super) fn lacks(&self, nth: usize) -> bool {
+        self.state.lock().replies.get(nth).is_some_and(Option::is_none)
     }
 }
 
@@ -96,12 +139,18 @@ impl AnswerSlot {
     /// Records the answer, and returns the deadline of the next one.
     pub(super) fn answer(self, reply: Reply) -> Option<Instant> {
         let (mut state, now) = (self.answers.state.lock(), Instant::now());
-        (state.answered, state.until) = (now, self.answers.allowed.map(|allowed| now + allowed));
-        state.first.get_or_insert(now);
+        if !matches!(reply, Reply::Returned) {
+            (state.answered, state.until) = (now, self.answers.allowed.map(|allowed| now + allowed));
+            state.first.get_or_insert(now);
+        }
         if let Some(slot) = state.replies.get_mut(self.nth) {
             *slot = Some(reply);
         }
         state.until.filter(|_| state.slots > 1)
+    }
+
+    pub(super) fn answers(&self) -> Arc<Answers> {
+        self.answers.clone()
     }
 
     /// Returns the deadline of this answer.
@@ -129,7 +178,7 @@ impl Drop for AnswerSlot {
         let mut state = self.answers.state.lock();
         state.slots -= 1;
         if state.slots == 0 {
-            self.answers.complete.notify_one();
+            self.answers.changed.notify_one();
         }
     }
 }

@@ -38,6 +38,6 @@ impl Remote {
         for sequence in sequences {
             locked.push(self.pool.sequences.lock(0, sequence).await);
         }
-        Guard { permits, _sequence: locked.pop().expect("a batch is never empty"), _others: locked }
+        Guard { permits: permits.into(), _sequence: locked.pop().expect("a batch is never empty"), _others: locked }
     }
 }

@@ -101,9 +101,9 @@ impl Tables for WorkerTables {
     fn claim<'a>(&'a self, _: &'a str, segment: Segment, rule: ClaimRule<'a>) -> BoxFuture<'a, Result<(), Cause>> {
         let ask = move |task| async move {
             let gone = || NoAnswer::Lost(format!("worker {} was disconnected", self.0.name));
-            let waiting = self.0.clone().give(vec![task], None, Vec::new(), None).map_err(|_| gone())?;
+            let waiting = self.0.clone().give(vec![task], (None, false), Vec::new(), None).map_err(|_| gone())?;
             waiting.answers.complete().await;
-            waiting.answers.take().pop().flatten().ok_or_else(gone)
+            waiting.answers.take(0).pop().ok_or_else(gone)
         };
         Box::pin(claim(ask, segment, rule))
     }

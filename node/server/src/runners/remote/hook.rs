@@ -22,7 +22,11 @@ impl Remote {
         }
         // One whose node has lost the segment meanwhile may still run.
         let permits = self.pool.hook.clone().acquire_owned().await.ok();
-        let guard = permits.map(|permits| Guard { permits, _sequence: SequenceGuard::default(), _others: Vec::new() });
+        let guard = permits.map(|permits| Guard {
+            permits: permits.into(),
+            _sequence: SequenceGuard::default(),
+            _others: Vec::new(),
+        });
         let from = hook.from;
         let transact = |save: Option<Save>| -> BoxFuture<'_, Result<(), Failure>> {
             Box::pin(futures::TryFutureExt::map_ok(self.transact(Task::Hook(hook, save), guard), drop))

@@ -6,16 +6,20 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
-use evener_api::internal::SequenceLocks;
+use evener_api::internal::{SequenceLocks, Slot};
 use evener_core::{
-    balance::{Quotas, deal},
+    balance::{Placed, Quotas, deal},
     command::Announcement,
     common::SegmentId,
-    delivery::responsiveness::WorkerStatus,
+    delivery::{responsiveness::WorkerStatus, slots::Rank},
+    processor::{blame::PlaceId, capacity::SlotShare},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -39,6 +43,10 @@ pub(crate) struct Placement {
     pub owned: Vec<SegmentId>,
     /// How many of them each announced worker gets; `None` if they are dealt out in turn.
     pub quotas: Option<Quotas>,
+    /// This node's part of the slots of each worker, by its instance number.
+    pub slot_shares: BTreeMap<u32, SlotShare>,
+    /// Whether the processor is [automatic](evener_core::processor::Processor::is_automatic).
+    pub is_automatic: bool,
     /// Whether the cluster has other members.
     pub has_peers: bool,
     /// Whether other nodes have workers and take these segments.
@@ -48,6 +56,8 @@ pub(crate) struct Placement {
     /// The instances that are hung on other nodes.
     pub hung_elsewhere: BTreeSet<u32>,
 }
+
+type Holders = BTreeMap<SegmentId, Arc<RemoteWorker>>;
 
 /// The workers of one processor.
 pub(super) struct Pool {
@@ -72,8 +82,14 @@ pub(super) struct Pool {
     pub hook: Arc<Semaphore>,
     pub aftermath: Aftermath,
     placement: Mutex<Placement>,
-    /// The worker of each segment that this node owns, if it has any that get tasks.
-    holders: Mutex<BTreeMap<SegmentId, Arc<RemoteWorker>>>,
+    /// That of the placement, which is locked while the workers change.
+    is_automatic: AtomicBool,
+    /// The worker to which each segment of this node is dealt, if it has any that get tasks.
+    dealt_to: Mutex<Holders>,
+    /// The segments that are placed by their load.
+    pub placed: Mutex<Placed<PlaceId>>,
+    /// The worker that has each segment, by its load or else as it is dealt.
+    pub holders: Mutex<Holders>,
 }
 
 impl RemoteWorkers {
@@ -114,7 +130,8 @@ impl RemoteWorkers {
     /// Returns the workers of a processor that get events, as they are announced, each with its number of segments.
     pub(crate) fn shares(&self, processor: &str) -> Quotas {
         let Some(pool) = self.pools.lock().get(processor).cloned() else { return Quotas::new() };
-        let mut shares: Quotas = pool.usable().iter().map(|it| (it.abilities.instance, pool.count_of(it))).collect();
+        let mut shares: Quotas =
+            pool.usable().iter().map(|it| (it.abilities.instance, count_of(&pool.dealt_to, it))).collect();
         shares.sort_by_key(|(instance, _)| *instance);
         shares.dedup_by(|(instance, more), (first, count)| {
             let is_same = *instance != 0 && instance == first;
@@ -158,7 +175,7 @@ impl RemoteWorkers {
                 name: worker.name.clone(),
                 instance: worker.abilities.instance,
                 node: node.into(),
-                segments: pool.count_of(worker),
+                segments: count_of(&pool.holders, worker),
                 hung: *status != WorkerStatus::Responsive,
                 ejected: pool.ejected.lock().places.contains(&worker.place),
             }));
@@ -180,7 +197,13 @@ impl RemoteWorkers {
     #[cfg(feature = "testing")]
     pub async fn work_async<F: Future>(&self, processor: &str, mut handle: impl FnMut(crate::handler::Delivery) -> F) {
         use futures::{FutureExt, StreamExt, future::OptionFuture, stream::FuturesUnordered};
-        let Some(mut connection) = self.connect(processor, 16, Abilities::default()) else { return };
+        let Some(mut connection) = self.connect(
+            processor,
+            16,
+            Abilities { capacity: evener_core::processor::capacity::Capacity::SERIAL, ..Abilities::default() },
+        ) else {
+            return;
+        };
         let mut running = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -215,6 +238,9 @@ impl Pool {
             hook,
             aftermath: Aftermath::default(),
             placement,
+            is_automatic: AtomicBool::new(false),
+            dealt_to: Mutex::default(),
+            placed: Mutex::default(),
             holders,
         }
     }
@@ -284,7 +310,7 @@ impl Pool {
 
     /// Deals the segments of this node out to the workers that get tasks.
     fn deal(&self, placement: &Placement, usable: &[Arc<RemoteWorker>]) {
-        let mut holders = self.holders.lock();
+        let mut holders = self.dealt_to.lock();
         let turns = match &placement.quotas {
             Some(quotas) => {
                 let previous = placement.owned.iter().map(|segment| turn_of(usable, holders.get(segment)?));
@@ -293,15 +319,41 @@ impl Pool {
             None => (0..usable.len()).cycle().take(placement.owned.len()).collect(),
         };
         *holders = placement.owned.iter().zip(turns).map(|(segment, turn)| (*segment, usable[turn].clone())).collect();
+        let placed = self.placed.lock();
+        let holder = |(segment, dealt): (&SegmentId, &Arc<RemoteWorker>)| {
+            let place = placed.get(segment).filter(|place| **place != dealt.place);
+            (*segment, place.and_then(|place| usable.iter().find(|it| it.place == *place)).unwrap_or(dealt).clone())
+        };
+        *self.holders.lock() = holders.iter().map(holder).collect();
+        self.is_automatic.store(placement.is_automatic, Relaxed);
+        for worker in usable {
+            let share = placement.slot_shares.get(&worker.abilities.instance).copied().unwrap_or_default();
+            let slots = worker.abilities.capacity.slots(placement.is_automatic).map(|slots| share.of(slots));
+            worker.slots.set_limit(slots.unwrap_or(u32::MAX).min(worker.credits_max));
+        }
+    }
+
+    pub(super) fn is_automatic(&self) -> bool {
+        self.is_automatic.load(Relaxed)
+    }
+
+    /// Waits for a slot of the worker that has a segment, if one has it.
+    pub(super) async fn slot(&self, segment: SegmentId, rank: Rank) -> Slot {
+        let (mut dealt, holder) = (self.dealt.subscribe(), || self.holders.lock().get(&segment).cloned());
+        while let Some(worker) = holder() {
+            let stays = || holder().is_some_and(|it| Arc::ptr_eq(&it, &worker));
+            tokio::select! {
+                biased;
+                () = async { while dealt.changed().await.is_ok() && stays() {} } => {}
+                slot = worker.slots.acquire(rank) => return slot,
+            }
+        }
+        Slot::default()
     }
 
     /// Returns the segments that are dealt to a worker.
     pub(super) fn segments_of(&self, worker: &Arc<RemoteWorker>) -> Vec<SegmentId> {
         self.holders.lock().iter().filter(|(_, it)| Arc::ptr_eq(it, worker)).map(|(segment, _)| *segment).collect()
-    }
-
-    fn count_of(&self, worker: &Arc<RemoteWorker>) -> u64 {
-        self.holders.lock().values().filter(|it| Arc::ptr_eq(it, worker)).count() as u64
     }
 
     /// Returns the worker that is needed, unless it is stuck at one of these tasks. A segment keeps its worker while
@@ -346,6 +398,10 @@ impl Pool {
         let is_served = self.placement.lock().is_served_elsewhere;
         is_served && self.workers.borrow().is_empty()
     }
+}
+
+fn count_of(holders: &Mutex<Holders>, worker: &Arc<RemoteWorker>) -> u64 {
+    holders.lock().values().filter(|it| Arc::ptr_eq(it, worker)).count() as u64
 }
 
 fn turn_of(workers: &[Arc<RemoteWorker>], worker: &Arc<RemoteWorker>) -> Option<usize> {

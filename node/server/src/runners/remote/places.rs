@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use evener_core::{delivery::evidence::Workers, processor::blame::PlaceId};
+use evener_core::{balance::Placed, delivery::evidence::Workers, processor::blame::PlaceId};
 
 use super::RemoteWorkers;
 
@@ -35,6 +35,24 @@ impl RemoteWorkers {
         let Some(pool) = self.pools.lock().get(processor).cloned() else { return Default::default() };
         let connected = pool.connected.lock();
         connected.iter().map(|(it, _)| ((it.place, it.abilities.address), (it.place, it.name.clone()))).unzip()
+    }
+
+    /// Returns the workers among which segments may move by their load, and the worker of each segment. A client of
+    /// another protocol sees its segments, so they stay.
+    pub(crate) fn movable(&self, processor: &str) -> (Vec<PlaceId>, Placed<PlaceId>) {
+        let pool = self.pool(processor);
+        let places = pool.usable().iter().filter(|it| !it.abilities.hides_failures).map(|it| it.place).collect();
+        let holders = pool.holders.lock().iter().map(|(segment, worker)| (*segment, worker.place)).collect();
+        (places, holders)
+    }
+
+    /// Sets the segments of a processor that are placed by their load.
+    pub(crate) fn place_by_load(&self, processor: &str, placed: &Placed<PlaceId>) {
+        let pool = self.pool(processor);
+        if *pool.placed.lock() != *placed {
+            pool.placed.lock().clone_from(placed);
+            pool.update();
+        }
     }
 
     /// Sets the ejected workers of a processor.

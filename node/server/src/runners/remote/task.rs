@@ -1,13 +1,15 @@
 //! What a node asks of a connected worker, and the answers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
     common::SegmentId,
     coordinator::Hook,
+    delivery::grouping::Grouping,
     effects::checkpoint::{Changes, Record, Row, Save},
     processor::{
         blame::PlaceId,
+        capacity::Capacity,
         declaration::{NamedBy, Types},
     },
     segment::Segment,
@@ -21,6 +23,9 @@ use crate::{
 /// Maximum number of rows that a node keeps of the incomplete answers of one worker: four times the events that may be
 /// set aside of a processor by default.
 pub(super) const TABLE_ROWS_MAX: usize = 4 << 20;
+
+/// The most events that are sent ahead together.
+pub(super) const ROW_MAX: usize = 64;
 
 /// The bytes of a worker's name that are kept.
 const NAME_BYTES_MAX: u32 = 128;
@@ -42,12 +47,12 @@ pub(crate) struct Abilities {
     pub hooks: bool,
     /// One of them runs before a replay.
     pub before_replay: bool,
-    /// The most events of one segment that it handles at the same time; 0 stands for one.
-    pub concurrency: u32,
-    /// It keeps the events of each segment in order, and handles one after the other.
+    /// What it has stated about its calls.
+    pub capacity: Capacity,
+    /// It takes [runs](Task::Run).
+    pub takes_runs: bool,
+    /// It handles the events of a segment one after the other, even behind a cancelled handler.
     pub in_order: bool,
-    /// It does not handle an event if the one before it in its sequence was not handled.
-    pub checks_after: bool,
     /// The functions with which it names sequences: see [`functions`](crate::model::sequencing::functions).
     pub functions: BTreeMap<String, String>,
     /// The most events of a batch, for each component that takes batches.
@@ -56,11 +61,9 @@ pub(crate) struct Abilities {
     pub shares_transactions: bool,
     /// It can be told that a task is cancelled.
     pub cancels: bool,
-    /// Although it keeps the order, it handles other sequences beside a cancelled handler of their segment.
-    pub passes_cancelled: bool,
     /// It has a process manager.
     pub own_streams: bool,
-    /// It repeats a failing event itself, and reports only successes.
+    /// It takes events ahead, repeats a failing one itself, and reports only successes.
     pub hides_failures: bool,
     /// The types that it handles; none if it handles all.
     pub types: Types,
@@ -82,14 +85,21 @@ impl Abilities {
             || needed(kind).is_none_or(|by| by.allows(self.takes_other_types))
     }
 
-    /// Returns how many events a component of the worker handles together.
-    pub(super) fn batch_events_max(&self, component: &str) -> usize {
-        self.batches.get(component).map_or(1, |events| (*events as usize).clamp(1, BATCH_EVENTS_MAX))
+    /// Returns how many events a component of the worker takes together, and how.
+    pub(super) fn grouping(&self, component: &str) -> Grouping {
+        match self.batches.get(component) {
+            Some(events @ 2..) => Grouping::Batch((*events as usize).min(BATCH_EVENTS_MAX)),
+            None if self.shares_transactions => Grouping::Shared,
+            None if self.hides_failures => Grouping::Acknowledged(ROW_MAX),
+            None if self.takes_runs && !self.checkpoint => Grouping::Ahead(ROW_MAX),
+            _ => Grouping::Single,
+        }
     }
 
-    /// Returns whether a component of the worker takes events that share a transaction.
-    pub(super) fn shares(&self, component: &str) -> bool {
-        self.shares_transactions && !self.batches.contains_key(component)
+    /// Returns how many calls a component of the worker takes. A `Checkpoint` records them in order.
+    pub(super) fn capacity(&self, component: &str) -> Capacity {
+        let capacity = Capacity { is_exact: self.checkpoint, ..self.capacity };
+        if self.checkpoint || self.batches.contains_key(component) { capacity.serial() } else { capacity }
     }
 
     /// Returns whether a component of the worker may have a process manager.
@@ -108,10 +118,11 @@ impl Abilities {
             {
                 Err("connected workers differ in whether they have a process manager")
             }
-            Task::Batch { component, .. } if self.shares(component) => Ok(()),
-            Task::Batch { following, component, .. } if following.len() >= self.batch_events_max(component) => {
-                Err("connected workers differ in the size of their batches")
-            }
+            Task::Batch { following, component, .. } => match self.grouping(component) {
+                Grouping::Shared => Ok(()),
+                Grouping::Batch(events) if following.len() < events => Ok(()),
+                _ => Err("connected workers differ in the size of their batches"),
+            },
             _ => Ok(()),
         }
     }
@@ -133,9 +144,11 @@ pub(super) enum Needed<'t> {
 /// A task of a worker. If it has a [`Save`], the worker writes that in the transaction of its functions.
 #[derive(Clone, Debug)]
 pub(crate) enum Task {
-    /// Handle an event in the component of this name, if the processor has components. The number is that of the event
-    /// before it in its sequence, if they are in the same row, and else 0.
-    Handle(Delivery, Arc<str>, Option<Save>, u64),
+    /// Handle an event in the component of this name, if the processor has components.
+    Handle(Delivery, Arc<str>, Option<Save>),
+    /// Handle these events one after the other, and return those that have not begun within this time. They are
+    /// numbered from the number of this task on.
+    Run(Vec<Task>, Duration),
     /// Handle consecutive events of a segment together: all or none. Each that follows has the hash of its sequence.
     Batch { first: Delivery, following: Vec<(u64, Arc<LogEvent>)>, component: Arc<str>, save: Option<Save> },
     /// Run a hook of a replay.
@@ -159,6 +172,8 @@ pub(crate) enum Task {
 /// A worker's answer.
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
+    /// It has not begun the event, and will not.
+    Returned,
     /// The verdict on an event or a hook.
     Verdict(Verdict),
     /// It has handled the event and emitted this. The connection turns it into a verdict.
@@ -195,7 +210,7 @@ impl Task {
         let following: Vec<_> = deliveries.drain(1..).map(|it| (it.guard.sequence(), it.stored)).collect();
         let first = deliveries.swap_remove(0);
         if following.is_empty() {
-            return Self::Handle(first, component, save, 0);
+            return Self::Handle(first, component, save);
         }
         Self::Batch { first, following, component, save }
     }
@@ -207,7 +222,7 @@ impl Task {
             Self::Hook(hook, _) => Needed::WithHooks(hook.segment),
             Self::Claim(segment, _) => Needed::OfSegment(segment.name()),
             Self::Name { component, function, .. } => Needed::WithFunction(component, function),
-            Self::Cancel(_) => unreachable!("it goes to the worker that has its task"),
+            Self::Cancel(_) | Self::Run(..) => unreachable!("it is made for the worker that has its tasks"),
         }
     }
 
@@ -238,9 +253,9 @@ impl Task {
     /// Returns whether it is for workers with a database of their own; `None` if for all.
     const fn checkpoint(&self) -> Option<bool> {
         match self {
-            Self::Handle(_, _, save, _) | Self::Batch { save, .. } => Some(save.is_some()),
+            Self::Handle(_, _, save) | Self::Batch { save, .. } => Some(save.is_some()),
             Self::Claim(..) => Some(true),
-            Self::Hook(..) | Self::Name { .. } | Self::Cancel(_) => None,
+            Self::Hook(..) | Self::Name { .. } | Self::Cancel(_) | Self::Run(..) => None,
         }
     }
 }

@@ -1,13 +1,13 @@
 //! One connected worker: the tasks that it has not answered, their deadlines, and its connection.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     ops::Range,
     sync::Arc,
     time::Duration,
 };
 
-use evener_api::internal::TimerSink;
+use evener_api::internal::{Slots, TimerSink};
 use evener_core::{
     command::DEADLINES,
     common::{Moment, Position, SegmentId},
@@ -28,8 +28,8 @@ use super::{
 };
 use crate::handler::Verdict;
 
-/// Maximum number of unanswered events of a segment if its worker handles one after the other.
-pub(super) const ROW_MAX: u32 = 64;
+/// The time within which the events of a run begin, unless a quarter of their deadline is less.
+const BEGIN_WITHIN: Duration = Duration::from_millis(50);
 
 /// A connected worker.
 pub(super) struct RemoteWorker {
@@ -37,11 +37,13 @@ pub(super) struct RemoteWorker {
     pub name: String,
     pub place: PlaceId,
     pub abilities: Abilities,
-    /// One for each event that it may have unanswered, which bounds `tasks`, too: for each event, there is at most one
+    /// One for each call that it may have unanswered, which bounds `tasks`, too: for each event, there is at most one
     /// task of another kind, and one cancellation of each.
     pub credits: Arc<Semaphore>,
-    /// The maximum number of unanswered events.
-    credits_max: u32,
+    /// The maximum number of unanswered calls.
+    pub credits_max: u32,
+    /// This node's part of its slots.
+    pub slots: Slots,
     tasks: mpsc::UnboundedSender<Numbered>,
     connected: Instant,
     ledger: Mutex<Ledger>,
@@ -84,7 +86,8 @@ struct Unanswered {
 
 /// What is kept of a task until it is answered, however late.
 struct Debt {
-    _credit: Option<OwnedSemaphorePermit>,
+    /// The events of a run share one.
+    _credit: Option<Arc<OwnedSemaphorePermit>>,
     given: Given,
     /// The segment that waits for it.
     segment: Option<SegmentId>,
@@ -109,35 +112,14 @@ pub(crate) struct Connection {
 }
 
 impl RemoteWorker {
-    /// Returns how many events of a segment it handles at the same time. A `Checkpoint` records them in order.
-    pub(super) fn concurrency(&self) -> u32 {
-        if self.abilities.checkpoint { 1 } else { self.abilities.concurrency.clamp(1, SEGMENT_PERMITS) }
-    }
-
-    /// Returns how many events of a segment it may have in a row.
-    pub(super) fn row_max(&self) -> u32 {
-        let Abilities { checkpoint, in_order, .. } = self.abilities;
-        if in_order && !checkpoint { ROW_MAX.min(self.credits_max) } else { 1 }
-    }
-
-    /// Returns whether it handles the next event of a row before the node has the answer to the previous one.
+    /// Returns whether it handles the next event of a run before the node has the answer to the previous one.
     pub(super) fn answers_ahead(&self) -> bool {
-        self.row_max() > 1 && !self.abilities.hides_failures
+        self.abilities.takes_runs && !self.abilities.checkpoint
     }
 
-    /// Returns how many of these events it may have in a row, at least one.
-    pub(super) fn takes(&self, row: &[Task]) -> usize {
-        let mut sequences = BTreeSet::new();
-        let mut fits = |task: &&Task| {
-            let sequence = task.delivery().map(|delivery| delivery.guard.sequence());
-            self.abilities.checks_after || sequences.insert(sequence)
-        };
-        row.iter().take(self.row_max() as usize).take_while(|task| fits(task)).count().max(1)
-    }
-
-    /// Returns the part of the permits of a segment that one event takes.
-    pub(super) fn permits(&self) -> u32 {
-        SEGMENT_PERMITS / self.concurrency().max(self.row_max())
+    /// Returns the part of the permits of a segment that one call takes.
+    pub(super) fn permits(&self, is_automatic: bool) -> u32 {
+        SEGMENT_PERMITS / self.abilities.capacity("").overlap(is_automatic)
     }
 
     /// Returns how far it can be used, as far as this connection shows.
@@ -154,7 +136,7 @@ impl RemoteWorker {
     /// Returns whether a handler that has missed its deadline keeps it from handling these events.
     pub(super) fn is_stuck_at(&self, tasks: &[Task]) -> bool {
         // Only a worker that expects it runs an event beside a cancelled one of its segment.
-        let takes_segment = self.abilities.cancels && (!self.abilities.in_order || self.abilities.passes_cancelled);
+        let takes_segment = self.abilities.cancels && !self.abilities.in_order;
         let blocks = |debt: &Debt, task: &Task| {
             (!takes_segment && debt.segment.is_some() && debt.segment == task.waiting_segment())
                 || task.sequences().any(|sequence| debt.sequences.contains(&sequence))
@@ -162,11 +144,12 @@ impl RemoteWorker {
         self.ledger.lock().overdue.values().any(|(debt, _)| tasks.iter().any(|task| blocks(debt, task)))
     }
 
-    /// Gives the worker tasks, and so much time for each. If it has stopped meanwhile, they are returned.
+    /// Gives the worker a task or a row of events, and so much time for each. If it has stopped meanwhile, they are
+    /// returned.
     pub(super) fn give(
         self: Arc<Self>,
         tasks: Vec<Task>,
-        mut credits: Option<OwnedSemaphorePermit>,
+        (credit, is_row): (Option<OwnedSemaphorePermit>, bool),
         guards: Vec<Option<Guard>>,
         allowed: Option<Duration>,
     ) -> Result<Waiting, Returned> {
@@ -178,18 +161,21 @@ impl RemoteWorker {
         let numbers = ledger.last_number + 1..ledger.last_number + 1 + tasks.len() as u64;
         ledger.last_number = numbers.end - 1;
         let mut numbered: Numbered = numbers.clone().zip(tasks).collect();
-        if numbered.len() > 1 {
-            link(&mut numbered);
-        }
+        let credit = credit.map(Arc::new);
         let (given, mut guards) = (ledger.responsiveness.give(), guards.into_iter());
         for ((number, task), slot) in numbered.iter().zip(slots) {
-            let _credit = credits.as_mut().and_then(|credits| credits.split(1));
+            let _credit = credit.clone();
             let debt = Debt { _credit, given, segment: task.waiting_segment(), sequences: task.sequences().collect() };
             let (_guard, tables) = (guards.next().flatten(), CheckpointTables::default());
             let timers = task.delivery().map(|it| (it.emitted.timers.clone(), it.stored.position)).unwrap_or_default();
             ledger.unanswered.insert(*number, Unanswered { slot, debt, _guard, tables, is_cancelled: false, timers });
         }
         self.wake_by(&mut ledger, answers.until());
+        if is_row && self.answers_ahead() {
+            let within = allowed.map_or(BEGIN_WITHIN, |allowed| BEGIN_WITHIN.min(allowed / 4));
+            numbered =
+                [(numbers.start, Task::Run(numbered.into_iter().map(|(_, task)| task).collect(), within))].into();
+        }
         // Its receiver is closed only once it is stopped.
         let _ = self.tasks.send(numbered);
         drop(ledger);
@@ -255,16 +241,6 @@ impl RemoteWorker {
     }
 }
 
-/// Names in each event the one before it in its sequence.
-fn link(row: &mut Numbered) {
-    let mut last = BTreeMap::new();
-    for (number, task) in row {
-        if let Task::Handle(delivery, .., after) = task {
-            *after = last.insert(delivery.guard.sequence(), *number).unwrap_or(0);
-        }
-    }
-}
-
 impl Drop for Waiting {
     fn drop(&mut self) {
         for (number, task) in self.worker.ledger.lock().unanswered.range_mut(self.numbers.clone()) {
@@ -288,6 +264,7 @@ impl Connection {
             abilities,
             credits: Arc::new(Semaphore::new(credits_max as usize)),
             credits_max,
+            slots: Slots::new(credits_max),
             tasks: sender,
             connected: Instant::now(),
             ledger: Mutex::default(),
@@ -315,7 +292,7 @@ impl Connection {
         self.pool.dealt.subscribe()
     }
 
-    /// Returns the maximum number of unanswered events.
+    /// Returns the maximum number of unanswered calls.
     pub(crate) fn credits(&self) -> u32 {
         self.worker.credits_max
     }
@@ -333,7 +310,8 @@ impl Connection {
         let before = ledger.responsiveness.status(now);
         let (next, is_late) = if let Some(task) = ledger.unanswered.remove(&number) {
             // A worker whose handlers hang still answers the checks of its database.
-            if task.slot.until().is_some() || matches!(reply, Reply::Verdict(_) | Reply::CommitBound) {
+            let is_verdict = matches!(reply, Reply::Verdict(_) | Reply::CommitBound);
+            if is_verdict || (task.slot.until().is_some() && !matches!(reply, Reply::Returned)) {
                 ledger.responsiveness.answered(is_success);
             }
             let reply = match (reply, task.timers) {
@@ -355,6 +333,18 @@ impl Connection {
             self.pool.available.send_replace(());
         }
         true
+    }
+
+    /// Passes on the answers with which the worker ends a run, after this time. Fails with the number of a task that
+    /// was not unanswered.
+    pub(crate) fn end_run(&self, replies: Vec<(u64, Reply)>, took: Duration) -> Result<(), u64> {
+        let answers =
+            |(number, _): &(u64, Reply)| Some(self.worker.ledger.lock().unanswered.get(number)?.slot.answers());
+        let run = replies.first().and_then(answers);
+        run.iter().for_each(|run| run.set_took(took));
+        replies.into_iter().try_for_each(|(number, reply)| self.answer(number, reply).then_some(()).ok_or(number))?;
+        run.iter().for_each(|run| run.end_run());
+        Ok(())
     }
 
     /// Keeps a part of the answer to the task of this number. Returns whether the task is unanswered.

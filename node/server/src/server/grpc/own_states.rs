@@ -4,7 +4,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::common::LogIndex;
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, join_all},
+    stream::FuturesOrdered,
+};
 use prost::Message;
 use tokio::time::timeout;
 
@@ -48,16 +52,18 @@ impl OwnStates {
 
     /// Takes a message, and returns it if it need not wait.
     pub(super) fn pass(&mut self, mut message: WorkResponse) -> Option<WorkResponse> {
-        let request =
-            if let Some(Response::Delivery(delivery)) = &message.response { self.request(delivery) } else { None };
-        if request.is_none() && self.waiting.is_empty() {
+        let requests: Vec<_> = match self.snapshots.is_empty() {
+            true => Vec::new(),
+            false => deliveries(&mut message).iter().map(|delivery| self.request(delivery)).collect(),
+        };
+        if requests.iter().all(Option::is_none) && self.waiting.is_empty() {
             return Some(message);
         }
         let (caller, round) = (self.caller.clone(), self.round);
         self.waiting.push_back(Box::pin(async move {
-            if let (Some(request), Some(Response::Delivery(delivery))) = (request, &mut message.response) {
-                delivery.own_state = read(&caller, request).await;
-            }
+            let states = requests.into_iter().map(|request| async { read(&caller, request?).await });
+            let states = join_all(states).await;
+            deliveries(&mut message).iter_mut().zip(states).for_each(|(delivery, state)| delivery.own_state = state);
             (round, message)
         }));
         None
@@ -73,7 +79,7 @@ impl OwnStates {
                 WorkResponse { response: Some(Response::DropStates(DropStates {})) }
             }
             Some((round, mut message)) = self.waiting.next() => {
-                if let Some(Response::Delivery(delivery)) = &mut message.response {
+                for delivery in deliveries(&mut message) {
                     delivery.own_state.take_if(|_| round != self.round);
                 }
                 message
@@ -93,6 +99,14 @@ impl OwnStates {
             consistency: Consistency::Local.into(),
             ..ReadRequest::default()
         })
+    }
+}
+
+fn deliveries(message: &mut WorkResponse) -> &mut [Delivery] {
+    match &mut message.response {
+        Some(Response::Delivery(delivery)) => std::slice::from_mut(delivery),
+        Some(Response::Run(run)) => &mut run.deliveries,
+        _ => &mut [],
     }
 }
 

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use evener_api::internal::cause;
 use evener_cluster::tenant::PoolPermit;
-use evener_core::{effects::checkpoint::Save, processor::replay::ReplayPhase};
+use evener_core::processor::{
+    capacity::{Capacity, SLOTS_MAX},
+    replay::ReplayPhase,
+};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream, stream::BoxStream};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::{Request, Response, Status, Streaming};
@@ -73,7 +76,7 @@ impl Processing for Service {
         }
         let has_heartbeats = matches!(&offer, Some(work_request::Request::Offer(offer)) if offer.heartbeats);
         let (processor, notes, connection) = connect(&caller, offer).await.map_err(|error| status(&error))?;
-        let &Abilities { checkpoint, hooks, passes_cancelled, .. } = connection.abilities();
+        let &Abilities { checkpoint, hooks, .. } = connection.abilities();
         let credits = connection.credits();
         let accepted = Accepted {
             credits,
@@ -84,7 +87,7 @@ impl Processing for Service {
             notes,
             timers: true,
             recurring_timers: true,
-            rows: passes_cancelled,
+            rows: false,
         };
         let begin = WorkResponse { response: Some(work_response::Response::Accepted(accepted)) };
         let watched = caller.clone();
@@ -133,20 +136,24 @@ async fn connect(
     }
     let (processor, known) = caller.offered(&offer.processor).await?;
     let (types, notes) = declaration::apply(caller, &known, &offer).await?;
-    let Offer { checkpoint, hooks, concurrency, functions, in_order, checks_after, batches, instance, cancels, .. } =
-        offer;
+    let Offer { checkpoint, hooks, concurrency, functions, in_order, batches, instance, cancels, .. } = offer;
+    let capacity = Capacity {
+        slots: offer.slots.filter(|slots| *slots > 0).map(|slots| slots.min(SLOTS_MAX)),
+        // A worker that knows no slots expects one call of a segment at a time.
+        concurrency: Some(concurrency.max(1)).filter(|_| concurrency > 0 || offer.slots.is_none()),
+        is_exact: checkpoint,
+    };
     let name = remote::worker_name(&offer.worker);
     let abilities = Abilities {
         checkpoint,
         hooks,
         before_replay: hooks && !offer.lacks_before_replay,
-        concurrency,
+        capacity,
+        takes_runs: offer.runs,
         functions,
-        in_order: in_order || offer.row_credits > 0,
-        checks_after,
+        in_order,
         batches,
         cancels,
-        passes_cancelled: offer.row_credits > 0,
         own_streams: offer.own_streams,
         shares_transactions: checkpoint && offer.shares_transactions,
         hides_failures: false,
@@ -156,8 +163,7 @@ async fn connect(
         instance,
         address: None,
     };
-    let credits = if offer.row_credits > 0 { offer.row_credits } else { offer.credits };
-    let connection = caller.work(&processor, credits, abilities)?;
+    let connection = caller.work(&processor, offer.credits, abilities)?;
     Ok((processor, notes, connection))
 }
 
@@ -219,14 +225,27 @@ impl Working {
         Ok(WorkResponse::default())
     }
 
+    /// Returns what an answer says, with the number of its delivery.
+    fn reply(&self, answer: evener::Answer) -> Result<(u64, Reply), ApiError> {
+        if !answer.emit.is_empty() || !answer.timers.is_empty() {
+            self.caller.may_emit(&self.processor)?;
+        }
+        Ok((answer.delivery, reply(answer)?))
+    }
+
     fn take(&mut self, request: WorkRequest) -> Result<(), ApiError> {
         let (number, is_unanswered) = match request.request {
             Some(work_request::Request::Answer(answer)) => {
-                if !answer.emit.is_empty() || !answer.timers.is_empty() {
-                    self.caller.may_emit(&self.processor)?;
+                let (number, reply) = self.reply(answer)?;
+                (number, self.connection.answer(number, reply))
+            }
+            Some(work_request::Request::Answers(evener::Answers { answers, returned, took_us })) => {
+                let returned = returned.into_iter().map(|number| Ok((number, Reply::Returned)));
+                let replies = answers.into_iter().map(|it| self.reply(it)).chain(returned).collect::<Result<_, _>>()?;
+                match self.connection.end_run(replies, Duration::from_micros(took_us.into())) {
+                    Ok(()) => return Ok(()),
+                    Err(number) => (number, false),
                 }
-                let number = answer.delivery;
-                (number, self.connection.answer(number, reply(answer)?))
             }
             Some(work_request::Request::Tables(tables)) => {
                 let is_unanswered = match claim_reply(&tables)? {
@@ -302,9 +321,12 @@ fn failure(answer: evener::Answer) -> Result<Verdict, ApiError> {
         TheirVerdict::Retry => Ok(Verdict::Retry { cause: cause(answer.cause), after }),
         TheirVerdict::SetAside => Ok(Verdict::SetAside { cause: cause(answer.cause) }),
         TheirVerdict::Skip => Ok(Verdict::Skip { cause: cause(answer.cause) }),
-        TheirVerdict::Left => Ok(Verdict::Left { cause: "an earlier event of its sequence was not handled".into() }),
         TheirVerdict::Unable => Ok(Verdict::Unable { cause: cause(answer.cause), after }),
-        TheirVerdict::Unspecified | TheirVerdict::Unknown | TheirVerdict::Handled | TheirVerdict::HandledWithTimers => {
+        TheirVerdict::Unspecified
+        | TheirVerdict::Unknown
+        | TheirVerdict::Left
+        | TheirVerdict::Handled
+        | TheirVerdict::HandledWithTimers => {
             let message = format!("the answer to delivery {} has no verdict that is known", answer.delivery);
             Err(ApiError::new(&codes::BAD_BODY, message))
         }
@@ -312,22 +334,11 @@ fn failure(answer: evener::Answer) -> Result<Verdict, ApiError> {
 }
 
 fn response((number, task): (u64, Task)) -> WorkResponse {
-    let sequence = task.sequences().collect();
     let response = match task {
-        Task::Handle(delivery, component, save, after) => {
-            let delivery = self::delivery(number, delivery, save);
-            work_response::Response::Delivery(evener::Delivery {
-                component: component.to_string(),
-                after,
-                sequence,
-                ..delivery
-            })
-        }
-        Task::Batch { first, following, component, save } => work_response::Response::Delivery(evener::Delivery {
-            component: component.to_string(),
-            following: following.iter().map(|(_, event)| event.to_stored().into()).collect(),
-            sequence,
-            ..delivery(number, first, save)
+        Task::Handle(..) | Task::Batch { .. } => work_response::Response::Delivery(delivery((number, task))),
+        Task::Run(tasks, within) => work_response::Response::Run(evener::Run {
+            deliveries: (number..).zip(tasks).map(delivery).collect(),
+            begin_within_ms: within.as_millis() as u32,
         }),
         Task::Hook(hook, save) => work_response::Response::Hook(evener::Hook {
             number,
@@ -354,7 +365,13 @@ fn response((number, task): (u64, Task)) -> WorkResponse {
     WorkResponse { response: Some(response) }
 }
 
-fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Delivery {
+fn delivery((number, task): (u64, Task)) -> evener::Delivery {
+    let sequence = task.sequences().collect();
+    let (delivery, following, component, save) = match task {
+        Task::Handle(delivery, component, save) => (delivery, Vec::new(), component, save),
+        Task::Batch { first, following, component, save } => (first, following, component, save),
+        _ => unreachable!("only these tasks have events to handle"),
+    };
     let Delivery { segment, mask, epoch, lent, attempt, replaying, replay_context, stored, .. } = delivery;
     let as_of = delivery.emitted.own_stream.as_ref().and_then(|own| own.as_of.get().copied());
     let own = delivery.emitted.own_stream.map(|it| (it.context.clone(), it.name.clone()));
@@ -372,14 +389,14 @@ fn delivery(number: u64, delivery: Delivery, save: Option<Save>) -> evener::Deli
         generation: delivery.generation.0,
         set_aside: delivery.is_set_aside,
         save: save.as_ref().map(Into::into),
-        component: String::new(),
+        component: component.to_string(),
         after: 0,
-        following: Vec::new(),
+        following: following.iter().map(|(_, event)| event.to_stored().into()).collect(),
         deadline_ms: delivery
             .timing
             .allowed
             .map_or(0, |allowed| u32::try_from(allowed.as_millis()).unwrap_or(u32::MAX)),
-        sequence: Vec::new(),
+        sequence,
         own_stream,
         own_from: as_of.map(|it| it.from.0),
         own_to: as_of.and_then(|it| it.to).map(|to| to.0),

@@ -2,7 +2,7 @@
 
 use evener_api::internal::CREDITS_MAX;
 use evener_cluster::tenant::PoolPermit;
-use evener_core::common::SegmentId;
+use evener_core::{common::SegmentId, processor::capacity::Capacity};
 use tokio::sync::watch;
 
 use crate::{
@@ -57,7 +57,7 @@ impl Worker {
     ) -> Result<Self, ApiError> {
         let abilities = Abilities {
             in_order: true,
-            checks_after: true,
+            capacity: Capacity::SERIAL,
             cancels: true,
             hides_failures: true,
             functions: function.map(|function| (String::new(), function.into())).into_iter().collect(),
@@ -98,6 +98,7 @@ impl Worker {
                     Task::Name(number, events.iter().map(|event| Stored::clone(event)).collect())
                 }
                 remote::Task::Cancel(_) => Task::Cancel(number),
+                remote::Task::Run(..) => unreachable!("it has not offered to take runs"),
                 remote::Task::Batch { .. } | remote::Task::Hook(..) | remote::Task::Claim(..) => {
                     self.connection.answer(number, Reply::Unusable("this worker handles only single events".into()));
                     continue;

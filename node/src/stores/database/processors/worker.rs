@@ -48,7 +48,8 @@ impl RunningWorker {
         let checkpoint = program.checkpoint(Segment { id: segment.0, mask: settings.mask }, epoch);
         let (name, handlers) = (program.name.clone(), program.handlers.clone());
         let (sequencing, evidence) = (&program.definition.sequencing, program.evidence.clone());
-        let handling = Handling::new(name, sequencing, settings, reset, handlers, checkpoint, evidence);
+        let handling =
+            Handling::new(name, sequencing, settings, reset, (handlers, &program.runner), checkpoint, evidence);
         Self { id, program, handling, tries: JoinSet::new() }
     }
 
@@ -61,10 +62,10 @@ impl RunningWorker {
             let messages = program.messages.clone();
             let answer = move |input| drop(messages.send(Message::Worker(id, input)));
             match effect {
-                Effect::Run { works, attempt } => {
-                    self.handling.run(host(), works, attempt, Admission::default(), answer)
+                Effect::Run { run, works, attempt, overlap } => {
+                    self.handling.run(host(), (run, overlap), (works, attempt), Admission::default(), answer)
                 }
-                Effect::StopRun => self.handling.stop_run(),
+                Effect::StopRun => self.handling.stop_runs(),
                 Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
                     let ((segment, epoch), first) = (lease.claim(), NextDeadLetter { position, attempt, replaying });
                     let checkpoint = program.checkpoint(Segment { id: segment.0, mask }, epoch);

@@ -763,7 +763,7 @@ pub struct StoredId {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkRequest {
-    #[prost(oneof = "work_request::Request", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "work_request::Request", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub request: ::core::option::Option<work_request::Request>,
 }
 /// Nested message and enum types in `WorkRequest`.
@@ -786,7 +786,37 @@ pub mod work_request {
         /// Only if `Accepted` has `deadlines`.
         #[prost(message, tag = "6")]
         Extend(super::Extend),
+        /// Answers a `Run`.
+        #[prost(message, tag = "7")]
+        Answers(super::Answers),
     }
+}
+/// Deliveries of one segment, which the worker handles one after the other. The first one begins at once. The worker ends
+/// the run, and returns the deliveries that have not begun:
+/// - after an answer other than `VERDICT_HANDLED` or `VERDICT_HANDLED_WITH_TIMERS`,
+/// - before a delivery for whose `sequence` it has emitted something in this run,
+/// - before it sends `Extend`, and
+/// - once `begin_within_ms` have passed since the run arrived, even while a handler runs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Run {
+    #[prost(message, repeated, tag = "1")]
+    pub deliveries: ::prost::alloc::vec::Vec<Delivery>,
+    #[prost(uint32, tag = "2")]
+    pub begin_within_ms: u32,
+}
+/// Ends a run. A delivery whose handler still runs gets its answer later, in a message of its own, and so may one whose
+/// answer is large.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Answers {
+    /// The answers to the leading deliveries, in order.
+    #[prost(message, repeated, tag = "1")]
+    pub answers: ::prost::alloc::vec::Vec<Answer>,
+    /// The numbers of the deliveries that have not begun, and will not. They use no attempt.
+    #[prost(uint64, repeated, tag = "2")]
+    pub returned: ::prost::alloc::vec::Vec<u64>,
+    /// The time since the first handler of the run began. The node sizes the next runs by it.
+    #[prost(uint32, tag = "3")]
+    pub took_us: u32,
 }
 /// Moves the deadline of an unanswered delivery. It has no answer, never shortens a deadline, and is ignored once the
 /// deadline has passed.
@@ -817,7 +847,7 @@ pub struct Offer {
     /// `NAME` for version 1 of a processor, and `NAME@VERSION` for another one.
     #[prost(string, tag = "1")]
     pub processor: ::prost::alloc::string::String,
-    /// The maximum number of unanswered events; the node allows at most 1,024.
+    /// The most calls that this node may have at the worker, up to 1,024. A delivery, a batch and a run are one call each.
     #[prost(uint32, tag = "2")]
     pub credits: u32,
     /// The worker writes the progress of each event to its own database, in the transaction of its handlers: events have
@@ -827,8 +857,8 @@ pub struct Offer {
     /// The worker runs the hooks of replays: `Hook`.
     #[prost(bool, tag = "4")]
     pub hooks: bool,
-    /// The most unanswered events of one segment; one if it is 0. One sequence never has more than one, and neither has a
-    /// segment if the offer is for `checkpoint` or if failures stop the segment.
+    /// The most calls of one segment. If it is 0, that is one, unless the offer has `slots`. One sequence never has more
+    /// than one, and neither has a segment with `checkpoint` or `batches`, or if failures stop the segment.
     #[prost(uint32, tag = "5")]
     pub concurrency: u32,
     /// The functions with which the worker names sequences: the name of the function of each component, or of the whole
@@ -838,11 +868,10 @@ pub struct Offer {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The worker keeps the events of each segment in the order in which it gets them, and handles one after the other. So
-    /// it can be given the next ones early: up to 64 of different sequences.
+    /// The worker handles the events of each segment one after the other, even behind a cancelled handler that goes on.
     #[prost(bool, tag = "7")]
     pub in_order: bool,
-    /// With `in_order`: the worker checks `after` in each delivery. Then those 64 events can be of the same sequence.
+    /// Nodes ignore it.
     #[prost(bool, tag = "8")]
     pub checks_after: bool,
     /// The most events that the worker handles together, all or none: for each component that takes batches, or for the
@@ -899,14 +928,21 @@ pub struct Offer {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// If not 0, it replaces `credits` and turns `in_order` on, and a cancelled handler that goes on holds up only its own
-    /// sequence, not its segment.
+    /// Nodes ignore it.
     #[prost(uint32, tag = "22")]
     pub row_credits: u32,
     /// With `checkpoint` and `hooks`: the worker clears nothing before a replay. A reset then needs `tables_cleared`, as
     /// it does without `hooks`.
     #[prost(bool, tag = "23")]
     pub lacks_before_replay: bool,
+    /// The most calls of the worker over all its connections, up to 1,024; the nodes divide them. 0 leaves the number to
+    /// the nodes. If the field is present, the calls of one segment may overlap, unless `concurrency` or the processor's
+    /// fixed segments rule that out.
+    #[prost(uint32, optional, tag = "24")]
+    pub slots: ::core::option::Option<u32>,
+    /// The worker takes `Run`.
+    #[prost(bool, tag = "25")]
+    pub runs: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -966,7 +1002,7 @@ pub mod answer {
         Unable = 5,
         /// It is not known whether the transaction with the `save` was committed.
         Unknown = 6,
-        /// The event was not handled, because the one that its delivery names in `after` was neither handled nor skipped.
+        /// Not allowed.
         Left = 7,
         /// Replaces `VERDICT_HANDLED` in an answer with `timers`, so that a node that does not know them refuses it.
         HandledWithTimers = 8,
@@ -1008,7 +1044,7 @@ pub mod answer {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkResponse {
-    #[prost(oneof = "work_response::Response", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "work_response::Response", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub response: ::core::option::Option<work_response::Response>,
 }
 /// Nested message and enum types in `WorkResponse`.
@@ -1035,6 +1071,9 @@ pub mod work_response {
         /// Only if the offer has `own_states`.
         #[prost(message, tag = "7")]
         DropStates(super::DropStates),
+        /// Only if the offer has `runs`.
+        #[prost(message, tag = "8")]
+        Run(super::Run),
     }
 }
 /// Events were erased. The worker must not use the `own_state` of an earlier delivery whose handler has not begun.
@@ -1065,7 +1104,7 @@ pub struct Accepted {
     /// The node takes `after_event_ms` and `recurring` in those timers.
     #[prost(bool, tag = "8")]
     pub recurring_timers: bool,
-    /// The offer's `row_credits` apply.
+    /// Nodes do not set it.
     #[prost(bool, tag = "9")]
     pub rows: bool,
 }
@@ -1109,15 +1148,14 @@ pub struct Delivery {
     /// The component of the processor that handles the event, if it has several.
     #[prost(string, tag = "13")]
     pub component: ::prost::alloc::string::String,
-    /// The number of an earlier delivery with an event of the same sequence, or 0. Unless that was handled or skipped, this
-    /// one must not be handled: the answer is `VERDICT_LEFT`.
+    /// Nodes do not set it.
     #[prost(uint64, tag = "14")]
     pub after: u64,
     /// The further events of a batch, in order; only if the offer has `batches`. The other fields and the one answer apply
     /// to all events, and they take one credit. A batch that fails or emits is halved until that event is alone.
     #[prost(message, repeated, tag = "15")]
     pub following: ::prost::alloc::vec::Vec<StoredEvent>,
-    /// The time within which the node needs the answer. With `in_order`, it begins when the previous event is answered.
+    /// The time within which the node needs the answer. In a run, it begins when the previous event is answered.
     #[prost(uint32, tag = "16")]
     pub deadline_ms: u32,
     /// The hash of the sequence of `event`, and then of each event in `following`.

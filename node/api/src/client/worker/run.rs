@@ -1,0 +1,95 @@
+//! A run: deliveries that a worker handles one after the other, and of which it returns those that it does not get to.
+
+use std::{collections::VecDeque, mem::take, pin::pin, sync::Arc, time::Duration};
+
+use futures::{SinkExt, channel::mpsc, poll};
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::time::{Instant, timeout_at};
+
+use super::attempts::Attempt;
+use crate::wire::protobuf::generated::evener::{
+    Answer, Answers, Delivery, WorkRequest, answer::Verdict, work_request::Request,
+};
+
+/// The bytes from which on an answer ends its run, and is sent alone: a node limits the size of a message.
+const ANSWER_BYTES_MAX: usize = 16 << 10;
+
+/// What the node has not heard of a run yet. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct Unsent(Arc<Mutex<Pending>>);
+
+#[derive(Default)]
+struct Pending {
+    answers: Vec<Answer>,
+    waiting: VecDeque<(Delivery, Attempt)>,
+}
+
+impl Unsent {
+    /// Ends the run. Returns its answers so far, with the deliveries that have not begun.
+    pub(super) fn end(&self, took: Duration) -> Option<WorkRequest> {
+        let Pending { answers, waiting } = take(&mut *self.0.lock());
+        let returned: Vec<_> = waiting.iter().map(|(delivery, _)| delivery.delivery).collect();
+        let (is_empty, took_us) = (answers.is_empty() && returned.is_empty(), took.as_micros().try_into());
+        let answers = Answers { answers, returned, took_us: took_us.unwrap_or(u32::MAX) };
+        (!is_empty).then_some(WorkRequest { request: Some(Request::Answers(answers)) })
+    }
+
+    /// Handles the deliveries, as long as they succeed and may begin. The first one begins in any case.
+    pub(super) async fn run<F: Future<Output = Answer>>(
+        self,
+        deliveries: VecDeque<(Delivery, Attempt)>,
+        begin_until: Instant,
+        mut requests: mpsc::Sender<WorkRequest>,
+        handle: impl Fn(Delivery, Attempt) -> F,
+    ) {
+        self.0.lock().waiting = deliveries;
+        // The waiting attempts refer to the run, so they must be dropped if this task is cancelled.
+        let _ending = Ending(self.clone());
+        let (begun, mut emitting, mut large) = (Instant::now(), Vec::new(), None);
+        loop {
+            let is_free = |(next, _): &mut (Delivery, Attempt)| !next.sequence.iter().any(|it| emitting.contains(it));
+            let Some((delivery, attempt)) = self.0.lock().waiting.pop_front_if(is_free) else { break };
+            let sequence = delivery.sequence.first().copied();
+            let mut handling = pin!(handle(delivery, attempt));
+            let answer = match poll!(&mut handling) {
+                std::task::Poll::Ready(answer) => answer,
+                std::task::Poll::Pending => match timeout_at(begin_until, &mut handling).await {
+                    Ok(answer) => answer,
+                    Err(_) => {
+                        send(&mut requests, self.end(begun.elapsed())).await;
+                        handling.await
+                    }
+                },
+            };
+            // The node may refuse what the handler has emitted, and the event has failed then.
+            emitting.extend(sequence.filter(|_| !answer.emit.is_empty() || !answer.timers.is_empty()));
+            let is_handled = matches!(answer.verdict(), Verdict::Handled | Verdict::HandledWithTimers);
+            if answer.encoded_len() > ANSWER_BYTES_MAX {
+                large = Some(WorkRequest { request: Some(Request::Answer(answer)) });
+                break;
+            }
+            self.0.lock().answers.push(answer);
+            if !is_handled || Instant::now() >= begin_until {
+                break;
+            }
+        }
+        send(&mut requests, self.end(begun.elapsed())).await;
+        send(&mut requests, large).await;
+    }
+}
+
+struct Ending(Unsent);
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        self.0.end(Duration::ZERO);
+    }
+}
+
+async fn send(requests: &mut mpsc::Sender<WorkRequest>, request: Option<WorkRequest>) {
+    if let Some(request) = request {
+        // If the connection is lost, this task is about to be cancelled.
+        let _ = requests.send(request).await;
+    }
+}
