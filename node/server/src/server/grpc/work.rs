@@ -140,7 +140,7 @@ async fn connect(
     let capacity = Capacity {
         slots: offer.slots.filter(|slots| *slots > 0).map(|slots| slots.min(SLOTS_MAX)),
         // A worker that knows no slots expects one call of a segment at a time.
-        concurrency: Some(concurrency.max(1)).filter(|_| concurrency > 0 || offer.slots.is_none()),
+        concurrency: (concurrency > 0 || offer.slots.is_none()).then_some(concurrency.max(1)),
         is_exact: checkpoint,
     };
     let name = remote::worker_name(&offer.worker);
