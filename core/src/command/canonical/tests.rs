@@ -7,7 +7,7 @@ use super::{
 use crate::{
     command::Change,
     common::Term,
-    processor::{DefinitionEdit, Kept},
+    processor::{DefinitionEdit, Kept, scale::Scale},
 };
 
 fn bytes(value: &impl Canonical) -> Vec<u8> {
@@ -47,6 +47,14 @@ fn golden_numbers_of_later_refusals() {
 fn golden_numbers_of_later_changes() {
     let edit = Change::EditKeeping("p".into(), DefinitionEdit::default(), Kept::default());
     assert_eq!([edit, Change::SetLimit(1, 2)].map(|change| bytes(&change)[0]), [27, 28]);
+}
+
+/// It is not among the samples either.
+#[test]
+fn the_automatic_scale_has_the_bytes_of_bounds_that_are_zero() {
+    let scale = |scale| bytes(&Change::Scale("p".into(), scale));
+    assert_eq!(scale(Some(Scale::AUTOMATIC)), scale(Some(Scale { min: 0, max: 0 })));
+    assert_ne!(scale(Some(Scale::AUTOMATIC)), scale(None));
 }
 
 #[test]
