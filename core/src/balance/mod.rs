@@ -35,6 +35,7 @@ mod limits;
 mod load;
 mod network;
 mod place;
+mod settling;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ mod workers;
 
 pub use autoscaler::{Autoscaler, Demand};
 pub use load::{CHECK_EVERY, Load, Placed, Relief, Seen, SeenSegment};
+pub use settling::Settling;
 pub use workers::{Layout, Quotas, deal, slot_shares};
 
 /// Everything from which a plan is made.
@@ -75,9 +77,7 @@ pub struct ProcessorClaims {
     pub processor: ProcessorId,
     /// Nodes that can run it.
     pub capable: BTreeSet<NodeId>,
-    /// The number of its workers on each node that has any.
-    pub workers: BTreeMap<NodeId, u32>,
-    /// The instance numbers of those workers, if all members know them; 0 for each that has none.
+    /// The instance numbers of its workers on each node that has any; 0 for each that has none.
     pub instances: BTreeMap<NodeId, Vec<u32>>,
     /// The claims of its segments.
     pub claims: BTreeMap<SegmentId, Claim>,
@@ -106,7 +106,6 @@ impl State {
         let table = |processor: &Processor| ProcessorClaims {
             processor: processor.id,
             capable: capable(processor),
-            workers: self.workers(processor.id).collect(),
             instances: self.instances_of(processor.id),
             claims: {
                 // Segments that are handed over to be split or merged are left alone until that is done.

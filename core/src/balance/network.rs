@@ -118,14 +118,47 @@ impl Network {
     /// Adds segments until there are `total`, or no node has `room` for more. `cost` takes a node and its count, and
     /// must not decrease with the count.
     pub(super) fn fill<C: Ord + Copy>(&mut self, total: u64, room: &[u64], cost: impl Fn(usize, u64) -> C) {
-        let shares = Share::all(total, &self.workers.iter().map(|worker| worker.weight).collect::<Vec<_>>());
+        let shares = self.shares(total);
+        self.fill_by(total, room, cost, |worker, count| shares[worker].cost(count));
+    }
+
+    /// Fills the `room` of an empty network as evenly as [`fill`](Self::fill) does, and keeps to the `previous` count
+    /// of each connection as far as that allows.
+    pub(super) fn fill_near(&mut self, room: &[u64], previous: &[u64]) {
+        let total: u64 = room.iter().sum();
+        let had = |worker: &Worker| worker.connections.iter().map(|it| previous[*it].min(total)).sum::<u64>();
+        let (shares, had): (_, Vec<u64>) = (self.shares(total), self.workers.iter().map(had).collect());
+        // The workers' totals come first. Among equally even ones, a remainder stays with the worker that had it.
+        let mut even = self.clone();
+        even.fill_by(total, room, |_, _| (), |worker, count| (shares[worker].cost(count), count >= had[worker]));
+        for (Connection { worker, node, count, .. }, previous) in self.connections.iter_mut().zip(previous) {
+            let lacking = even.workers[*worker].count - self.workers[*worker].count;
+            *count = lacking.min(room[*node] - self.counts[*node]).min(*previous);
+            self.workers[*worker].count += *count;
+            self.counts[*node] += *count;
+        }
+        self.fill_by(total, room, |_, _| (), |worker, count| count as i64 - even.workers[worker].count as i64);
+    }
+
+    fn shares(&self, total: u64) -> Vec<Share> {
+        Share::all(total, &self.workers.iter().map(|worker| worker.weight).collect::<Vec<_>>())
+    }
+
+    /// Does what [`fill`](Self::fill) does, with the cost of a worker and its count.
+    fn fill_by<C: Ord + Copy, W: Ord + Copy>(
+        &mut self,
+        total: u64,
+        room: &[u64],
+        cost: impl Fn(usize, u64) -> C,
+        worker_cost: impl Fn(usize, u64) -> W,
+    ) {
         // A worker that cannot reach a node with room never can again.
         let mut open: Vec<usize> = (0..self.workers.len()).collect();
         let mut left = total.saturating_sub(self.counts.iter().sum());
         while left > 0 {
             let price = |node: usize| (self.counts[node] < room[node]).then(|| cost(node, self.counts[node]));
             let prices: Vec<Option<C>> = (0..self.nodes.len()).map(price).collect();
-            let price = |worker: &usize| shares[*worker].cost(self.workers[*worker].count);
+            let price = |worker: &usize| worker_cost(*worker, self.workers[*worker].count);
             let Some(least) = open.iter().map(price).min() else { return };
             let neediest: Vec<usize> = open.iter().copied().filter(|worker| price(worker) == least).collect();
             match self.direct(neediest[0], &prices).or_else(|| self.search(&neediest, &prices)) {

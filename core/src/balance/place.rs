@@ -27,10 +27,7 @@ struct Slot {
 impl Board {
     pub(super) fn new(table: &ProcessorClaims, nodes: &[Candidate], now: Timestamp) -> Self {
         let able = |candidate: &Candidate| table.capable.contains(&candidate.node);
-        let workers = |node| match table.instances.get(&node) {
-            Some(instances) => instances.len() as u64,
-            None => table.workers.get(&node).copied().map_or(1, u64::from),
-        };
+        let workers = |node| table.instances.get(&node).map_or(1, |instances| instances.len() as u64);
         let weight = |c: &Candidate| u64::from(c.weight) * workers(c.node);
         let weights: Vec<u64> = nodes.iter().map(|c| if able(c) { weight(c) } else { 0 }).collect();
         let mut slots = Vec::with_capacity(table.claims.len());

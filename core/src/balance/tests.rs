@@ -25,7 +25,6 @@ fn claims_of(processor: u32, capable: &[u64], claims: Vec<Claim>) -> ProcessorCl
         processor: ProcessorId(processor),
         capable: capable.iter().map(|n| NodeId(*n)).collect(),
         claims: claims.into_iter().enumerate().map(|(id, claim)| (SegmentId(id as u32), claim)).collect(),
-        workers: BTreeMap::new(),
         instances: BTreeMap::new(),
     }
 }

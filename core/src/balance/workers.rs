@@ -2,6 +2,10 @@
 //!
 //! The leader gives the nodes numbers of segments that allow equal shares ([`fix_targets`]). Each node then derives
 //! from the log how many of its segments each of its workers gets ([`Layout::quotas`]), and deals them out ([`deal`]).
+//!
+//! A node that announces a change of its workers also records the quotas until then, and the next ones stay near those.
+//! So a worker that connects takes only its own share, and one that disconnects leaves only its own. Quotas are never
+//! recorded because they have changed, so there is no feedback.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -33,6 +37,8 @@ pub(super) struct NodeLayout {
     /// 0 if the node may not be given segments.
     pub(super) weight: u32,
     pub(super) instances: Vec<u32>,
+    /// The quotas before the latest announcement.
+    pub(super) previous: Quotas,
     /// The segments that it has once all moves are complete.
     pub(super) segments: u64,
 }
@@ -56,7 +62,8 @@ impl State {
     pub fn layout(&self, processor: &Processor) -> Option<Layout> {
         let of = |(node, instances)| {
             let weight = self.sessions.get(&node).filter(|_| self.can_run(node, processor)).map_or(0, |it| it.weight);
-            (node, NodeLayout { weight, instances, segments: 0 })
+            let previous = self.quotas.get(&processor.id).and_then(|all| all.get(&node)).cloned().unwrap_or_default();
+            (node, NodeLayout { weight, instances, previous, segments: 0 })
         };
         let mut nodes: BTreeMap<_, _> = self.instances_of(processor.id).into_iter().map(of).collect();
         for node in processor.segments.values().filter_map(|record| record.claim.going().or(record.claim.owner)) {
@@ -82,6 +89,16 @@ impl State {
     }
 }
 
+impl NodeLayout {
+    /// Returns the previous quota of each worker. Workers without an instance number take theirs in order.
+    fn previous_quotas(&self) -> impl Iterator<Item = u64> {
+        self.instances.iter().enumerate().map(|(nth, instance)| {
+            let before = self.instances[..nth].iter().filter(|it| *it == instance).count();
+            self.previous.iter().filter(|(known, _)| known == instance).nth(before).map_or(0, |(_, quota)| *quota)
+        })
+    }
+}
+
 impl Layout {
     /// Returns the number of workers.
     #[must_use]
@@ -97,12 +114,18 @@ impl Layout {
         self.0.values().all(|node| node.instances.len() == workers)
     }
 
-    /// Returns the quotas of each node that give the workers the most even shares. All nodes compute the same.
+    /// Returns the quotas of each node that give the workers the most even shares, near the previous ones. All
+    /// nodes compute the same.
     #[must_use]
     pub fn quotas(&self) -> BTreeMap<NodeId, Quotas> {
         let mut network = Network::new(self.0.values().map(|it| (it.weight.into(), &it.instances[..])));
         let room: Vec<u64> = self.0.values().map(|it| it.segments).collect();
-        network.fill(room.iter().sum(), &room, |_, _| ());
+        if self.0.values().all(|it| it.previous.is_empty()) {
+            // Nodes of the previous release compute this, too.
+            network.fill(room.iter().sum(), &room, |_, _| ());
+        } else {
+            network.fill_near(&room, &self.0.values().flat_map(NodeLayout::previous_quotas).collect::<Vec<_>>());
+        }
         let quotas = |(nth, (node, layout)): (usize, (&NodeId, &NodeLayout))| {
             (*node, layout.instances.iter().copied().zip(network.counts_at(nth)).collect())
         };
@@ -126,7 +149,8 @@ pub fn slot_shares(quotas: &BTreeMap<NodeId, Quotas>, me: NodeId) -> BTreeMap<u3
 }
 
 /// Returns the worker of each segment of a node, given its previous one and the quota of each worker. A segment changes
-/// its worker only for one that is below its quota. Returns nothing if there are no workers.
+/// its worker only for one that is below its quota, and a worker keeps its first segments. Returns nothing if there are
+/// no workers.
 #[must_use]
 pub fn deal(previous: &[Option<usize>], quotas: &[u64]) -> Vec<usize> {
     let mut lacking: Vec<i64> = quotas.iter().map(|quota| *quota as i64).collect();

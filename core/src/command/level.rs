@@ -36,6 +36,7 @@ impl Command {
                         ..
                     })
                     | Self::Workers(WorkerChange::Automatic { .. } | WorkerChange::Reshape(..))
+                    | Self::Workers(WorkerChange::AnnounceAfter(..))
             ),
         };
         if is_new { FeatureLevel::SAFE_DEFAULTS } else { FeatureLevel(0) }

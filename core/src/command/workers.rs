@@ -1,6 +1,6 @@
 //! The commands about the programs of processors: what they declare, which of them answer, and their databases.
 
-use alloc::{string::String, vec::Vec};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::{ops::RangeInclusive, time::Duration};
 
 use serde::{Deserialize, Serialize};
@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::{Receipts, Repair};
 use crate::{
+    balance::Quotas,
     common::{ContextId, NodeId, ProcessorId, SessionId},
     processor::{
         Reshape,
@@ -72,6 +73,8 @@ pub enum WorkerChange {
     /// The leader splits each segment of an automatic processor that is larger than one of this many equal parts, or
     /// merges each pair that is smaller.
     Reshape(ProcessorId, Reshape, u32),
+    /// Like `AnnounceInstances`, with the quotas of all nodes before this change, near which the next ones stay.
+    AnnounceAfter(NodeId, SessionId, ProcessorId, Announcement, Vec<u32>, BTreeMap<NodeId, Quotas>),
 }
 
 /// What a node knows of the workers of a processor that are connected to it.

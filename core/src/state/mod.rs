@@ -12,6 +12,7 @@ use alloc::{
 
 use crate::{
     access::Access,
+    balance::Quotas,
     command::{
         Announcement, Bootstrap, Command, Entry, Existing, Invalid, NotFound, Outcome, Preview, RefusalReason,
         canonical::Canonical,
@@ -156,6 +157,8 @@ pub struct State {
     pub timer_owners: SharedMap<Position, u64>,
     /// The renamed types of each context.
     pub renames: BTreeMap<ContextId, Renames>,
+    /// The quotas of each processor's workers before the latest announcement.
+    pub quotas: BTreeMap<ProcessorId, BTreeMap<NodeId, Quotas>>,
 }
 
 /// An event store of its own.

@@ -73,8 +73,8 @@ pub(crate) fn extend_image(image: &mut Vec<u8>, version: u16) {
         crate::encoding::codec::put(image, &(drained, instances, troubles, past, timeline));
     }
     if version < 26 {
-        let State { timer_owners, renames, .. } = State::default();
-        crate::encoding::codec::put(image, &(timer_owners, renames));
+        let State { timer_owners, renames, quotas, .. } = State::default();
+        crate::encoding::codec::put(image, &(timer_owners, renames, quotas));
     }
 }
 

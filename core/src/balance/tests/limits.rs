@@ -225,7 +225,10 @@ fn pinned_segments_count_and_go_to_their_node_in_any_case() {
 
 #[test]
 fn p7_workers_of_one_processor_do_not_use_up_the_limit_of_their_node() {
-    let remote = ProcessorClaims { workers: [(NodeId(1), 10)].into(), ..claims_of(1, &[1], vec![Claim::default(); 4]) };
+    let remote = ProcessorClaims {
+        instances: [(NodeId(1), vec![0; 10])].into(),
+        ..claims_of(1, &[1], vec![Claim::default(); 4])
+    };
     let processors = vec![remote, claims_of(2, &[1, 2, 3], vec![Claim::default(); 30])];
     let node = |id| Candidate { node: NodeId(id), weight: 1, draining: false, segments_max: (id == 1).then_some(20) };
     let moves = plan(&BalanceView { nodes: (1..=3).map(node).collect(), processors, ..BalanceView::default() });

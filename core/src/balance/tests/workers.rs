@@ -19,7 +19,6 @@ fn connect(table: &mut ProcessorClaims, workers: &[Vec<u64>]) {
         nodes.iter().for_each(|node| table.instances.entry(NodeId(*node)).or_default().push(instance));
     }
     table.instances.values_mut().for_each(|instances| instances.sort_unstable());
-    table.workers = table.instances.iter().map(|(node, instances)| (*node, instances.len() as u32)).collect();
     table.capable = table.instances.keys().copied().collect();
 }
 
@@ -34,10 +33,15 @@ fn settled(view: &BalanceView) -> BalanceView {
 }
 
 fn quotas(view: &BalanceView) -> BTreeMap<NodeId, Quotas> {
+    quotas_after(view, &BTreeMap::new())
+}
+
+fn quotas_after(view: &BalanceView, previous: &BTreeMap<NodeId, Quotas>) -> BTreeMap<NodeId, Quotas> {
     let (table, counts) = (&view.processors[0], counts(view, &view.processors[0]));
     let of = |c: &Candidate| {
         let (instances, segments) = (table.instances[&c.node].clone(), counts[&c.node] as u64);
-        (c.node, NodeLayout { weight: c.weight, instances, segments })
+        let previous = previous.get(&c.node).cloned().unwrap_or_default();
+        (c.node, NodeLayout { weight: c.weight, instances, previous, segments })
     };
     let quotas = Layout(eligible(view, table).map(of).collect()).quotas();
     assert!(
@@ -48,8 +52,12 @@ fn quotas(view: &BalanceView) -> BTreeMap<NodeId, Quotas> {
 
 /// Returns the segments of each worker of the first processor, in ascending order.
 fn shares(view: &BalanceView) -> Vec<u64> {
+    shares_by(&quotas(view))
+}
+
+fn shares_by(quotas: &BTreeMap<NodeId, Quotas>) -> Vec<u64> {
     let (mut named, mut shares) = (BTreeMap::<u32, u64>::new(), Vec::new());
-    for (instance, quota) in quotas(view).into_values().flatten() {
+    for (instance, quota) in quotas.values().flatten().copied() {
         if instance == 0 { shares.push(quota) } else { *named.entry(instance).or_default() += quota }
     }
     shares.extend(named.into_values());
@@ -132,6 +140,46 @@ proptest! {
         prop_assert_eq!(plan(&after(&view, &plan(&view))), vec![]);
         view.nodes.iter_mut().zip(limits).for_each(|(c, limit)| c.segments_max = limit);
         settled(&view);
+    }
+
+    #[test]
+    fn previous_quotas_leave_shares_as_even_and_recording_the_present_ones_changes_nothing(
+        before in any_workers(4, 8),
+        workers in any_workers(4, 8),
+        segments in 1..40_usize,
+    ) {
+        let previous = quotas(&settled(&connected(4, &before, segments)));
+        let view = settled(&connected(4, &workers, segments));
+        let near = quotas_after(&view, &previous);
+        prop_assert_eq!(shares_by(&near), shares(&view));
+        prop_assert_eq!(quotas_after(&view, &near), near);
+    }
+
+    #[test]
+    fn only_its_own_share_moves_when_a_worker_of_all_nodes_connects_or_disconnects(
+        nodes in 1..=3_u64,
+        segments in prop_oneof![Just(16_usize), 1..70_usize],
+        changes in collection::vec(2..=14_u32, 1..20),
+    ) {
+        let mut view = settled(&connected(nodes, &[(1..=nodes).collect()], segments));
+        let (mut workers, mut previous) = (BTreeSet::from([1_u32]), quotas(&view));
+        for worker in (2..=7).chain(changes) {
+            if !workers.remove(&worker) {
+                workers.insert(worker);
+            }
+            view.processors[0].instances.values_mut().for_each(|it| *it = workers.iter().copied().collect());
+            prop_assert_eq!(plan(&view), vec![]);
+            let next = quotas_after(&view, &previous);
+            let of = |quotas: &Quotas, worker: u32| quotas.iter().find(|it| it.0 == worker).map_or(0, |it| it.1);
+            let (mut moved, mut share) = (0, 0);
+            for (before, now) in previous.values().zip(next.values()) {
+                moved += now.iter().map(|(it, quota)| quota.saturating_sub(of(before, *it))).sum::<u64>();
+                share += of(before, worker) + of(now, worker);
+            }
+            prop_assert_eq!(moved, share, "from {:?} to {:?}", previous, next);
+            prop_assert!(spread(&shares_by(&next)) <= 1, "{:?}", next);
+            previous = next;
+        }
     }
 
     #[test]

@@ -111,6 +111,15 @@ impl State {
                 self.note_worker_trials(index, *id);
                 outcome
             }
+            WorkerChange::AnnounceAfter(node, session, id, announced, instances, quotas) => {
+                let outcome = self.announce(index, (*node, *session), *id, announced, instances);
+                self.note_worker_trials(index, *id);
+                if outcome == Outcome::Done {
+                    self.quotas.retain(|known, _| self.processors.contains_key(known));
+                    self.quotas.insert(*id, quotas.clone());
+                }
+                outcome
+            }
             WorkerChange::Trouble(node, session, id, trouble) => {
                 self.set_trouble(index, (*node, *session), *id, trouble)
             }

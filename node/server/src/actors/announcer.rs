@@ -4,9 +4,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use evener_core::{
-    balance::{Layout, Quotas, slot_shares},
+    balance::{Layout, Quotas, Settling, slot_shares},
     command::{Command, WorkerChange},
-    common::{NodeId, ProcessorId, SessionId},
+    common::{FeatureLevel, NodeId, ProcessorId, SessionId},
     erasure::StorageChange,
     membership::session::Session,
     processor::{Handler, Processor},
@@ -29,27 +29,31 @@ type KnownQuotas = BTreeMap<ProcessorId, (Layout, BTreeMap<NodeId, Quotas>)>;
 /// Keeps the log in step with the connected workers, until the node stops.
 pub(crate) async fn run(services: Arc<NodeServices>, remote: RemoteWorkers, embedded: BTreeMap<String, bool>) {
     let (mut changes, mut session, mut connections) = (services.changes(), services.session(), remote.changes());
-    let mut known = KnownQuotas::new();
+    let (mut known, mut settling) = (KnownQuotas::new(), Settling::default());
     let mut pending = || {
-        let session = *services.session().borrow();
+        let (session, now) = (*services.session().borrow(), services.now());
         services.look(|state, _| {
-            let mut commands = reconcile(state, services.me(), session, &remote, &mut known);
+            let waits = settling.observe(state, now);
+            let mut commands = reconcile(state, services.me(), session, &remote, &mut known, &waits);
             if session.is_some() {
                 commands.extend(manager_news(state, &remote, &embedded));
             }
-            commands
+            (commands, waits.into_values().min())
         })
     };
     loop {
-        while !pending().is_empty() {
+        let (commands, wait) = pending();
+        if !commands.is_empty() {
             sleep(SETTLE_WAIT).await;
             // One that fails is pending again.
-            futures::future::join_all(pending().into_iter().map(|command| services.propose(command))).await;
+            futures::future::join_all(pending().0.into_iter().map(|command| services.propose(command))).await;
+            continue;
         }
         let changed = tokio::select! {
             changed = changes.changed() => changed,
             changed = session.changed() => changed,
             changed = connections.changed() => changed,
+            () = sleep(wait.unwrap_or_default()), if wait.is_some() => Ok(()),
         };
         if changed.is_err() {
             return;
@@ -78,19 +82,24 @@ fn reconcile(
     session: Option<SessionId>,
     remote: &RemoteWorkers,
     known: &mut KnownQuotas,
+    settling: &BTreeMap<ProcessorId, Duration>,
 ) -> Vec<Command> {
     let Some(live) = state.sessions.get(&me).filter(|live| Some(live.session) == session) else { return Vec::new() };
     remote.clear_deleted(|name| state.all_versions(name).any(|it| it.definition.name == name));
     known.retain(|id, _| state.processors.contains_key(id));
     let announcement = |processor: &Processor| {
         let (id, name) = (processor.id, &processor.definition.name);
-        let all = quotas(state, processor, known);
+        let all = quotas(state, processor, known, settling.contains_key(&id));
         let quotas = all.map(|all| all.get(&me).cloned().unwrap_or_default());
         let slot_shares = all.map(|all| slot_shares(all, me)).unwrap_or_default();
         let own = remote.place(name, Placement { quotas, slot_shares, ..placement(state, live, processor) });
         let instances: Vec<u32> = remote.shares(name).into_iter().map(|(instance, _)| instance).collect();
         let is_news = live.announced(id) != own || state.instances_at(me, id) != instances;
-        is_news.then_some(Command::Workers(WorkerChange::AnnounceInstances(me, live.session, id, own, instances)))
+        let change = || match all.filter(|_| state.level >= FeatureLevel::SAFE_DEFAULTS) {
+            Some(all) => WorkerChange::AnnounceAfter(me, live.session, id, own, instances, all.clone()),
+            None => WorkerChange::AnnounceInstances(me, live.session, id, own, instances),
+        };
+        is_news.then(change).map(Command::Workers)
     };
     state.processors.values().filter(|it| it.definition.handler == Handler::Remote).filter_map(announcement).collect()
 }
@@ -119,15 +128,17 @@ fn placement(state: &State, live: &Session, processor: &Processor) -> Placement 
     placement
 }
 
-/// Returns how many of its segments each node gives to each of its workers.
+/// Returns how many of its segments each node gives to each of its workers. The known quotas stay while the
+/// processor is [settling](Settling).
 fn quotas<'k>(
     state: &State,
     processor: &Processor,
     known: &'k mut KnownQuotas,
+    is_settling: bool,
 ) -> Option<&'k BTreeMap<NodeId, Quotas>> {
     let layout = state.layout(processor)?;
     let (from, quotas) = known.entry(processor.id).or_default();
-    if *from != layout {
+    if *from != layout && (!is_settling || quotas.is_empty()) {
         *quotas = layout.quotas();
         *from = layout;
     }

@@ -42,8 +42,9 @@
 //!   handler `WebhookBatch` and the policies `Function` and `Components` in version 5; the selections `FailedBefore`
 //!   and `OfType` in version 6; `List` of dead letters in version 7; `ResetAsNew` in version 9; the changes of storage
 //!   and access of level 17 in version 10; `Renew` of dead letters in version 11; the changes of workers of level 20 in
-//!   version 13; `Drain` and the changes of workers of level 22 in version 15.) Otherwise the older build would skip
-//!   the command as unreadable, and its state would diverge.
+//!   version 13; `Drain` and the changes of workers of level 22 in version 15; `EditKeeping`, `SetLimit`, the scale
+//!   `AUTOMATIC` and the changes of workers `Automatic`, `Reshape` and `AnnounceAfter` in version 16.) Otherwise the
+//!   older build would skip the command as unreadable, and its state would diverge.
 //! - *The meaning of a field or the order changes*: a new kind.
 //! - *A feature level changes what existing commands do*: the commands that set it get the next version, and so do
 //!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8,
@@ -202,7 +203,7 @@ const fn version_of_workers(change: &WorkerChange) -> u16 {
         Receipts(..) | Repair(..) | Declare(..) | HandleAdded(_) => 13,
         EmitTo { .. } => 14,
         AnnounceInstances(..) | Trouble(..) | Crash(..) => 15,
-        WorkerChange::Automatic { .. } | WorkerChange::Reshape(..) => 16,
+        WorkerChange::Automatic { .. } | WorkerChange::Reshape(..) | WorkerChange::AnnounceAfter(..) => 16,
     }
 }
 

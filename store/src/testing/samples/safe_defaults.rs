@@ -1,8 +1,8 @@
 //! What feature level 23 adds to commands and to the state.
 
 use evener_core::{
-    command::{Change, Command, Mark, Operate, Preview},
-    common::{ContextId, FeatureLevel, LogIndex, Position, Timestamp},
+    command::{Announcement, Change, Command, Mark, Operate, Preview, WorkerChange},
+    common::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SessionId, Timestamp},
     events::{
         Criteria,
         append::Append,
@@ -11,7 +11,7 @@ use evener_core::{
             renames::{Rename, Renames},
         },
     },
-    processor::{DefinitionEdit, Kept},
+    processor::{DefinitionEdit, Kept, Reshape, scale::Scale},
     state::State,
 };
 
@@ -28,7 +28,19 @@ pub(crate) fn commands() -> Vec<Command> {
         .chain(appends)
         .chain(edits())
         .chain([previewed()])
+        .chain(of_workers().map(Command::Workers))
         .collect()
+}
+
+fn of_workers() -> [WorkerChange; 4] {
+    let (id, announced) = (ProcessorId(3), Announcement { workers: 2, stand_ins: 1, overdue: vec![5] });
+    let quotas = [(NodeId(1), vec![(0, 4), (600, 7)])].into();
+    [
+        WorkerChange::Automatic { operation: uuid::Uuid::from_u128(8), processor: "p".into() },
+        WorkerChange::Reshape(id, Reshape::Split, 300),
+        WorkerChange::Reshape(id, Reshape::Merge, 16),
+        WorkerChange::AnnounceAfter(NodeId(1), SessionId(2), id, announced, vec![0, 5], quotas),
+    ]
 }
 
 fn previewed() -> Command {
@@ -38,10 +50,11 @@ fn previewed() -> Command {
     Command::Previewed(operate, Preview { as_of, skipped: 5 })
 }
 
-fn edits() -> [Command; 2] {
+fn edits() -> [Command; 3] {
     let edit = DefinitionEdit { concurrency: Some(2), criteria: Some(Criteria::types(["t"])), ..Default::default() };
     let kept = Kept { tags: true, batch: true, ..Kept::default() };
-    [Change::EditKeeping("p".into(), edit, kept), Change::SetLimit(5, 300)].map(|change| {
+    let automatic = Change::Scale("p".into(), Some(Scale::AUTOMATIC));
+    [Change::EditKeeping("p".into(), edit, kept), Change::SetLimit(5, 300), automatic].map(|change| {
         Command::Operate(Operate { operation: uuid::Uuid::from_u128(1), principal: None, reason: None, change })
     })
 }
@@ -49,4 +62,5 @@ fn edits() -> [Command; 2] {
 pub(crate) fn add_to(state: &mut State) {
     state.timer_owners.insert(Position(3), 7);
     state.renames.insert(ContextId(2), Renames { all: [rename()].into(), changed: LogIndex(4) });
+    state.quotas.insert(ProcessorId(3), [(NodeId(1), vec![(0, 4), (600, 7)])].into());
 }

@@ -84,8 +84,9 @@ pub(super) struct Pool {
     placement: Mutex<Placement>,
     /// That of the placement, which is locked while the workers change.
     is_automatic: AtomicBool,
-    /// The worker to which each segment of this node is dealt, if it has any that get tasks.
-    dealt_to: Mutex<Holders>,
+    /// The worker to which each segment of this node is dealt, if it has any that get tasks. The segments that have
+    /// changed their workers most recently come last, and are the first to change them again.
+    dealt_to: Mutex<Vec<(SegmentId, Arc<RemoteWorker>)>>,
     /// The segments that are placed by their load.
     pub placed: Mutex<Placed<PlaceId>>,
     /// The worker that has each segment, by its load or else as it is dealt.
@@ -130,8 +131,8 @@ impl RemoteWorkers {
     /// Returns the workers of a processor that get events, as they are announced, each with its number of segments.
     pub(crate) fn shares(&self, processor: &str) -> Quotas {
         let Some(pool) = self.pools.lock().get(processor).cloned() else { return Quotas::new() };
-        let mut shares: Quotas =
-            pool.usable().iter().map(|it| (it.abilities.instance, count_of(&pool.dealt_to, it))).collect();
+        let dealt = |worker: Arc<RemoteWorker>| count_of(pool.dealt_to.lock().iter().map(|(_, it)| it), &worker);
+        let mut shares: Quotas = pool.usable().into_iter().map(|it| (it.abilities.instance, dealt(it))).collect();
         shares.sort_by_key(|(instance, _)| *instance);
         shares.dedup_by(|(instance, more), (first, count)| {
             let is_same = *instance != 0 && instance == first;
@@ -175,7 +176,7 @@ impl RemoteWorkers {
                 name: worker.name.clone(),
                 instance: worker.abilities.instance,
                 node: node.into(),
-                segments: count_of(&pool.holders, worker),
+                segments: count_of(pool.holders.lock().values(), worker),
                 hung: *status != WorkerStatus::Responsive,
                 ejected: pool.ejected.lock().places.contains(&worker.place),
             }));
@@ -311,16 +312,22 @@ impl Pool {
     /// Deals the segments of this node out to the workers that get tasks.
     fn deal(&self, placement: &Placement, usable: &[Arc<RemoteWorker>]) {
         let mut holders = self.dealt_to.lock();
-        let turns = match &placement.quotas {
+        let turns: Vec<(SegmentId, usize)> = match &placement.quotas {
             Some(quotas) => {
-                let previous = placement.owned.iter().map(|segment| turn_of(usable, holders.get(segment)?));
-                deal(&previous.collect::<Vec<_>>(), &quotas_of(usable, quotas))
+                let mut arrived: BTreeSet<SegmentId> = placement.owned.iter().copied().collect();
+                let kept = holders.iter().filter(|(segment, _)| arrived.remove(segment));
+                let mut order: Vec<_> = kept.map(|(segment, worker)| (*segment, turn_of(usable, worker))).collect();
+                order.extend(arrived.into_iter().map(|segment| (segment, None)));
+                let previous: Vec<_> = order.iter().map(|(_, turn)| *turn).collect();
+                let mut dealt: Vec<_> = order.into_iter().zip(deal(&previous, &quotas_of(usable, quotas))).collect();
+                dealt.sort_by_key(|((_, previous), turn)| *previous != Some(*turn));
+                dealt.into_iter().map(|((segment, _), turn)| (segment, turn)).collect()
             }
-            None => (0..usable.len()).cycle().take(placement.owned.len()).collect(),
+            None => placement.owned.iter().copied().zip((0..usable.len()).cycle()).collect(),
         };
-        *holders = placement.owned.iter().zip(turns).map(|(segment, turn)| (*segment, usable[turn].clone())).collect();
+        *holders = turns.into_iter().map(|(segment, turn)| (segment, usable[turn].clone())).collect();
         let placed = self.placed.lock();
-        let holder = |(segment, dealt): (&SegmentId, &Arc<RemoteWorker>)| {
+        let holder = |(segment, dealt): &(SegmentId, Arc<RemoteWorker>)| {
             let place = placed.get(segment).filter(|place| **place != dealt.place);
             (*segment, place.and_then(|place| usable.iter().find(|it| it.place == *place)).unwrap_or(dealt).clone())
         };
@@ -400,8 +407,8 @@ impl Pool {
     }
 }
 
-fn count_of(holders: &Mutex<Holders>, worker: &Arc<RemoteWorker>) -> u64 {
-    holders.lock().values().filter(|it| Arc::ptr_eq(it, worker)).count() as u64
+fn count_of<'h>(holders: impl Iterator<Item = &'h Arc<RemoteWorker>>, worker: &Arc<RemoteWorker>) -> u64 {
+    holders.filter(|it| Arc::ptr_eq(it, worker)).count() as u64
 }
 
 fn turn_of(workers: &[Arc<RemoteWorker>], worker: &Arc<RemoteWorker>) -> Option<usize> {

@@ -47,3 +47,16 @@ async fn only_the_segments_of_a_worker_that_comes_or_goes_change_their_worker() 
     drop(first);
     assert_eq!([&second, &third].map(segments), [[0, 1, 3], [2, 4, 5]]);
 }
+
+#[tokio::test]
+async fn a_worker_gives_up_first_what_it_has_got_last() {
+    let remote = RemoteWorkers::default();
+    let [first, second, third] = [7, 8, 9].map(|instance| connect(&remote, instance));
+    place(&remote, 6, Some(&[(7, 2), (8, 2), (9, 2)]));
+    assert_eq!(segments(&first), [0, 3]);
+    drop(first);
+    place(&remote, 6, Some(&[(8, 3), (9, 3)]));
+    let new = connect(&remote, 10);
+    place(&remote, 6, Some(&[(8, 2), (9, 2), (10, 2)]));
+    assert_eq!([&new, &second, &third].map(segments), [[0, 3], [1, 4], [2, 5]]);
+}
