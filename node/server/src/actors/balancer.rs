@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use evener_core::{
-    balance::{MOVES_MAX, plan},
+    balance::{MOVES_MAX, Settling, plan},
     command::{Assign, Command},
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -32,6 +32,7 @@ pub(crate) struct State {
     proposing: bool,
     tasks: JoinSet<()>,
     timer: Timer,
+    settling: Settling,
     row: StatusRow,
 }
 
@@ -50,7 +51,7 @@ impl Actor for Balancer {
                 node.replan.notified().await;
             }
         });
-        Ok(State { services, proposing: false, tasks, timer: Timer::default(), row })
+        Ok(State { services, proposing: false, tasks, timer: Timer::default(), settling: Settling::default(), row })
     }
 
     async fn handle(
@@ -86,14 +87,18 @@ impl Actor for Balancer {
 impl State {
     fn balance(&mut self, me: &ActorRef<Message>) {
         let now = self.services.log_time();
-        let (generation, view) =
-            self.services.look(|state, _| (state.generation, self.services.cluster().balance_view(state, now)));
+        let (generation, view, settling) = self.services.look(|state, _| {
+            let settling = self.settling.observe(state, self.services.now());
+            (state.generation, self.services.cluster().balance_view(state, now), settling)
+        });
         // Not under the lock of the state, which would stop everything that applies entries.
         let mut moves = plan(&view);
+        moves.retain(|it| !settling.contains_key(&it.processor));
         moves.truncate(MOVES_MAX);
-        if let Some(until) = view.next_cooldown_end() {
-            // The plan may change when a cooldown ends.
-            self.wake(me, until.since(now) + Duration::from_millis(1));
+        // The plan may change when a cooldown ends.
+        let cooldown = view.next_cooldown_end().map(|until| until.since(now));
+        if let Some(wait) = settling.into_values().chain(cooldown).min() {
+            self.wake(me, wait + Duration::from_millis(1));
         }
         if moves.is_empty() {
             return;
