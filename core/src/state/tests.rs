@@ -2,6 +2,7 @@
 
 mod access;
 mod appends;
+mod automatic;
 mod blame;
 mod bounds;
 mod claims;

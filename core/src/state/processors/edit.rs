@@ -17,6 +17,11 @@ impl State {
     /// Edits the definition of a processor. Its workers are replaced by their nodes once they have finished what they
     /// handle, so no claim changes and no event is handled again.
     pub(in crate::state) fn edit(&mut self, index: LogIndex, name: &str, edit: &DefinitionEdit) -> Outcome {
+        self.apply_edit(index, name, edit, edit)
+    }
+
+    /// Applies `edit`, which consists of what the operator has `named` and of the parts that are kept.
+    fn apply_edit(&mut self, index: LogIndex, name: &str, edit: &DefinitionEdit, named: &DefinitionEdit) -> Outcome {
         let limits = self.limits;
         self.id_of(name).into_iter().for_each(|id| self.keep_declared(id));
         let Some(processor) = self.id_of(name).and_then(|id| self.processors.get_mut(&id)) else {
@@ -35,7 +40,9 @@ impl State {
         if let Err(exceeded) = wanted.within(&limits) {
             return Outcome::Refused(exceeded.into());
         }
-        if wanted == *known {
+        if processor.is_made_serial_by(named) {
+            processor.scale = None;
+        } else if wanted == *known {
             return Outcome::Changed(0);
         }
         processor.definition = wanted;
@@ -55,7 +62,7 @@ impl State {
         match self.processor(name).map(|processor| kept.complete(edit, &processor.definition)) {
             None => processor_not_found(name),
             Some(Err(_)) => Outcome::Refused(RefusalReason::Outdated),
-            Some(Ok(edit)) => self.edit(index, name, &edit),
+            Some(Ok(complete)) => self.apply_edit(index, name, &complete, edit),
         }
     }
 
@@ -133,6 +140,14 @@ impl State {
 }
 
 impl Processor {
+    /// Returns whether an edit ends the automatic mode of a webhook by naming a concurrency of 1. Otherwise its calls
+    /// would still overlap, because the definition cannot tell that number from the default.
+    #[must_use]
+    pub fn is_made_serial_by(&self, named: &DefinitionEdit) -> bool {
+        let handler = named.handler.as_ref().unwrap_or(&self.definition.handler);
+        self.is_automatic() && named.concurrency == Some(1) && handler.webhook().is_some()
+    }
+
     /// Returns the sequence that is meant. The component 0 means the only one that has set aside such a sequence.
     pub(in crate::state) fn only_set_aside(&self, wanted: &SequenceKey) -> Option<SequenceKey> {
         let named = Selection::Sequence(wanted.component, wanted.name.clone());
