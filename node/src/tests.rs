@@ -25,6 +25,7 @@ mod redelivery_tests;
 mod replay_tests;
 mod request_tests;
 mod running_node_tests;
+mod scaling_tests;
 mod selection_tests;
 mod snapshot_tests;
 mod timer_tests;

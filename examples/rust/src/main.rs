@@ -132,8 +132,8 @@ async fn clear(reset: Reset, mut db: Checkpoint<Sqlite>) -> Result {
 async fn work(node: &Node, database: &str) -> Result {
     let pool = SqlitePool::connect_with(SqliteConnectOptions::new().filename(database).create_if_missing(true)).await?;
     sqlx::query(TABLE).execute(&pool).await?;
-    let fulfilment: Processor = Processor::new("fulfilment").on(fulfil).segments(4);
-    let table = Processor::new("order-table").on(project).before_replay(clear).segments(4);
+    let fulfilment: Processor = Processor::new("fulfilment").on(fulfil);
+    let table = Processor::new("order-table").on(project).before_replay(clear);
     let table = table.share_transactions();
     tokio::try_join!(node.work(fulfilment), node.work(table.with_state(pool))).map(drop)
 }

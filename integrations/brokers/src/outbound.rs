@@ -67,7 +67,7 @@ impl Outbound {
                 }
                 stop.cancel();
             };
-            node.work_with_shutdown(processor.on_raw_batch(handler).concurrency(1), shutdown).await
+            node.work_with_shutdown(processor.on_raw_batch(handler).concurrency(1).never_automatic(), shutdown).await
         };
         let connected = || connection.notify_one();
         let publishing = async {

@@ -110,6 +110,24 @@ impl ProcessorHandle {
         self
     }
 
+    /// Splits the segments of the processor while it is behind and merges them once it keeps up, between these numbers
+    /// of segments; without them, the processor keeps its segments. Either way, it is no longer automatic.
+    ///
+    /// # Errors
+    /// If the change is refused, or the cluster does not answer.
+    pub async fn scale(&self, min: Option<u32>, max: Option<u32>) -> Result<Operation, ApiError> {
+        self.node.change(What::Scale(self.name.clone(), min, max, None), &self.manner).await
+    }
+
+    /// Makes the processor automatic, like one that was created without segments: their number follows its nodes and
+    /// workers, and events of different sequences may be handled at the same time within a segment.
+    ///
+    /// # Errors
+    /// If the change is refused, or the cluster does not answer.
+    pub async fn scale_automatically(&self) -> Result<Operation, ApiError> {
+        self.node.change(What::Scale(self.name.clone(), None, None, Some(true)), &self.manner).await
+    }
+
     /// Does what [`reset`](Self::reset) does, with options.
     ///
     /// # Errors

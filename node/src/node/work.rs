@@ -109,6 +109,7 @@ impl Node {
         let refused = |error: String| ApiError::new(&codes::INVALID_CHANGE, error);
         let mut contexts: Vec<_> = named_contexts(&processor).to_vec();
         let (emits, deadline) = (processor.emits(), own_deadline(&processor));
+        let is_never_automatic = processor.is_never_automatic();
         let (mut request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
         runner.read_from(&self.0.service);
         let name = request.definition.name.clone();
@@ -134,6 +135,7 @@ impl Node {
                 }
             }
             request.definition.handler = Handler::Remote;
+            request.is_automatic &= !is_never_automatic;
             match self.get(Change { deadline, emit_to, ..Change::new(What::Create(Box::new(request))) }).await {
                 // Another worker has created it meanwhile.
                 Err(error) if error.is(&codes::EXISTS) => {}

@@ -4,6 +4,7 @@
 mod actors;
 mod appends;
 mod attributes;
+mod automatic;
 mod backup;
 mod bad_changes;
 mod bad_input;

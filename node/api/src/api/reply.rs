@@ -124,6 +124,9 @@ pub struct Processor {
     pub head: u64,
     /// Its segments.
     pub segments: Vec<Segment>,
+    /// Whether the cluster chooses its segments, so that their number follows its nodes and workers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub automatic: bool,
     /// The number of sequences and events that it has set aside.
     pub set_aside: SetAside,
     /// The definition it was created with.

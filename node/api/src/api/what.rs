@@ -70,11 +70,11 @@ macro_rules! changes {
                     method: throttle;
                 }
                 Scale {
-                    /// Splits the segments of the processor while it is behind and merges them once it keeps up,
-                    /// between these numbers of segments; without them, the number no longer changes automatically.
-                    takes: [name: String] { min: Option<u32>, max: Option<u32> },
-                    kind: Scale, counts: "processor",
-                    method: scale;
+                    /// Sets how the number of segments changes. With `auto`, it follows the nodes and workers. With
+                    /// `max`, segments are split while the processor is behind and merged once it keeps up, within the
+                    /// bounds. With neither, the processor keeps its segments.
+                    takes: [name: String] { min: Option<u32>, max: Option<u32>, auto: Option<bool> },
+                    kind: Scale, counts: "processor";
                 }
                 Reset {
                     /// Moves the processor to another position. Events that it had passed are replayed: handled again,

@@ -97,6 +97,8 @@ struct Options {
     shares_transactions: Option<bool>,
     /// Whether the program has chosen the number of segments.
     has_segments: bool,
+    /// Whether a worker creates it with fixed segments even if none are stated.
+    is_never_automatic: bool,
     concurrency: Option<usize>,
     slots: Option<u32>,
     deadline: Option<Duration>,

@@ -6,7 +6,7 @@ use evener_core::{
     backoff::Backoff,
     common::ContextId,
     events::{Criteria, Criterion, context},
-    processor::{self, Definition, Handler, OnError, Sequencing, component, version},
+    processor::{self, Definition, Handler, OnError, Sequencing, capacity::SEGMENTS, component, version},
 };
 use serde::{Deserialize, Serialize};
 
@@ -25,9 +25,6 @@ use crate::{
         masking::{MASK, masked_url, masked_urls},
     },
 };
-
-/// The default number of segments of a processor.
-pub const SEGMENTS: u32 = 16;
 
 /// The fields of a definition.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, schemars::JsonSchema)]
@@ -57,8 +54,8 @@ pub struct Fields {
     /// More headers of the requests to the URL. In a value, `{secret:NAME}` refers to a secret of the node.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub webhook_headers: BTreeMap<String, String>,
-    /// How many events of a segment the command or the URL gets at the same time, each of another sequence; 1 if there
-    /// is none.
+    /// How many events of a segment the command or the URL gets at the same time, each of another sequence. By default
+    /// 1, or up to 16 for the URL of an automatic processor. With 1, the processor is not automatic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
     /// Whether workers handle its events.
@@ -67,7 +64,7 @@ pub struct Fields {
     /// Whether it gets the stubs of erased events, instead of passing over them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stubs: bool,
-    /// The number of segments.
+    /// A fixed number of segments. Without it, the processor is automatic: the cluster chooses its segments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segments: Option<u32>,
     /// The first event to handle.
@@ -174,7 +171,9 @@ impl Fields {
             backoff: self.retry.unwrap_or_default().backoff()?,
         };
         let request = self.start.unwrap_or_default().create(definition)?;
-        Ok(CreateRequest { promote: self.promote, stubs: self.stubs, ..request })
+        // The stored definition cannot tell a stated concurrency of 1 from the default.
+        let is_automatic = self.segments.is_none() && (self.remote || self.concurrency != Some(1));
+        Ok(CreateRequest { promote: self.promote, stubs: self.stubs, is_automatic, ..request })
     }
 }
 
@@ -182,7 +181,8 @@ impl From<&CreateRequest> for Fields {
     fn from(request: &CreateRequest) -> Self {
         let fields = Self::from(&request.definition);
         let time = request.start_time.map(|time| Start::Time(time_text(time)));
-        Self { start: time.or(fields.start), promote: request.promote, stubs: request.stubs, ..fields }
+        let segments = fields.segments.filter(|_| !request.is_automatic);
+        Self { segments, start: time.or(fields.start), promote: request.promote, stubs: request.stubs, ..fields }
     }
 }
 
@@ -381,6 +381,20 @@ mod tests {
         assert_eq!((definition.segments, definition.start), (16, processor::Start::Beginning));
         assert_eq!((definition.on_error, definition.backoff), (OnError::SetAside, Backoff::default()));
         assert!(definition.criteria.is_any());
+    }
+
+    #[test]
+    fn a_request_is_automatic_unless_it_states_segments_or_one_call_at_a_time() {
+        for (json, is_automatic) in [
+            (r#"{"name":"p","remote":true}"#, true),
+            (r#"{"name":"p","exec":"cat","concurrency":2}"#, true),
+            (r#"{"name":"p","exec":"cat","segments":16}"#, false),
+            (r#"{"name":"p","webhook":"https://h","concurrency":1}"#, false),
+        ] {
+            let request = request(json).unwrap();
+            assert_eq!(request.is_automatic, is_automatic, "{json}");
+            assert_eq!(Fields::from(&request).request().unwrap(), request, "{json}");
+        }
     }
 
     #[test]

@@ -79,25 +79,32 @@ pub(super) enum Command {
         #[command(flatten)]
         changing: ChangeArgs,
     },
-    /// Split and merge the segments of a processor automatically
+    /// Choose how the number of segments of a processor changes
     ///
-    /// The number of segments is doubled while the oldest waiting event is older than 10 s, and halved once the
-    /// processor has kept up for ten minutes, or longer if it had to be doubled again after that. If it is outside the
-    /// bounds, segments are split or merged at once. No event is handled again.
+    /// --auto makes the processor automatic, like one that was created without --segments: its segments follow its
+    /// nodes and workers, each of which makes 16 calls at a time by default. Events of one sequence stay in order, but
+    /// events of different sequences may overlap within a segment. --max, --fixed, `split` and `merge` end that mode.
     ///
-    /// The events of a segment are handled one after the other, so with more segments, more events are handled at the
-    /// same time. Events of one sequence are always in one segment: this does not help with `--sequencing whole`. The
-    /// number does not change while the processor is paused or throttled.
-    #[command(override_usage = "evener processor scale [OPTIONS] <--max <N>|--fixed> <NAME>")]
+    /// With --max, the number of segments is doubled while the oldest waiting event is older than 10 s, and halved once
+    /// the processor has kept up for ten minutes, or longer if it had to be doubled again after that. If it is outside
+    /// the bounds, segments are split or merged at once. It does not change while the processor is paused or throttled.
+    ///
+    /// No event is handled again. Events of one sequence are always in one segment, so more segments do not help with
+    /// `--sequencing whole`.
+    #[command(override_usage = "evener processor scale [OPTIONS] <--auto|--max <N>|--fixed> <NAME>")]
     Scale {
         /// Name of the processor
         #[arg(value_parser = name())]
         name: String,
+        /// Let the cluster choose the segments
+        #[arg(long, conflicts_with_all = ["min", "max", "fixed"])]
+        auto: bool,
         /// Minimum number of segments [default: the present minimum, or 1]
         #[arg(long, value_name = "N", value_parser = number_from_1::<u32>, requires = "max")]
         min: Option<u32>,
         /// Maximum number of segments
-        #[arg(long, value_name = "N", value_parser = number_from_1::<u32>, required_unless_present = "fixed")]
+        #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
+        #[arg(required_unless_present_any = ["auto", "fixed"])]
         max: Option<u32>,
         /// Stop scaling, and keep the current number of segments
         #[arg(long, conflicts_with_all = ["min", "max"])]
@@ -118,11 +125,15 @@ pub(super) enum Command {
     ///
     /// Its owner first finishes the events that are being handled, so no event is handled again. Both halves stay with
     /// this node until the cluster balances them.
+    ///
+    /// An automatic processor needs no splits. After one, it keeps its segments until `scale --auto`.
     Split(MaybeSegment),
     /// Merge a segment with its sibling, the other half of an earlier split
     ///
     /// Both owners first finish the events that are being handled, so no event is handled again. The half that has made
     /// less progress catches up first.
+    ///
+    /// After a merge, an automatic processor keeps its segments until `scale --auto`.
     Merge(MaybeSegment),
     /// Move a segment to a node and pin it there until `unpin` or `release`
     Move {
@@ -228,8 +239,8 @@ impl Command {
             Self::Throttle { name, rate, changing, .. } => {
                 Named { name, changing }.change(|name| What::Throttle(name, rate))
             }
-            Self::Scale { name, min, max, changing, .. } => {
-                Named { name, changing }.change(|name| What::Scale(name, min, max))
+            Self::Scale { name, auto, min, max, changing, .. } => {
+                Named { name, changing }.change(|name| What::Scale(name, min, max, auto.then_some(true)))
             }
             Self::Unpin(of) => of.change(What::Unpin),
             Self::Release(of) => of.change(What::Release),
@@ -386,6 +397,9 @@ fn text(processor: &Processor) -> String {
         wrapped(&definition(&processor.definition)),
         table(heads, rows)
     );
+    if processor.automatic {
+        text += "\nit is automatic: its segments follow its nodes and workers\n";
+    }
     for line in processor.replay.iter().map(replay::replay) {
         text += &wrapped(&format!("\n{line}\n"));
     }
@@ -497,6 +511,7 @@ mod tests {
             display_state: "leaderless".into(),
             head: 0,
             segments: vec![segment(0, Some("n1")), segment(1, Some("n2")), segment(2, None)],
+            automatic: false,
             set_aside: SetAside::default(),
             definition: serde_json::Value::Null,
             skipped: 0,

@@ -127,7 +127,7 @@ pub(super) fn promote(name: &str, version: u32) -> Case {
 }
 
 pub(super) fn scale(name: &str, min: u32, max: u32) -> Case {
-    let what = What::Scale(name.into(), Some(min), Some(max));
+    let what = What::Scale(name.into(), Some(min), Some(max), None);
     processor("scale", name, &format!("--min {min} --max {max}"), json!({"min": min, "max": max}), what)
 }
 

@@ -10,7 +10,7 @@ use crate::{
     handler::SequenceLocks,
     model::{
         deadline,
-        definition::{Fields, SEGMENTS},
+        definition::Fields,
         emit_to,
         start::{CreateRequest, Start},
     },
@@ -39,7 +39,7 @@ impl Identity {
             deadline::field(deadline).into_iter().chain(emit_to::field(emit_to)).collect();
         declaration.extend([
             ("context".into(), json!(context)),
-            ("segments".into(), json!(segments.filter(|segments| *segments != SEGMENTS))),
+            ("segments".into(), json!(segments)),
             ("start".into(), json!(start.filter(|start| *start != Start::Beginning))),
             ("stubs".into(), json!(stubs.then_some(true))),
             ("criteria".into(), json!(request.definition.criteria)),

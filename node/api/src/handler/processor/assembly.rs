@@ -28,6 +28,12 @@ impl Processor {
         self.options.emits || self.components.iter().any(Self::emits)
     }
 
+    /// Returns whether [`never_automatic`](Self::never_automatic) was called.
+    #[doc(hidden)]
+    pub fn is_never_automatic(&self) -> bool {
+        self.options.is_never_automatic
+    }
+
     /// Returns the request to create it in the cluster, and the runner of its handlers.
     ///
     /// # Errors
@@ -265,6 +271,13 @@ impl<S> Processor<S> {
     /// [`share_transactions`](Self::share_transactions). `evener why` then does not suggest sharing.
     pub fn transaction_per_event(mut self) -> Self {
         self.options.shares_transactions = Some(false);
+        self
+    }
+
+    /// Lets a worker create it with fixed segments, without declaring their number for an existing processor.
+    #[doc(hidden)]
+    pub fn never_automatic(mut self) -> Self {
+        self.options.is_never_automatic = true;
         self
     }
 

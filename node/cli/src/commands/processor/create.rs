@@ -88,7 +88,11 @@ pub(in crate::commands) struct Create {
     /// Each node replaces {secret:CRM} with its environment variable EVENER_SECRET_CRM, so the secret is never stored.
     #[arg(long, value_name = "NAME: VALUE", requires = "webhook")]
     webhook_header: Vec<String>,
-    /// Number of events of a segment that --webhook or --exec handles at the same time, up to 1,024 [default: 1]
+    /// Number of events of a segment that --webhook or --exec handles at the same time, up to 1,024
+    ///
+    /// By default, a program gets one event of a segment at a time. A webhook gets up to 16 requests from each node,
+    /// whatever their segments, or one for each segment if --segments is given. Without --segments, each node handles
+    /// up to 16 times N events at a time; with 1, the processor has 16 fixed segments and is not automatic.
     ///
     /// Concurrent events belong to different sequences: the events of one sequence are still handled one after the
     /// other. A webhook gets each event in a separate request, and a node has up to 1,024 requests in flight per
@@ -111,7 +115,11 @@ pub(in crate::commands) struct Create {
     /// Deliver the stubs of erased events, marked "erased": true, instead of passing over them
     #[arg(long)]
     stubs: bool,
-    /// Number of segments [default: 16]
+    /// Fixed number of segments [default: automatic]
+    ///
+    /// By default, the segments follow the nodes or workers, each of which makes 16 calls at a time, so adding one
+    /// makes the processor faster. With a fixed number, each segment handles its events one after the other, unless it
+    /// has a concurrency. `evener processor scale --auto` switches later.
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     segments: Option<u32>,
     /// Start position: `beginning`, `head`, a position, or a time such as 2026-01-31T08:00:00Z [default: beginning]

@@ -30,6 +30,8 @@ pub(in crate::commands) struct Edit {
     #[arg(long, value_name = "NAME: VALUE", conflicts_with = "exec")]
     webhook_header: Vec<String>,
     /// Number of events of a segment that are handled at the same time: see `evener processor create --help`
+    ///
+    /// With 1, a webhook is no longer automatic, and keeps its segments.
     #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
     concurrency: Option<u32>,
     /// Only events of this type (repeatable: any of the types); replaces the types, and keeps the tags

@@ -1,8 +1,9 @@
-//! The settings of a processor that are not part of its definition: whether it gets stubs, and its deadline. They are
-//! recorded in the entry that creates or edits it, so that no event is handled without them.
+//! The settings of a processor that are not part of its definition: whether it is automatic or gets stubs, and its
+//! deadline. They are recorded in the entry that creates or edits it, so that no event is handled without them.
 
 use evener_core::{
     command::{self, Command, Outcome, WorkerChange},
+    common::FeatureLevel,
     erasure::StorageChange,
     processor::{Handler, version::split},
 };
@@ -13,6 +14,20 @@ use crate::{
     engine::local::Engine,
     error::ApiError,
 };
+
+/// Returns the command that makes a new processor automatic; `None` if it exists, or a member runs an older version.
+pub(super) async fn automatic(engine: &Engine, name: &str, change: &Change) -> Result<Option<Command>, ApiError> {
+    let applies = || {
+        let state = engine.cluster().state();
+        state.level >= FeatureLevel::SAFE_DEFAULTS && state.defined(name).is_none()
+    };
+    // This node may not have applied a deletion or the new level yet.
+    if !applies() {
+        engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
+    }
+    let (operation, processor) = (change.operation, name.to_owned());
+    Ok(applies().then_some(Command::Workers(WorkerChange::Automatic { operation, processor })))
+}
 
 /// Returns the command that has to follow this one if it gives a processor a deadline, unless the processor has it.
 pub(super) fn deadline(

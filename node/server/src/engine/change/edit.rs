@@ -12,7 +12,7 @@ use evener_core::{
 };
 use serde_json::value::RawValue;
 
-use super::{Done, added, attached, declarations::Declarations, may_run, perform};
+use super::{Done, added, attached, declarations::Declarations, may_run, perform, scale};
 use crate::{
     api::Change,
     cloudevent, codes,
@@ -83,6 +83,7 @@ pub(super) async fn edit_processor(
         true => command::Change::EditKeeping(name, named, kept),
         false => command::Change::Edit(name, edit),
     };
+    differences.extend(scale::ends_automatic(&engine.cluster().state(), &command, change.dry_run));
     let attached = attached::deadline(engine, &command, change)?;
     let is_new = attached.is_some() && engine.cluster().state().repeated(change.operation, &command).is_none();
     let mut done = perform(engine, command, attached, Preview::default(), change).await?;

@@ -16,6 +16,7 @@ mod members;
 mod position_at;
 mod promote;
 mod reset;
+mod scale;
 pub(super) mod tables;
 pub(super) mod versions;
 
@@ -23,7 +24,7 @@ use evener_core::{
     command::{self, Command, DeadLetterChange, Existing, Mark, Operate, Outcome, Preview, RefusalReason},
     common::NodeId,
     events::context,
-    processor::{Handler, Start, dead_letter::DeadLetterEdit, scale::Scale},
+    processor::{Handler, Start, dead_letter::DeadLetterEdit},
     state::{ChangeKind, Goal, State},
 };
 use tokio::time::timeout;
@@ -123,9 +124,14 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
             return Err(ApiError::new(&codes::INVALID_CHANGE, why));
         }
         What::Throttle(name, rate) => To::Throttle(name, rate),
-        What::Scale(name, min, max) => {
-            let scale = scale_between(engine, &name, min, max).await?;
-            To::Scale(name, scale)
+        What::Scale(name, None, None, Some(true)) => return scale::make_automatic(engine, name, change).await,
+        What::Scale(.., Some(true)) => {
+            let why = "`auto` cannot be combined with `min` or `max`: an automatic processor has no bounds";
+            return Err(ApiError::new(&codes::INVALID_CHANGE, why));
+        }
+        What::Scale(name, min, max, _) => {
+            let bounds = scale::bounds(engine, &name, min, max).await?;
+            To::Scale(name, bounds)
         }
         What::Release(name, segment) => To::Release(name, segment),
         What::Unpin(name, segment) => To::Unpin(name, segment),
@@ -159,7 +165,10 @@ async fn make(engine: &Engine, change: &Change) -> Result<Done, ApiError> {
         What::Transfer(node) => return members::transfer(engine, node.as_deref(), change).await,
     };
     let note = dead_letters::why_not_retried(&engine.cluster().state(), change)?;
-    Ok(perform(engine, command, None, preview, change).await?.noting(note.as_deref()))
+    let ends_automatic = scale::ends_automatic(&engine.cluster().state(), &command, change.dry_run);
+    let done = perform(engine, command, None, preview, change).await?;
+    let ends_automatic = ends_automatic.filter(|_| done.changed != Some(0));
+    Ok(done.noting(note.or(ends_automatic).as_deref()))
 }
 
 fn check_context(name: &str) -> Result<(), ApiError> {
@@ -191,28 +200,6 @@ fn check_sources(state: &State, name: &str, sources: &[String], remove: bool) ->
         all.join(" ")
     );
     Err(ApiError::new(&codes::INVALID_CHANGE, message).hint(hint))
-}
-
-/// Returns the numbers of segments between which a processor is scaled. If one is left out, the processor keeps it; the
-/// lowest is 1 at first.
-async fn scale_between(
-    engine: &Engine,
-    name: &str,
-    min: Option<u32>,
-    max: Option<u32>,
-) -> Result<Option<Scale>, ApiError> {
-    if min.is_none() && max.is_none() {
-        return Ok(None);
-    }
-    engine.cluster().barrier().await.map_err(|error| engine.api_error(error))?;
-    let known = engine.cluster().state().processor(name).and_then(|processor| processor.scale);
-    match max.or(known.map(|known| known.max)) {
-        Some(max) => Ok(Some(Scale { min: min.or(known.map(|known| known.min)).unwrap_or(1), max })),
-        None => {
-            let why = "`min` needs `max`, the maximum number of segments; without both, the processor is not scaled";
-            Err(ApiError::new(&codes::INVALID_CHANGE, why))
-        }
-    }
 }
 
 /// Proposes a change and waits briefly for it to take effect. The `attached` commands follow in the same entry, and
@@ -421,7 +408,7 @@ fn may_run(engine: &Engine, processor: &str, handler: &Handler) -> Result<(), Ap
 }
 
 async fn create(engine: &Engine, request: CreateRequest, change: &Change) -> Result<Done, ApiError> {
-    let CreateRequest { mut definition, start_time, promote, .. } = request;
+    let CreateRequest { mut definition, start_time, promote, is_automatic, .. } = request;
     let emit_to = change.emit_to.as_deref();
     may_run(engine, &definition.name, &definition.handler)?;
     let known = engine.cluster().state().defined(&definition.name).is_some();
@@ -435,8 +422,9 @@ async fn create(engine: &Engine, request: CreateRequest, change: &Change) -> Res
     let target = emit_to::command(engine, &definition, change).await?;
     let command = command::Change::Create(definition.clone().into());
     let deadline = attached::deadline(engine, &command, change)?;
-    let done = perform(engine, command, Vec::from_iter(deadline.into_iter().chain(target)), Preview::default(), change)
-        .await?;
+    let automatic = if is_automatic { attached::automatic(engine, &name, change).await? } else { None };
+    let attached = Vec::from_iter(deadline.into_iter().chain(target).chain(automatic));
+    let done = perform(engine, command, attached, Preview::default(), change).await?;
     // Another request may have created it first.
     emit_to::check(&engine.cluster().state(), &definition, emit_to)?;
     if promote && !change.dry_run { promote::after_creation(engine, &name, change, done).await } else { Ok(done) }

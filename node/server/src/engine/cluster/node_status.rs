@@ -140,8 +140,11 @@ pub(in crate::engine) fn status(engine: &Engine) -> Status {
 /// Returns the processors for which this node's program requests another number of segments than they have.
 pub(crate) fn segments_wanted(state: &State, board: &StatusBoard) -> Vec<SegmentsWanted> {
     let differs = |(processor, wanted): (String, u32)| {
-        let stored = state.defined(&processor)?.definition.segments;
-        (stored != wanted).then_some(SegmentsWanted { processor, stored, wanted })
+        let known = state.defined(&processor)?;
+        // A program that states no segments requests the default number.
+        let is_left_open = known.is_automatic() && wanted == evener_core::processor::capacity::SEGMENTS;
+        let stored = known.definition.segments;
+        (stored != wanted && !is_left_open).then_some(SegmentsWanted { processor, stored, wanted })
     };
     board.segments_wanted().into_iter().filter_map(differs).collect()
 }
