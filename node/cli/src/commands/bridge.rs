@@ -104,9 +104,9 @@ pub(super) struct Out {
     /// Where a new bridge starts: beginning, head, a position or a time
     #[arg(long, value_name = "WHERE", default_value = "beginning")]
     start: String,
-    /// Number of segments of a new bridge
-    #[arg(long, value_name = "N", default_value = "16", value_parser = number_from_1::<u32>)]
-    segments: u32,
+    /// Number of segments of a new bridge [default: 16]
+    #[arg(long, value_name = "N", value_parser = number_from_1::<u32>)]
+    segments: Option<u32>,
 }
 
 /// Store the messages of a topic or a queue as events

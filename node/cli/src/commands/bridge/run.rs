@@ -59,8 +59,8 @@ impl Out {
             .in_context(self.bridge.context())
             .types(self.types)
             .tags(self.tags)
-            .start(Start::of_word(&self.start)?)
-            .segments(self.segments);
+            .start(Start::of_word(&self.start)?);
+        let processor = self.segments.into_iter().fold(processor, Processor::segments);
         outbound.run(&node, processor).await.map_err(|error| match error.cause().downcast_ref::<ApiError>() {
             Some(error) if error.is(&codes::EXISTS) => {
                 let message = format!("processor {} exists with another filter or sequencing", self.bridge.name);
