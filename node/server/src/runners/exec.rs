@@ -27,9 +27,11 @@
 //! events before that one together with it, it is not known what the cause is: then the event is passed to a fresh
 //! program alone.
 //!
-//! With `concurrency`, a program gets up to that many events of different sequences at once, and answers them in any
-//! order, each within its deadline. If it breaks the contract, the attempt has failed at each event that it had read
-//! and not answered. If there were several, that is not their last attempt: each is retried by a program of its own.
+//! With `concurrency`, a program has up to that many events of different sequences at once. It gets each one as soon as
+//! the scheduler begins it, and answers in any order, each within its deadline. It also gets the first attempts at
+//! events that are set aside, since those have not failed. If it breaks the contract, or a delivery is cancelled, the
+//! attempt has failed at each event that it had read and not answered. If there were several, that is not their last
+//! attempt: each is retried by a program of its own.
 //!
 //! If a program does so without having read the event, the event is not the cause. If the program has answered before,
 //! a fresh one is started immediately. If a fresh program does so, it is not installed on this node or lacks something
@@ -45,28 +47,29 @@ pub(crate) mod answer;
 mod limit;
 mod lines;
 mod program;
-mod retry_programs;
 
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use evener_api::internal::stubs;
-use evener_core::{common::SegmentId, delivery::grouping::Grouping};
-use futures::future::BoxFuture;
+use evener_core::{common::SegmentId, delivery::grouping::Grouping, processor::capacity::Capacity};
+use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use tokio::time::Instant;
-use tokio_util::task::TaskTracker;
+use tokio::{
+    sync::{Semaphore, mpsc},
+    task::JoinHandle,
+    time::Instant,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::handler::{Delivery, Row, Runner, Verdict};
 use limit::ProgramLimit;
-use program::{Fault, Program};
-use retry_programs::RetryPrograms;
+use program::{Call, Fault, Program, Reply};
 
 /// Timeouts and limits of handler programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,16 +128,26 @@ struct Shared {
     is_failing: AtomicBool,
     /// Programs started so far.
     started: AtomicU64,
-    programs: Mutex<BTreeMap<SegmentId, Arc<Slot>>>,
-    retry_programs: Arc<RetryPrograms>,
+    programs: Mutex<BTreeMap<SegmentId, Arc<Place>>>,
+    /// One permit for each retry that may run.
+    retry_permits: Semaphore,
+    /// The idle retry programs, each with the segment of its latest event. The one that answered last comes last.
+    retry_programs: Mutex<Vec<(SegmentId, Arc<Place>)>>,
     limit: ProgramLimit,
     /// The idle programs that are being ended.
     ending: TaskTracker,
 }
 
-/// A segment's idle program. A delivery takes it out, and puts it back only after it has
-/// answered: if the delivery is cancelled in between, the program is killed.
-type Slot = tokio::sync::Mutex<Option<Program>>;
+/// The latest program of a segment, or of successive retries.
+type Place = Mutex<Option<Handle>>;
+
+/// The task that owns a program. If this is dropped, the program is ended once it has answered everything.
+struct Handle {
+    calls: mpsc::UnboundedSender<Vec<Call>>,
+    /// Cancelled to kill the program.
+    kill: CancellationToken,
+    task: JoinHandle<()>,
+}
 
 impl ExecRunner {
     /// Returns a runner of this command for a processor on the node of this name.
@@ -163,7 +176,6 @@ impl ExecRunner {
         let ending = TaskTracker::new();
         // It can be waited for at any time.
         ending.close();
-        let retry_programs = RetryPrograms::new(settings.try_programs_max, ending.clone());
         Self(Arc::new(Shared {
             processor,
             command,
@@ -172,7 +184,8 @@ impl ExecRunner {
             is_failing,
             started,
             programs,
-            retry_programs,
+            retry_permits: Semaphore::new(settings.try_programs_max),
+            retry_programs: Mutex::default(),
             limit,
             ending,
         }))
@@ -180,73 +193,86 @@ impl ExecRunner {
 }
 
 impl Shared {
-    /// Handles events of one segment, one after the other; returns the verdicts on the first ones.
+    /// Passes events of one segment to a program together; returns the verdicts on the first ones, at least on one.
     async fn run(&self, deliveries: &[Delivery]) -> Vec<Verdict> {
         if !self.settings.allowed {
             return vec![self.unable("this node was started without --allow-exec and does not run handler programs")];
         }
-        let first = &deliveries[0];
-        if first.is_set_aside {
-            return self.run_try(first).await;
+        let Delivery { segment, is_set_aside, attempt, lent, .. } = deliveries[0];
+        // Parked events have not failed, and the few retry programs would limit their concurrency.
+        if !is_set_aside || (self.settings.concurrency > 1 && attempt == 1 && !lent) {
+            let place = self.programs.lock().entry(segment).or_default().clone();
+            return self.ask(&place, deliveries).await;
         }
-        let place = self.programs.lock().entry(first.segment).or_default().clone();
-        let mut slot = place.lock().await;
-        let asked = self.ask(slot.take(), deliveries).await.map(|(program, verdicts)| {
-            if let Some(mut program) = program {
-                if program.is_fresh() {
-                    let (place, limit) = (Arc::downgrade(&place), self.limit.clone());
-                    let ending = self.ending.clone();
-                    tokio::spawn(end_when_idle(place, program.number, limit, self.settings.idle_wait, ending));
+        // The semaphore is never closed.
+        let _permit = self.retry_permits.acquire().await;
+        let place = self.retry_programs.lock().pop().map(|(_, place)| place).unwrap_or_default();
+        let verdicts = self.ask(&place, deliveries).await;
+        self.retry_programs.lock().push((segment, place));
+        verdicts
+    }
+
+    /// Passes deliveries to the program in this place, or to its successors, until the first one has a verdict.
+    async fn ask(&self, place: &Place, deliveries: &[Delivery]) -> Vec<Verdict> {
+        let mut verdicts = Vec::with_capacity(deliveries.len());
+        while verdicts.is_empty() {
+            let (replies, kill) = self.send(place, deliveries);
+            let kill_if_cancelled = kill.drop_guard();
+            for reply in replies {
+                match reply.await {
+                    Ok(Ok(verdict)) => {
+                        if self.is_failing.swap(false, Relaxed) {
+                            tracing::info!(processor = &*self.processor, "the handler program runs");
+                        }
+                        verdicts.push(verdict);
+                        continue;
+                    }
+                    Ok(Err(Fault::Read(why))) if verdicts.is_empty() => verdicts.push(Verdict::retry(why)),
+                    Ok(Err(Fault::Unread(why))) if verdicts.is_empty() => {
+                        let why = format!("{why}; it is started in {}: check that it runs there", self.location);
+                        verdicts.push(self.unable(&why));
+                    }
+                    _ => {}
                 }
-                *slot = Some(program);
+                break;
             }
-            verdicts
-        });
-        self.verdicts(asked)
-    }
-
-    /// Tries an event of a sequence that is set aside, concurrently with its segment.
-    async fn run_try(&self, delivery: &Delivery) -> Vec<Verdict> {
-        let (_permit, idle) = self.retry_programs.take().await;
-        let asked = self.ask(idle, std::slice::from_ref(delivery)).await.map(|(program, verdicts)| {
-            if let Some(program) = program {
-                self.retry_programs.put_back(delivery.segment, program, self.settings.idle_wait);
-            }
-            verdicts
-        });
-        self.verdicts(asked)
-    }
-
-    /// Passes deliveries to the idle program, or to a fresh one.
-    async fn ask(&self, idle: Option<Program>, deliveries: &[Delivery]) -> Result<Asked, Fault> {
-        if let Some(program) = idle.and_then(|mut program| program.is_running().then_some(program)) {
-            match ask_one(program, deliveries).await {
-                Err(Fault::Unread(why)) => tracing::debug!(why, "replacing a handler program"),
-                asked => return asked,
-            }
+            kill_if_cancelled.disarm();
         }
-        let permit = self.limit.acquire().await;
+        verdicts
+    }
+
+    /// Queues deliveries for the program in this place, and starts one if necessary. Returns the receivers of the
+    /// replies, and the token that kills the program.
+    fn send(&self, place: &Place, deliveries: &[Delivery]) -> (Vec<Reply>, CancellationToken) {
+        let (calls, replies): (Vec<Call>, Vec<Reply>) = deliveries.iter().map(Call::new).unzip();
+        let mut place = place.lock();
+        place.take_if(|handle| handle.calls.is_closed() || handle.kill.is_cancelled());
+        let handle = place.get_or_insert_with(|| self.start(deliveries[0].segment));
+        // If the program has just ended, the calls are dropped and the caller sends them again.
+        handle.calls.send(calls).ok();
+        (replies, handle.kill.clone())
+    }
+
+    /// Spawns the task of a program, which starts the program as soon as the limit allows.
+    fn start(&self, segment: SegmentId) -> Handle {
+        let (processor, command, settings) = (self.processor.clone(), self.command.clone(), self.settings);
+        let (limit, ending, kill) = (self.limit.clone(), self.ending.clone(), CancellationToken::new());
+        let ((calls, mut queue), killed) = (mpsc::unbounded_channel::<Vec<Call>>(), kill.clone());
         let number = self.started.fetch_add(1, Relaxed);
-        match Program::start(number, permit, &self.processor, &self.command, deliveries[0].segment, self.settings) {
-            Ok(program) => ask_one(program, deliveries).await,
-            Err(error) => Err(Fault::Unread(format!("`sh` could not be started: {error}"))),
-        }
-    }
-
-    fn verdicts(&self, asked: Result<Vec<Verdict>, Fault>) -> Vec<Verdict> {
-        vec![match asked {
-            Ok(verdicts) => {
-                if self.is_failing.swap(false, Relaxed) {
-                    tracing::info!(processor = &*self.processor, "the handler program runs");
+        let task = tokio::spawn(async move {
+            let Some(permit) = killed.run_until_cancelled(limit.acquire()).await else { return };
+            match Program::start(number, &processor, &command, segment, settings) {
+                Ok(program) => program.serve(queue, &killed, &limit, &ending).await,
+                Err(error) => {
+                    for call in queue.recv().await.unwrap_or_default() {
+                        call.reply(Err(Fault::Unread(format!("`sh` could not be started: {error}"))));
+                    }
                 }
-                return verdicts;
             }
-            Err(Fault::Read(why)) => Verdict::retry(why),
-            Err(Fault::Unread(why)) => {
-                let why = format!("{why}; it is started in {}: check that it runs there", self.location);
-                self.unable(&why)
-            }
-        }]
+            drop(permit);
+            limit.notify_next();
+        });
+        Handle { calls, kill, task }
     }
 
     /// Returns the verdict, and logs it once until a program runs again.
@@ -261,54 +287,18 @@ impl Shared {
     }
 }
 
-/// The verdicts on the first deliveries, at least on one, and the program if it can be used again.
-type Asked = (Option<Program>, Vec<Verdict>);
-
-/// Passes deliveries to a program, and ends it if it does not answer one of them.
-async fn ask_one(mut program: Program, deliveries: &[Delivery]) -> Result<Asked, Fault> {
-    if deliveries.iter().any(stubs::is_outdated) {
-        return Ok((Some(program), vec![stubs::again()]));
-    }
-    let (verdicts, fault) = program.ask(deliveries).await;
-    let Some(fault) = fault else { return Ok((Some(program), verdicts)) };
-    program.kill().await;
-    if verdicts.is_empty() { Err(fault) } else { Ok((None, verdicts)) }
-}
-
-/// Ends the program with this number once it has been idle for this time, or if the limit prevents another one from
-/// starting. Its exit is not awaited: it has answered everything.
-async fn end_when_idle(place: Weak<Slot>, number: u64, limit: ProgramLimit, idle_wait: Duration, ending: TaskTracker) {
-    let mut wait = idle_wait;
-    loop {
-        limit.wait_idle(wait).await;
-        let Some(place) = place.upgrade() else { return };
-        let mut slot = place.lock().await;
-        let own = slot.as_ref().filter(|program| program.number == number);
-        let Some((idle, age)) = own.map(|program| (program.idle_time(), program.age())) else {
-            // The notification may have been meant for a program that still exists.
-            return limit.notify_next();
-        };
-        let idle_left = idle_wait.saturating_sub(idle);
-        wait = limit.yields_after(age).map_or(idle_left, |left| left.min(idle_left));
-        if wait.is_zero() {
-            let end = slot.take().map(|program| ending.track_future(program.end()));
-            drop(slot);
-            if let Some(end) = end {
-                end.await;
-            }
-            return;
-        }
-    }
-}
-
 impl Runner for ExecRunner {
     fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
         let shared = self.0.clone();
         Box::pin(async move { shared.run(&[delivery]).await.swap_remove(0) })
     }
 
+    fn capacity(&self) -> Capacity {
+        Capacity { concurrency: Some(self.0.settings.concurrency as u32), ..Capacity::default() }
+    }
+
     fn grouping(&self) -> Grouping {
-        Grouping::Piped(ROW_MAX)
+        if self.0.settings.concurrency > 1 { Grouping::Single } else { Grouping::Piped(ROW_MAX) }
     }
 
     fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
@@ -317,18 +307,13 @@ impl Runner for ExecRunner {
     }
 
     fn close(&self, segment: SegmentId) -> BoxFuture<'static, ()> {
-        let slot = self.0.programs.lock().remove(&segment);
-        let (retries, ending) = (self.0.retry_programs.remove(segment), self.0.ending.clone());
+        let mut places = Vec::from_iter(self.0.programs.lock().remove(&segment));
+        places.extend(self.0.retry_programs.lock().extract_if(.., |(of, _)| *of == segment).map(|(_, place)| place));
+        let tasks = join_all(places.iter().filter_map(|place| place.lock().take()).map(|handle| handle.task));
+        let ending = self.0.ending.clone();
         Box::pin(async move {
-            let retries = futures::future::join_all(retries.into_iter().map(Program::end));
-            let own = async {
-                if let Some(slot) = slot
-                    && let Some(program) = slot.lock().await.take()
-                {
-                    program.end().await;
-                }
-            };
-            futures::join!(own, retries, ending.wait());
+            tasks.await;
+            ending.wait().await;
         })
     }
 }

@@ -10,7 +10,10 @@ use std::{
 };
 
 use rustix::process::{Resource, getrlimit};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
 
 /// Maximum number of handler programs of one process, even if it may open any number of files.
 pub(super) const PROGRAMS_MAX: usize = 1_024;
@@ -67,10 +70,10 @@ impl ProgramLimit {
         permit
     }
 
-    /// Waits for this time, or until a program must end to make room for another.
-    pub(super) async fn wait_idle(&self, time: Duration) {
+    /// Waits until this time, or until a program must end to make room for another.
+    pub(super) async fn wait_idle(&self, time: Instant) {
         tokio::select! {
-            () = tokio::time::sleep(time) => {}
+            () = tokio::time::sleep_until(time) => {}
             () = self.0.wanted.notified() => {}
         }
     }

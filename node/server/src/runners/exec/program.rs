@@ -1,27 +1,22 @@
 //! A running handler program. It has its own process group, so that processes that `sh` started are ended with it.
 
-use std::{
-    io,
-    process::Stdio,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{collections::VecDeque, io, mem::take, process::Stdio, sync::Arc, time::Duration};
 
+use evener_api::internal::stubs;
 use evener_core::common::SegmentId;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
     io::{AsyncWriteExt, BufReader},
     process::{Child, ChildStdin, ChildStdout, Command},
-    sync::OwnedSemaphorePermit,
-    time::{Instant, timeout, timeout_at},
+    sync::{mpsc::UnboundedReceiver, oneshot},
+    time::{Instant, sleep_until, timeout},
 };
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     Settings,
     answer::{self, Said, shown},
+    limit::ProgramLimit,
     lines::{Line, Stderr, line, part},
 };
 use crate::{
@@ -35,7 +30,7 @@ const EXIT_WAIT: Duration = Duration::from_secs(1);
 /// How a program failed to answer.
 #[derive(Debug)]
 pub(super) enum Fault {
-    /// It had not read the event, so the event is not the cause.
+    /// It had read no event since it was started, so no event is the cause.
     Unread(String),
     /// It had read the event, or some of it.
     Read(String),
@@ -45,12 +40,39 @@ pub(super) enum Fault {
 enum NoAnswer {
     /// It has exited, or closed its output, after it had printed only this.
     Ended(Vec<u8>),
+    Cancelled,
     Other(String),
 }
 
+/// The reply to a call. The sender is dropped if the event is not at fault and another program is to get it.
+pub(super) type Reply = oneshot::Receiver<Result<Verdict, Fault>>;
+
+/// A delivery for a program. It keeps its sequence locked until the program has answered or was killed.
+pub(super) struct Call(Delivery, oneshot::Sender<Result<Verdict, Fault>>);
+
+impl Call {
+    pub(super) fn new(delivery: &Delivery) -> (Self, Reply) {
+        let (sender, reply) = oneshot::channel();
+        (Self(delivery.clone(), sender), reply)
+    }
+
+    pub(super) fn reply(self, result: Result<Verdict, Fault>) {
+        drop(self.0);
+        self.1.send(result).ok();
+    }
+}
+
+/// A call that the program has not answered.
+struct Pending {
+    call: Call,
+    number: u64,
+    /// The offset of its line in the program's input.
+    offset: usize,
+    allowed: Duration,
+    deadline: Instant,
+}
+
 pub(super) struct Program {
-    /// Number of the program, unique within its runner.
-    pub(super) number: u64,
     child: Child,
     /// Not part of `child`, which would close it as soon as its exit is awaited.
     stdin: Option<ChildStdin>,
@@ -60,12 +82,15 @@ pub(super) struct Program {
     stderr: Stderr,
     /// The number of its last delivery.
     asked: u64,
-    was_idle: bool,
-    started: Instant,
+    pending: VecDeque<Pending>,
+    /// The input that is not written yet.
+    unwritten: VecDeque<u8>,
+    /// The number of bytes that were written.
+    written: usize,
+    /// The start of a line that it is printing.
+    printed: Vec<u8>,
     /// When it last answered.
-    answered: Instant,
-    /// Its share of the limit of all programs.
-    _permit: Option<OwnedSemaphorePermit>,
+    answered: Option<Instant>,
     /// Names the program in messages. Its command may have secrets.
     processor: Arc<str>,
     settings: Settings,
@@ -74,7 +99,6 @@ pub(super) struct Program {
 impl Program {
     pub(super) fn start(
         number: u64,
-        permit: Option<OwnedSemaphorePermit>,
         processor: &Arc<str>,
         command: &str,
         segment: SegmentId,
@@ -93,163 +117,170 @@ impl Program {
         let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let stderr = stderr.expect("stderr is piped");
-        tracing::debug!(%processor, %segment, pid = child.id(), "started a handler program");
+        tracing::debug!(%processor, %segment, number, pid = child.id(), "started a handler program");
         Ok(Self {
-            number,
             child,
             stdin,
             group,
             stdout: BufReader::new(stdout.expect("stdout is piped")),
             stderr: Stderr::forward(stderr, processor.clone(), segment, settings.line_bytes_max),
             asked: 0,
-            was_idle: false,
-            started: Instant::now(),
-            answered: Instant::now(),
-            _permit: permit,
+            pending: VecDeque::new(),
+            unwritten: VecDeque::new(),
+            written: 0,
+            printed: Vec::new(),
+            answered: None,
             processor: processor.clone(),
             settings,
         })
     }
 
-    /// Returns whether it is idle for the first time.
-    pub(super) fn is_fresh(&mut self) -> bool {
-        !std::mem::replace(&mut self.was_idle, true)
-    }
-
-    /// Returns how long it has been idle.
-    pub(super) fn idle_time(&self) -> Duration {
-        self.answered.elapsed()
-    }
-
-    /// Returns how long ago it was started.
-    pub(super) fn age(&self) -> Duration {
-        self.started.elapsed()
-    }
-
-    pub(super) fn is_running(&mut self) -> bool {
-        matches!(self.child.try_wait(), Ok(None))
-    }
-
-    /// Passes events to it, and waits for its verdicts. Returns those on the first events, and why there is none on the
-    /// next one. After that fault it cannot be used again.
-    ///
-    /// A program that handles several events at the same time answers in any order. Each event that it had read and not
-    /// answered may be the cause of the fault, which is the verdict on it.
-    pub(super) async fn ask(&mut self, deliveries: &[Delivery]) -> (Vec<Verdict>, Option<Fault>) {
-        let (mut requests, mut begins) = (String::new(), Vec::with_capacity(deliveries.len()));
-        let first = self.asked + 1;
-        let allowed = deliveries[0].timing.allowed.unwrap_or(self.settings.answer_wait);
-        for (number, delivery) in (first..).zip(deliveries) {
-            begins.push(requests.len());
-            requests += &request(number, delivery, allowed);
-            self.asked = number;
-        }
-        let at_once = self.settings.concurrency > 1;
-        let mut unanswered: Vec<u64> = (first..=self.asked).collect();
-        let (written, mut verdicts) = (AtomicUsize::new(0), vec![None; deliveries.len()]);
-        let mut stdin = self.stdin.take();
-        let fault = {
-            let writing = async {
-                // If it stops reading, its output and exit status show why.
-                while let Some(stdin) = stdin.as_mut()
-                    && let Ok(more @ 1..) = stdin.write(&requests.as_bytes()[written.load(Relaxed)..]).await
-                {
-                    written.fetch_add(more, Relaxed);
+    /// Passes calls to it and replies to them, until it fails, is killed or is no longer needed.
+    pub(super) async fn serve(
+        mut self,
+        mut queue: UnboundedReceiver<Vec<Call>>,
+        killed: &CancellationToken,
+        limit: &ProgramLimit,
+        ending: &TaskTracker,
+    ) {
+        let Settings { concurrency, idle_wait, answer_bytes_max, .. } = self.settings;
+        let started = Instant::now();
+        let (mut idle_check, mut is_open, mut is_reading) = (started + idle_wait, true, true);
+        while is_open || !self.pending.is_empty() {
+            let deadline = self.expected().map(|pending| (pending.deadline, pending.allowed)).min();
+            let (until, allowed) = deadline.unwrap_or((started, Duration::ZERO));
+            let (is_busy, has_room) = (deadline.is_some(), self.pending.len() < concurrency);
+            let has_input = is_reading && !self.unwritten.is_empty();
+            let stdin = self.stdin.as_mut().expect("only `end` closes stdin");
+            let mut result = Ok(());
+            tokio::select! {
+                biased;
+                () = killed.cancelled() => result = Err(NoAnswer::Cancelled),
+                calls = queue.recv(), if is_open && has_room => match calls {
+                    Some(calls) => self.accept(calls),
+                    None => is_open = false,
+                },
+                written = stdin.write(self.unwritten.as_slices().0), if has_input => match written {
+                    Ok(bytes @ 1..) => {
+                        self.unwritten.drain(..bytes);
+                        self.written += bytes;
+                    }
+                    // If it stops reading, its output and exit status show why.
+                    _ => is_reading = false,
+                },
+                read = line(&mut self.stdout, &mut self.printed, answer_bytes_max), if is_busy => {
+                    result = self.take_answer(read);
                 }
-                std::future::pending::<()>().await;
-            };
-            let mut deadlines = vec![Instant::now() + allowed; deliveries.len()];
-            let answering = async {
-                while !unanswered.is_empty() {
-                    let asked = if at_once { &unanswered[..] } else { &unanswered[..1] };
-                    let until = asked.iter().map(|number| deadlines[(number - first) as usize]).min()?;
-                    let (number, said) = match self.answer(asked, until, allowed).await {
-                        Ok(said) => said,
-                        Err(fault) => return Some(fault),
-                    };
-                    let nth = (number - first) as usize;
-                    let Delivery { emitted, stored, .. } = &deliveries[nth];
-                    verdicts[nth] = Some(match said {
-                        Said::Extend(time) => {
-                            deadlines[nth] = deadlines[nth].max(Instant::now() + time);
-                            continue;
-                        }
-                        Said::Verdict(verdict) => verdict,
-                        Said::Emitted(output) => emitted.timers.verdict(stored.position, output),
-                    });
-                    unanswered.retain(|asked| *asked != number);
-                    if let Some(next) = deadlines.get_mut(nth + 1).filter(|_| !at_once) {
-                        *next = Instant::now() + allowed;
+                // Its child processes may hold its pipes open after it has exited.
+                _ = self.child.wait() => {
+                    if !is_busy {
+                        return self.kill().await;
+                    }
+                    let read = rest(&mut self.stdout, take(&mut self.printed), answer_bytes_max).await;
+                    result = self.take_answer(read);
+                }
+                () = sleep_until(until), if is_busy => {
+                    let hint = "does it flush its output after each answer?";
+                    let why = format!("did not answer within {allowed:?}, its deadline, and was killed: {hint}");
+                    result = Err(NoAnswer::Other(why));
+                }
+                () = limit.wait_idle(idle_check), if !queue.is_closed() => {
+                    let idle = if is_busy { Duration::ZERO } else { self.answered.unwrap_or(started).elapsed() };
+                    let idle_left = idle_wait.saturating_sub(idle);
+                    let wait = limit.yields_after(started.elapsed()).map_or(idle_left, |left| left.min(idle_left));
+                    idle_check = Instant::now() + wait;
+                    if wait.is_zero() {
+                        // A program with concurrency may never be idle, so it makes room by taking no more calls.
+                        queue.close();
                     }
                 }
-                None
-            };
-            tokio::select! {
-                biased;
-                () = writing => None,
-                fault = answering => fault,
             }
-        };
-        self.stdin = stdin;
-        let Some(why) = fault else { return (verdicts.into_iter().flatten().collect(), None) };
-        // It may have left a part of an earlier event unread, such as the end of its line.
-        let bytes_read = written.load(Relaxed).saturating_sub(self.unread());
-        let read = begins.iter().filter(|begin| **begin < bytes_read).count();
-        let answered = verdicts.iter().take_while(|verdict| verdict.is_some()).count();
-        let why = match why {
-            NoAnswer::Ended(printed) => self.how_it_ended(&printed).await,
-            NoAnswer::Other(why) => why,
-        };
-        if read <= answered {
-            verdicts.truncate(answered);
-            let fault = Fault::Unread(self.describe(&format!("{why}; it had not read the event")));
-            return (verdicts.into_iter().flatten().collect(), Some(fault));
+            if let Err(why) = result {
+                drop(queue);
+                return self.fail(why).await;
+            }
         }
-        let why = self.describe(&why);
-        verdicts.truncate(if at_once { read } else { answered });
-        if verdicts.iter().filter(|verdict| verdict.is_none()).count() > 1 {
-            deliveries[0].timing.lose();
-        }
-        let verdicts = verdicts.into_iter().map(|verdict| verdict.unwrap_or_else(|| Verdict::retry(&*why))).collect();
-        (verdicts, Some(Fault::Read(why)))
+        ending.track_future(self.end()).await;
     }
 
-    /// Waits until this time for its answer to one of these deliveries.
-    async fn answer(&mut self, asked: &[u64], until: Instant, allowed: Duration) -> Result<(u64, Said), NoAnswer> {
-        let (mut printed, answer_bytes_max) = (Vec::new(), self.settings.answer_bytes_max);
-        let Self { stdout, child, .. } = self;
-        // Its child processes may hold its pipes open after it has exited.
-        let answer_or_exit = async {
-            tokio::select! {
-                biased;
-                answered = line(stdout, &mut printed, answer_bytes_max) => Some(answered),
-                _ = child.wait() => None,
-            }
-        };
-        let answered = match timeout_at(until, answer_or_exit).await {
-            Ok(Some(answered)) => Ok(answered),
-            Ok(None) => Ok(rest(&mut self.stdout, printed, answer_bytes_max).await),
-            Err(late) => Err(late),
-        };
-        Err(NoAnswer::Other(match answered {
-            Ok(Ok(Line::Whole(line))) => match answer::read(&line, asked) {
-                Ok(answer) => {
-                    self.answered = Instant::now();
-                    return Ok(answer);
-                }
-                Err(why) => why,
-            },
-            Ok(Ok(Line::TooLong(start))) => {
+    /// Returns the calls that it may answer next. Only their deadlines count.
+    fn expected(&self) -> impl Iterator<Item = &Pending> {
+        self.pending.iter().take(self.settings.concurrency)
+    }
+
+    /// Adds calls to its input.
+    fn accept(&mut self, mut calls: Vec<Call>) {
+        if calls.iter().any(|call| stubs::is_outdated(&call.0)) {
+            return calls.swap_remove(0).reply(Ok(stubs::again()));
+        }
+        for call in calls {
+            self.asked += 1;
+            let (number, offset) = (self.asked, self.written + self.unwritten.len());
+            let allowed = call.0.timing.allowed.unwrap_or(self.settings.answer_wait);
+            self.unwritten.extend(request(number, &call.0, allowed).as_bytes());
+            self.pending.push_back(Pending { call, number, offset, allowed, deadline: Instant::now() + allowed });
+        }
+    }
+
+    /// Takes a line that it has printed while a call is pending.
+    fn take_answer(&mut self, read: io::Result<Line>) -> Result<(), NoAnswer> {
+        let expected: Vec<u64> = self.expected().map(|pending| pending.number).collect();
+        let (number, said) = match read {
+            Ok(Line::Whole(line)) => answer::read(&line, &expected),
+            Ok(Line::TooLong(start)) => {
                 let max = self.settings.answer_bytes_max;
-                format!("printed a line of more than {max} bytes (answer_bytes_max): {}", shown(&start))
+                Err(format!("printed a line of more than {max} bytes (answer_bytes_max): {}", shown(&start)))
             }
-            Ok(Ok(Line::End(rest))) => return Err(NoAnswer::Ended(rest)),
-            Ok(Err(error)) => format!("could not be read from: {error}"),
-            Err(_) => format!(
-                "did not answer within {allowed:?}, its deadline, and was killed: does it flush its output after each \
-                 answer?"
-            ),
-        }))
+            Ok(Line::End(rest)) => return Err(NoAnswer::Ended(rest)),
+            Err(error) => Err(format!("could not be read from: {error}")),
+        }
+        .map_err(NoAnswer::Other)?;
+        let (now, index) = (Instant::now(), expected.partition_point(|expected| *expected < number));
+        self.answered = Some(now);
+        let Pending { call: Call(delivery, _), deadline, .. } = &mut self.pending[index];
+        let verdict = match said {
+            Said::Extend(time) => {
+                *deadline = (*deadline).max(now + time);
+                return Ok(());
+            }
+            Said::Verdict(verdict) => verdict,
+            Said::Emitted(output) => delivery.emitted.timers.verdict(delivery.stored.position, output),
+        };
+        self.pending.remove(index).expect("the call is pending").call.reply(Ok(verdict));
+        // The time for an event that was written ahead begins when it is that event's turn.
+        if let Some(next) = self.pending.get_mut(self.settings.concurrency - 1) {
+            next.deadline = now + next.allowed;
+        }
+        Ok(())
+    }
+
+    /// Kills it, and then fails the calls that may be the cause: those that it had read and was expected to answer.
+    async fn fail(mut self, why: NoAnswer) {
+        // It may have left a part of an earlier event unread, such as the end of its line.
+        let bytes_read = self.written.saturating_sub(self.unread());
+        let suspects = self.expected().filter(|pending| pending.offset < bytes_read).count();
+        let is_cancelled = matches!(why, NoAnswer::Cancelled);
+        let why = match why {
+            NoAnswer::Ended(printed) => self.how_it_ended(&printed).await,
+            NoAnswer::Cancelled => "was killed because another of its deliveries was cancelled".to_owned(),
+            NoAnswer::Other(why) => why,
+        };
+        let cannot_run = suspects == 0 && self.answered.is_none() && !is_cancelled;
+        let why = self.describe(&if suspects == 0 { format!("{why}; it had not read the event") } else { why });
+        let pending = take(&mut self.pending);
+        self.kill().await;
+        for (nth, Pending { call, .. }) in pending.into_iter().enumerate() {
+            if nth < suspects {
+                if suspects > 1 || is_cancelled {
+                    call.0.timing.lose();
+                }
+                call.reply(Err(Fault::Read(why.clone())));
+            } else if cannot_run {
+                call.reply(Err(Fault::Unread(why.clone())));
+            } else {
+                tracing::debug!(why, "replacing a handler program");
+            }
+        }
     }
 
     /// Returns the number of bytes written to it that it has not read. The pipe keeps them even without a reader.
@@ -283,7 +314,7 @@ impl Program {
     }
 
     /// Ends it gracefully: closes its stdin, then sends SIGTERM, then kills it.
-    pub(super) async fn end(mut self) {
+    async fn end(mut self) {
         let Settings { end_wait, term_wait, .. } = self.settings;
         self.stdin = None;
         if timeout(end_wait, self.child.wait()).await.is_err() {
@@ -299,7 +330,7 @@ impl Program {
     }
 
     /// Kills it and its child processes.
-    pub(super) async fn kill(mut self) {
+    async fn kill(mut self) {
         self.signal(Signal::KILL);
         self.group = None;
         self.child.wait().await.ok();
@@ -313,7 +344,7 @@ impl Program {
 }
 
 impl Drop for Program {
-    /// Kills it if its delivery is cancelled. The runtime reaps it.
+    /// Kills it if its task is dropped. The runtime reaps it.
     fn drop(&mut self) {
         self.signal(Signal::KILL);
     }

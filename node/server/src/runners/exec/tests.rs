@@ -10,6 +10,8 @@ use evener_core::{
 use super::*;
 use crate::event::{LogEvent, Stored};
 
+mod concurrency;
+
 fn delivery(segment: u32, data: &str) -> Delivery {
     let event = Event {
         source: "/test".into(),
@@ -421,22 +423,4 @@ async fn a_program_that_answers_at_length_is_read_while_it_is_written_to() {
         format!("blanks=$(printf '%100000s' ''); n=0; while read -r line; do n=$((n+1)); echo \"{answer}\"; done");
     let row = (0..9).map(|_| delivery(3, &format!("\"{long}\""))).collect();
     assert_eq!(program(command).run_row(row).await.verdicts, vec![Verdict::Handled; 9]);
-}
-
-#[tokio::test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for FIONREAD on the writing end of a pipe")]
-async fn a_program_that_handles_several_events_at_the_same_time_answers_in_any_order() {
-    let command = r#"read -r a; read -r b; read -r c
-        for n in 3 1 2; do echo "{\"delivery\":$n,\"error\":\"$n\"}"; done
-        read -r d; read -r e; read -r f; echo '{"delivery":5,"ok":true}'; exit 3"#;
-    let runner = ExecRunner::new("mail", command, "n1", Settings { concurrency: 4, ..Settings::default() });
-    assert_eq!((runner.row_min(), runner.row_max()), (4, 4));
-    let row = |events| (0..events).map(|_| delivery(3, "1")).collect();
-    assert_eq!(runner.run_row(row(3)).await.verdicts, ["1", "2", "3"].map(Verdict::retry));
-    // It had read three of the next four events, and answered the second.
-    let verdicts = runner.run_row(row(4)).await.verdicts;
-    let is_suspect =
-        |verdict: &Verdict| matches!(verdict, Verdict::Retry { cause, .. } if cause.contains("exit status: 3"));
-    assert_eq!(verdicts.iter().map(is_suspect).collect::<Vec<_>>(), [true, false, true], "{verdicts:?}");
-    assert_eq!(verdicts[1], Verdict::Handled);
 }
