@@ -139,7 +139,7 @@ def clear(reset: Reset) -> None:
 def work(client: Client, path: str) -> None:
     database = Sqlite(path, setup=lambda connection: connection.execute(TABLE))
     # The worker in the main thread receives the signals. With one `stop`, both end if either does.
-    run = partial(client.work, types=ORDER_EVENTS, create={"segments": 4}, stop=threading.Event())
+    run = partial(client.work, types=ORDER_EVENTS, stop=threading.Event())
     projection = partial(run, database=database, before_replay=clear, share_transactions=True)
     with ThreadPoolExecutor() as threads:
         table = threads.submit(projection, "order-table", project)

@@ -85,7 +85,7 @@ async def lifespan(_: FastAPI) -> AsyncIterator[dict[str, Any]]:
     async with engine.begin() as connection:
         await connection.run_sync(Base.metadata.create_all)
     async with AsyncClient() as client:
-        work = partial(client.work, types=ORDER_EVENTS, create={"segments": 4}, wrap=logged)
+        work = partial(client.work, types=ORDER_EVENTS, wrap=logged)
         projection = partial(work, database=engine, before_replay=clear, share_transactions=True)
         workers = [
             asyncio.create_task(projection("order-view", project)),

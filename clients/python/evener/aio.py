@@ -28,6 +28,7 @@ from .transport.aio import AsyncChannel
 from .transport.status import Failure
 from .typed import Types
 from .work import Handler, Reset, Sequencing, Wrap
+from .worker.capacity import Capacity
 from .worker.declaration import Declaration
 from .worker.handlers import Handlers
 from .worker.handling import POLL_INTERVAL
@@ -203,8 +204,9 @@ class AsyncClient(Reader[AsyncReading]):
         database: Database | None = None,
         share_transactions: bool = False,
         transaction_per_event: bool = False,
-        credits: int = 16,
-        concurrency: int = 1,
+        slots: int | None = None,
+        credits: int | None = None,
+        concurrency: int | None = None,
         worker: str | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
         after_replay: Callable[[Reset], Any] | None = None,
@@ -219,9 +221,8 @@ class AsyncClient(Reader[AsyncReading]):
             handlers = Handlers(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
             handlers.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
             declaration = Declaration(self._blocking.admin, processor, create, handlers)
-            working = Worker(
-                self._servers, declaration, handlers, Loop(), self._load, database, worker, credits, concurrency
-            )
+            capacity = Capacity(slots, credits, concurrency)
+            working = Worker(self._servers, declaration, handlers, Loop(), self._load, database, worker, capacity)
             await working.run_async(self._running)
         except Exception as error:
             log.error("the worker of %s has ended: %s", processor, error)

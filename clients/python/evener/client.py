@@ -27,6 +27,7 @@ from .transport.blocking import run
 from .transport.status import Failure
 from .typed import Types
 from .work import Handler, Reset, Sequencing, Wrap
+from .worker.capacity import Capacity
 from .worker.declaration import Declaration
 from .worker.handlers import Handlers
 from .worker.handling import POLL_INTERVAL
@@ -233,8 +234,9 @@ class Client(Reader[Reading]):
         database: Database | None = None,
         share_transactions: bool = False,
         transaction_per_event: bool = False,
-        credits: int = 16,
-        concurrency: int = 1,
+        slots: int | None = None,
+        credits: int | None = None,
+        concurrency: int | None = None,
         worker: str | None = None,
         stop: threading.Event | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
@@ -256,9 +258,12 @@ class Client(Reader[Reading]):
         With `aggregate`, the handler is a process manager: it gets a `Process`, a delivery with the durable `state` of
         its sequence. It is not called in a replay, and excludes `batch` and `database`.
 
-        The worker is connected to all servers, and handles up to `credits` events of each at a time, `concurrency` of
-        them of one segment. Each call has a thread, and each call of an `async` function also has an event loop. The
-        status shows it under the name `worker`: by default EVENER_WORKER, else HOST:PID.
+        The worker is connected to all servers, and makes up to `slots` calls at a time: by default 16, or 16 times
+        `concurrency`. `credits` limits the calls for each server, and `concurrency` those of one segment. Calls of
+        different sequences overlap, but with `credits` or declared `segments`, `concurrency` is 1 by default.
+
+        Each call has a thread, and each call of an `async` function also has an event loop. The status shows the worker
+        under the name `worker`: by default EVENER_WORKER, else HOST:PID.
 
         After a reset, `before_replay` runs before any event is handled, and `after_replay` when the replay has ended.
         Each runs at least once, in one of the connected workers, and is retried if it raises an exception.
@@ -269,9 +274,8 @@ class Client(Reader[Reading]):
         handlers = Handlers(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
         handlers.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
         declaration = Declaration(self.admin, processor, create, handlers)
-        working = Worker(
-            self._servers, declaration, handlers, Threads(), self._load, database, worker, credits, concurrency, stop
-        )
+        capacity = Capacity(slots, credits, concurrency)
+        working = Worker(self._servers, declaration, handlers, Threads(), self._load, database, worker, capacity, stop)
         working.run(self._running)
 
     def close(self) -> None:

@@ -95,7 +95,7 @@ class Runtime(ABC):
 
 
 class Threads(Runtime):
-    """A thread for each job. The credits of the connections bound their number.
+    """A thread for each job. The worker's slots and credits bound their number.
 
     A `ThreadPoolExecutor` would refuse all jobs once the main thread has returned, although the program goes on.
     """
@@ -149,7 +149,7 @@ class Loop(Runtime):
     """A task for each job, on the event loop that is running.
 
     Unless the loop is busy, one job begins in each round, and a job that follows another comes first. So the events of
-    a row are handled back to back, as in a thread. Interleaved rows would seem slow, and the node would shorten them.
+    a run are handled back to back, as in a thread. Interleaved runs would seem slow, and the node would shorten them.
     """
 
     is_async = True

@@ -11,7 +11,7 @@ import pytest
 from support import TIMEOUT, Working, until
 
 from evener import Event
-from evener.worker import rows
+from evener.worker import runs
 
 COMMANDS = """
 import os, sys, evener
@@ -57,7 +57,13 @@ def writes(monkeypatch):
 @pytest.fixture
 def patient(monkeypatch):
     """Keeps a worker from taking the pauses of an overloaded machine for slow handlers."""
-    monkeypatch.setattr(rows, "HOLD_TIME", 0.5)
+    start = runs.Runs.start
+
+    def start_patiently(self, message):
+        message.begin_within_ms = 500
+        start(self, message)
+
+    monkeypatch.setattr(runs.Runs, "start", start_patiently)
 
 
 def test_a_warm_command_writes_twice(evener_client, writes):

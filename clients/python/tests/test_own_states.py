@@ -37,7 +37,7 @@ def test_up_to_128_records_need_no_read_call_unless_they_are_too_long(kind, even
     assert seen == [(records, records > 128) for records in range(131)]
 
 
-def test_a_state_that_waits_in_a_row_is_discarded_when_its_events_are_erased(evener_node, evener_client):
+def test_a_state_that_waits_in_a_run_is_discarded_when_its_events_are_erased(evener_node, evener_client):
     seen, gate = [], threading.Event()
 
     def count(process):
@@ -47,7 +47,7 @@ def test_a_state_that_waits_in_a_row_is_discarded_when_its_events_are_erased(eve
         process.record(Event("counted"))
 
     with managing("sync", evener_node, count):
-        # These make the rows long.
+        # These make the runs long.
         evener_client.append([Event("stepped", key=f"k{nth}") for nth in range(200)])
         until(lambda: list(evener_client.read(stream="p/k199")))
         evener_client.append([Event("stepped", "first", key="k0"), Event("stepped", "second", key="k1")])

@@ -46,10 +46,10 @@ class Call:
         rest = [self._connection.take(self._stream) or b"" for _ in range(len(self._stream.messages))]
         return [decoded("Work", message) for message in (first, *rest)]
 
-    def send(self, *requests: Any) -> None:
-        """Sends requests in one write, without blocking."""
+    def send(self, request: Any) -> None:
+        """Sends a request without blocking."""
         with self._lock:
-            self._unsent += map(framed, requests)
+            self._unsent.append(framed(request))
             if self._stream is not None:
                 messages, self._unsent = b"".join(self._unsent), []
                 self._connection.send(self._stream, messages)

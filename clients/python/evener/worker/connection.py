@@ -12,7 +12,7 @@ from ..v1 import evener_pb2 as pb
 from .call import SILENCE_MAX, Call
 from .declaration import Declaration
 from .handling import Handling, Stream
-from .rows import Rows
+from .runs import Runs
 
 log = logging.getLogger("evener")
 
@@ -26,7 +26,7 @@ class Connection:
     def __init__(self, server: Server, servers: Servers, offer: Any, declaration: Declaration, handling: Handling):
         self._server, self._servers, self._offer = server, servers, offer
         self._declaration, self._handling = declaration, handling
-        self._current: tuple[Call, Rows] | None = None
+        self._current: tuple[Call, Runs] | None = None
         # Each loss of the connection is logged once, and so are a server that never answers and a refused token.
         self._logged: set[str] = set()
 
@@ -47,13 +47,13 @@ class Connection:
         """Ends the call: in order if it should stop, and at once if its node is silent."""
         if (current := self._current) is None:
             return
-        call, rows = current
+        call, runs = current
         # A call with replaced credentials ends in order, so that their revocation fails no event.
         credentials = self._servers.credentials
         if is_stopping or (credentials is not None and credentials.current() != call.access):
             call.stop()
         call.check_silence()
-        rows.check()
+        runs.check()
 
     def _report(self, error: Exception) -> None:
         """Logs why the connection has failed, or raises the error if another attempt cannot succeed."""
@@ -73,17 +73,16 @@ class Connection:
         first.offer.declaration = self._declaration.encoded()
         call = Call(*self._servers.channels.to(self._server, access), first, access)
         stream = Stream(call.send, self._offer.processor, self._server.address)
-        rows = Rows(call, stream, self._handling, self._offer.credits)
-        stream.send, self._current = rows.send, (call, rows)
+        runs = Runs(stream, self._handling)
+        self._current = call, runs
         try:
             call.open()
-            while (responses := call.receive(rows.write_due())) is not None:
+            while (responses := call.receive(runs.end_due())) is not None:
                 for response in responses:
                     self._server.was_reached = self._declaration.has_existed = True
                     self._logged.clear()
                     call.heard()
-                    self._dispatch(stream, rows, response)
-                rows.start()
+                    self._dispatch(stream, runs, response)
         except Failure as failed:
             if call.is_silent:
                 raise self._server.unanswered(f"it was silent for {SILENCE_MAX} s", was_sent=True) from failed
@@ -91,23 +90,23 @@ class Connection:
         finally:
             # The connection is opened again at once, however long a handler takes.
             self._current = None
-            rows.close()
+            runs.close()
             self._handling.cancel(stream, None, f"the connection to {self._server.address} is lost")
             call.close()
 
-    def _dispatch(self, stream: Stream, rows: Rows, response: Any) -> None:
+    def _dispatch(self, stream: Stream, runs: Runs, response: Any) -> None:
         match response.WhichOneof("response"):
             case "accepted":
-                stream.processor, stream.has_rows = response.accepted.processor, response.accepted.rows
+                stream.processor = response.accepted.processor
                 self._declaration.accepted(response.accepted)
             case "drop_states":
                 stream.last_erased = stream.last_delivery
             case "delivery":
                 stream.last_delivery = max(stream.last_delivery, response.delivery.delivery)
-                if stream.has_rows:
-                    rows.add(response.delivery)
-                else:
-                    self._handling.deliver(stream, response.delivery)
+                self._handling.deliver(stream, response.delivery)
+            case "run" if response.run.deliveries:
+                stream.last_delivery = max(stream.last_delivery, response.run.deliveries[-1].delivery)
+                runs.start(response.run)
             case "hook":
                 self._handling.run_hook(stream, response.hook)
             case "claim":
@@ -115,7 +114,7 @@ class Connection:
             case "name":
                 self._handling.name_sequences(stream, response.name)
             case "cancel":
-                rows.cancel(response.cancel.delivery, response.cancel.reason)
+                runs.cancel(response.cancel.delivery)
                 self._handling.cancel(stream, response.cancel.delivery, response.cancel.reason)
             case None:
                 stream.send(pb.WorkRequest())

@@ -37,6 +37,7 @@ class Declaration:
         self._encoded = to_json(self._fields) if self._fields else ""
         #: The stored types that the worker handles or has chosen to ignore; none if it takes all.
         self.types = _known_types(self._options, implied.get("types", []))
+        self.has_segments = "segments" in self._options
         #: The name in the offer.
         self.name = _versioned(name, self._options.get("version"))
         self._plain_name = name.partition("@")[0] if "version" in self._options else name

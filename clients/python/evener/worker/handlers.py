@@ -83,8 +83,8 @@ class Handlers:
         #: The stored types that the worker declares; none if it takes all.
         self.types: frozenset[str] = frozenset()
         self.has_managers = any(part.aggregate is not None for part in self.parts.values())
-        #: Whether events may be sent ahead. The rows of components would wait for each other while their deadlines run.
-        self.takes_rows = [part.batch for part in self.parts.values()] == [None]
+        #: Whether events may be sent ahead, and answered together.
+        self.takes_runs = [part.batch for part in self.parts.values()] == [None]
 
     def choose_transactions(self, *, shared: bool, per_event: bool) -> None:
         """Applies the options `share_transactions` and `transaction_per_event`."""

@@ -4,10 +4,10 @@ import asyncio
 import logging
 import threading
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from ..calls import timer_change
 from ..checkpoint.checkpoints import Checkpoints
@@ -61,14 +61,23 @@ class Stream:
     processor: str
     #: The address of the node.
     address: str
-    has_rows: bool = False
     #: The numbers of the latest delivery, and of the last one whose `own_state` an erasure has made invalid.
     last_delivery: int = 0
     last_erased: int = 0
 
 
+class Series(Protocol):
+    """Deliveries that are handled one after the other, and answered together."""
+
+    def answered(self, task: Task, answer: Any) -> None:
+        """Takes an answer instead of the stream. It may deliver one event that `follows` in the same thread."""
+
+    def end(self) -> None:
+        """Sends the answers so far."""
+
+
 @dataclass(eq=False)
-class _Task:
+class Task:
     """A delivery or a hook without an answer."""
 
     stream: Stream
@@ -87,10 +96,11 @@ class _Task:
     #: Whether its commit has taken longer than its handler, which could share a transaction.
     is_commit_bound: bool = False
     has_ended: bool = False
-    #: Takes its answer, if that is not sent at once.
-    answered: Callable[[Any], None] | None = None
+    #: The monotonic time at which it stopped waiting for a thread, the event loop and earlier tasks.
+    began: float | None = None
+    series: Series | None = None
 
-    def follows(self, other: _Task) -> bool:
+    def follows(self, other: Task) -> bool:
         """Returns whether it must wait for an earlier task."""
         if self.sequences and other.sequences:
             return self.component == other.component and not self.sequences.isdisjoint(other.sequences)
@@ -105,33 +115,33 @@ class Handling:
     ):
         self._handlers, self._runtime, self._load, self._checkpoints = handlers, runtime, load, checkpoints
         self._lock, self._stop = threading.Lock(), stop
-        self._tasks: list[_Task] = []
+        self._tasks: set[Task] = set()
+        #: The same tasks by each of their sequences, or by None if they have none.
+        self._of_sequence: dict[int | None, list[Task]] = {}
         self._django = DjangoConnections(runtime)
 
-    def deliver(
-        self, stream: Stream, delivery: Any, answered: Callable[[Any], None] | None = None, follows: bool = False
-    ) -> Lease:
-        """Starts the handler of an event or a batch.
-
-        `answered` gets the answer instead of the stream. It may deliver one event that `follows` in the same thread.
-        """
+    def deliver(self, stream: Stream, delivery: Any, series: Series | None = None, *, follows: bool = False) -> Task:
+        """Starts the handler of an event or a batch."""
         number, position = delivery.delivery, delivery.event.position
 
         def extend(deadline_ms: int) -> None:
+            # A later answer to an earlier event would undo the extension.
+            if series is not None:
+                series.end()
             stream.send(pb.WorkRequest(extend=pb.Extend(delivery=number, deadline_ms=deadline_ms)))
 
         name = f"the handler of the {'batch' if delivery.following else 'event'} at position {position}"
         lease = Lease(delivery.deadline_ms, extend)
-        task = _Task(stream, number, name, lease, delivery.segment, attempt=delivery.attempt)
+        task = Task(stream, number, name, lease, delivery.segment, attempt=delivery.attempt)
         task.sequences, task.component = frozenset(delivery.sequence), delivery.component
-        task.answered = answered
+        task.series = series
         self._start(task, partial(self._handle, task, delivery), follows=follows)
-        return lease
+        return task
 
     def run_hook(self, stream: Stream, hook: Any) -> None:
         """Starts a hook of a replay."""
         name = "the hook after_replay" if hook.after else "the hook before_replay"
-        task = _Task(stream, hook.number, name, Lease(), hook.segment, is_hook=True)
+        task = Task(stream, hook.number, name, Lease(), hook.segment, is_hook=True)
         function = self._handlers.after_replay if hook.after else self._handlers.before_replay
 
         async def run() -> None:
@@ -186,17 +196,23 @@ class Handling:
             tasks = list(self._tasks)
         return any(not task.lease.is_cancelled() for task in tasks)
 
-    def _start(self, task: _Task, run: Callable[[], Awaitable[Delivery | None]], *, follows: bool = False) -> None:
+    def _start(self, task: Task, run: Callable[[], Awaitable[Delivery | None]], *, follows: bool = False) -> None:
         with self._lock:
-            earlier = [other for other in self._tasks if task.follows(other)]
-            self._tasks.append(task)
+            others: Iterable[Task] = self._tasks
+            if task.sequences:
+                others = [other for key in (*task.sequences, None) for other in self._of_sequence.get(key, ())]
+            earlier = [other for other in others if task.follows(other)]
+            self._tasks.add(task)
+            for key in task.sequences or (None,):
+                self._of_sequence.setdefault(key, []).append(task)
         start = self._runtime.follow if follows else self._runtime.spawn
         start(partial(self._answer, task, earlier, run))
 
-    async def _answer(self, task: _Task, earlier: list[_Task], run: Callable[[], Awaitable[Delivery | None]]) -> None:
+    async def _answer(self, task: Task, earlier: list[Task], run: Callable[[], Awaitable[Delivery | None]]) -> None:
         answer = pb.Answer(verdict=pb.Answer.VERDICT_RETRY, cause="the handler failed")
         try:
             await self._wait_for(task, earlier)
+            task.began = time.monotonic()
             async with self._django:
                 delivery = await run()
             answer = _handled(delivery)
@@ -211,11 +227,15 @@ class Handling:
             # The answer may bring the next event of the sequence at once.
             with when_free(self._lock):
                 self._tasks.remove(task)
+                for key in task.sequences or (None,):
+                    self._of_sequence[key].remove(task)
+                    if not self._of_sequence[key]:
+                        del self._of_sequence[key]
             task.has_ended, answer.delivery = True, task.number
-            if task.answered is None:
+            if task.series is None:
                 task.stream.send(pb.WorkRequest(answer=answer))
             else:
-                task.answered(answer)
+                task.series.answered(task, answer)
 
     async def _is_shutdown(self, error: BaseException) -> bool:
         """Returns whether the end of the event loop has interrupted a handler, so that its event is not at fault."""
@@ -225,7 +245,7 @@ class Handling:
             return self._stop.is_set()
         return self._runtime.is_async and isinstance(error, KeyboardInterrupt)
 
-    async def _wait_for(self, task: _Task, earlier: list[_Task]) -> None:
+    async def _wait_for(self, task: Task, earlier: list[Task]) -> None:
         limit: float | None = None
         while (earlier := [other for other in earlier if not other.has_ended]) and not task.lease.is_cancelled():
             stuck = next((other for other in earlier if other.lease.is_cancelled()), None)
@@ -237,7 +257,7 @@ class Handling:
         if task.lease.is_cancelled():
             raise Unavailable(f"cancelled before the handler began: {task.lease.reason}", after=None)
 
-    async def _handle(self, task: _Task, delivery: Any) -> Delivery | None:
+    async def _handle(self, task: Task, delivery: Any) -> Delivery | None:
         """Calls the handler, and returns its argument if it could emit."""
         part, stored = self._handlers.part(delivery.component), [delivery.event, *delivery.following]
         if part.batch is None and delivery.following:
@@ -271,7 +291,7 @@ class Handling:
         return single
 
     async def _invoke(
-        self, task: _Task, function: Callable[[Any], Any] | None, arguments: Sequence[Invocation], message: Any
+        self, task: Task, function: Callable[[Any], Any] | None, arguments: Sequence[Invocation], message: Any
     ) -> None:
         """Calls a function with each argument, in one transaction if the message has something to save."""
         lease, processor = task.lease, task.stream.processor
@@ -343,7 +363,7 @@ def _handled(delivery: Delivery | None) -> Any:
     return answer
 
 
-def _failed(task: _Task, error: BaseException) -> Any:
+def _failed(task: Task, error: BaseException) -> Any:
     verdicts = pb.Answer
     if isinstance(error, LockConflict):
         return pb.Answer(verdict=verdicts.VERDICT_RETRY, conflict=True, cause=cause.cut(str(error)))

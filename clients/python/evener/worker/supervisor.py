@@ -19,11 +19,11 @@ from ..servers import Servers
 from ..v1 import evener_pb2 as pb
 from . import signals
 from .call import CHECK_INTERVAL
+from .capacity import CREDITS, Capacity
 from .connection import Connection
 from .declaration import Declaration
 from .handlers import Handlers
 from .handling import POLL_INTERVAL, Handling
-from .rows import ROW_CREDITS
 from .state import Load
 from .wrapping import check_wrap
 
@@ -31,8 +31,6 @@ log = logging.getLogger("evener")
 
 #: How long a worker stops in silence, in seconds.
 STOP_LOG_AFTER = 5.0
-#: A worker with fewer `credits` than this default wants few unanswered events, and gets no rows.
-CREDITS_FOR_ROWS_MIN = 16
 
 
 class Worker:
@@ -51,12 +49,9 @@ class Worker:
         load: Load,
         database: Database | None,
         name: str | None,
-        credits: int,
-        concurrency: int,
+        capacity: Capacity,
         stop: threading.Event | None = None,
     ):
-        if min(credits, concurrency) < 1:
-            raise ValueError(f"`credits` is {credits} and `concurrency` is {concurrency}: both must be at least 1")
         if handlers.has_managers and database is not None:
             raise TypeError(
                 "a processor cannot have both an `aggregate` and a `database`, because the log and the database do not "
@@ -65,13 +60,13 @@ class Worker:
         if handlers.wrap is not None:
             check_wrap(handlers.wrap, runtime)
         parts, handlers.types = handlers.parts.values(), frozenset(declaration.types)
-        takes_rows = handlers.takes_rows and concurrency == 1 and database is None and credits >= CREDITS_FOR_ROWS_MIN
         offer = pb.Offer(
             processor=declaration.name,
             types=declaration.types,
-            credits=credits,
-            concurrency=concurrency,
-            row_credits=ROW_CREDITS if takes_rows else 0,
+            slots=capacity.slots or 0,
+            credits=capacity.offered_credits(),
+            concurrency=capacity.offered_concurrency(has_segments=declaration.has_segments),
+            runs=handlers.takes_runs and database is None and capacity.offered_credits() >= CREDITS,
             checkpoint=database is not None,
             shares_transactions=database is not None and handlers.shares_transactions,
             hooks=handlers.has_hooks,
