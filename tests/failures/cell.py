@@ -63,14 +63,15 @@ class Cell:
             (self.folder / "state.json").write_text(json.dumps({it: self.cluster.get(it) for it in paths}, indent=1))
 
     def start(self, segments=8, concurrency=1, workers=3, settings=(), **declaration):
-        """Deploys the processor, and lets each key have one good event."""
-        self.cluster.deploy({"segments": segments, **declaration}, concurrency, workers, settings)
+        """Deploys the processor, and lets each key have one good event. An option that is None is not stated."""
+        stated = {} if segments is None else {"segments": segments}
+        self.cluster.deploy(stated | declaration, concurrency, workers, settings)
 
         def is_balanced():
             shares = self.cluster.shares().values()
             if len(shares) == 1:
                 shares = [member["segments"] for member in self.cluster.get("/status/cluster")["members"]]
-            return sum(shares) == segments and max(shares) - min(shares) <= 1
+            return sum(shares) == len(self.segments()) and max(shares) - min(shares) <= 1
 
         self.wait("the segments are balanced", is_balanced)
         self.append(*KEYS)
@@ -216,7 +217,9 @@ class Cell:
         def is_caught_up():
             processor = self.cluster.get(PROCESSOR)
             state.update(tokens=[it["token"] for it in processor["segments"]], aside=processor["set_aside"]["letters"])
-            return min(state["tokens"]) >= head and state["aside"] == 0
+            # A token passes the events of a parked sequence, which still count as lag.
+            state["lag"] = sum(it["lag_events"] for it in processor["segments"])
+            return min(state["tokens"]) >= head and state["aside"] == state["lag"] == 0
 
         try:
             self.wait("the processor has caught up, with nothing set aside", is_caught_up, lambda: dict(state))

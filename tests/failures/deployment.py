@@ -28,10 +28,12 @@ class Deployment(Cluster):
         self._variables = {"FAILURES_FOLDER": str(folder)}
 
     def deploy(self, declaration, concurrency, workers, settings):
-        self._variables |= {"FAILURES_CREATE": json.dumps(declaration), "FAILURES_CONCURRENCY": str(concurrency)}
+        self._variables["FAILURES_CREATE"] = json.dumps(declaration)
+        create = {"name": "steps", **declaration}
+        if concurrency is not None:
+            self._variables["FAILURES_CONCURRENCY"], create["concurrency"] = str(concurrency), concurrency
         hook = reserve_address(self._cleanup)
         self._start_nodes([*SETTINGS, "--allow-exec", "--webhook-hosts", hook, *settings])
-        create = {"name": "steps", "concurrency": concurrency, **declaration}
         if self.kind == "exec":
             self.change("/processors", exec=shlex.join(["exec", sys.executable, "-S", HANDLER, "exec"]), **create)
         elif self.kind == "webhook":

@@ -7,6 +7,7 @@ import threading
 import time
 
 FOLDER = os.environ["FAILURES_FOLDER"]
+CONCURRENCY = int(os.environ.get("FAILURES_CONCURRENCY") or 0) or None
 CAUSE = "planned failure"
 #: How often a waiting handler looks for a repair, in seconds.
 POLL_INTERVAL = 0.2
@@ -53,7 +54,7 @@ def run_program():
         os.write(1, (json.dumps({"delivery": delivery["delivery"], **verdict}) + "\n").encode())
 
     for line in sys.stdin:
-        if os.environ["FAILURES_CONCURRENCY"] == "1":
+        if CONCURRENCY in (None, 1):
             answer(line)
         else:
             threading.Thread(target=answer, args=[line], daemon=True).start()
@@ -69,9 +70,8 @@ def run_worker():
         if outcome != "ok":
             raise (Unavailable if outcome == "unavailable" else Retry)(CAUSE)
 
-    create, concurrency = json.loads(os.environ["FAILURES_CREATE"]), int(os.environ["FAILURES_CONCURRENCY"])
     with Client() as client:
-        client.work("steps", handle, create=create, concurrency=concurrency)
+        client.work("steps", handle, create=json.loads(os.environ["FAILURES_CREATE"]), concurrency=CONCURRENCY)
 
 
 def run_receiver(port):

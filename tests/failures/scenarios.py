@@ -92,8 +92,8 @@ def only_these_die(cell, bad, code="dead-sequences", **texts):
     cell.check_recovery()
 
 
-def failing_event(cell, action, count=1):
-    cell.start(retry=FEW_ATTEMPTS)
+def failing_event(cell, action, count=1, **shape):
+    cell.start(retry=FEW_ATTEMPTS, **shape)
     bad = bad_keys(cell, count)
     cell.may_die, cell.forbidden, cell.keeps_shares = bad, [*NOT_THE_EVENT, "worker-hung"], True
     cell.set({key: [action, 0] for key in bad})

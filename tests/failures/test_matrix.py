@@ -39,6 +39,8 @@ MATRIX = {
     },
 }
 
+#: A processor that states no options: its segments follow its processes, and their calls may overlap.
+AUTOMATIC = {"segments": None, "concurrency": None}
 #: Variations, for the kinds of handlers in which they take different paths.
 EXTRAS = {
     "several_keys": row(["embedded", "python", "webhook"], scenarios.failing_event, action="error", count=3),
@@ -59,6 +61,10 @@ EXTRAS = {
     "last_place": row(["python"], scenarios.outage, workers=1),
     "outage_skip": row(["embedded", "python"], scenarios.outage, on_error="skip"),
     "outage_crash": row(["rust"], scenarios.crashing_workers),
+    "error_automatic": row(["exec", "python", "webhook"], scenarios.failing_event, action="error", **AUTOMATIC),
+    "crash_automatic": row(["exec", "python", "webhook"], scenarios.crashing_event, **AUTOMATIC),
+    "bad_place_automatic": row(["exec", "python", "webhook"], scenarios.bad_place, **AUTOMATIC),
+    "outage_automatic": row(["exec", "python", "webhook"], scenarios.outage, **AUTOMATIC),
     "outage_slow_retries": row(["embedded"], scenarios.outage_with_slow_retries),
 }
 

@@ -29,6 +29,7 @@ def test_a_worker_gets_the_version_that_it_declares(scenario):
 
 
 def test_a_changed_declaration_is_applied_or_reported(scenario):
+    scenario.declaration["segments"] = 6
     scenario.start_worker().stop()
     retry = {"first": "2000ms", "max": "7000ms", "attempts": 4}
     scenario.declaration = {"segments": 2, "deadline": "45000ms", "retry": retry}

@@ -4,7 +4,7 @@ import pytest
 from suite.processes import sleep
 from suite.scenario import ABSENCE
 
-concurrencies = pytest.mark.parametrize("concurrency", [1, 8])
+concurrencies = pytest.mark.parametrize("concurrency", [None, 1, 8])
 
 
 def stop_in_handler(scenario, worker):

@@ -144,7 +144,7 @@ def main() -> None:
         "database": Sqlite(DATABASE.removeprefix("sqlite:")) if IS_SQLITE else DATABASE,
         "before_replay": before_replay if DATABASE and "WORKER_NO_HOOK" not in os.environ else None,
         "batch": batch if batch > 1 else None,
-        "concurrency": int(os.environ.get("WORKER_CONCURRENCY") or 1),
+        "concurrency": int(os.environ.get("WORKER_CONCURRENCY") or 0) or None,
         "share_transactions": not os.environ.get("WORKER_NO_SHARING"),
     }
 

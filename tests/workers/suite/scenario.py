@@ -26,7 +26,7 @@ ADDED = "leap"
 #: Fewer than the 20 failing sequences at which a segment counts as flooded, and pauses.
 KEYS = [f"key-{number}" for number in range(18)]
 #: No handler misses this deadline by accident, and no sequence runs out of attempts.
-DECLARATION = {"segments": 6, "deadline": "600000ms", "retry": {"first": "50ms", "max": "200ms", "attempts": 1000}}
+DECLARATION = {"deadline": "600000ms", "retry": {"first": "50ms", "max": "200ms", "attempts": 1000}}
 #: Longer than any run, in milliseconds.
 FOREVER_MS = 3_600_000
 #: Longer than the 5 s for which a node waits for a worker to connect, in seconds.
@@ -92,6 +92,8 @@ class Scenario:
         self._cleanup.callback(self.projection.close)
 
     def use_own_postgres(self):
+        # The rate of conflicts and the load on a pooler depend on the number of open transactions.
+        self.declaration.setdefault("segments", 6)
         self.projection = Database(self.folder / "postgres.log")
         self._cleanup.callback(self.projection.close)
 
@@ -233,6 +235,12 @@ class Scenario:
     def check(self):
         """Waits until the processor has caught up, and applies all oracles."""
         self.wait_caught_up()
+
+        def missing():
+            return {event[0] for event in self.events} - {call.position for call in self.calls(outcome="end")}
+
+        # A token passes the events of a parked sequence before they are handled.
+        self.wait("all events are handled", lambda: not missing(), missing)
         calls, is_batched, has_checkpoint = self.calls(), self.batch is not None, self.projection is not None
         shares = has_checkpoint and not is_batched
         violations = [
