@@ -75,7 +75,7 @@ function fulfil() {
         throw new SetAside("the event does not fit what is reserved");
       }
     }),
-    { create: { types, segments: 4 } },
+    { create: { types } },
   );
 }
 
@@ -92,7 +92,7 @@ function project(path: string) {
       transaction.prepare(WRITE).run({ item: null, ...event.data, status: STATUS[event.type] });
     },
     {
-      create: { types, segments: 4 },
+      create: { types },
       database: () => new Database(path).exec(TABLE),
       shareTransactions: true,
       beforeReplay: ({ from, transaction }) => {

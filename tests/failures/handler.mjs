@@ -36,5 +36,6 @@ async function handle({ event: { subject: key, position }, segment, signal }) {
 
 const client = new Client();
 const create = JSON.parse(env.FAILURES_CREATE);
-await client.work("steps", handle, { create, concurrency: Number(env.FAILURES_CONCURRENCY) });
+const concurrency = env.FAILURES_CONCURRENCY ? Number(env.FAILURES_CONCURRENCY) : undefined;
+await client.work("steps", handle, { create, concurrency });
 client.close();

@@ -98,7 +98,7 @@ function batch(delivery) {
 const client = new Client();
 await client.work(env.WORKER_PROCESSOR, size > 1 ? { batch, size } : handle, {
   create,
-  concurrency: Number(env.WORKER_CONCURRENCY || 1),
+  concurrency: env.WORKER_CONCURRENCY ? Number(env.WORKER_CONCURRENCY) : undefined,
   database,
   shareTransactions: !env.WORKER_NO_SHARING,
   beforeReplay: clear && !env.WORKER_NO_HOOK ? ({ transaction, from }) => clear(transaction, from) : undefined,

@@ -34,6 +34,7 @@ export type { ListRequest } from "./generated/evener/v1/ListRequest.js";
 export type { NameSequences__Output as NameSequences } from "./generated/evener/v1/NameSequences.js";
 export type { Offer } from "./generated/evener/v1/Offer.js";
 export type { ReadRequest } from "./generated/evener/v1/ReadRequest.js";
+export type { Run__Output as Run } from "./generated/evener/v1/Run.js";
 export type { SaveSnapshotRequest } from "./generated/evener/v1/SaveSnapshotRequest.js";
 export type { SequenceNames } from "./generated/evener/v1/SequenceNames.js";
 export type { TimerChange } from "./generated/evener/v1/TimerChange.js";

@@ -80,10 +80,18 @@ export type Wrapper<Stored = StoredEvent, Db = Untyped> = (
 export interface WorkerOptions<Db = any, Stored = StoredEvent> {
   /** What the worker declares of the processor, and how it is created if it is missing; false: it must exist. */
   create?: ProcessorCreateOptions | boolean;
-  /** How many events or batches of each server are handled at a time: by default 16. With fewer, none is sent ahead. */
-  credits?: number;
-  /** How many of them may be of one segment: by default one. Those of one sequence are handled one after the other. */
+  /** How many events or batches this worker handles at a time, from 1 to 1,024: by default 16 × `concurrency`. */
+  slots?: number;
+  /**
+   * How many of them may be of one segment: by default all, or one if the program states `credits` or `segments`.
+   * Those of one sequence are handled one after the other.
+   */
   concurrency?: number;
+  /**
+   * How many of them may be of one server: by default 16, or 1,024 with `slots` or `concurrency`. With fewer than 16,
+   * no event is sent ahead.
+   */
+  credits?: number;
   /** Ends the work once it is aborted and everything is answered. By default Ctrl-C and SIGTERM do. */
   signal?: AbortSignal;
   /** The name of this worker in the status: by default EVENER_WORKER, or else `HOST:PID`. */

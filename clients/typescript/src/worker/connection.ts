@@ -11,7 +11,8 @@ import type { Server } from "../server.js";
 import type { Servers } from "../servers.js";
 import type { Dispatcher } from "./dispatcher.js";
 import { WorkCall } from "./relay.js";
-import { type Host, Rows } from "./rows.js";
+import type { Withdraw } from "./ring.js";
+import { type Host, Run } from "./run.js";
 import { type Send, Task } from "./task.js";
 
 /** Wait before a broken connection is opened again, in milliseconds. */
@@ -71,12 +72,10 @@ class Connection implements Host {
   /** The key of the processor's rows in the tables of checkpoints. */
   private processor: string;
   private isStopping = false;
-  private hasRows = false;
   private readonly call: WorkCall;
   /** Silence is measured in checks instead of time: while a handler blocks the event loop, nothing is received. */
   private checksLeft = SILENCE_MAX;
   private isOffered = false;
-  private readonly rows: Rows;
 
   constructor(
     private readonly server: Server,
@@ -85,7 +84,6 @@ class Connection implements Host {
   ) {
     this.processor = worker.creation.offered;
     this.call = new WorkCall(server, { connected: this.offer, received: this.receive });
-    this.rows = new Rows(this, worker.offer.credits!);
   }
 
   /** Returns when the node has ended the call. After `Stop` it does so once it has all answers. */
@@ -112,8 +110,8 @@ class Connection implements Host {
     }
   }
 
-  begin({ delivery = 0, deadlineMs }: Pick<pb.Delivery, "delivery" | "deadlineMs">, waited: number): Task {
-    const task = new Task(delivery, this.send, deadlineMs, waited);
+  begin({ delivery = 0, deadlineMs }: Pick<pb.Delivery, "delivery" | "deadlineMs">, waited = 0, send = this.send) {
+    const task = new Task(delivery, send, deadlineMs, waited);
     this.tasks.set(delivery, task);
     return task;
   }
@@ -122,37 +120,37 @@ class Connection implements Host {
     return this.worker.dispatcher.handle(task, delivery, this.processor);
   }
 
-  answer(delivery: number, answer: pb.Answer, mayWait = false): void {
+  forget(delivery: number): void {
     this.tasks.get(delivery)?.end();
     this.tasks.delete(delivery);
     this.withState.delete(delivery);
-    this.call.send({ answer: { ...answer, delivery } }, undefined, mayWait);
   }
 
-  track(request: Promise<unknown>): void {
-    this.worker.dispatcher.track(request);
+  readonly send: Send = (request, sent) => this.call.send(request, sent);
+
+  hold(request: pb.WorkRequest): Withdraw {
+    return this.call.hold(request);
   }
 
   private readonly offer = (): void => {
     const { offer, creation } = this.worker;
     this.isOffered = true;
     // Without the thread, a blocking handler would hold back the answers before it.
-    const rowCredits = this.call.isRelayed ? offer.rowCredits : undefined;
-    this.send({ offer: { ...offer, rowCredits, declaration: creation.declaration } });
+    const runs = offer.runs && this.call.isRelayed;
+    this.send({ offer: { ...offer, runs, declaration: creation.declaration } });
   };
 
   private readonly receive = (response: pb.WorkResponse, waited: number): void => {
-    const { accepted, delivery, hook, cancel, claim, name } = response;
+    const { accepted, delivery, run, hook, cancel, claim, name } = response;
     const { processor, worker: { dispatcher } } = this;
     this.checksLeft = SILENCE_MAX;
-    if (delivery?.ownState) this.withState.set(delivery.delivery ?? 0, delivery);
+    for (const each of run?.deliveries ?? [delivery]) if (each?.ownState) this.withState.set(each.delivery ?? 0, each);
     if (accepted) {
       this.onAccepted();
       this.processor = accepted.processor || this.processor;
-      this.hasRows = accepted.rows === true;
       this.worker.creation.accept(accepted);
-    } else if (delivery && this.hasRows) {
-      this.rows.add(delivery, waited);
+    } else if (run) {
+      dispatcher.track(new Run(this, run, waited).handle());
     } else if (delivery) {
       const task = this.begin(delivery, waited);
       // After a pause of this process, the delivery's `Cancel` may have arrived with it.
@@ -160,7 +158,7 @@ class Connection implements Host {
     } else if (response.dropStates) {
       this.withState.forEach((waiting) => (waiting.ownState = undefined));
     } else if (hook) {
-      const task = this.begin({ delivery: hook.number }, 0);
+      const task = this.begin({ delivery: hook.number });
       this.start(task, dispatcher.runHook(task, hook, processor));
     } else if (cancel) {
       this.tasks.get(cancel.delivery ?? 0)?.cancel(cancel.reason || "the node has cancelled the delivery");
@@ -175,15 +173,16 @@ class Connection implements Host {
   };
 
   private start(task: Task, answering: Promise<pb.Answer>): void {
-    this.track(answering.then((answer) => this.answer(task.number, answer)));
+    const send = (answer: pb.Answer) => {
+      this.forget(task.number);
+      this.send({ answer: { ...answer, delivery: task.number } });
+    };
+    this.worker.dispatcher.track(answering.then(send));
   }
 
   private readonly stop = (): void => {
     if (!this.isOffered) this.call.cancel();
     else if (!this.isStopping) this.send({ stop: {} });
     this.isStopping = true;
-    this.rows.stop();
   };
-
-  private readonly send: Send = (request, sent) => this.call.send(request, sent);
 }

@@ -74,7 +74,7 @@ export class Dispatcher {
   /** Handles an event or a batch, and returns the answer. */
   async handle(task: Task, message: pb.Delivery, processor: string): Promise<pb.Answer> {
     const { segment = 0, component, sequence, following, event } = message;
-    const scope = { segment, component, sequences: sequence.length > 0 ? new Set(sequence) : undefined };
+    const scope = { segment, component, sequences: sequence.length > 0 ? sequence : undefined };
     const isShared = following.length > 0 && typeof this.handlerOf(component) === "function";
     // Each call may add its own listeners.
     if (isShared) setMaxListeners(0, task.signal);

@@ -16,7 +16,7 @@ import { Carrier, type Destination } from "./carrier.js";
 import { causeOf } from "./cause.js";
 import { RELAY_SOURCE } from "./relay-source.js";
 import type { Posted, Start } from "./relay-thread.js";
-import { Ring } from "./ring.js";
+import { Ring, type Withdraw } from "./ring.js";
 
 const NEVER = 2n ** 63n - 1n;
 
@@ -44,7 +44,11 @@ export class WorkCall {
   readonly ended: Promise<void>;
   /** Whether messages are sent even while the event loop is blocked. */
   readonly isRelayed: boolean;
-  private readonly carrier: { send(message: Uint8Array, mayWait: boolean, sent?: () => void): void; cancel(): void };
+  private readonly carrier: {
+    send(message: Uint8Array, sent?: () => void): void;
+    hold?(message: Uint8Array): Withdraw | undefined;
+    cancel(): void;
+  };
   private settle?: (failure?: unknown) => void;
 
   constructor(
@@ -59,13 +63,25 @@ export class WorkCall {
   }
 
   /** Sends a message, and calls the function when it has left this thread. After the end, nobody waits for it. */
-  send(request: pb.WorkRequest, sent?: () => void, mayWait = false): void {
+  send(request: pb.WorkRequest, sent?: () => void): void {
     try {
-      if (this.settle) return this.carrier.send(encode(PROCESSING.Work, request), mayWait, sent);
+      if (this.settle) return this.carrier.send(encode(PROCESSING.Work, request), sent);
     } catch (error) {
       this.finish(error);
     }
     sent?.();
+  }
+
+  /** Leaves a message to the thread, which sends it within a few milliseconds. Without room, it is sent at once. */
+  hold(request: pb.WorkRequest): Withdraw {
+    try {
+      const withdraw = this.settle && this.carrier.hold?.(encode(PROCESSING.Work, request));
+      if (withdraw) return withdraw;
+    } catch (error) {
+      this.finish(error);
+    }
+    this.send(request);
+    return () => false;
   }
 
   cancel(): void {
@@ -75,7 +91,7 @@ export class WorkCall {
   private direct(destination: Destination): WorkCall["carrier"] {
     const listener: Listener = { received: (messages) => this.receive(messages, 0), ended: this.finish };
     const carrier = new Carrier(destination, this.listener.connected, listener);
-    return { send: (message, _, sent) => carrier.sendAll([message], sent), cancel: () => carrier.cancel() };
+    return { send: (message, sent) => carrier.sendAll([message], sent), cancel: () => carrier.cancel() };
   }
 
   private relayed(relay: Worker, destination: Destination): WorkCall["carrier"] {
@@ -91,16 +107,16 @@ export class WorkCall {
       const { failure } = posted;
       this.finish(failure && new CallError(failure.code, failure.details, failure.trailers));
     });
-    const send = (message: Uint8Array, mayWait: boolean, sent?: () => void) => {
-      if (!mayWait || !ring.push(message)) {
-        const { buffer, byteOffset, length } = message;
-        port.postMessage(`${ring.end} ${Buffer.from(buffer, byteOffset, length).toString("latin1")}`);
-      } else if (!ring.setWatched(true)) {
-        port.postMessage("");
-      }
+    const send = ({ buffer, byteOffset, length }: Uint8Array, sent?: () => void) => {
+      port.postMessage(`${ring.end} ${Buffer.from(buffer, byteOffset, length).toString("latin1")}`);
       sent?.();
     };
-    return { send, cancel: () => port.close() };
+    const hold = (message: Uint8Array) => {
+      const withdraw = ring.push(message);
+      if (withdraw && !ring.setWatched(true)) port.postMessage("");
+      return withdraw;
+    };
+    return { send, hold, cancel: () => port.close() };
   }
 
   private receive(messages: Buffer[], waited: number): void {

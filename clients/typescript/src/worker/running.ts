@@ -12,39 +12,48 @@ export interface Scope {
   segment: number;
   component?: string;
   /** The hashes of its sequences. Hooks have none. */
-  sequences?: Set<number>;
+  sequences?: number[];
   hook?: "beforeReplay" | "afterReplay";
 }
 
 export class Running {
   private readonly scopes = new Map<Task, Scope>();
+  /** The tasks that have no sequences. */
+  private readonly unsequenced = new Map<Task, Scope>();
+  /** The task of each sequence, by component, so that a delivery need not go through all running tasks. */
+  private readonly holders = new Map<string | undefined, Map<number, Task>>();
 
   /** Calls the function once no other task is in the way. Throws if the task is cancelled before that. */
   async run<Result>(task: Task, scope: Scope, call: () => Promise<Result>): Promise<Result> {
-    for (let other; (other = this.obstacle(scope)); ) await waitFor(other, task, scope);
+    const holders = this.holders.getOrInsertComputed(scope.component, () => new Map());
+    for (let other; (other = this.obstacle(scope, holders)); ) await waitFor(other, task, scope);
     task.throwIfCancelled();
     this.scopes.set(task, scope);
+    if (!scope.sequences) this.unsequenced.set(task, scope);
+    for (const sequence of scope.sequences ?? []) holders.set(sequence, task);
     try {
       return await call();
     } finally {
       this.scopes.delete(task);
+      this.unsequenced.delete(task);
+      for (const sequence of scope.sequences ?? []) holders.delete(sequence);
     }
   }
 
-  private obstacle(scope: Scope): Task | undefined {
-    for (const [other, theirs] of this.scopes) if (mustWait(scope, theirs, other)) return other;
+  private obstacle(scope: Scope, holders: Map<number, Task>): Task | undefined {
+    const others = scope.sequences ? this.unsequenced : this.scopes;
+    for (const [other, theirs] of others) if (mustWait(scope, theirs, other)) return other;
+    for (const sequence of scope.sequences ?? []) if (holders.has(sequence)) return holders.get(sequence);
     return undefined;
   }
 }
 
+/** Decides between two tasks of which at least one has no sequences. */
 function mustWait(own: Scope, theirs: Scope, other: Task): boolean {
   // A hook that still clears a projection would delete what the replay writes.
   if (theirs.hook && (own.hook || theirs.hook === "beforeReplay")) return other.signal.aborted;
   if (own.hook) return other.isLost;
-  if (!own.sequences || !theirs.sequences) return other.isLost && own.segment === theirs.segment;
-  if (own.component !== theirs.component) return false;
-  for (const sequence of own.sequences) if (theirs.sequences.has(sequence)) return true;
-  return false;
+  return other.isLost && own.segment === theirs.segment;
 }
 
 /** Waits until the other task has ended, or until it is cancelled. One that is cancelled already must end soon. */

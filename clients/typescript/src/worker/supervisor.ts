@@ -7,17 +7,19 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import type { Codec } from "../codec.js";
 import type { Creation } from "../creation.js";
 import type { NewEvent, StoredEvent } from "../event.js";
+import type * as pb from "../messages.js";
 import type { Servers } from "../servers.js";
 import type { Timer } from "../timer.js";
 import type { Handlers, WorkerOptions } from "../work.js";
-import { deepenTraces, wellFormed } from "./cause.js";
+import { deepenTraces, shown, wellFormed } from "./cause.js";
 import { stayConnected } from "./connection.js";
 import { Dispatcher } from "./dispatcher.js";
-import { ROW_CREDITS } from "./rows.js";
 import { stopAtSignal } from "./signals.js";
 
-/** How many handlers run at a time for each server, by default. */
+/** How many handlers run at a time for each server, unless the program states a limit. */
 const CREDITS = 16;
+/** The most slots and credits that a node allows. */
+const CALLS_MAX = 1024;
 
 /** Connects to all servers, and returns once the work has ended. */
 export async function work(
@@ -27,15 +29,13 @@ export async function work(
   options: WorkerOptions,
   codec: Codec,
 ): Promise<void> {
-  const { credits = CREDITS, concurrency = 1, signal } = options;
+  const [{ signal }, limits] = [options, limitsOf(options)];
   const dispatcher = new Dispatcher(handlers, options, codec);
   const worker = wellFormed(options.worker || process.env.EVENER_WORKER || `${hostname()}:${process.pid}`);
   const identity = { processor: creation.offered, types: creation.types, worker, instance: randomInt(1, 2 ** 32) };
   // A worker that lowers `credits` may block the event loop, and events that wait in it would be late.
-  const takesRows =
-    concurrency === 1 && credits >= CREDITS && !dispatcher.abilities.checkpoint && !dispatcher.hasBatches;
-  const limits = { credits, concurrency, rowCredits: takesRows ? ROW_CREDITS : undefined };
-  const offer = { ...identity, ...dispatcher.abilities, ...limits, heartbeats: true, cancels: true };
+  const runs = limits.credits >= CREDITS && !dispatcher.abilities.checkpoint && !dispatcher.hasBatches;
+  const offer: pb.Offer = { ...identity, ...dispatcher.abilities, ...limits, runs, heartbeats: true, cancels: true };
   const stop = new AbortController();
   const abort = () => stop.abort();
   signal?.addEventListener("abort", abort);
@@ -54,4 +54,18 @@ export async function work(
   await nextTurn();
   for (const cleanup of cleanups) cleanup();
   if (errors.length > 0) throw errors[0];
+}
+
+/** Returns the limits of an offer. With 0, the nodes choose the slots or the concurrency. */
+function limitsOf({ slots, concurrency, credits, create }: WorkerOptions) {
+  if (slots != null && !(Number.isInteger(slots) && slots >= 1 && slots <= CALLS_MAX)) {
+    throw new TypeError(`\`slots\` is ${shown(slots)}: it must be an integer from 1 to ${CALLS_MAX}`);
+  }
+  // A program that states either may rely on the order within a segment.
+  const isSerial = credits != null || (typeof create === "object" && create?.segments != null);
+  return {
+    slots: slots ?? 0,
+    concurrency: concurrency ?? (isSerial ? 1 : 0),
+    credits: credits ?? ((slots ?? concurrency) == null ? CREDITS : CALLS_MAX),
+  };
 }

@@ -17,6 +17,8 @@ export type Send = (request: pb.WorkRequest, sent?: () => void) => void;
 
 /** The tasks of all workers that have neither ended nor been cancelled. Any of them may block the event loop. */
 const live = new Set<Task>();
+/** The latest of their deadlines. */
+let latest = 0;
 /** How many handlers have begun. */
 let begun = 0;
 
@@ -25,8 +27,6 @@ export class Task {
   isLost = false;
   /** Whether saving the progress and committing have taken longer than the handler. */
   isCommitBound = false;
-  /** Is called if the task is still running shortly after its deadline. */
-  onOverdue?: () => void;
   /** Resolves when the task has ended. */
   readonly ended: Promise<void>;
   private readonly controller = new AbortController();
@@ -45,17 +45,12 @@ export class Task {
     this.ended = new Promise((resolve) => (this.resolveEnded = resolve));
     live.add(this);
     if (allowed) this.expireIn(Math.max(allowed - waited, 0));
-    else Task.publishDeadline();
+    else this.publishDeadline();
     if (this.isDelayed()) void this.extend(allowed!);
   }
 
   get signal(): AbortSignal {
     return this.controller.signal;
-  }
-
-  /** Whether its deadline has passed. It may have been cancelled before that. */
-  get isOverdue(): boolean {
-    return performance.now() > this.deadline;
   }
 
   readonly timeLeft = (): number => (this.signal.aborted ? 0 : Math.max(this.deadline - performance.now(), 0));
@@ -84,7 +79,7 @@ export class Task {
   }
 
   cancel(reason: string): void {
-    if (live.delete(this)) Task.publishDeadline();
+    this.retractDeadline();
     if (!this.signal.aborted) this.controller.abort(new Cancelled(reason));
   }
 
@@ -96,13 +91,19 @@ export class Task {
 
   end(): void {
     this.hasEnded = true;
-    if (live.delete(this)) Task.publishDeadline();
+    this.retractDeadline();
     clearTimeout(this.timer);
     this.resolveEnded();
   }
 
-  private static publishDeadline(): void {
-    let latest = 0;
+  private publishDeadline(): void {
+    if (this.deadline > latest) setBusyUntil((latest = this.deadline));
+  }
+
+  /** Only the task with the latest deadline goes through the others, of which there may be a thousand. */
+  private retractDeadline(): void {
+    if (!live.delete(this) || this.deadline < latest) return;
+    latest = 0;
     for (const { deadline } of live) latest = Math.max(latest, deadline);
     setBusyUntil(latest);
   }
@@ -114,11 +115,8 @@ export class Task {
 
   private expireIn(milliseconds: number): void {
     this.deadline = performance.now() + milliseconds;
-    Task.publishDeadline();
+    this.publishDeadline();
     clearTimeout(this.timer);
-    this.timer = setTimeout(() => {
-      this.cancel("the handler missed its deadline");
-      this.onOverdue?.();
-    }, milliseconds + CANCEL_WAIT);
+    this.timer = setTimeout(() => this.cancel("the handler missed its deadline"), milliseconds + CANCEL_WAIT);
   }
 }
