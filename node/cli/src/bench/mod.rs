@@ -44,7 +44,7 @@ pub(crate) use load::Load;
 pub(crate) use process::{Load as ProcessLoad, ProcessRow, Work, processors};
 pub(crate) use programs::answer_events;
 pub(crate) use read::{ReadRow, run_read};
-pub(crate) use scale::{limited_processor, run_scale};
+pub(crate) use scale::{Measured, Pace, Situation, run_counts, run_scale};
 pub(crate) use segments::SegmentsResults;
 pub(crate) use set_aside::{SetAsideResults, set_aside_processors};
 pub(crate) use shapes::{Shape, run_commands, run_shapes};

@@ -32,20 +32,27 @@ const EMITTING: &str = "bench-emitting";
 /// Events per append of the load.
 const BATCH: u64 = 500;
 /// Appends of the load in flight.
-const APPENDS: usize = 16;
+pub(super) const APPENDS: usize = 16;
 /// The pauses between two questions whether all events are handled.
 const POLL_MIN: Duration = Duration::from_millis(2);
 const POLL_MAX: Duration = Duration::from_millis(500);
 /// How long the nodes may take to handle all events.
-const CATCH_UP_MAX: Duration = Duration::from_secs(600);
+pub(super) const CATCH_UP_MAX: Duration = Duration::from_secs(600);
 
 /// An event of the benchmark.
 #[derive(Event, Serialize, Deserialize)]
 #[event(name = "bench.credited.v1", key = account)]
-struct Credited {
+pub(super) struct Credited {
     account: String,
     cents: i64,
     memo: String,
+}
+
+impl Credited {
+    /// Returns the number that [`keyed_event`] got.
+    pub(super) const fn key(&self) -> u64 {
+        self.cents.cast_unsigned()
+    }
 }
 
 /// The event that is emitted for each event of the benchmark.
@@ -271,8 +278,16 @@ fn credited(load: &Load, nth: u64) -> Credited {
 }
 
 fn event(load: &Load, nth: u64) -> Result<evener::RawEvent, String> {
-    let credited = credited(load, nth);
-    encode(&credited, Uuid::new_v4(), "/evener/bench", Some(&credited.account)).map_err(|error| error.to_string())
+    encoded(&credited(load, nth))
+}
+
+/// Returns an event of the account with this number.
+pub(super) fn keyed_event(key: u64) -> Result<evener::RawEvent, String> {
+    encoded(&Credited { account: format!("account-{key}"), cents: key.cast_signed(), memo: String::new() })
+}
+
+fn encoded(credited: &Credited) -> Result<evener::RawEvent, String> {
+    encode(credited, Uuid::new_v4(), "/evener/bench", Some(&credited.account)).map_err(|error| error.to_string())
 }
 
 /// Makes a change.

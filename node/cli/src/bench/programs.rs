@@ -4,6 +4,7 @@
 use std::{
     io::{self, BufRead, Write},
     path::Path,
+    time::Duration,
 };
 
 use evener::{
@@ -19,8 +20,8 @@ use crate::harness::exec_definition;
 /// The hidden subcommand that is the program for `--exec`.
 const COMMAND: &str = "bench-handler";
 
-/// Answers each event from the standard input, until that ends.
-pub(crate) fn answer_events() -> io::Result<()> {
+/// Answers each event from the standard input after `wait`, until the input ends.
+pub(crate) fn answer_events(wait: Duration) -> io::Result<()> {
     #[derive(serde::Deserialize)]
     struct Line {
         delivery: u64,
@@ -29,14 +30,20 @@ pub(crate) fn answer_events() -> io::Result<()> {
     let mut line = String::new();
     while input.read_line(&mut line)? > 0 {
         let Line { delivery } = serde_json::from_str(&line)?;
+        std::thread::sleep(wait);
         writeln!(output, r#"{{"delivery":{delivery},"ok":true}}"#)?;
-        if input.buffer().is_empty() {
+        if input.buffer().is_empty() || !wait.is_zero() {
             // The node waits for these before it sends more.
             output.flush()?;
         }
         line.clear();
     }
     Ok(())
+}
+
+/// Returns the command that runs the program for `--exec`.
+pub(super) fn command(program: &Path) -> String {
+    format!("exec '{}' {COMMAND}", program.display().to_string().replace('\'', r"'\''"))
 }
 
 /// Creates a processor whose program each node starts.
@@ -52,8 +59,7 @@ pub(super) async fn create_for(
     segments: u32,
     criteria: Criteria,
 ) -> Result<(), String> {
-    let program = program.display().to_string().replace('\'', r"'\''");
-    let definition = exec_definition(name, format!("exec '{program}' {COMMAND}"), segments, criteria);
+    let definition = exec_definition(name, command(program), segments, criteria);
     let change = Change::new(What::Create(Box::new(definition.into())));
     client.get(change).await.map(drop).map_err(|error| error.to_string())
 }

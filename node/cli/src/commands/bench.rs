@@ -17,8 +17,8 @@ use super::{
     serve,
 };
 use crate::bench::{
-    Options, ProcessLoad, ProcessRow, ResultLine, Scenario, SegmentsResults, SetAsideResults, TakeoverResults, Work,
-    answer_events, compare, limited_processor, processors, run, run_process, run_segments, run_set_aside, run_takeover,
+    Options, Pace, ProcessLoad, ProcessRow, ResultLine, Scenario, SegmentsResults, SetAsideResults, TakeoverResults,
+    Work, answer_events, compare, processors, run, run_process, run_segments, run_set_aside, run_takeover,
     set_aside_processors, timed_processor,
 };
 use evener::{codes, error::ApiError};
@@ -43,7 +43,7 @@ pub(super) enum Command {
     SetAside(SetAsideArgs),
     /// Benchmark what idle segments cost, against a cluster without them, and how fast a new node gets its share
     Segments(SegmentsArgs),
-    /// Benchmark what more nodes and workers add, with a handler that is limited to a fixed rate on each
+    /// Benchmark what more nodes and workers add to a processor with default options
     Scale(capacity::ScaleArgs),
     /// Benchmark the CPU time, log entries and latency of each event at a steady, low rate
     Steady(capacity::SteadyArgs),
@@ -196,9 +196,9 @@ pub(super) struct NodeArgs {
     /// Selects the handlers of `bench set-aside`
     #[arg(long)]
     failing: bool,
-    /// The rate of the handler of `bench scale`; selects that handler
+    /// The embedded handler of `bench scale` as JSON, or `null` for none
     #[arg(long)]
-    limited_to: Option<std::num::NonZeroU32>,
+    paced: Option<String>,
     #[command(flatten)]
     serve: serve::Args,
 }
@@ -211,15 +211,18 @@ impl NodeArgs {
                 vec![timed_processor(folder).map_err(|error| ApiError::new(&codes::FILE, error.to_string()))?]
             }
             None if self.failing => set_aside_processors(),
-            None => self.limited_to.map_or_else(processors, |rate| vec![limited_processor(rate.get())]),
+            None => match self.paced.as_deref().map(serde_json::from_str::<Option<Pace>>) {
+                Some(pace) => Vec::from_iter(pace.map_err(|error| failed(error.to_string()))?.map(Pace::processor)),
+                None => processors(),
+            },
         };
         self.serve.run_with(processors)
     }
 }
 
 /// Handles events as `bench process` needs it, until the input ends.
-pub(super) fn run_handler() -> Result<(), ApiError> {
-    answer_events().map_err(|error| ApiError::new(&codes::FILE, error.to_string()))
+pub(super) fn run_handler(wait_ms: u64) -> Result<(), ApiError> {
+    answer_events(Duration::from_millis(wait_ms)).map_err(|error| ApiError::new(&codes::FILE, error.to_string()))
 }
 
 impl Command {

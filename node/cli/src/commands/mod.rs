@@ -94,7 +94,11 @@ enum Command {
     BenchNode(bench::NodeArgs),
     /// A handler program of the benchmark
     #[command(hide = true)]
-    BenchHandler,
+    BenchHandler {
+        /// How long each event takes
+        #[arg(long, default_value_t)]
+        wait_ms: u64,
+    },
     Serve(serve::Args),
     Import(import::Args),
     Export(export::Args),
@@ -188,7 +192,7 @@ impl Command {
             Self::Demo(args) => args.run(),
             Self::DemoHandler(args) => args.run(),
             Self::BenchNode(args) => args.run(),
-            Self::BenchHandler => bench::run_handler(),
+            Self::BenchHandler { wait_ms } => bench::run_handler(wait_ms),
             Self::Serve(args) => args.run(),
             Self::Import(args) => args.run(),
             Self::Export(args) => args.run(),

@@ -7,7 +7,7 @@ use evener::error::ApiError;
 
 use super::{bounded, on_all_threads, on_one_thread, rounded};
 use crate::{
-    bench::{Consumer, Shape, run_commands, run_scale, run_shapes, run_steady},
+    bench::{Consumer, Measured, Shape, Situation, run_commands, run_counts, run_scale, run_shapes, run_steady},
     commands::{
         args::measured_time,
         demo::program,
@@ -18,14 +18,17 @@ use crate::{
 /// The arguments of `bench scale`.
 #[derive(Debug, clap::Args)]
 pub(in crate::commands) struct ScaleArgs {
-    /// Numbers of nodes, and of workers
-    #[arg(long, value_name = "N,…", default_value = "1,3,5,9", value_delimiter = ',', value_parser = bounded::<9>)]
+    /// Situations to measure [default: all]
+    #[arg(long = "situation", value_name = "NAME,…", value_delimiter = ',')]
+    situations: Vec<Situation>,
+    /// Measure these numbers of nodes, and of workers, of limited capacity instead
+    #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = bounded::<9>, conflicts_with = "situations")]
     nodes: Vec<usize>,
-    /// Events per second that the handler of each node or worker is limited to
-    #[arg(long, value_name = "N", default_value_t = 500, value_parser = bounded::<100_000>)]
+    /// Events per second of a node or worker of limited capacity
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = bounded::<100_000>)]
     rate: usize,
-    /// Duration of each measurement, if scaling is linear
-    #[arg(long = "for", value_name = "TIME", default_value = "5s", value_parser = measured_time)]
+    /// Duration of each measurement, if scaling is linear; the cluster adapts for three times as long before
+    #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = measured_time)]
     time: Duration,
     /// Output format
     #[arg(short, long, value_name = "FORMAT")]
@@ -140,12 +143,25 @@ impl ShapesArgs {
 
 impl ScaleArgs {
     pub(super) fn run(self) -> Result<(), ApiError> {
-        let rows = on_all_threads(run_scale(&program()?, &self.nodes, self.rate as u32, self.time))?;
+        let (program, rate) = (program()?, self.rate as u32);
+        let situations = if self.situations.is_empty() { Situation::value_variants() } else { &self.situations };
+        let rows = if self.nodes.is_empty() {
+            on_all_threads(run_scale(&program, situations, rate, self.time))?
+        } else {
+            on_all_threads(run_counts(&program, &self.nodes, rate, self.time))?
+        };
         self.output.unwrap_or(Format::Table).show(&rows, || {
             let rows = rows.iter().map(|it| {
-                [it.on.into(), it.count.to_string(), count(it.events_per_s as u64), format!("{:.2}", it.of_linear)]
+                let (figure, of) = match it.result {
+                    Measured::Rate { events_per_s, of_linear } => {
+                        (events_per_s as u64, format!("events/s: {of_linear:.2} of linear"))
+                    }
+                    Measured::Figure { figure, of } => (figure, of.into()),
+                };
+                let situation = it.situation.to_possible_value().map(|it| it.get_name().into()).unwrap_or_default();
+                [situation, it.on.into(), it.count.to_string(), count(figure), of]
             });
-            table(["handler on", "count", "events/s", "of linear"], rows)
+            table(["situation", "handler on", "count", "result", ""], rows)
         })
     }
 }
