@@ -126,10 +126,11 @@ pub enum Selection {
 }
 
 impl Selection {
-    /// Returns whether a sequence that is set aside is selected.
+    /// Returns whether a sequence that is set aside is selected. A parked one never is.
     #[must_use]
     pub fn includes(&self, key: &SequenceKey, set_aside: &SetAside) -> bool {
         match self {
+            _ if set_aside.is_parked() => false,
             Self::Sequence(component, name) => [ComponentId(0), key.component].contains(component) && key.name == *name,
             Self::All => true,
             Self::Caused(text) => set_aside.cause.contains(text.as_str()),

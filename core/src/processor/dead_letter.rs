@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::Processor;
 use crate::{
     common::{ComponentId, Epoch, NodeId, Position, Timestamp},
     events::DataKind,
@@ -126,6 +127,9 @@ pub enum WaitsFor {
     NextTry,
     /// It is *dead*: only an operator can retry, skip or drop it.
     Operator,
+    /// It is *parked*: it is slow, or catches up after a failure. Its events are pending like those beyond the token,
+    /// and operators do not see them as dead letters. Only from level 23 on.
+    Turn,
 }
 
 /// One try of a sequence, lent to another node. The claim does not move.
@@ -140,10 +144,10 @@ pub struct Loan {
     pub epoch: Epoch,
 }
 
-/// A sequence set aside: its first dead letter failed, the others queue behind it.
+/// A sequence set aside: its first dead letter has failed or is slow, and the others queue behind it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAside {
-    /// The dead letters; the first one failed. Never empty.
+    /// The dead letters. Never empty.
     pub dead_letters: DeadLetterQueue,
     /// The cause of the first dead letter's latest failure.
     pub cause: String,
@@ -168,20 +172,51 @@ impl SetAside {
     /// Returns when the next attempt is due, on the log's clock; `None` if it waits for an operator.
     #[must_use]
     pub fn due(&self) -> Option<Timestamp> {
-        (self.waits_for == WaitsFor::NextTry)
+        (self.waits_for != WaitsFor::Operator)
             .then(|| self.recorded.after(Duration::from_millis(u64::from(self.wait_ms))))
     }
 
-    /// Returns whether its first dead letter has not failed: the sequence is slow, or catches up after a failure.
+    /// Returns whether it is [parked](WaitsFor::Turn). After an operator's retry or skip, that takes a success.
     #[must_use]
     pub const fn is_parked(&self) -> bool {
-        self.attempts.is_empty() && self.cause.is_empty()
+        matches!(self.waits_for, WaitsFor::Turn)
     }
 
     /// Returns the dead letter that is tried next. If it is not [listed](DeadLetterQueue::to_list), it has no type yet.
     #[must_use]
     pub fn first(&self) -> DeadLetter {
         self.dead_letters.first().expect("a sequence set aside has at least one dead letter")
+    }
+}
+
+impl Processor {
+    /// Returns its parked sequences.
+    pub fn parked(&self) -> impl Iterator<Item = (&SequenceKey, &SetAside)> + Clone {
+        self.set_aside.iter().filter(|(_, it)| it.is_parked())
+    }
+
+    /// Returns the sequences that a failure has set aside.
+    pub fn failed(&self) -> impl Iterator<Item = (&SequenceKey, &SetAside)> + Clone {
+        self.set_aside.iter().filter(|(_, it)| !it.is_parked())
+    }
+
+    /// Returns the number of events in the sequences that a failure has set aside.
+    #[must_use]
+    pub fn failed_events(&self) -> u64 {
+        self.failed().map(|(_, it)| it.dead_letters.len() as u64).sum()
+    }
+
+    /// Returns the position of its oldest parked event.
+    #[must_use]
+    pub fn first_parked(&self) -> Option<Position> {
+        self.parked().map(|(_, it)| it.first().position).min()
+    }
+
+    /// Returns the position before which each event is handled, skipped or has failed: unlike [`low`](Self::low), it
+    /// does not pass parked events.
+    #[must_use]
+    pub fn pending_from(&self) -> Option<Position> {
+        self.low().into_iter().chain(self.first_parked()).min()
     }
 }
 

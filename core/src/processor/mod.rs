@@ -248,10 +248,10 @@ impl Processor {
         self.set_aside.values().filter(|set_aside| set_aside.waits_for == dead).count()
     }
 
-    /// Returns how many sequences are set aside, of how many at most.
+    /// Returns how many sequences failures have set aside, of how many at most.
     #[must_use]
     pub fn sequences_usage(&self, limits: &Limits) -> LimitUsage {
-        LimitUsage { used: self.set_aside.len() as u64, max: u64::from(limits.sequences_max) }
+        LimitUsage { used: self.failed().count() as u64, max: u64::from(limits.sequences_max) }
     }
 }
 

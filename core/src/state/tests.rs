@@ -18,6 +18,7 @@ mod marks;
 mod members;
 mod naive;
 mod operations;
+mod parked;
 mod programs;
 mod requests;
 mod reset;

@@ -7,7 +7,7 @@
 //! | skip, drop | later dead letters | the dead letters that it discards, and their edits |
 //! | retry | sequences that fail at a later event | |
 //! | an edit of a dead letter | | the dead letter, and its edit |
-//! | delete | | all dead letters |
+//! | delete | | all dead letters that are not parked |
 //! | promote | | the versions |
 //! | leave | | the members, and which of them are up |
 //!
@@ -95,7 +95,7 @@ impl State {
             }
             Change::Delete(name) => {
                 let processor = self.processor(name)?;
-                let (digest, count) = sum(processor.set_aside.values().map(|it| of_dead_letters(it, UNBOUNDED)));
+                let (digest, count) = sum(processor.failed().map(|(_, it)| of_dead_letters(it, UNBOUNDED)));
                 events = count;
                 [4, processor.id.0.into(), digest].iter().for_each(|it| it.write(&mut out));
             }

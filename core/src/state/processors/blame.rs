@@ -87,7 +87,7 @@ impl State {
         suspects.add(processor, node, crash);
         suspects.retain_nodes(|node| self.members.contains_key(node));
         let refused = suspects.refused(processor);
-        let waiting = processor.set_aside.iter().filter(|(_, it)| it.waits_for == WaitsFor::NextTry);
+        let waiting = processor.set_aside.iter().filter(|(_, it)| it.waits_for != WaitsFor::Operator);
         let waiting = waiting.filter(|(_, it)| refused.contains_key(&it.first().position));
         for sequence in waiting.map(|(sequence, _)| sequence.clone()).collect::<Vec<_>>() {
             processor.set_aside.get_mut(&sequence).into_iter().for_each(|it| it.restart_schedule(self.recorded));

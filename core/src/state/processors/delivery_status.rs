@@ -138,8 +138,10 @@ impl State {
             return DeliveryStatus::NotSelected;
         }
         let spans = |it: &SetAside| it.first().position <= position && Some(position) <= it.dead_letters.last();
+        let is_replaced = processor.role == Role::Previous && !self.promotions.contains_key(&processor.id);
+        let pending = if is_replaced { DeliveryStatus::Replaced } else { DeliveryStatus::Pending };
         if let Some((key, aside)) = aside.filter(|(_, aside)| spans(aside)) {
-            return DeliveryStatus::SetAside(key, aside);
+            return if aside.is_parked() { pending } else { DeliveryStatus::SetAside(key, aside) };
         }
         let mut stalls = event.segments(processor).filter_map(|record| record.stalled.as_deref());
         let items =
@@ -151,8 +153,7 @@ impl State {
         if let Some(stall) = stalls.find(|stall| stall.position == position) {
             DeliveryStatus::Stalled(stall)
         } else if items().all(|item| item.next <= position) {
-            let is_replaced = processor.role == Role::Previous && !self.promotions.contains_key(&processor.id);
-            if is_replaced { DeliveryStatus::Replaced } else { DeliveryStatus::Pending }
+            pending
         } else if items().all(|item| item.next > position) && !may_be_unlisted() {
             self.passed(processor, event)
         } else {

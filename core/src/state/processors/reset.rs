@@ -108,7 +108,8 @@ impl State {
         let Some(processor) = self.processors.get_mut(&id) else { return };
         let running = processor.replay.iter().filter(|replay| replay.phase == ReplayPhase::Running);
         let is_left = processor.segments.values().any(|record| record.token.replay_end().is_some())
-            || running.flat_map(|replay| &replay.committed.0).any(|span| processor.wants_some(span));
+            || running.flat_map(|replay| &replay.committed.0).any(|span| processor.wants_some(span))
+            || processor.replays_parked();
         if let Some(replay) = processor.replay.as_mut().filter(|replay| replay.phase == ReplayPhase::Ended)
             && !is_left
         {
@@ -145,6 +146,11 @@ impl Processor {
             self.skipped = 0;
         }
         let mut dropped = self.still_dropped();
+        let parked = match reset.to {
+            ResetTo::Head => self.skip_parked(reset.head),
+            ResetTo::At(position) => self.skip_parked(position),
+            ResetTo::Beginning | ResetTo::ReplayEnd | ResetTo::TokensBeyondHead => 0,
+        };
         let moved = match reset.to {
             ResetTo::Beginning => self.move_tokens(Position(0), &mut dropped),
             ResetTo::Head if self.high().max(committed.end()).min(Some(head)) > Some(reset.head) => {
@@ -156,7 +162,7 @@ impl Processor {
                 return None;
             }
             ResetTo::ReplayEnd => {
-                let skipped = self.end_replay()?;
+                let skipped = self.end_replay().or_else(|| self.replays_parked().then_some(0))?;
                 self.set_aside_again(&dropped, reset.recorded);
                 skipped
             }
@@ -170,7 +176,26 @@ impl Processor {
         self.replaces_rows |= reset.to != ResetTo::ReplayEnd;
         self.begin_replay(level, reset, head, dropped, committed.clone());
         self.generation = self.generation.next();
-        Some(moved)
+        Some(moved.max(parked))
+    }
+
+    /// Skips the parked events before `next`, like all other pending ones. Returns the positions skipped.
+    fn skip_parked(&mut self, next: Position) -> u64 {
+        let Some(first) = self.first_parked().filter(|first| *first < next) else { return 0 };
+        self.set_aside.retain(|_, set_aside| {
+            if set_aside.is_parked() {
+                set_aside.dead_letters = set_aside.dead_letters.split_off(next);
+            }
+            !set_aside.dead_letters.is_empty()
+        });
+        self.count_dead_letters();
+        next.0 - first.0
+    }
+
+    /// Returns whether events of its running replay are parked.
+    fn replays_parked(&self) -> bool {
+        let running = self.replay.as_ref().filter(|replay| replay.phase == ReplayPhase::Running);
+        running.is_some_and(|it| self.parked().any(|(_, aside)| (it.from..it.until).contains(&aside.first().position)))
     }
 
     /// Returns whether an event is a replay because a survey found its effects.

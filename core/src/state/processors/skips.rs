@@ -63,5 +63,10 @@ impl State {
         skips.truncate(after.high().unwrap_or_default());
         let until = after.low().unwrap_or_default();
         before.token_items().for_each(|it| skips.add(Span { from: it.next, until, part: it.part }, SkippedBy::Reset));
+        for (key, parked) in before.parked() {
+            let kept = after.set_aside.get(key).map_or(until, |it| it.first().position.min(until));
+            let span = Span { from: parked.first().position, until: kept, part: Segment::of_hash(key.hash()) };
+            skips.add(span, SkippedBy::Reset);
+        }
     }
 }

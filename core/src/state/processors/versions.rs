@@ -10,7 +10,7 @@ use crate::{
     processor::{
         Processor,
         dead_letter::{DeadLetter, DeadLetterQueue, SequenceKey, SetAside, WaitsFor},
-        replay::{Committed, Replay, ReplayPhase},
+        replay::{Committed, Replay, ReplayPhase, Span},
         skips::Passed,
         version::{Promote, Promotion, Role, full_name, split},
     },
@@ -66,11 +66,12 @@ impl State {
     }
 
     /// Returns the position before which a processor may handle events: the next version follows the present one.
+    /// It stays behind parked events, because it has to handle those as new if it is promoted first.
     #[must_use]
     pub fn readable_until(&self, processor: &Processor) -> Position {
         let head = self.head(processor.definition.context);
         let present = self.present_version(processor).filter(|_| processor.role == Role::Next);
-        present.and_then(Processor::low).map_or(head, |passed| head.min(passed))
+        present.and_then(Processor::pending_from).map_or(head, |passed| head.min(passed))
     }
 
     /// Returns whether names denote versions: members of older builds do not know them.
@@ -100,7 +101,8 @@ impl State {
         let Some(present) = self.in_place(base).and_then(|id| self.processors.get(&id)) else {
             return processor_not_found(base);
         };
-        let (present_id, dead_letters, needed) = (present.id, present.dead_letters, present.low().unwrap_or_default());
+        let (present_id, dead_letters) = (present.id, present.failed_events());
+        let needed = present.pending_from().unwrap_or_default();
         let wanted = match version.map(|version| full_name(base, version)) {
             Some(name) => match self.names.get(&name) {
                 Some(id) => *id,
@@ -159,7 +161,7 @@ impl State {
                 self.promotions.remove(&id);
                 continue;
             };
-            let (present, role, dead_letters) = (present.id, present.role, present.dead_letters);
+            let (present, role, dead_letters) = (present.id, present.role, present.failed_events());
             if role == Role::Present && !self.has_caught_up(id, present) {
                 continue;
             }
@@ -192,7 +194,7 @@ impl State {
         let applies = self.level >= FeatureLevel::SAFE_DEFAULTS || self.drains_early;
         let next = self.processors.get(&id).filter(|_| applies);
         next.and_then(|next| Some((next, self.present_version(next)?))).into_iter().flat_map(move |(next, present)| {
-            let all = next.set_aside.iter();
+            let all = next.failed();
             all.filter(move |(_, aside)| next.role == Role::Next || aside.waits_for == WaitsFor::Operator)
                 .filter(move |(key, aside)| self.may_have_handled(present, next, key, &aside.dead_letters))
                 .map(|(_, aside)| aside)
@@ -238,8 +240,8 @@ impl State {
         dropped.unwrap_or_default().into_values().any(|dead_letters| !dead_letters.unhandled().is_empty())
     }
 
-    /// Returns whether a version has passed what the present one had passed a moment ago. One that was in place before
-    /// continues from there.
+    /// Returns whether a version has passed what the present one had passed a moment ago, and has handled its parked
+    /// events before the position that is needed. One that was in place before continues from there.
     fn has_caught_up(&mut self, id: ProcessorId, present: ProcessorId) -> bool {
         let now = self.recorded;
         let (Some(next), Some(present)) = (self.processors.get(&id), self.processors.get(&present)) else {
@@ -249,7 +251,7 @@ impl State {
         if self.is_resetting(present.id) {
             return false;
         }
-        let (low, high, passed) = (next.low(), next.high(), present.low());
+        let (low, high, parked, passed) = (next.low(), next.high(), next.first_parked(), present.pending_from());
         if next.role == Role::Previous {
             return true;
         }
@@ -258,16 +260,17 @@ impl State {
         }
         // If it started further ahead, the present version first handles what it skipped.
         let is_behind = high <= passed;
-        if low >= passed {
-            return is_behind;
+        let Some(promotion) = self.promotions.get_mut(&id) else { return false };
+        let has_passed = low >= Some(promotion.needed);
+        if low >= passed || (has_passed && now.since(promotion.since) <= CAUGHT_UP_WITHIN) {
+            if parked.is_none_or(|parked| parked >= promotion.needed) {
+                return is_behind;
+            }
+            // The needed position stays, since a busy sequence always has later events parked.
+            promotion.since = now;
+        } else if has_passed {
+            (promotion.needed, promotion.since) = (passed.unwrap_or_default(), now);
         }
-        let Some(promotion) = self.promotions.get_mut(&id).filter(|promotion| low >= Some(promotion.needed)) else {
-            return false;
-        };
-        if now.since(promotion.since) <= CAUGHT_UP_WITHIN {
-            return is_behind;
-        }
-        (promotion.needed, promotion.since) = (passed.unwrap_or_default(), now);
         false
     }
 
@@ -288,6 +291,7 @@ impl State {
             }
             if self.level >= FeatureLevel::PROGRAMS {
                 next.expect_unhandled(previous, self.level, now);
+                next.replay_parked(previous, now);
             }
             for record in previous.segments.values_mut().filter(|record| record.claim.owner.is_some()) {
                 record.claim.give(None, self.issued.next_epoch(), index);
@@ -331,20 +335,43 @@ impl Processor {
         if unhandled.is_empty() {
             return;
         }
-        let (from, until) = (self.low().unwrap_or_default(), previous.high().unwrap_or_default());
-        let (phase, dropped, committed) = (ReplayPhase::Ended, BTreeMap::new(), Committed::default());
-        let replay = Replay { context: None, started: now, from, until, phase, dropped, committed, as_new: false };
-        let replay = self.replay.get_or_insert(replay);
+        let replay = self.replay_after(previous, now);
         for (sequence, dead_letters) in unhandled {
             replay.dropped.entry(sequence).or_default().merge(&dead_letters);
         }
+    }
+
+    /// Makes those of its parked events replays that `previous` has handled in its place.
+    fn replay_parked(&mut self, previous: &Self, now: Timestamp) {
+        let dropped = previous.still_dropped();
+        let handled = self.parked().filter_map(|(key, parked)| {
+            let part = Segment::of_hash(key.hash());
+            let passed = previous.passed(part, self.fingerprint).into_iter().filter(|(of, _)| of.overlaps(part));
+            let unhandled = previous.set_aside.get(key).map(|it| &it.dead_letters).into_iter().chain(dropped.get(key));
+            let unhandled = unhandled.filter_map(|it| Some(it.first()?.position));
+            let ends = passed.map(|(_, until)| until).chain(unhandled);
+            let until = ends.fold(parked.dead_letters.last()?.next(), Position::min);
+            Some(Span { from: parked.first().position, until, part })
+        });
+        let spans: Vec<Span> = handled.filter(|span| span.from < span.until && self.role == Role::Previous).collect();
+        if !spans.is_empty() {
+            self.replay_after(previous, now).committed.0.extend(spans);
+        }
+    }
+
+    /// Returns the replay that records what it inherits from `previous`.
+    fn replay_after(&mut self, previous: &Self, now: Timestamp) -> &mut Replay {
+        let (from, until) = (self.low().unwrap_or_default(), previous.high().unwrap_or_default());
+        let (phase, dropped, committed) = (ReplayPhase::Ended, BTreeMap::new(), Committed::default());
+        let replay = Replay { context: None, started: now, from, until, phase, dropped, committed, as_new: false };
+        self.replay.get_or_insert(replay)
     }
 
     /// Returns the positions that it has passed in each part of `segment`, for a version with this fingerprint. Another
     /// sequencing policy puts events into other segments, so that only the lowest position holds for all of them.
     pub(super) fn passed(&self, segment: Segment, fingerprint: u64) -> Vec<(Segment, Position)> {
         if fingerprint != self.fingerprint {
-            return Vec::from([(Segment::ROOT, self.low().unwrap_or_default())]);
+            return Vec::from([(Segment::ROOT, self.pending_from().unwrap_or_default())]);
         }
         let same = self.segments.get(&segment.name()).filter(|record| record.segment == segment);
         let records = same.into_iter().chain(self.segments.values().filter(|_| same.is_none()));

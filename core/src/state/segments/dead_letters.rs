@@ -87,7 +87,7 @@ impl State {
         id: ProcessorId,
         dead_letter: &DeadLetterMove,
     ) -> Result<(), RefusalReason> {
-        let now = self.recorded;
+        let (now, level) = (self.recorded, self.level);
         let bounds = Bounds { limits: self.limits, is_listed: self.level < FeatureLevel::BOUNDS };
         let processor = self.processors.get_mut(&id).ok_or(RefusalReason::Fenced)?;
         self.storage.copies.contexts.insert(id, processor.definition.context);
@@ -123,7 +123,11 @@ impl State {
                     // A change makes coordinators read all sequences again; they need only first dead letters.
                     let is_behind =
                         processor.set_aside.get(sequence).is_some_and(|it| it.dead_letters.to_list().is_none());
+                    let is_first = !processor.set_aside.contains_key(sequence);
                     processor.enqueue(&bounds, sequence, dead_letter, now)?;
+                    if is_first {
+                        processor.park(sequence, level);
+                    }
                     if is_behind && self.level >= FeatureLevel::MANY_SEQUENCES {
                         processor.changed = changed;
                     }
@@ -141,6 +145,7 @@ impl State {
             DeadLetterMove::Done { lease, sequence, position, skipped } => {
                 processor.may_change(node, *lease, sequence, *position)?;
                 processor.pop(sequence, now);
+                processor.park(sequence, level);
                 if *skipped {
                     self.skip(id, sequence, *position, self.skipped_by(id, sequence.hash(), *position));
                 }
@@ -249,6 +254,7 @@ impl State {
         set_aside.loan = None;
         if skips {
             processor.pop(sequence, now);
+            processor.park(sequence, self.level);
             self.skip(id, sequence, tried.position, SkippedBy::Policy);
         } else if tried.failure.last {
             self.record_incident(index, id, sequence);
@@ -461,6 +467,13 @@ impl Processor {
         self.remove_dead_letters(sequence, now, DeadLetterQueue::pop);
     }
 
+    /// Parks a sequence whose first dead letter has not failed, if the level allows that.
+    pub(super) fn park(&mut self, sequence: &SequenceKey, level: FeatureLevel) {
+        if let Some(set_aside) = self.set_aside.get_mut(sequence).filter(|_| level >= FeatureLevel::SAFE_DEFAULTS) {
+            set_aside.waits_for = WaitsFor::Turn;
+        }
+    }
+
     fn remove_dead_letters(
         &mut self,
         sequence: &SequenceKey,
@@ -532,7 +545,9 @@ impl SetAside {
     pub(in crate::state) fn restart_schedule(&mut self, now: Timestamp) {
         self.revision = self.revision.wrapping_add(1);
         self.dead_letters.set_attempts(0);
-        self.waits_for = WaitsFor::NextTry;
+        if !self.is_parked() {
+            self.waits_for = WaitsFor::NextTry;
+        }
         (self.recorded, self.wait_ms, self.random) = (now, 0, 0);
     }
 }

@@ -131,6 +131,7 @@ impl State {
             }
             Handled::DeadLetter { sequence, .. } => {
                 processor.pop(sequence, now);
+                processor.park(sequence, level);
                 processor.changed = index;
             }
         }

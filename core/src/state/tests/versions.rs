@@ -21,16 +21,16 @@ use crate::{
     },
 };
 
-fn of_version(version: u32, start: Start) -> Definition {
+pub(super) fn of_version(version: u32, start: Start) -> Definition {
     let handler = Handler::Exec("true".into());
     Definition { name: full_name("p", version), handler, start, ..super::definition(OnError::SetAside) }
 }
 
-fn create(log: &mut Log, version: u32) -> Outcome {
+pub(super) fn create(log: &mut Log, version: u32) -> Outcome {
     log.change(Change::Create(of_version(version, Start::Beginning).into()))
 }
 
-fn promote(log: &mut Log, version: impl Into<Option<u32>>) -> Outcome {
+pub(super) fn promote(log: &mut Log, version: impl Into<Option<u32>>) -> Outcome {
     log.change(Change::Promote("p".into(), Promote { version: version.into(), ..Promote::default() }))
 }
 
@@ -39,12 +39,12 @@ fn refused(why: Invalid) -> Outcome {
 }
 
 /// Returns the name in the log and the role of the processor that `name` means.
-fn meant(log: &Log, name: &str) -> Option<(String, Role)> {
+pub(super) fn meant(log: &Log, name: &str) -> Option<(String, Role)> {
     log.state.processor(name).map(|processor| (processor.definition.name.clone(), processor.role))
 }
 
 /// Gives all segments without an owner to node 1, as far as they may have one.
-fn assign(log: &mut Log) {
+pub(super) fn assign(log: &mut Log) {
     let free = log.state.processors.values().flat_map(|processor| {
         let free = processor.segments.iter().filter(|(_, record)| record.claim.owner.is_none());
         free.map(|(segment, _)| Move { processor: processor.id, segment: *segment, to: NodeId(1) })
@@ -54,7 +54,7 @@ fn assign(log: &mut Log) {
 }
 
 /// Reports that all segments of a version have passed the events before `next`.
-fn pass(log: &mut Log, name: &str, next: u64, dead_letters: Vec<DeadLetterMove>) -> Outcome {
+pub(super) fn pass(log: &mut Log, name: &str, next: u64, dead_letters: Vec<DeadLetterMove>) -> Outcome {
     let processor = log.state.processor(name).unwrap();
     let owned = processor.segments.iter().filter(|(_, record)| record.claim.owner.is_some());
     let tokens = owned.map(|(id, record)| TokenMove { segment: *id, epoch: record.claim.epoch, next: Position(next) });
@@ -64,7 +64,7 @@ fn pass(log: &mut Log, name: &str, next: u64, dead_letters: Vec<DeadLetterMove>)
 }
 
 /// Hands over all segments of a version that must leave their owner, with these final positions.
-fn release(log: &mut Log, name: &str, next: impl Fn(SegmentId) -> u64) {
+pub(super) fn release(log: &mut Log, name: &str, next: impl Fn(SegmentId) -> u64) {
     let session = log.session(1).unwrap();
     let processor = log.state.processor(name).unwrap().clone();
     for (id, record) in processor.segments.iter().filter(|(_, record)| record.claim.owner.is_some()) {
@@ -84,7 +84,7 @@ fn release(log: &mut Log, name: &str, next: impl Fn(SegmentId) -> u64) {
 
 /// Returns whether the event at `position` of the stream `name` is a replay for the version that `p` means; none if it
 /// has passed the event.
-fn replays(log: &Log, name: &str, position: u64) -> Option<bool> {
+pub(super) fn replays(log: &Log, name: &str, position: u64) -> Option<bool> {
     let (hash, position) = (hash::sequence(name.as_bytes()), Position(position));
     let processor = log.state.processor("p").unwrap();
     let record = processor.segment_of(hash).unwrap().1;

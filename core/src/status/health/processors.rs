@@ -4,14 +4,14 @@ use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{Code, Conclusion, Finding, Thresholds, quoted, some, span};
-use crate::processor::blame::Blame;
+use crate::processor::{blame::Blame, capacity::EXACT_SEGMENTS_MAX};
 
 /// A lagging segment is hot if it has this many waiting events, and [`HOT_FACTOR`] times as many as all others.
 const HOT_EVENTS_MIN: u64 = 100;
 const HOT_FACTOR: u64 = 2;
 /// The lag from which lock conflicts are a finding, unless the threshold for any lag is lower.
 const CONTENTION_LAG: Duration = Duration::from_secs(10);
-/// The lag from which shared transactions are suggested.
+/// The lag from which shared or more transactions are suggested.
 const COMMITS_LAG: Duration = Duration::from_secs(1);
 
 /// The most events that block segments of one processor and get a finding of their own.
@@ -32,6 +32,10 @@ pub struct ProcessorFacts {
     pub retrying_time: Duration,
     /// Whether an operator has limited its rate.
     pub is_throttled: bool,
+    /// Whether its segments follow its processes.
+    pub is_automatic: bool,
+    /// Whether it is an exact projection.
+    pub is_exact: bool,
     /// Whether each event has its own transaction, whose commit takes longer than the handler.
     pub is_commit_bound: bool,
     /// Whether one of its workers has missed a deadline, and is not responsive since.
@@ -211,7 +215,21 @@ impl ProcessorFacts {
                 run("processor show", ""),
             ),
         };
+        if self.is_at_transaction_limit(segment) {
+            let waits_for = format!(
+                "{text}. An exact projection is limited to {EXACT_SEGMENTS_MAX} transactions at once, on all nodes and \
+                 workers together. If its database can take more, raise `slots` in the program"
+            );
+            return Explained { waits_for, remedy: run("wait caught-up", ""), last_resort };
+        }
         Explained { waits_for: text.into(), remedy, last_resort }
+    }
+
+    /// Returns whether a segment is behind, and further processes would not get more transactions.
+    fn is_at_transaction_limit(&self, segment: &SegmentFacts) -> bool {
+        let is_behind = matches!(segment.wait, Wait::Handler | Wait::Replay) && segment.lag >= COMMITS_LAG;
+        let is_limited = self.is_automatic && self.is_exact && self.segments.len() == EXACT_SEGMENTS_MAX as usize;
+        is_behind && is_limited && !self.is_throttled
     }
 
     /// Explains a segment that has `set_aside` sequences, of which `dead` wait for an operator. If the verdict
@@ -352,9 +370,20 @@ impl ProcessorFacts {
             return Some((Code::Lagging, format!("{state}, and waiting for {waits_for}."), remedy));
         }
         let id = worst.id;
+        let is_hot = count > 1 && worst.lag_events >= HOT_EVENTS_MIN.max(HOT_FACTOR * (events - worst.lag_events));
         Some(if events < HOT_EVENTS_MIN {
             (Code::Lagging, format!("{state}. A handler is slow or hangs."), format!("evener processor show {name}"))
-        } else if count > 1 && worst.lag_events >= HOT_EVENTS_MIN.max(HOT_FACTOR * (events - worst.lag_events)) {
+        } else if self.is_automatic && is_hot {
+            let message = format!(
+                "{state}, {} of them in segment {id}. If they belong to one sequence, only a faster handler or finer \
+                 sequences help.",
+                worst.lag_events
+            );
+            (Code::Hot, message, format!("evener processor busiest {name}"))
+        } else if self.is_automatic {
+            let message = format!("{state}. Add nodes or workers, or raise `slots` in the program.");
+            (Code::Lagging, message, format!("evener wait caught-up {name}"))
+        } else if is_hot {
             let message = format!(
                 "{state}, {} of them in segment {id}. Split it, unless `evener processor busiest` shows that they \
                  belong to one sequence.",

@@ -232,3 +232,16 @@ fn the_remedy_for_an_embedded_node_starts_its_program() {
         embedded.iter().all(|it| it.remedy.starts_with(r#""${PROGRAM:?}" "#) && it.message.contains("Set PROGRAM"))
     );
 }
+
+#[test]
+fn an_automatic_processor_is_not_told_to_split_and_an_exact_one_names_its_limit() {
+    let behind = SegmentFacts { wait: Wait::Handler, lag: Duration::from_secs(86_400), lag_events: 100, id: 0 };
+    for (count, is_exact, advice) in [(32, false, "Add nodes"), (16, true, "Add nodes"), (32, true, "32 transactions")]
+    {
+        let segments = core::iter::repeat_n(behind.clone(), count).collect();
+        let facts = ProcessorFacts { segments, is_automatic: true, is_exact, ..waiting_for(Wait::Events, behind.lag) };
+        let why = facts.advise(&behind, 0, 0, &thresholds(&[]));
+        assert!(why.waits_for.contains(advice) && why.waits_for.contains("`slots`"), "{why:?}");
+        assert_eq!(why.remedy.as_deref(), Some("evener wait caught-up p"));
+    }
+}

@@ -22,8 +22,8 @@ pub(super) fn of(state: &State, change: &Change) -> Vec<String> {
         Change::MergeContexts(name, sources) => return of_merge(state, name, sources),
         Change::Create(definition) => return of_creation(state, definition),
         Change::Delete(name) => state.processor(name).map(|processor| of_processor(state, processor)),
-        Change::Promote(name, _) => state.processor(split(name).0).filter(|it| it.dead_letters > 0).map(|present| {
-            format!("the present version would stop with {} set aside", some(present.dead_letters, "event"))
+        Change::Promote(name, _) => state.processor(split(name).0).filter(|it| it.failed_events() > 0).map(|present| {
+            format!("the present version would stop with {} set aside", some(present.failed_events(), "event"))
         }),
         Change::EditKeeping(name, edit, kept) => {
             let edit = state.processor(name).and_then(|it| kept.complete(edit, &it.definition).ok());
@@ -73,7 +73,7 @@ pub(super) fn is_retained(state: &State, processor: &Processor) -> bool {
 }
 
 fn behind(state: &State, processor: &Processor) -> u64 {
-    state.head(processor.definition.context).0.saturating_sub(processor.low().unwrap_or_default().0)
+    state.head(processor.definition.context).0.saturating_sub(processor.pending_from().unwrap_or_default().0)
 }
 
 /// Returns what is lost with a context, beside its events and snapshots.
@@ -118,8 +118,8 @@ fn of_creation(state: &State, definition: &Definition) -> Vec<String> {
 
 fn of_processor(state: &State, processor: &Processor) -> String {
     let behind = behind(state, processor);
-    let aside =
-        (processor.dead_letters > 0).then(|| format!(" and {} set aside", some(processor.dead_letters, "event")));
+    let failed = processor.failed_events();
+    let aside = (failed > 0).then(|| format!(" and {} set aside", some(failed, "event")));
     let behind = (behind > 0).then(|| format!(", and up to {} would stay unhandled", some(behind, "event")));
     format!("its progress{} would be discarded{}", aside.unwrap_or_default(), behind.unwrap_or_default())
 }

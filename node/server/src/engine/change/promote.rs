@@ -120,7 +120,7 @@ pub(super) async fn after_creation(
 fn kept(state: &State, id: ProcessorId) -> Option<String> {
     let previous = state.processors.get(&id).filter(|processor| processor.role == Role::Previous)?;
     let (address, version) = (state.address(previous), split(&previous.definition.name).1);
-    let aside = match previous.dead_letters {
+    let aside = match previous.failed_events() {
         0 => String::new(),
         dead_letters => format!(" and {} set aside (`evener dead-letter list {address}`)", some(dead_letters, "event")),
     };

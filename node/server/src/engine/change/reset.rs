@@ -128,7 +128,11 @@ pub(super) async fn reset(
 /// Counts the events that a reset is about to skip. A slow or unreadable log must not hold the reset up, so it counts
 /// as empty.
 async fn skipped(engine: &Engine, name: &str, to: ResetTo, as_of: Option<Mark>) -> Touched {
-    let is_behind = |position| processor(engine, name).is_ok_and(|it| it.low() < Some(position));
+    let is_behind = |position| {
+        let state = engine.cluster().state();
+        let processor = state.id_of(name).and_then(|id| state.after_resets(id));
+        processor.is_some_and(|it| it.pending_from() < Some(position))
+    };
     if to != ResetTo::Head && !matches!(to, ResetTo::At(position) if is_behind(position)) {
         return Touched::default();
     }
@@ -214,7 +218,7 @@ async fn touched(engine: &Engine, name: &str, to: ResetTo, as_of: Option<Mark>) 
     let before = processor(engine, name)?;
     let mut after = before.clone();
     let first = engine.cluster().events().first(before.definition.context);
-    let (head, edited, dropped_before) = {
+    let (head, edited, dropped_before, (parked_skipped, parked_kept)) = {
         let state = engine.cluster().state();
         let head = state.head(before.definition.context);
         let head = as_of.map_or(head, |mark| mark.until.min(head));
@@ -227,7 +231,8 @@ async fn touched(engine: &Engine, name: &str, to: ResetTo, as_of: Option<Mark>) 
         let sequences = state.processor(name).into_iter().flat_map(|processor| processor.set_aside.values());
         let edited = from.map_or(0, |from| sequences.map(|set_aside| set_aside.dead_letters.edited_from(from)).sum());
         let has_dropped = from.is_some_and(|from| from.max(state.start(before.definition.context)) < first);
-        (head, edited, has_dropped.then_some(first))
+        let parked = state.after_resets(before.id).zip(from).map(|(processor, from)| parked_around(&processor, from));
+        (head, edited, has_dropped.then_some(first), parked.unwrap_or_default())
     };
     for record in after.segments.values_mut() {
         match to {
@@ -239,7 +244,18 @@ async fn touched(engine: &Engine, name: &str, to: ResetTo, as_of: Option<Mark>) 
         }
     }
     let touched = engine.search_events(SearchPhase::Start, move |events| count(events, &before, &after, head)).await?;
-    Ok(Touched { edited, dropped_before, ..touched })
+    // The tokens have passed the parked events, which are not handled yet.
+    let again = if touched.more { touched.again } else { touched.again.saturating_sub(parked_kept) };
+    Ok(Touched { again, skipped: touched.skipped + parked_skipped, edited, dropped_before, ..touched })
+}
+
+/// Returns the numbers of parked events before a position, and from it on.
+fn parked_around(processor: &Processor, position: Position) -> (u64, u64) {
+    processor.parked().fold((0, 0), |(before, after), (_, parked)| {
+        let mut earlier = parked.dead_letters.clone();
+        let later = earlier.split_off(position);
+        (before + earlier.len() as u64, after + later.len() as u64)
+    })
 }
 
 fn count(events: &EventReader, before: &Processor, after: &Processor, head: Position) -> Result<Touched, ReadError> {

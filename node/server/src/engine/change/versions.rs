@@ -54,8 +54,8 @@ pub(in crate::engine) fn waits_for(state: &State, id: ProcessorId) -> Option<Str
     if present.role == Role::Leaving {
         return Some(format!("the owners of {other} first finish the events that they are handling"));
     }
-    if present.dead_letters > 0 && state.promotions.get(&id).is_some_and(|promotion| !promotion.leave_letters) {
-        let count = present.dead_letters;
+    let count = present.failed_events();
+    if count > 0 && state.promotions.get(&id).is_some_and(|promotion| !promotion.leave_letters) {
         return Some(format!(
             "{other} has set {count} events aside: retry or skip them (`evener dead-letter`), or promote again with \
              --leave-letters"
@@ -70,7 +70,7 @@ pub(in crate::engine) fn waits_for(state: &State, id: ProcessorId) -> Option<Str
     if state.replays_unhandled(present.id) && state.promotions.get(&id).is_some_and(|it| !it.leave_letters) {
         return Some(format!("the replay of {other} first handles the events that were set aside before its reset"));
     }
-    let (at, needed) = (next.low().unwrap_or_default(), present.low().unwrap_or_default());
+    let (at, needed) = (next.pending_from().unwrap_or_default(), present.pending_from().unwrap_or_default());
     let ahead = next.high().filter(|high| at >= needed && *high > needed);
     Some(match ahead {
         Some(ahead) => format!("{other} is at position {needed}, and first handles the events before {ahead}"),

@@ -77,7 +77,7 @@ pub(in crate::engine) fn dead_letter(shown: &mut DeadLetter) {
 fn processor(shown: &mut Processor) {
     shown.history.iter_mut().for_each(operation);
     for segment in &mut shown.segments {
-        let has_failed = segment.set_aside.sequences > 0 || segment.waits_with.is_some();
+        let has_failed = segment.set_aside.sequences > 0 || segment.waits_with.is_some() || segment.attempt.is_some();
         if has_failed || matches!(segment.state.as_str(), "stalled" | "flooded" | "preparing") {
             text(&mut segment.reason);
         }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// What may stall.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::engine) enum Front {
-    /// The lowest token.
+    /// The lowest token, or the oldest parked event.
     Token,
     /// The oldest dead letter that will be tried again.
     DeadLetter,
@@ -29,11 +29,11 @@ type FrontPosition = (ProcessorId, Generation, Front, Position);
 impl StallTimer {
     pub(in crate::engine) fn measure(&self, now: Instant, state: &State) {
         let positions = state.processors.iter().flat_map(|(id, processor)| {
-            let unread = |it: &Processor| it.low().filter(|low| *low < state.readable_until(processor));
+            let unread = |it: &Processor| it.pending_from().filter(|low| *low < state.readable_until(processor));
             // While a reset is pending, events wait at the present token and at the one that it will set.
             let (token, reset) = (unread(processor), state.after_resets(*id).and_then(|it| unread(&it)));
-            let retried = processor.set_aside.values().filter(|aside| aside.due().is_some());
-            let dead_letter = retried.map(|aside| aside.first().position).min();
+            let retried = processor.failed().filter(|(_, aside)| aside.due().is_some());
+            let dead_letter = retried.map(|(_, aside)| aside.first().position).min();
             let fronts = [(Front::Token, token), (Front::Token, reset), (Front::DeadLetter, dead_letter)].into_iter();
             fronts.filter_map(|(front, at)| Some((*id, processor.generation, front, at?)))
         });

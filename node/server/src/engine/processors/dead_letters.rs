@@ -47,7 +47,7 @@ pub fn of_processor(
     due_text: impl Fn(Timestamp) -> String,
     name_of: impl Fn(NodeId) -> String,
 ) -> Vec<DeadLetter> {
-    let wanted = processor.set_aside.iter().filter(|(key, _)| sequence.is_none_or(|name| is_same(&key.name, name)));
+    let wanted = processor.failed().filter(|(key, _)| sequence.is_none_or(|name| is_same(&key.name, name)));
     let listed_max = (ALL_LISTED_MAX / wanted.clone().count().max(1)).clamp(1, LISTED_MAX);
     let sequencing = &processor.definition.sequencing;
     let component =
@@ -57,7 +57,7 @@ pub fn of_processor(
         unnamed: key.name.is_empty().then(|| unnamed(sequencing.of_component(key.component))),
         component: component(key.component),
         state: match aside.waits_for {
-            WaitsFor::NextTry => "waiting",
+            WaitsFor::NextTry | WaitsFor::Turn => "waiting",
             WaitsFor::Operator => "dead",
         }
         .to_owned(),

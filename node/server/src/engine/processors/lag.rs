@@ -1,12 +1,16 @@
 //! Processors and their segments as the API shows them, each with its lag: the number of events that it still has to
 //! handle, not the number that it still has to read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use evener_api::internal::Blocker;
+use evener_cluster::SearchPhase;
 use evener_core::{
     claim::Motion,
-    common::{Limits, NodeId, Position, SegmentId, Timestamp},
+    common::{ContextId, Limits, NodeId, Position, SegmentId, Timestamp},
     processor::{
         self, Definition, LimitUsage, OnError, Reshape, SegmentRecord, UsageLevel,
         dead_letter::{self, SequenceKey},
@@ -15,7 +19,12 @@ use evener_core::{
     },
     state::State,
 };
+use evener_store::{
+    EventReader,
+    events::{Query, ReadError},
+};
 use serde_json::Value;
+use tokio::time::timeout;
 
 use super::{dead_letters, replay};
 use crate::{
@@ -35,6 +44,9 @@ use crate::{
     status::{LocalStall, SegmentsWanted},
     text::describe::time_text,
 };
+
+/// How long a request waits for the times of parked events.
+const PARKED_READ_WAIT: Duration = Duration::from_millis(500);
 
 /// Measures the processors until the node stops.
 pub async fn measure_paces(engine: Engine) {
@@ -88,16 +100,20 @@ pub(in crate::engine) async fn processor(
         let known = state.id_of(name).and_then(|id| state.after_resets(id)).ok_or_else(|| unknown(name))?;
         let known = &*known;
         let full = state.full_nodes();
-        let mut set_aside = set_aside_by_segment(known);
+        let (mut set_aside, mut parked) = (set_aside_by_segment(known), by_segment(known, known.parked()));
         let segments = known.segments.iter().map(|(id, record)| {
             let set_aside = set_aside.remove(id).unwrap_or_default();
-            segment(&state, known, record, &set_aside, &full, now)
+            let mut segment = segment(&state, known, record, &set_aside, &full, now);
+            if may_wait || known.role != version::Role::Previous {
+                show_parked(&mut segment, &parked.remove(id).unwrap_or_default());
+            }
+            segment
         });
         let segments = segments.collect::<Vec<_>>();
         let light = known.without_dead_letters();
         let aside = SetAside {
-            sequences: known.set_aside.len() as u64,
-            letters: known.dead_letters,
+            sequences: known.failed().count() as u64,
+            letters: known.failed_events(),
             dead: known.dead() as u64,
         };
         let room = room(known, &state.limits);
@@ -108,7 +124,7 @@ pub(in crate::engine) async fn processor(
                  the limit"
             )
         });
-        let scale = known.scale.map(|Scale { min, max }| {
+        let scale = known.bounds().map(|Scale { min, max }| {
             format!("its segments are split and merged automatically, between {min} and {max} of them")
         });
         let as_new = known.replay.as_ref().filter(|replay| replay.as_new);
@@ -127,10 +143,14 @@ pub(in crate::engine) async fn processor(
     let lags = if has_lag { engine.lag_counter().count(engine.cluster(), &known, head).await } else { Lags::default() };
     let pace = engine.paces().of(known.id);
     let now = now.log;
+    let parked = segments.iter().filter(|segment| segment.lag_events > 0).map(|segment| Position(segment.token));
+    let parked = parked.collect::<Vec<_>>();
+    let parked = recorded_at(engine, known.definition.context, parked).await;
     for (segment, record) in segments.iter_mut().zip(known.segments.values()) {
         let lag = lags.of(record);
-        segment.lag_events = lag.events;
-        let oldest = lag.oldest.map(|oldest| now.since(oldest).as_secs_f64());
+        let oldest = parked.get(&Position(segment.token)).copied().filter(|_| segment.lag_events > 0).or(lag.oldest);
+        segment.lag_events += lag.events;
+        let oldest = oldest.map(|oldest| now.since(oldest).as_secs_f64());
         segment.lag_seconds = oldest.unwrap_or(0.0);
         if let Some(stall) = reported.stalls.iter().find(|stall| is_of(stall, name, segment)) {
             show_stall(segment, stall, reported.blockers.get(&stall.epoch));
@@ -138,7 +158,7 @@ pub(in crate::engine) async fn processor(
         if segment.state.is_empty() {
             let replays = segment.replay_until.is_some();
             let states = ["caught-up", "running", "replaying"];
-            segment.state = states[if lag.events == 0 { 0 } else { 1 + usize::from(replays) }].to_owned();
+            segment.state = states[if segment.lag_events == 0 { 0 } else { 1 + usize::from(replays) }].to_owned();
         }
     }
     if engine.cluster().leadership().borrow().deciding_leader().is_none() {
@@ -160,6 +180,7 @@ pub(in crate::engine) async fn processor(
         set_aside,
         definition,
         note,
+        automatic: known.is_automatic(),
         skipped: known.skipped,
         replay: replay::status(&known, now, pace),
         lag_is_estimated: lags.is_estimated,
@@ -168,6 +189,38 @@ pub(in crate::engine) async fn processor(
         segments_wanted: wanted_by(name, reported),
         history: Vec::new(),
     }))
+}
+
+/// Shows parked events as lag, and the segment before the first of them. Clients of every release wait for tokens and
+/// lags.
+fn show_parked(segment: &mut Segment, parked: &[Sequence<'_>]) {
+    for (_, aside) in parked {
+        let position = aside.first().position.0;
+        segment.token = segment.token.min(position);
+        segment.lag_events += aside.dead_letters.len() as u64;
+        if let Some(cause) = aside.cause.lines().next().filter(|_| segment.reason.is_none()) {
+            segment.attempt = Some(0);
+            segment.reason =
+                Some(format!("the event at position {position} waits until its handler can be called: {cause}"));
+        }
+    }
+}
+
+/// Returns when these events were recorded, unless the log is too busy to be read.
+async fn recorded_at(engine: &Engine, context: ContextId, positions: Vec<Position>) -> BTreeMap<Position, Timestamp> {
+    if positions.is_empty() {
+        return BTreeMap::new();
+    }
+    let read = move |events: &EventReader| {
+        let mut times = BTreeMap::new();
+        for &from in &positions {
+            let page = events.read(&Query { from, limit: 1, ..Query::all(context) })?;
+            times.extend(page.events.first().map(|stored| (from, stored.recorded)));
+        }
+        Ok::<_, ReadError>(times)
+    };
+    let times = timeout(PARKED_READ_WAIT, engine.search_events(SearchPhase::Start, read)).await;
+    times.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// Returns a definition as people write it: with the name of its context.
@@ -247,12 +300,20 @@ fn without_leader(segment: &mut Segment) {
 /// A sequence that is set aside.
 pub(in crate::engine) type Sequence<'p> = (&'p SequenceKey, &'p dead_letter::SetAside);
 
-/// Returns the set-aside sequences of each segment, in one pass: no entry of the log is applied meanwhile.
+/// Returns the sequences of each segment that failures have set aside.
 pub(in crate::engine) fn set_aside_by_segment(
     processor: &processor::Processor,
 ) -> BTreeMap<SegmentId, Vec<Sequence<'_>>> {
+    by_segment(processor, processor.failed())
+}
+
+/// Groups sequences by their segments, in one pass: no entry of the log is applied meanwhile.
+fn by_segment<'p>(
+    processor: &processor::Processor,
+    sequences: impl Iterator<Item = Sequence<'p>>,
+) -> BTreeMap<SegmentId, Vec<Sequence<'p>>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
-    for (key, aside) in &processor.set_aside {
+    for (key, aside) in sequences {
         if let Some((id, _)) = processor.segment_of(key.hash()) {
             all.entry(*id).or_default().push((key, aside));
         }
@@ -386,11 +447,11 @@ fn show_set_aside(
 /// Returns what a processor has set aside of what it may.
 fn room(processor: &processor::Processor, limits: &Limits) -> Room {
     let LimitUsage { used, max } = processor.sequences_usage(limits);
-    let letters = processor.set_aside.values().map(|aside| aside.dead_letters.len() as u64).max().unwrap_or(0);
+    let letters = processor.failed().map(|(_, aside)| aside.dead_letters.len() as u64).max().unwrap_or(0);
     Room {
         sequences: Used { used, max },
         letters: Used { used: letters, max: limits.letters_max.into() },
-        all_letters: Used { used: processor.dead_letters, max: limits.all_letters_max.into() },
+        all_letters: Used { used: processor.failed_events(), max: limits.all_letters_max.into() },
     }
 }
 

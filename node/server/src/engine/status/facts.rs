@@ -111,12 +111,15 @@ pub(in crate::engine) fn of_processor(engine: &Engine, shown: &Processor, report
         lag: seconds(it.lag_seconds).min(running).max(stood(it)),
     };
     let dead = if known.role.is_released() { 0 } else { facts.dead };
-    let retried = || known.set_aside.values().filter(|aside| aside.due().is_some() && !known.role.is_released());
+    let retried =
+        || known.failed().map(|(_, aside)| aside).filter(|aside| aside.due().is_some() && !known.role.is_released());
     ProcessorFacts {
         retrying: (retried().count() as u64, retried().map(|aside| aside.dead_letters.len() as u64).sum()),
         retrying_time: retried().map(|aside| failing_time(engine, known, aside, now)).max().unwrap_or_default(),
         segments: shown.segments.iter().map(segment).collect(),
         is_commit_bound: shown.segments.iter().any(|it| reported.blockers.get(&it.epoch) == Some(&Blocker::Commits)),
+        is_automatic: known.is_automatic(),
+        is_exact: state.databases.contains_key(&known.id),
         is_throttled: known.rate.is_some(),
         has_hung_worker: state.sessions.values().any(|session| !session.announced(known.id).overdue.is_empty()),
         dead,

@@ -212,7 +212,7 @@ fn summaries(
     let summary = |processor: Processor| {
         let known = state.processor(&processor.name);
         let rates = all_rates().filter(|(id, _)| known.is_some_and(|it| it.id.0 == *id)).map(|(_, rates)| *rates);
-        let set_aside = known.into_iter().flat_map(|known| known.set_aside.values().map(move |it| (known, it)));
+        let set_aside = known.into_iter().flat_map(|known| known.failed().map(move |(_, it)| (known, it)));
         let failing =
             set_aside.map(|(known, it)| facts::failing_time(engine, known, it, now)).max().unwrap_or_default();
         let (segments, mut owners) = (&processor.segments, BTreeMap::new());

@@ -49,8 +49,12 @@ async fn lag(engine: &Engine) -> Sample {
         behind.map(|processor| (processor.without_dead_letters(), head(processor))).collect()
     });
     let (mut sample, now) = (Sample::default(), engine.cluster().log_time());
-    sample.set_aside_events = engine.cluster().with_state(|state, _| {
-        state.processors.values().filter(|it| !it.role.is_released()).map(|it| it.dead_letters).sum()
+    engine.cluster().with_state(|state, _| {
+        for processor in state.processors.values().filter(|it| !it.role.is_released()) {
+            let failed = processor.failed_events();
+            sample.set_aside_events += failed;
+            sample.lag_events += processor.dead_letters - failed;
+        }
     });
     for (processor, head) in behind {
         let lags = engine.lag_counter().count(engine.cluster(), &processor, head).await;

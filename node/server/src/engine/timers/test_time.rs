@@ -135,7 +135,9 @@ fn activity(
     let is_resetting = state.resets.contains_key(&processor.id) || processor.replay.iter().any(|it| it.awaits_hook());
     let mut activity = is_resetting.then(|| "is being reset".to_owned());
     for aside in processor.set_aside.values() {
-        if aside.due().is_some() && (aside.wait_ms <= RETRY_WAIT_MAX_MS || aside.first().attempts == 0) {
+        if aside.is_parked() && aside.cause.is_empty() {
+            activity = activity.or_else(|| Some(format!("has yet to handle event {}", aside.first().position)));
+        } else if aside.due().is_some() && (aside.wait_ms <= RETRY_WAIT_MAX_MS || aside.first().attempts == 0) {
             activity = Some(format!("retries event {}: {}", aside.first().position, aside.cause));
         } else {
             fails(aside.first().position, &aside.cause)?;
