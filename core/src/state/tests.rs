@@ -19,6 +19,7 @@ mod marks;
 mod members;
 mod naive;
 mod operations;
+mod parked;
 mod programs;
 mod requests;
 mod reset;
