@@ -28,7 +28,7 @@ test("a manager with up to 128 records makes no read call, unless they are too l
   assert.deepEqual(seen, Array.from({ length: 131 }, (_, records) => [records, records > 128]));
 });
 
-test("a state that waits in a row is discarded when its events are erased", async ({ t, name }) => {
+test("a state that waits in a run is discarded when its events are erased", async ({ t, name }) => {
   const [blocked, seen] = [gate(t), []];
   const keys = Array.from({ length: 200 }, (_, nth) => `k${nth}`);
   const manager = client.aggregate(COUNT).manager(async ({ event }, own) => {
@@ -37,7 +37,7 @@ test("a state that waits in a row is discarded when its events are erased", asyn
     own.record({ type: "counted" });
   });
   work(t, client, name, manager, { create: { segments: 1, retry: { attempts: 1 } } });
-  // These make the rows long.
+  // These make the runs long.
   await client.append(steps(name, keys));
   await until(async () => (await client.read({ stream: `${name}/k199` }).all()).length === 1);
   await client.append([{ type: name, key: "k0", data: "block" }, { type: name, key: "k1", data: "second" }]);

@@ -67,7 +67,7 @@ for (const [options, offered, handler = () => {}] of [
   [{ credits: 32, slots: 64, concurrency: 2 }, [64, 2, 32, true]],
   [{ create: { segments: 4 } }, [0, 1, 16, true]],
   [{ create: { segments: 4 }, slots: 8 }, [8, 1, 1024, true]],
-  [{ create: false, worker: "batches" }, [0, 0, 16, false], { batch() {} }],
+  [{ worker: "batches" }, [0, 0, 16, false], { batch() {} }],
 ]) {
   test(`the slots, concurrency, credits and runs of ${JSON.stringify(options)} are ${offered}`, async ({ t }) => {
     const { all } = await mockWorker(t, handler, options);
@@ -244,4 +244,29 @@ test("held answers keep their order and content, also beyond the memory that hol
   await run(...sizes.map((data) => ({ data })));
   assert.deepEqual(await verdicts(300), sizes.map((_, nth) => `${nth + 1} HANDLED`));
   assert.deepEqual(outcomes().map(({ emit }) => JSON.parse(emit[0].json).length), sizes);
+});
+
+test("a thousand runs of one segment overlap, and each is answered once", async ({ t }) => {
+  const held = gate(t);
+  const handler = t.mock.fn(() => held);
+  const { run, verdicts } = await mockWorker(t, handler, { slots: 1000 });
+  for (let nth = 0; nth < 1000; nth++) await run({});
+  await until(() => handler.mock.callCount() === 1000).then(held.open);
+  assert.deepEqual(await verdicts(1000), Array.from({ length: 1000 }, (_, nth) => `${nth + 1} HANDLED`));
+});
+
+test("a signal that is first used after the cancellation is aborted, and can be replaced", async ({ t }) => {
+  const seen = [];
+  const handler = async (delivery) => {
+    await until(() => delivery.timeLeft() === 0);
+    seen.push(delivery.signal.reason.name);
+    delivery.signal = "own";
+    seen.push(delivery.signal, Object.keys(delivery).includes("signal"));
+  };
+  const { calls, run, verdicts } = await mockWorker(t, (delivery) => {
+    calls[0].send({ cancel: { delivery: 1 } });
+    return handler(delivery);
+  });
+  await run({});
+  assert.deepEqual([await verdicts(1), seen], [["1 RETRY"], ["Cancelled", "own", false]]);
 });

@@ -19,6 +19,10 @@ import { type Send, Task } from "./task.js";
 const RECONNECT_WAIT = 1000;
 /** How long a node may be silent, in seconds. It sends a heartbeat every five. */
 const SILENCE_MAX = 15;
+/** How long an answer may wait for the rest of its run, in milliseconds. If the worker is killed, it is lost. */
+const HOLD = 5;
+/** From this many running calls on, answers wait a millisecond for each other: each write costs more than a call. */
+const [CALLS_BUSY, HOLD_BUSY] = [128, 1];
 const LOSS_HINT = "check the node and the network, and that nothing blocks the event loop beyond a handler's deadline";
 
 /** What the connections of a worker share. */
@@ -126,10 +130,15 @@ class Connection implements Host {
     this.withState.delete(delivery);
   }
 
-  readonly send: Send = (request, sent) => this.call.send(request, sent);
+  readonly send: Send = (request, sent) => {
+    // A node expects lost answers only of a worker that takes runs.
+    const mayWait = this.tasks.size >= CALLS_BUSY && this.worker.offer.runs && (request.answer ?? request.answers);
+    if (mayWait) this.hold(request);
+    else this.call.send(request, sent);
+  };
 
   hold(request: pb.WorkRequest): Withdraw {
-    return this.call.hold(request);
+    return this.call.hold(request, this.tasks.size >= CALLS_BUSY ? HOLD_BUSY : HOLD);
   }
 
   private readonly offer = (): void => {

@@ -87,7 +87,7 @@ export class Dispatcher {
       const verdict = emitted?.timers.length ? "VERDICT_HANDLED_WITH_TIMERS" : "VERDICT_HANDLED";
       return { verdict, ...emitted, ...(task.isCommitBound && this.couldShare(component) && { commitBound: true }) };
     } catch (error) {
-      const reason = error instanceof UnknownOutcome ? error : (task.signal.reason ?? error);
+      const reason = error instanceof UnknownOutcome ? error : (task.reason ?? error);
       if (isShared) {
         const events = `the events at positions ${event?.position ?? 0} to ${following.at(-1)!.position}`;
         return verdictOf(reason, `the transaction of ${events} failed, so each is repeated alone`);
@@ -103,14 +103,14 @@ export class Dispatcher {
     const hook = after ? "afterReplay" : "beforeReplay";
     const call = async (transaction: unknown) => {
       const reset = { from, generation, epoch, ...this.contextOf(message) };
-      const given = withHidden(reset, { signal: task.signal, transaction });
+      const given = withHidden(reset, task, { transaction });
       checkResult("the hook", await this.options[hook]?.(given as never));
     };
     try {
       await this.running.run(task, { segment, hook }, () => this.transact(task, processor, message.save, [call]));
       return { verdict: "VERDICT_HANDLED" };
     } catch (error) {
-      const answer = verdictOf(task.signal.reason ?? error, `the hook ${hook} failed, and is retried`);
+      const answer = verdictOf(task.reason ?? error, `the hook ${hook} failed, and is retried`);
       return { ...answer, verdict: "VERDICT_RETRY" };
     }
   }
@@ -206,21 +206,22 @@ export class Dispatcher {
     if (!handler) throw new Unable(`this worker has no handler for ${component ?? "a processor without components"}`);
     const common = { segment, mask, epoch, attempt, replaying, ...this.contextOf(message) };
     if (component) Object.assign(common, { component });
-    const hidden = { signal: task.signal, timeLeft: task.timeLeft, extend: task.extend, transaction };
+    const hidden = { timeLeft: task.timeLeft, extend: task.extend, transaction };
     const event = this.decode(stored);
     const { wrap } = this.options;
     const around = (given: { event?: StoredEvent; events: StoredEvent[] }, invoke: () => unknown) => {
       const call = async () => checkResult("the handler", await invoke());
       if (!wrap) return call();
-      return wrapped((handle) => wrap(withHidden({ processor, ...given, ...common }, hidden) as never, handle), call);
+      const attempt = withHidden({ processor, ...given, ...common }, task, hidden);
+      return wrapped((handle) => wrap(attempt as never, handle), call);
     };
     if (typeof handler !== "function") {
       const events: StoredEvent[] = [event, ...message.following.map(this.decode)];
-      await around({ events }, () => handler.batch(withHidden({ events, ...common }, hidden)));
+      await around({ events }, () => handler.batch(withHidden({ events, ...common }, task, hidden)));
       return undefined;
     }
     const emission = new Emission(this.codec);
-    const delivery = withHidden({ event, ...common }, { ...hidden, emit: emission.emit });
+    const delivery = withHidden({ event, ...common }, task, { ...hidden, emit: emission.emit });
     if (isManager(handler)) setOwnStream(delivery, message);
     await around({ event, events: [event] }, () => handler(delivery));
     const emitted = emission.close();
@@ -234,12 +235,26 @@ export class Dispatcher {
   }
 }
 
+const TASK = Symbol("task");
+/** The property `signal`, which creates the signal only for a function that uses it. */
+const SIGNAL: PropertyDescriptor & ThisType<{ [TASK]: Task }> = {
+  get() {
+    return this[TASK].signal;
+  },
+  set(value) {
+    Object.defineProperty(this, "signal", { value, writable: true, configurable: true });
+  },
+  configurable: true,
+};
+
 /** Adds properties that are not enumerable: with a function, an object cannot be cloned or sent to a worker thread. */
-function withHidden<Shown extends object, Hidden extends object>(object: Shown, hidden: Hidden): Shown & Hidden {
-  for (const [name, value] of Object.entries(hidden)) {
-    Object.defineProperty(object, name, { value, writable: true, configurable: true });
+function withHidden<Shown extends object, Hidden extends object>(object: Shown, task: Task, hidden: Hidden) {
+  Object.defineProperty(object, TASK, { value: task });
+  Object.defineProperty(object, "signal", SIGNAL);
+  for (const name in hidden) {
+    Object.defineProperty(object, name, { value: hidden[name], writable: true, configurable: true });
   }
-  return object as Shown & Hidden;
+  return object as Shown & Hidden & { signal: AbortSignal };
 }
 
 function byComponent(handlers: AllHandlers): Map<string, Handler> {

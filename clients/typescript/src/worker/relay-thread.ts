@@ -7,9 +7,6 @@ import { CallError, Status } from "../grpc/status.js";
 import { Carrier, type Destination } from "./carrier.js";
 import { Ring } from "./ring.js";
 
-/** How long a message may wait for later ones, in milliseconds. If the worker is killed, those answers are lost. */
-const HOLD_MAX = 5;
-
 /** What the thread needs for a call. */
 export interface Start {
   port: MessagePort;
@@ -53,9 +50,10 @@ parentPort!.on("message", ({ port, destination, memory }: Start) => {
     for (let posted; (posted = receiveMessageOnPort(port)); ) take(posted.message);
     carrier.sendAll(ring.take(end));
   };
-  // A string is the cheapest value to post: the ring's end, a space and a message, or nothing if the ring has news.
-  const take = (text: string) => {
-    if (text === "") return void setTimeout(look, HOLD_MAX);
+  // A string is the cheapest value to post: the ring's end, a space and a message. A number says that the ring has
+  // news, which may wait for so many milliseconds.
+  const take = (text: string | number) => {
+    if (typeof text === "number") return void setTimeout(look, text);
     const space = text.indexOf(" ");
     carrier.sendAll([...ring.take(Number(text.slice(0, space))), Buffer.from(text.slice(space + 1), "latin1")]);
   };

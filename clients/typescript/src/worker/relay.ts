@@ -46,7 +46,7 @@ export class WorkCall {
   readonly isRelayed: boolean;
   private readonly carrier: {
     send(message: Uint8Array, sent?: () => void): void;
-    hold?(message: Uint8Array): Withdraw | undefined;
+    hold?(message: Uint8Array, wait: number): Withdraw | undefined;
     cancel(): void;
   };
   private settle?: (failure?: unknown) => void;
@@ -72,10 +72,10 @@ export class WorkCall {
     sent?.();
   }
 
-  /** Leaves a message to the thread, which sends it within a few milliseconds. Without room, it is sent at once. */
-  hold(request: pb.WorkRequest): Withdraw {
+  /** Leaves a message to the thread, which sends it after about so many milliseconds, or at once if it lacks room. */
+  hold(request: pb.WorkRequest, wait: number): Withdraw {
     try {
-      const withdraw = this.settle && this.carrier.hold?.(encode(PROCESSING.Work, request));
+      const withdraw = this.settle && this.carrier.hold?.(encode(PROCESSING.Work, request), wait);
       if (withdraw) return withdraw;
     } catch (error) {
       this.finish(error);
@@ -111,9 +111,9 @@ export class WorkCall {
       port.postMessage(`${ring.end} ${Buffer.from(buffer, byteOffset, length).toString("latin1")}`);
       sent?.();
     };
-    const hold = (message: Uint8Array) => {
+    const hold = (message: Uint8Array, wait: number) => {
       const withdraw = ring.push(message);
-      if (withdraw && !ring.setWatched(true)) port.postMessage("");
+      if (withdraw && !ring.setWatched(true)) port.postMessage(wait);
       return withdraw;
     };
     return { send, hold, cancel: () => port.close() };

@@ -27,13 +27,14 @@ export class Task {
   isLost = false;
   /** Whether saving the progress and committing have taken longer than the handler. */
   isCommitBound = false;
-  /** Resolves when the task has ended. */
-  readonly ended: Promise<void>;
-  private readonly controller = new AbortController();
+  /** Why it was cancelled, if it was. */
+  reason?: Cancelled;
+  // Both are created on demand: most tasks need neither, and a signal costs more than the rest of a task.
+  private controller?: AbortController;
+  private ending?: PromiseWithResolvers<void>;
   private deadline = Infinity;
   private timer?: NodeJS.Timeout;
   private hasEnded = false;
-  private resolveEnded!: () => void;
 
   /** `allowed` is the time until the deadline in milliseconds, if there is one, and `waited` the part that is over. */
   constructor(
@@ -42,7 +43,6 @@ export class Task {
     readonly allowed?: number,
     waited = 0,
   ) {
-    this.ended = new Promise((resolve) => (this.resolveEnded = resolve));
     live.add(this);
     if (allowed) this.expireIn(Math.max(allowed - waited, 0));
     else this.publishDeadline();
@@ -50,10 +50,17 @@ export class Task {
   }
 
   get signal(): AbortSignal {
+    this.controller ??= new AbortController();
+    if (this.reason) this.controller.abort(this.reason);
     return this.controller.signal;
   }
 
-  readonly timeLeft = (): number => (this.signal.aborted ? 0 : Math.max(this.deadline - performance.now(), 0));
+  /** Resolves when the task has ended. */
+  get ended(): Promise<void> {
+    return this.hasEnded ? Promise.resolve() : (this.ending ??= Promise.withResolvers()).promise;
+  }
+
+  readonly timeLeft = (): number => (this.reason ? 0 : Math.max(this.deadline - performance.now(), 0));
 
   readonly extend = (milliseconds: number): Promise<void> => {
     checkMilliseconds("the argument of `extend`", milliseconds);
@@ -80,20 +87,21 @@ export class Task {
 
   cancel(reason: string): void {
     this.retractDeadline();
-    if (!this.signal.aborted) this.controller.abort(new Cancelled(reason));
+    this.reason ??= new Cancelled(reason);
+    this.controller?.abort(this.reason);
   }
 
   /** Throws if the result no longer counts. A handler that blocks the thread also delays the node's `Cancel`. */
   throwIfCancelled(): void {
     if (this.timeLeft() === 0) this.cancel("the handler missed its deadline");
-    this.signal.throwIfAborted();
+    if (this.reason) throw this.reason;
   }
 
   end(): void {
     this.hasEnded = true;
     this.retractDeadline();
     clearTimeout(this.timer);
-    this.resolveEnded();
+    this.ending?.resolve();
   }
 
   private publishDeadline(): void {
@@ -110,7 +118,8 @@ export class Task {
 
   /** Returns whether the worker has used a tenth of the handler's time for waiting, but not all of it. */
   private isDelayed(): boolean {
-    return this.timeLeft() > 0 && this.timeLeft() < 0.9 * (this.allowed ?? 0);
+    const left = this.timeLeft();
+    return left > 0 && left < 0.9 * (this.allowed ?? 0);
   }
 
   private expireIn(milliseconds: number): void {
