@@ -21,6 +21,7 @@ use super::{
     handlers::HandlerContext,
     operators,
     sim_rng::SimRng,
+    skews,
 };
 use crate::oracle::{self, Call, LogEvent, Violation, emitted};
 
@@ -62,6 +63,7 @@ impl Application {
         tokio::join!(
             join_all(clients),
             failovers,
+            Box::pin(skews::append(&self.sources[0], context::of(SOURCES[0]), rng.derive("skews"))),
             self.operate(rng.derive("operators")),
             self.back_up(rng.derive("backups"))
         );

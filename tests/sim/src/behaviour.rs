@@ -11,6 +11,21 @@ const FAILS_ONE_IN: u64 = 75;
 /// One in this many events takes longer than a session's lease, and longer than a hand-over waits.
 const LONG_ONE_IN: u64 = 750;
 
+/// The prefix of the streams whose calls take long enough to be parked.
+pub const SLOW: &str = "slow-";
+/// The prefix of the streams that get a backlog.
+pub const BUSY: &str = "busy-";
+
+/// Returns the time that an event takes because of its stream. It is well within the deadline of a worker.
+#[must_use]
+pub fn of_stream(delivery: &Delivery) -> Duration {
+    Duration::from_millis(match delivery.stored.event.stream.as_deref() {
+        Some(stream) if stream.starts_with(SLOW) => 300 * (1 + delivery.stored.position.0 % 4),
+        Some(stream) if stream.starts_with(BUSY) => 40,
+        _ => 0,
+    })
+}
+
 /// Returns how long an attempt takes, and how many attempts fail.
 #[must_use]
 pub fn of(delivery: &Delivery, seed: u64) -> (Duration, u64) {
@@ -21,5 +36,5 @@ pub fn of(delivery: &Delivery, seed: u64) -> (Duration, u64) {
         _ => 2,
     };
     let fails = if (random >> 16).is_multiple_of(FAILS_ONE_IN) { 1 + (random >> 40) % 3 } else { 0 };
-    (Duration::from_millis((random >> 8) % slow), fails)
+    (Duration::from_millis((random >> 8) % slow).max(of_stream(delivery)), fails)
 }

@@ -16,13 +16,15 @@ pub struct Case {
     pub seconds: u64,
     /// The only kind of fault; `None` if the kinds are drawn from the seed.
     pub scenario: Option<FaultKind>,
+    /// Whether no processor is automatic, whatever the seed says.
+    pub has_fixed_segments: bool,
 }
 
 impl Case {
     /// Creates a case whose plan is drawn from the seed.
     #[must_use]
     pub fn new(seed: u64, seconds: u64) -> Self {
-        Self { seed, seconds, scenario: None }
+        Self { seed, seconds, scenario: None, has_fixed_segments: false }
     }
 
     /// Creates a case of a soak: one seed in three is the scenario of a staged fault.
@@ -38,7 +40,7 @@ impl Case {
     pub fn of_soak(seed: u64, seconds: Option<u64>, scenario: Option<FaultKind>) -> Self {
         // A short run may end before a node has two files of a kind.
         let is_long = scenario == Some(FaultKind::MisdirectedFile) || SimRng::new(seed).derive("is long").once_in(10);
-        Self { seed, seconds: seconds.unwrap_or(if is_long { 60 } else { 20 }), scenario }
+        Self { seed, seconds: seconds.unwrap_or(if is_long { 60 } else { 20 }), scenario, has_fixed_segments: false }
     }
 
     /// Returns the arguments of the simulator.
@@ -46,6 +48,7 @@ impl Case {
     pub fn args(&self) -> Vec<String> {
         let mut args = vec!["--seed".into(), self.seed.to_string(), "--seconds".into(), self.seconds.to_string()];
         args.extend(self.scenario.into_iter().flat_map(|kind| ["--scenario".into(), kind.name()]));
+        args.extend(self.has_fixed_segments.then(|| "--fixed-segments".into()));
         args
     }
 

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{load::Load, machine::Machine, sim_rng::SimRng, trace::Trace};
+use super::{fault_kind::FaultKind, load::Load, machine::Machine, sim_rng::SimRng, trace::Trace};
 use crate::oracle::{Answer, History, LogEvent, Read};
 
 /// The time a client waits for an answer before it tries another node.
@@ -37,6 +37,10 @@ pub struct RunContext {
     pub trace: Trace,
     /// The pace of the clients.
     pub load: Load,
+    /// Whether new processors are automatic.
+    pub is_automatic: bool,
+    /// The kinds of uneven load that occur.
+    pub skews: Vec<FaultKind>,
     /// Stops the clients.
     pub stop: CancellationToken,
 }
@@ -138,6 +142,14 @@ impl Writer {
             _ if own => (self.own_stream, self.own_length) = (self.own_stream + 1, 0),
             _ => {}
         }
+    }
+
+    /// Appends so many events to a stream, and returns whether they are known to be stored.
+    pub async fn append_to(&mut self, stream: &str, count: u64) -> bool {
+        let (request, events) = (self.rng.uuid(), (0..count).map(|_| self.event(stream)).collect());
+        let request = Request { request, context: self.target, events, ..Request::default() };
+        let call = self.context.history.lock().invoked(request.clone());
+        matches!(self.send(call, &request).await, Some(Answer::Stored(_)))
     }
 
     /// Appends one event through this node alone, and retries until it is stored.

@@ -24,6 +24,12 @@ impl<K: Ord> Counts<K> {
         self.0.iter().filter(|(_, count)| **count > 0).map(|(kind, _)| kind)
     }
 
+    /// Returns the count of a kind.
+    #[must_use]
+    pub fn of(&self, kind: &K) -> u64 {
+        self.0.get(kind).copied().unwrap_or_default()
+    }
+
     /// Returns the sum of all counts.
     #[must_use]
     pub fn total(&self) -> u64 {

@@ -18,9 +18,9 @@ use evener::{
 use evener_core::{
     backoff::Backoff,
     command::{Change, DeadLetterChange, Selection},
-    common::{NodeId, hash},
+    common::{NodeId, SegmentId, hash},
     events::{Event, append::Request, context},
-    processor::{Definition, OnError, Processor, dead_letter::WaitsFor},
+    processor::{Definition, OnError, Processor, capacity::Capacity, dead_letter::WaitsFor},
     state::State,
 };
 use futures::future::BoxFuture;
@@ -78,6 +78,10 @@ struct Book {
 struct Handler(Culprits, NodeId, CancellationToken);
 
 impl Runner for Handler {
+    fn capacity(&self) -> Capacity {
+        Capacity::default()
+    }
+
     fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
         let (Culprits { book, crashed }, node, killed) = (self.0.clone(), self.1, self.2.clone());
         Box::pin(async move {
@@ -198,8 +202,10 @@ impl Trial<'_> {
         }
         self.book.lock().fault = None;
         if self.kind == FaultKind::CrashingEvent {
-            let segment =
-                evener_core::common::SegmentId((hash::sequence(key_of(CRASHING).as_bytes()) % SEGMENTS) as u32);
+            let hash = hash::sequence(key_of(CRASHING).as_bytes());
+            // The segment of an automatic processor may have been split.
+            let present = self.look(|_, it| it.segment_of(hash).map(|(id, _)| *id)).flatten();
+            let segment = present.unwrap_or(SegmentId((hash % SEGMENTS) as u32));
             let change =
                 if self.on_error == OnError::Stop { Change::Release(NAME.into(), segment) } else { retry(CRASHING) };
             operators::propose(self.context, rng, change, u64::MAX).await;

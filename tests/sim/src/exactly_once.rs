@@ -34,15 +34,15 @@ pub fn capabilities() -> [(String, Vec<u32>); 2] {
 /// Returns both processors. `seed` determines the behaviour of their handlers.
 #[must_use]
 pub fn processors(seed: u64, database: &Database) -> [Embedded; 2] {
-    let billing = Processor::new(BILLING).on_any(bill).types(["opened", "changed", "closed"]).segments(4);
-    let ledger = Processor::new(LEDGER).on_any(post).on_any(notify).no_replay().segments(6);
+    let billing = Processor::new(BILLING).on_any(bill).types(["opened", "changed", "closed"]);
+    let ledger = Processor::new(LEDGER).on_any(post).on_any(notify).no_replay();
     let state = Shared { seed, database: database.clone() };
-    [(billing, SOURCES[0]), (ledger, MERGED)].map(|(processor, context)| {
+    [(billing, SOURCES[0], 4), (ledger, MERGED, 6)].map(|(processor, context, segments)| {
         // Short, so that failed events are handled before the run ends.
         let processor = processor.retry(Duration::from_millis(200), Duration::from_secs(1), 10);
         let processor = if seed.is_multiple_of(4) { processor } else { processor.share_transactions() };
         let (request, runner) = processor.with_state(state.clone()).into_parts().expect("the processor is complete");
-        (Definition { context: context::of(context), ..request.definition }, runner)
+        (Definition { context: context::of(context), segments, ..request.definition }, runner)
     })
 }
 

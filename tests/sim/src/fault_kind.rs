@@ -96,6 +96,12 @@ pub enum FaultKind {
     CrashingEvent,
     /// After the other faults, every call of a handler fails on all nodes.
     Outage,
+    /// The calls of one key take about a second each, beside quick ones.
+    SlowKey,
+    /// Two keys get a backlog of several seconds.
+    BusyKey,
+    /// All calls on one node are slow for a while.
+    SlowNode,
 }
 
 impl FaultKind {
@@ -152,6 +158,9 @@ impl FaultKind {
 
     /// The failures of handlers with which a run may end.
     pub const OF_HANDLERS: [Self; 3] = [Self::BadPlace, Self::CrashingEvent, Self::Outage];
+
+    /// The kinds of uneven load, which occur while processes are killed or other faults strike.
+    pub const OF_LOAD: [Self; 3] = [Self::SlowKey, Self::BusyKey, Self::SlowNode];
 
     /// Returns its name on the command line.
     #[must_use]
@@ -227,7 +236,7 @@ impl FaultKind {
     }
 }
 
-/// A recovery that was observed on a node's disk.
+/// A recovery, or another reaction of the cluster, that was observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 pub enum Recovery {
     /// A starting member with an undamaged log copied chunks from another member.
@@ -272,4 +281,14 @@ pub enum Recovery {
     Decided,
     /// Such a load was not confirmed.
     StaleLoad,
+    /// A call began while another one of its segment ran.
+    Overlapped,
+    /// A sequence was set aside without a failure.
+    Parked,
+    /// A segment of an automatic processor was split.
+    Split,
+    /// A segment got another owner while the leader placed segments by their load.
+    MovedByLoad,
+    /// A node has placed segments on its workers by their load.
+    WorkersRelieved,
 }

@@ -4,13 +4,16 @@ use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
     common::{ContextId, Position},
-    processor::{Definition, OnError, version::Role},
+    processor::{Definition, OnError, capacity::SLOTS, version::Role},
     state::State,
 };
 use evener_store::Disk;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{client::read_log, handlers, machine::Machine, operators, plan::Plan, sim_cluster::SimCluster, workers};
+use super::{
+    client::read_log, fault_kind::Recovery, handlers, machine::Machine, operators, plan::Plan, sim_cluster::SimCluster,
+    workers,
+};
 use crate::oracle::{self, History, LogEvent, Violation, replicas::Replica};
 
 /// The time for which a node may hold its progress back.
@@ -31,6 +34,7 @@ pub fn check(plan: &Plan, cluster: &SimCluster) {
         history.loans = cluster.monitor.loans();
         violations.extend(oracle::check_appends_and_reads(&history, &first.log));
         violations.extend(oracle::owner::check(&history));
+        cluster.recoveries.lock().add(Recovery::Overlapped, oracle::slots::overlapped(&history));
         violations.extend(check_handlings(
             plan,
             cluster.config.lease,
@@ -44,7 +48,7 @@ pub fn check(plan: &Plan, cluster: &SimCluster) {
         let disk = machine.chunks();
         let is_archived = |file: &&String| disk.form(file).is_ok_and(|form| form.is_archived());
         let archived = sealed_chunks(machine).keys().filter(is_archived).count() as u64;
-        cluster.recoveries.lock().add(super::fault_kind::Recovery::Archived, archived);
+        cluster.recoveries.lock().add(Recovery::Archived, archived);
         let status = process.cluster.storage_status();
         violations.extend(
             status.archive_failure.or(status.erasure_failure).or(status.archive_dispute).map(Violation::liveness),
@@ -60,6 +64,10 @@ fn check_handlings(plan: &Plan, lease: Duration, state: &State, history: &Histor
     let mut versions = handlers::definitions();
     let mut violations: Vec<_> =
         versions.iter().flat_map(|first| oracle::marked::check(history, log, &first.name)).collect();
+    // A processor has slots only while it is automatic, which an upgrade begins and an operator can end.
+    if plan.is_automatic && plan.levels.is_empty() && !plan.meddled {
+        violations.extend(versions.iter().flat_map(|it| oracle::slots::check(history, &it.name, SLOTS as usize)));
+    }
     versions.extend(plan.meddled.then(|| handlers::definition(handlers::VERSIONS[1])));
     versions.extend(plan.has_workers.then(workers::definition));
     for Definition { name, sequencing, on_error, .. } in &versions {

@@ -12,7 +12,7 @@ use evener_core::{
     backoff::Backoff,
     common::{ContextId, Epoch, NodeId, SegmentId},
     events::Criteria,
-    processor::{Definition, Handler, OnError, Sequencing, Start},
+    processor::{Definition, Handler, OnError, Sequencing, Start, capacity::Capacity},
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -20,7 +20,10 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{behaviour, database::Database, exactly_once, sim_rng::SimRng, trace::Trace};
-use crate::oracle::{Handling, History};
+use crate::oracle::{Handling, History, LongCall};
+
+/// The time that a slow node adds to each call.
+const SLOW_NODE_TIME: Duration = Duration::from_millis(300);
 
 /// The names of all processors of a run.
 pub const PROCESSOR_NAMES: [&str; 5] = [VERSIONS[0], VERSIONS[1], "stops", TEMPORARY, NEXT_VERSION];
@@ -77,10 +80,16 @@ pub struct HandlerContext {
     pub seed: u64,
     /// The database of the processor with a `Checkpoint`.
     pub database: Database,
+    /// The time for which a node waits for a worker's answer.
+    pub answer_wait: Duration,
+    /// One more processor that every node runs.
+    pub custom: Option<Embedded>,
     pub(super) quoting: super::quoting::Quoting,
     pub(super) culprits: super::culprits::Culprits,
     /// The node on which the processor that stops fails at every event.
     pub(super) failing: Arc<Mutex<Option<NodeId>>>,
+    /// The node on which all recorded calls are slow.
+    pub(super) slow: Arc<Mutex<Option<NodeId>>>,
     /// How the temporary processor is stuck at the end of the run.
     pub(super) stuck: Arc<Mutex<Option<super::verdicts::Stuck>>>,
     /// The state of the database of the other processors: the highest epoch of each segment.
@@ -97,9 +106,12 @@ impl HandlerContext {
             trace: trace.clone(),
             seed: rng.derive("handlers").number(),
             database,
+            answer_wait: super::workers::ANSWER_WAIT,
+            custom: None,
             quoting: Default::default(),
             culprits: Default::default(),
             failing: Arc::default(),
+            slow: Arc::default(),
             stuck: Arc::default(),
             highest: Arc::default(),
         }
@@ -116,6 +128,7 @@ impl HandlerContext {
             .chain([self.quoting.embedded(), super::managers::embedded(1), super::managers::embedded(2)])
             .chain([super::lifetimes::embedded(), super::requests::embedded(), self.culprits.embedded(node, killed)])
             .chain(exactly_once::processors(self.seed, &self.database))
+            .chain(self.custom.clone())
             .collect()
     }
 
@@ -138,6 +151,10 @@ struct Recorder {
 }
 
 impl Runner for Recorder {
+    fn capacity(&self) -> Capacity {
+        Capacity::default()
+    }
+
     fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
         let own = self.clone();
         Box::pin(async move {
@@ -146,9 +163,13 @@ impl Runner for Recorder {
                 return stuck.verdict(&delivery).await.unwrap_or(Verdict::Handled);
             }
             let (duration, fails) = behaviour::of(&delivery, own.handler_context.seed);
+            let is_slow = *own.handler_context.slow.lock() == Some(own.node);
+            let duration = duration + if is_slow { SLOW_NODE_TIME } else { Duration::ZERO };
             let began = own.handler_context.trace.now();
             if duration > Duration::from_secs(1) && !delivery.is_set_aside {
-                own.handler_context.history.lock().long_calls.push((delivery.epoch, began..began + duration));
+                let (epoch, position) = (delivery.epoch, delivery.stored.position);
+                let call = LongCall { epoch, position, during: began..began + duration };
+                own.handler_context.history.lock().long_calls.push(call);
             }
             sleep(duration).await;
             if own.killed.is_cancelled() {
@@ -201,6 +222,8 @@ impl HandlerContext {
             segment: *segment,
             epoch: *epoch,
             lent: *lent,
+            attempt: *attempt,
+            is_set_aside: delivery.is_set_aside,
             position,
             done: fault.is_none(),
             generation: *generation,

@@ -34,6 +34,7 @@ pub mod fault_injector;
 pub mod handlers;
 pub mod load;
 pub mod operators;
+mod skews;
 mod tokens;
 pub mod turnover;
 mod verdicts;
@@ -55,6 +56,7 @@ mod restores;
 mod retention;
 mod timers;
 
+mod coverage;
 pub mod final_check;
 pub mod log_cursor;
 pub mod monitor;

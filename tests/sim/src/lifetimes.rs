@@ -65,9 +65,9 @@ async fn count(_: Raw, meta: Meta, mut count: Process<Count>, emit: Emit) -> Res
 }
 
 pub(super) fn embedded() -> Embedded {
-    let processor: Processor = Processor::new(NAME).on_any(count).types([STEP, LAST]).segments(2);
+    let processor: Processor = Processor::new(NAME).on_any(count).types([STEP, LAST]);
     let (request, runner) = processor.into_parts().expect("the processor is complete");
-    (Definition { context: context::of(NAME), ..request.definition }, runner)
+    (Definition { context: context::of(NAME), segments: 2, ..request.definition }, runner)
 }
 
 /// Runs processes until the run stops, and waits until all of them have expired.

@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     disk_speed::DiskSpeed, freezer::Freezer, handlers::HandlerContext, monitor::Monitor, sim_rng::SimRng, trace::Trace,
-    verdicts, workers,
+    verdicts,
 };
 
 /// The power cuts among which one is sought that garbles synced bytes.
@@ -351,7 +351,7 @@ impl Machine {
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let starting = Cluster::start(config, shared.clone(), Arc::new(transport), Arc::new(self.clock.clone()));
         let mut settings = Settings::default();
-        settings.programs.answer_wait = workers::ANSWER_WAIT;
+        settings.programs.answer_wait = handler_context.answer_wait;
         let starting = async {
             let cluster = starting.await.map_err(|error| error.to_string())?;
             let embedded = handler_context.embedded(cluster.me(), &killed);

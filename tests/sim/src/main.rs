@@ -41,6 +41,9 @@ struct Args {
     /// Inject only this kind of fault
     #[arg(long)]
     scenario: Option<FaultKind>,
+    /// Give all processors fixed segments, as one seed in four does
+    #[arg(long, conflicts_with = "duration")]
+    fixed_segments: bool,
     /// Count the run as invalid without this recovery
     #[arg(long, conflicts_with = "duration")]
     expect: Option<Recovery>,
@@ -69,7 +72,9 @@ impl Args {
         match (self.scenario, self.duration) {
             (None, Some(_)) => Case::drawn(seed, self.seconds),
             (scenario, Some(_)) => Case::of_soak(seed, self.seconds, scenario),
-            (scenario, None) => Case { seed, seconds: self.seconds.unwrap_or(60), scenario },
+            (scenario, None) => {
+                Case { seed, seconds: self.seconds.unwrap_or(60), scenario, has_fixed_segments: self.fixed_segments }
+            }
         }
     }
 }

@@ -18,7 +18,7 @@ use evener_store::index::{Listed, Listing};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::{behaviour, client::read_log, operators, sim_rng::SimRng, timers::Timers};
+use super::{behaviour, client::read_log, fault_kind::FaultKind, operators, sim_rng::SimRng, timers::Timers};
 
 /// The name of the processor, and of its context.
 const NAME: &str = "counting";
@@ -70,10 +70,10 @@ async fn count(_: Raw, Call(delivery): Call, mut count: Process<Count>, emit: Em
 
 pub(super) fn embedded(version: u32) -> Embedded {
     let types = [STEP, LEAP].into_iter().take(version as usize);
-    let processor: Processor = Processor::new(NAME).on_any(count).version(version).types(types).segments(2);
+    let processor: Processor = Processor::new(NAME).on_any(count).version(version).types(types);
     let processor = processor.retry(Duration::from_millis(200), Duration::from_secs(1), 10);
     let (request, runner) = processor.into_parts().expect("the processor is complete");
-    (Definition { context: context::of(NAME), ..request.definition }, runner)
+    (Definition { context: context::of(NAME), segments: 2, ..request.definition }, runner)
 }
 
 /// Appends runs of events of one sequence until the run stops, and waits until they are handled.
@@ -85,7 +85,9 @@ pub(super) async fn feed(app: &Timers, mut rng: SimRng) {
     while !app.run.stop.is_cancelled() {
         // In sequences of their own, because they are handled after later events.
         let kind = if runs_to_promotion > 0 && rng.once_in(3) { LEAP } else { STEP };
-        let stream = Some(format!("{kind}-{}", rng.between(0, 5)));
+        let is_slow = kind == STEP && app.run.skews.contains(&FaultKind::SlowKey) && rng.once_in(5);
+        let prefix = if is_slow { behaviour::SLOW } else { "" };
+        let stream = Some(format!("{prefix}{kind}-{}", rng.between(0, 5)));
         let step = |_| RawEvent { id: rng.uuid(), kind: kind.into(), stream: stream.clone(), ..RawEvent::default() };
         let request = &Request { context: context::of(NAME), events: (0..3).map(step).collect(), ..Request::default() };
         app.ask(&mut rng, |node| async move { node.append(request).await }).await;

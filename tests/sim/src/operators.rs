@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use evener_cluster::{Cluster, Error};
 use evener_core::{
-    command::{Change, Command, DeadLetterChange, Operate, Outcome, Preview, Selection},
+    command::{Change, Command, DeadLetterChange, Operate, Outcome, Preview, Selection, WorkerChange},
     common::{FeatureLevel, NodeId, Position, SegmentId},
     processor::{
         DefinitionEdit, Processor,
@@ -18,7 +19,7 @@ use evener_core::{
 };
 use tokio::time::sleep;
 
-use super::{client::RunContext, handlers, machine::Process, sim_rng::SimRng};
+use super::{client::RunContext, handlers, machine::Process, sim_cluster::poll, sim_rng::SimRng};
 use crate::oracle::{History, Progress, Reset};
 
 /// Events before a processor's lowest token that a reset replays, at most.
@@ -28,6 +29,21 @@ const REPLAY_EVENTS_MAX: u64 = 20;
 pub async fn run(context: RunContext, mut rng: SimRng) {
     let draining = drain_nodes(&context, rng.derive("drains"));
     tokio::join!(biased; change_processors(&context, &mut rng), draining);
+}
+
+/// Waits for the upgrade of the cluster, and makes the processors automatic that were created before it.
+pub(super) async fn switch_to_automatic(context: RunContext, mut rng: SimRng) {
+    let of_node = |process: Process| {
+        process.cluster.with_state(|state, _| {
+            let unscaled = state.processors.values().filter(|it| it.scale.is_none());
+            (state.level >= FeatureLevel::SAFE_DEFAULTS).then(|| Vec::from_iter(unscaled.map(|it| state.address(it))))
+        })
+    };
+    let names = || context.machines.iter().filter_map(|it| it.process()).find_map(of_node);
+    let names = context.stop.run_until_cancelled(poll(Duration::from_millis(100), names)).await;
+    for name in names.unwrap_or_default() {
+        propose(&context, &mut rng, Change::Scale(name, Some(Scale::AUTOMATIC)), u64::MAX).await;
+    }
 }
 
 /// Drains one node after the other for a while, until the run stops.
@@ -115,7 +131,7 @@ async fn operate_by(
         if state.defined(name).is_some_and(|processor| processor.generation.0 < resets) {
             return;
         }
-        change(rng, name, &state)
+        change(rng, name, &state, context.is_automatic)
     };
     if !wanted(&change) {
         return;
@@ -144,7 +160,7 @@ fn promotion(state: &State) -> Change {
     Change::Promote(name.into(), Promote { version: Some(if is_first { 2 } else { 1 }), ..Promote::default() })
 }
 
-fn change(rng: &mut SimRng, name: &str, state: &State) -> Change {
+fn change(rng: &mut SimRng, name: &str, state: &State, is_automatic: bool) -> Change {
     let nodes: Vec<NodeId> = state.sessions.keys().copied().collect();
     let Some(processor) = state.defined(name).filter(|_| !nodes.is_empty()) else {
         return Change::Create(Box::new(handlers::definition(name)));
@@ -178,6 +194,8 @@ fn change(rng: &mut SimRng, name: &str, state: &State) -> Change {
             let version = rng.pick(&[None, Some(1), Some(2)]);
             Change::Promote(handlers::TEMPORARY.into(), Promote { version, force: true, leave_letters: true })
         }
+        // A split, a merge or bounds have ended that.
+        13 | 14 if is_automatic && !processor.is_automatic() => Change::Scale(name_owned, Some(Scale::AUTOMATIC)),
         17..=19 => promotion(state),
         // Skipped and dropped events are never handled, so only the temporary processor, which no oracle checks, may
         // have any.
@@ -187,6 +205,22 @@ fn change(rng: &mut SimRng, name: &str, state: &State) -> Change {
         }
         _ => Change::DeadLetters(name_owned, Selection::All, DeadLetterChange::Retry),
     }
+}
+
+/// Proposes an operation once. A processor that it creates `is_automatic`, if the feature level allows that.
+///
+/// # Errors
+///
+/// The outcome is unknown.
+pub async fn submit(node: &Cluster, operate: Operate, is_automatic: bool) -> Result<Outcome, Error> {
+    let is_automatic = is_automatic && node.state().level >= FeatureLevel::SAFE_DEFAULTS;
+    let processor = match &operate.change {
+        Change::Create(definition) if is_automatic => definition.name.clone(),
+        _ => return node.propose(Command::Operate(operate)).await,
+    };
+    let automatic = WorkerChange::Automatic { operation: operate.operation, processor };
+    let (_, mut outcomes) = node.propose_all(&[Command::Operate(operate), Command::Workers(automatic)]).await?;
+    Ok(outcomes.swap_remove(0))
 }
 
 /// Proposes a change until there is an outcome, `attempts_max` times at most. Every attempt has the same operation id,
@@ -210,10 +244,12 @@ pub(super) async fn propose(
         if is_confirmed && process.cluster.state().level >= FeatureLevel::SAFE_DEFAULTS {
             as_of = as_of.or_else(|| process.cluster.state().mark(&operate.change));
         }
-        let proposed = process.cluster.propose(match as_of {
-            Some(_) => Command::Previewed(operate.clone(), Preview { as_of, skipped: 0 }),
-            None => Command::Operate(operate.clone()),
-        });
+        let proposed = async {
+            if as_of.is_none() {
+                return submit(&process.cluster, operate.clone(), context.is_automatic).await;
+            }
+            process.cluster.propose(Command::Previewed(operate.clone(), Preview { as_of, skipped: 0 })).await
+        };
         if let Some(Ok(outcome)) = process.killed.run_until_cancelled(proposed).await {
             context.trace.record(format_args!("a person asked for {:?}: {outcome:?}", operate.change));
             return Some(outcome);

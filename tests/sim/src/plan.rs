@@ -62,6 +62,8 @@ pub struct Plan {
     pub application: bool,
     /// Whether remote workers run too.
     pub has_workers: bool,
+    /// Whether processors are automatic, so that the calls of a segment overlap and the leader chooses the segments.
+    pub is_automatic: bool,
     /// Whether events are erased, and expire.
     pub erases: bool,
     /// The chunks that nodes keep, if older ones are archived.
@@ -88,6 +90,9 @@ impl Plan {
         if case.scenario.map_or_else(|| rng.once_in(4), |kind| kind == FaultKind::Upgrade) {
             plan.levels = vec![FeatureLevel::PREVIOUS; plan.founders];
         }
+        let needs_automatic = case.scenario.is_some_and(|kind| FaultKind::OF_LOAD.contains(&kind));
+        let is_drawn = !SimRng::new(case.seed).derive("has fixed segments").once_in(4);
+        plan.is_automatic = !case.has_fixed_segments && (needs_automatic || is_drawn);
         if plan.large_events() > 0 {
             // A backup that has begun copies them at its low rate.
             plan.liveness *= 4;
@@ -112,6 +117,17 @@ impl Plan {
         }
     }
 
+    /// Returns the kinds of uneven load that occur.
+    #[must_use]
+    pub fn skews(&self) -> Vec<FaultKind> {
+        let mut rng = SimRng::new(self.seed).derive("has skews");
+        let occurs = |kind: &FaultKind| match self.scenario {
+            Some(scenario) => scenario == *kind,
+            None => self.is_automatic && rng.once_in(3),
+        };
+        FaultKind::OF_LOAD.into_iter().filter(occurs).collect()
+    }
+
     fn random(case: Case) -> Self {
         let seed = case.seed;
         let mut rng = SimRng::new(seed).derive("plan");
@@ -130,6 +146,7 @@ impl Plan {
             meddled: membership_rng.once_in(2),
             application: SimRng::new(seed).derive("has application").once_in(3),
             has_workers: SimRng::new(seed).derive("has workers").once_in(3),
+            is_automatic: false,
             erases: SimRng::new(seed).derive("erases").once_in(2),
             local_chunks: SimRng::new(seed).derive("archives").pick(&[None, None, Some(0), Some(3)]),
             liveness: LIVENESS,
@@ -154,7 +171,8 @@ impl Plan {
     fn of_scenario(case: Case, kind: FaultKind) -> Self {
         let mut rng = SimRng::new(case.seed).derive("scenario");
         let chunk_bytes: Vec<_> = CHUNK_BYTES.into_iter().filter(|bytes| kind.suits(*bytes)).collect();
-        let is_beside_kills = FaultKind::OF_WORKERS.contains(&kind) || FaultKind::OF_HANDLERS.contains(&kind);
+        let is_beside_kills =
+            [FaultKind::OF_WORKERS, FaultKind::OF_HANDLERS, FaultKind::OF_LOAD].as_flattened().contains(&kind);
         Self {
             seed: case.seed,
             scenario: Some(kind),
@@ -163,8 +181,9 @@ impl Plan {
             founders: rng.pick(kind.founders()),
             turnover: Turnover::Nobody,
             meddled: false,
-            application: kind == FaultKind::StaleOwner,
-            has_workers: FaultKind::OF_WORKERS.contains(&kind),
+            application: matches!(kind, FaultKind::StaleOwner | FaultKind::SlowKey),
+            has_workers: FaultKind::OF_WORKERS.contains(&kind) || kind == FaultKind::BusyKey,
+            is_automatic: false,
             erases: kind == FaultKind::ErasureBurst,
             local_chunks: kind.local_chunks(),
             liveness: LIVENESS,
@@ -182,13 +201,27 @@ impl Plan {
     /// Returns the case from which the plan follows.
     #[must_use]
     pub fn case(&self) -> Case {
-        Case { seed: self.seed, seconds: self.safety.as_secs(), scenario: self.scenario }
+        Case {
+            seed: self.seed,
+            seconds: self.safety.as_secs(),
+            scenario: self.scenario,
+            has_fixed_segments: !self.is_automatic,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn most_seeds_are_automatic_and_the_case_of_a_plan_repeats_it() {
+        let plans: Vec<_> = (0..400).map(|seed| Plan::new(Case::new(seed, 60))).collect();
+        assert!((250..=350).contains(&plans.iter().filter(|plan| plan.is_automatic).count()));
+        assert!(plans.iter().all(|plan| format!("{:?}", Plan::new(plan.case())) == format!("{plan:?}")));
+        let fixed = |seed| Plan::new(Case { has_fixed_segments: true, ..Case::new(seed, 60) });
+        assert!((0..20).map(fixed).all(|plan| !plan.is_automatic && plan.skews().is_empty()));
+    }
 
     #[test]
     fn simple_faults_occur_in_about_half_of_the_seeds_staged_ones_in_fewer_and_fatal_ones_in_none() {

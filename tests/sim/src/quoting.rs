@@ -6,7 +6,10 @@ use evener::{
     handler::{Delivery, Runner, Verdict},
     internal::actors::Embedded,
 };
-use evener_core::{events::context, processor::Definition};
+use evener_core::{
+    events::context,
+    processor::{Definition, capacity::Capacity},
+};
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -30,6 +33,10 @@ impl Quoting {
 }
 
 impl Runner for Quoting {
+    fn capacity(&self) -> Capacity {
+        Capacity::default()
+    }
+
     fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
         let event = &delivery.stored.event;
         if delivery.stored.stub().is_some() {

@@ -17,6 +17,7 @@ use evener_core::{
         context,
         timer::TimerChange,
     },
+    processor::{Definition, scale::Scale},
 };
 use tokio::time::{sleep, timeout};
 
@@ -47,10 +48,10 @@ async fn publish(stored: Raw, Attempt(attempt): Attempt, emit: Emit) -> Result {
 }
 
 pub(super) fn embedded() -> Embedded {
-    let processor: Processor = Processor::new(NAME).context(NAME).on_any(publish).segments(2);
+    let processor: Processor = Processor::new(NAME).context(NAME).on_any(publish);
     let processor = processor.retry(Duration::from_millis(200), Duration::from_secs(1), 10);
     let (request, runner) = processor.into_parts().expect("the processor is complete");
-    (request.definition, runner)
+    (Definition { segments: 2, ..request.definition }, runner)
 }
 
 /// Sends requests until the run stops.
@@ -62,6 +63,9 @@ pub(super) async fn feed(app: &Timers, mut rng: SimRng) {
     let mut create = engine::Change::from(What::Create(Box::new(embedded().0.into())));
     (create.emit_to, create.operation) = (Some(PUBLIC.into()), rng.uuid());
     while send(app, &mut rng, create.clone()).await.is_err() {}
+    if app.run.is_automatic && guards_keys(app) {
+        operators::propose(&app.run, &mut rng, Change::Scale(NAME.into(), Some(Scale::AUTOMATIC)), u64::MAX).await;
+    }
     for nth in (0..).take_while(|_| !app.run.stop.is_cancelled()) {
         let kind = rng.pick(&KINDS);
         let [one, other] = [(); 2].map(|()| request(app, SimRng::new(rng.number()), nth, kind));

@@ -2,38 +2,36 @@
 
 use std::time::Duration;
 
-use evener_cluster::{Cluster, Config};
 use evener_core::{
-    command::{Change, Command, Operate},
+    command::{Change, Operate},
     common::ContextId,
 };
 use tokio::{
-    runtime::{Builder, RngSeed},
+    runtime::{Builder, RngSeed, Runtime},
     task::JoinHandle,
     time::timeout,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     application::Application,
     client::{self, RunContext, Writer},
     compaction::Clicks,
-    culprits,
+    coverage, culprits,
     erasures::{self, Erasures},
     fault_injector::FaultInjector,
     fault_kind::FaultKind,
     final_check,
     freezer::Freezer,
-    handlers, lost_object,
-    machine::Process,
-    operators,
+    handlers, lost_object, operators,
     plan::Plan,
     report::Report,
     restores::Restores,
     retention,
     settle::Settling,
-    sim_cluster::{SimCluster, poll, until},
+    sim_cluster::SimCluster,
     sim_rng::SimRng,
+    skews,
     timers::Timers,
     tokens,
     trace::Trace,
@@ -50,14 +48,19 @@ const FAULT_OVERRUN_MAX: Duration = Duration::from_secs(60);
 /// Runs a plan in its own runtime. `print` shows the trace on stderr.
 #[must_use]
 pub fn run(plan: Plan, print: bool) -> Report {
-    let seed = SimRng::new(plan.seed).derive("runtime").number();
-    let runtime = Freezer::install(&mut Builder::new_current_thread())
+    runtime(plan.seed).block_on(async { Run::new(plan, print).execute().await })
+}
+
+/// Returns a runtime with one thread and virtual time, whose random choices follow from a seed.
+#[must_use]
+pub fn runtime(seed: u64) -> Runtime {
+    let seed = SimRng::new(seed).derive("runtime").number();
+    Freezer::install(&mut Builder::new_current_thread())
         .enable_time()
         .start_paused(true)
         .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
         .build()
-        .expect("a runtime without threads or sockets");
-    runtime.block_on(async { Run::new(plan, print).execute().await })
+        .expect("a runtime without threads or sockets")
 }
 
 struct Run {
@@ -75,8 +78,15 @@ impl Run {
         trace.record(format_args!("{plan:?}"));
         let cluster = SimCluster::new(&plan, &trace);
         let (machines, history) = (cluster.machines.clone(), cluster.handler_context.history.clone());
-        let context =
-            RunContext { machines, history, trace, load: cluster.load.clone(), stop: CancellationToken::new() };
+        let context = RunContext {
+            machines,
+            history,
+            trace,
+            load: cluster.load.clone(),
+            is_automatic: plan.is_automatic,
+            skews: plan.skews(),
+            stop: CancellationToken::new(),
+        };
         let workers = Workers {
             run: context.clone(),
             handlers: cluster.handler_context.clone(),
@@ -110,6 +120,10 @@ impl Run {
             .application
             .then(|| Application::new(&self.context, &self.cluster.handler_context, self.plan.seed));
         let observer = tokio::spawn(verdicts::observe(self.cluster.clone()));
+        let _coverage = self
+            .plan
+            .is_automatic
+            .then(|| AbortOnDropHandle::new(tokio::spawn(coverage::observe(self.cluster.clone()))));
         let _steady = self.plan.is_busy.then(|| self.cluster.load.burst());
         let mut load = self.start_load();
         load.extend(application.clone().map(|application| tokio::spawn(application.run())));
@@ -161,7 +175,7 @@ impl Run {
             injector.effective_faults.add(kind, 1);
             cluster.monitor.report(Box::pin(culprits::run(cluster, context, kind, rng.derive("culprit"))).await);
         } else if plan.scenario.is_none() && cluster.monitor.violations().is_empty() && rng.once_in(2) {
-            verdicts::get_stuck(cluster, rng).await;
+            verdicts::get_stuck(cluster, plan.is_automatic, rng).await;
         } else if cluster.monitor.violations().is_empty() {
             observer.abort();
             cluster.monitor.report(Box::pin(lost_object::run(cluster, rng)).await);
@@ -170,25 +184,14 @@ impl Run {
         Ok(())
     }
 
-    /// Bootstraps the cluster, waits until all founders vote, and creates the processors.
+    /// Bootstraps the cluster, and creates the permanent processors.
     async fn bootstrap(&self) {
-        let (cluster, founders) = (&self.cluster, &self.cluster.machines[..self.plan.founders]);
-        cluster.start_with(&founders[0], Config { bootstrap: true, join: Vec::new(), ..cluster.config.clone() });
-        let first = poll(Duration::from_millis(1), || founders[0].process()).await;
-        founders[1..].iter().for_each(|machine| cluster.start(machine));
-        let all_vote = |process: Process| process.cluster.status().voters.len() == founders.len();
-        until(|| founders.iter().all(|machine| machine.process().is_some_and(all_vote))).await;
-        cluster.trace.record("all founders vote");
-        self.create_processors(&first.cluster).await;
-    }
-
-    /// Creates the permanent processors.
-    async fn create_processors(&self, cluster: &Cluster) {
+        let node = self.cluster.bootstrap(self.plan.founders).await;
         let mut rng = SimRng::new(self.plan.seed).derive("processors");
         for definition in handlers::definitions() {
             let change = Change::Create(Box::new(definition));
             let operate = Operate { operation: rng.uuid(), principal: None, reason: None, change };
-            let outcome = cluster.propose(Command::Operate(operate)).await;
+            let outcome = operators::submit(&node, operate, self.plan.is_automatic).await;
             self.cluster.trace.record(format_args!("a processor is created: {outcome:?}"));
         }
     }
@@ -210,6 +213,13 @@ impl Run {
         if self.plan.kinds.contains(&FaultKind::WrongYear) {
             let monitor = self.cluster.monitor.clone();
             load.push(tokio::spawn(retention::run(context.clone(), monitor, rng.derive("retention"))));
+        }
+        if !context.skews.is_empty() {
+            let (handlers, counts) = (self.cluster.handler_context.clone(), self.workers.effective_faults.clone());
+            load.push(tokio::spawn(skews::run(context.clone(), handlers, counts, rng.derive("skews"))));
+        }
+        if self.plan.is_automatic && !self.plan.levels.is_empty() {
+            load.push(tokio::spawn(operators::switch_to_automatic(context.clone(), rng.derive("switch"))));
         }
         if self.plan.meddled {
             load.push(tokio::spawn(operators::run(context.clone(), rng.derive("people"))));

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use evener::engine::{Ask, ask};
 use evener_core::{
-    balance,
+    balance::CHECK_EVERY,
     common::{FeatureLevel, LogIndex, Position, ProcessorId},
     erasure::Stage,
     membership::clocks,
@@ -14,13 +14,15 @@ use evener_core::{
 use evener_store::{Disk, encoding::payload::decode_entry, format::chunk::CHUNK_DIR};
 use tokio::{
     task::JoinHandle,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
     client::{RunContext, Writer},
+    fault_kind::Recovery,
     log_cursor::LogCursor,
     machine::Machine,
+    operators::handled_until,
     plan::{Plan, Turnover},
     sim_cluster::{SimCluster, until},
     sim_rng::SimRng,
@@ -94,14 +96,14 @@ impl Settling<'_> {
         false
     }
 
-    /// Returns the processors that are behind, with their positions.
-    fn backlogs(&self) -> BTreeSet<(ProcessorId, Option<Position>)> {
+    /// Returns the processors that are behind, with their oldest unhandled events, which may be parked.
+    fn backlogs(&self) -> BTreeSet<(ProcessorId, Position)> {
         let members = self.cluster.members();
         let Some((_, process)) = members.first() else { return BTreeSet::new() };
         process.cluster.with_state(|state, _| {
             let running = state.processors.iter().filter(|(_, p)| p.role != Role::Previous);
-            let behind = running.filter(|(_, p)| p.low() != Some(state.head(p.definition.context)));
-            behind.map(|(id, p)| (*id, p.low())).collect()
+            let behind = running.filter(|(_, p)| handled_until(p) != state.head(p.definition.context));
+            behind.map(|(id, p)| (*id, handled_until(p))).collect()
         })
     }
 
@@ -121,31 +123,34 @@ impl Settling<'_> {
     async fn wait_until_caught_up(&self) {
         let members = self.cluster.members();
         let Some((_, process)) = members.first() else { return };
+        let splits = || self.cluster.recoveries.lock().of(&Recovery::Split);
+        let mut last_split = (splits(), Instant::now());
         loop {
+            // The leader halves the segments once per check, until it has as many as it has decided on.
+            if splits() != last_split.0 {
+                last_split = (splits(), Instant::now());
+            }
+            let is_splitting = last_split.0 > 0 && last_split.1.elapsed() < 2 * CHECK_EVERY;
             let slowest = members.iter().map(|(_, process)| process.cluster.log_time()).min().unwrap_or_default();
-            // A node that was behind gets its full share back only after minutes.
-            let reducing = members.iter().map(|(_, it)| &it.cluster).find(|it| it.places_by_load());
+            // Segments that are placed by their load return to even shares after ten idle seconds.
+            let places_by_load = members.iter().any(|(_, it)| it.cluster.places_by_load());
             let caught_up = process.cluster.with_state(|state, _| {
                 let head = |p: &Processor| state.head(p.definition.context);
                 let all = state.processors.values().filter(|p| p.role != Role::Previous);
                 let is_scaled = |p: &Processor| {
                     p.bounds().is_none_or(|scale| (scale.min..=scale.max).contains(&(p.segments.len() as u32)))
+                        && (!p.is_automatic() || p.segments.values().all(|record| record.reshape.is_none()))
                 };
                 let mut done = all.map(|p| p.low() == Some(head(p)) && p.set_aside.is_empty() && is_scaled(p));
                 let has_cooldown = state.balance_view(slowest).next_cooldown_end().is_some();
                 let is_pending = has_cooldown
+                    || is_splitting
+                    || places_by_load
                     || state.level < FeatureLevel::CURRENT
                     || !state.promotions.is_empty()
                     || !state.resets.is_empty()
                     || !self.is_storage_settled(state, &members[0].0);
-                let is_balanced = match reducing {
-                    Some(leader) => {
-                        oracle::balanced::unowned(state).is_empty()
-                            && balance::plan(&leader.balance_view(state, slowest)).is_empty()
-                    }
-                    None => oracle::balanced::check(state).is_empty(),
-                };
-                done.all(|done| done) && !is_pending && is_balanced
+                done.all(|done| done) && !is_pending && oracle::balanced::check(state).is_empty()
             });
             if caught_up {
                 return;

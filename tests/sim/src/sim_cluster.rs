@@ -120,6 +120,18 @@ impl SimCluster {
         }
     }
 
+    /// Starts the first machines, and returns the founder's node once all of them vote.
+    pub async fn bootstrap(&self, founders: usize) -> Cluster {
+        let founders = &self.machines[..founders];
+        self.start_with(&founders[0], Config { bootstrap: true, join: Vec::new(), ..self.config.clone() });
+        let first = poll(Duration::from_millis(1), || founders[0].process()).await;
+        founders[1..].iter().for_each(|machine| self.start(machine));
+        let all_vote = |process: Process| process.cluster.status().voters.len() == founders.len();
+        until(|| founders.iter().all(|machine| machine.process().is_some_and(all_vote))).await;
+        self.trace.record("all founders vote");
+        first.cluster
+    }
+
     /// Starts the process of a machine, unless it runs. It is up once the other nodes have admitted it.
     pub fn start(&self, machine: &Arc<Machine>) {
         self.start_with(machine, self.config.clone());

@@ -12,7 +12,7 @@ use evener::{
 use evener_cluster::Cluster;
 use evener_core::{
     backoff::Backoff,
-    command::{Change, Command, Operate},
+    command::{Change, Operate},
     common::{Epoch, Generation, NodeId, Position, ProcessorId},
     processor::Definition,
     state::State,
@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     handlers::{self, NEXT_VERSION, TEMPORARY},
+    operators,
     sim_cluster::SimCluster,
     sim_rng::SimRng,
 };
@@ -140,7 +141,7 @@ fn has_event(node: &Cluster, &(_, id, _, oldest, is_dead_letter, _): &Front, hea
 }
 
 /// Lets a processor and its next version get stuck for longer than the observer tolerates.
-pub(super) async fn get_stuck(cluster: &SimCluster, mut rng: SimRng) {
+pub(super) async fn get_stuck(cluster: &SimCluster, is_automatic: bool, mut rng: SimRng) {
     let stuck = rng.pick(&[Stuck::Fails, Stuck::Hangs, Stuck::Unable, Stuck::FailsAndThenIsUnable]);
     cluster.trace.record(format_args!("the handlers get stuck: {stuck:?}"));
     *cluster.handler_context.stuck.lock() = Some(stuck);
@@ -150,7 +151,7 @@ pub(super) async fn get_stuck(cluster: &SimCluster, mut rng: SimRng) {
     let delete = |name: &str| Change::Delete(name.into());
     for change in [delete(NEXT_VERSION), delete(TEMPORARY), create(TEMPORARY), create(NEXT_VERSION)] {
         let operate = Operate { operation: rng.uuid(), principal: None, reason: None, change };
-        let outcome = process.cluster.propose(Command::Operate(operate)).await;
+        let outcome = operators::submit(&process.cluster, operate, is_automatic).await;
         cluster.trace.record(format_args!("a processor is changed for that: {outcome:?}"));
     }
     sleep(STALL_MAX + 4 * INTERVAL).await;

@@ -1,6 +1,7 @@
 //! Two workers of a remote processor. Each is connected to one node at a time, as behind a load balancer. It is slow,
 //! hangs beyond its deadline, or leaves with unanswered events, and then connects to another node. The segments must
-//! follow the workers, and every event must be handled in order.
+//! follow the workers, and every event must be handled in order. If the processor is automatic, they have instance
+//! numbers and take runs, like the clients.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -13,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::{
+    behaviour,
     client::RunContext,
     counts::Counts,
     fault_kind::FaultKind,
@@ -24,7 +26,7 @@ use super::{
 
 /// The time for which a node waits for a worker's answer.
 pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(2);
-const PROCESSOR: &str = "remote";
+pub(super) const PROCESSOR: &str = "remote";
 
 pub(super) fn definition() -> Definition {
     Definition { handler: Handler::Remote, ..handlers::definition(PROCESSOR) }
@@ -44,8 +46,8 @@ impl Workers {
     pub(super) async fn start(self, seed: u64) {
         let mut rng = SimRng::new(seed).derive("workers");
         operators::propose(&self.run, &mut rng, Change::Create(Box::new(definition())), u64::MAX).await;
-        for name in ["first", "second"] {
-            tokio::spawn(self.clone().work(rng.derive(name)));
+        for (name, instance) in [("first", 1), ("second", 2)] {
+            tokio::spawn(self.clone().work(self.run.is_automatic.then_some(instance), rng.derive(name)));
         }
         self.run.stop.cancelled().await;
         sleep(ANSWER_WAIT).await;
@@ -54,17 +56,17 @@ impl Workers {
         operators::propose(&self.run, &mut rng, retry, u64::MAX).await;
     }
 
-    async fn work(self, mut rng: SimRng) {
+    async fn work(self, instance: Option<u32>, mut rng: SimRng) {
         loop {
             sleep(Duration::from_millis(100)).await;
             if let Some(process) = rng.pick(&self.run.machines).process() {
-                self.connect(&process, &mut rng).await;
+                self.connect(&process, instance, &mut rng).await;
             }
         }
     }
 
     /// Works for one node, until either of them ends the connection.
-    async fn connect(&self, process: &Process, rng: &mut SimRng) {
+    async fn connect(&self, process: &Process, instance: Option<u32>, rng: &mut SimRng) {
         let (stay, mut stopped) = (rng.time(Duration::ZERO, ANSWER_WAIT * 4), process.cluster.stopped());
         let mut uncounted = rng.pick(&[None, Some(FaultKind::SlowWorker), Some(FaultKind::HungWorker)]);
         let (fault, running) = (uncounted, &Mutex::new(BTreeSet::new()));
@@ -75,6 +77,7 @@ impl Workers {
                 None => Duration::ZERO,
             };
             uncounted.take_if(|_| !duration.is_zero()).into_iter().for_each(|kind| self.count(kind));
+            let duration = duration.max(behaviour::of_stream(&delivery));
             let mut history = self.handlers.history.lock();
             history.abandoned_epochs.extend((duration >= ANSWER_WAIT).then_some(delivery.epoch));
             async move {
@@ -89,7 +92,7 @@ impl Workers {
             biased;
             () = process.killed.cancelled() => {}
             _ = stopped.wait_for(Option::is_some) => {}
-            () = process.settings.remote.work_async(PROCESSOR, handle) => {}
+            () = process.settings.remote.work(PROCESSOR, instance, handle) => {}
             // After the faults it stays.
             Some(()) = self.run.stop.run_until_cancelled(sleep(stay)) => if !running.lock().is_empty() {
                 self.count(FaultKind::LeavingWorker);

@@ -19,6 +19,8 @@ mod names;
 mod placement;
 mod places;
 mod task;
+#[cfg(feature = "testing")]
+mod testing;
 mod worker;
 
 use std::{

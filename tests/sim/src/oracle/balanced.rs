@@ -11,16 +11,6 @@ use super::Violation;
 /// pending.
 #[must_use]
 pub fn check(state: &State) -> Vec<Violation> {
-    find(state, true)
-}
-
-/// Returns only the segments without an active owner.
-#[must_use]
-pub fn unowned(state: &State) -> Vec<Violation> {
-    find(state, false)
-}
-
-fn find(state: &State, has_equal_shares: bool) -> Vec<Violation> {
     let mut found = Vec::new();
     // A version that was replaced has no owners.
     for processor in state.processors.values().filter(|processor| processor.role != Role::Previous) {
@@ -36,7 +26,7 @@ fn find(state: &State, has_equal_shares: bool) -> Vec<Violation> {
         // Pinned segments stay where they are, however uneven that is.
         let movable = processor.segments.values().filter(|record| record.claim.pin.is_none());
         let most = movable.filter_map(|record| owned.get(&record.claim.owner?)).max().unwrap_or(&0);
-        if has_equal_shares && *most > owned.values().min().unwrap_or(&0) + 1 {
+        if *most > owned.values().min().unwrap_or(&0) + 1 {
             found.push(format!("the segments of {name} are not balanced: {owned:?}"));
         }
     }

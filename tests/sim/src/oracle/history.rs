@@ -28,8 +28,8 @@ pub struct History {
     pub interruptions: Vec<(NodeId, Duration)>,
     /// When the disks of nodes were full. Such a node reports nothing, and keeps its session for a while.
     pub full_disks: Vec<(NodeId, Range<Duration>)>,
-    /// The calls that take seconds, with the epochs of their claims, even if they never return.
-    pub long_calls: Vec<(Epoch, Range<Duration>)>,
+    /// The calls that take seconds, even if they never return.
+    pub long_calls: Vec<LongCall>,
     /// The epochs under which a worker missed a deadline, or left with unanswered events.
     pub abandoned_epochs: Vec<Epoch>,
     /// The epochs of the claims that have lent a sequence, each with its borrower.
@@ -91,6 +91,10 @@ pub struct Handling {
     pub epoch: Epoch,
     /// Whether the event's sequence was lent: segment and epoch are then those of the owner, another node.
     pub lent: bool,
+    /// The number of the attempt, from 1.
+    pub attempt: u32,
+    /// Whether the event was a dead letter, which it also is if its sequence is parked.
+    pub is_set_aside: bool,
     /// The position of the event.
     pub position: Position,
     /// Whether the handler succeeded.
@@ -99,6 +103,17 @@ pub struct Handling {
     pub generation: Generation,
     /// Whether the event was marked as a replay.
     pub replaying: bool,
+}
+
+/// A call that takes seconds, with an event that is not set aside when it begins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LongCall {
+    /// The epoch of the claim.
+    pub epoch: Epoch,
+    /// The position of the event.
+    pub position: Position,
+    /// The virtual time in which it runs, unless it is cancelled.
+    pub during: Range<Duration>,
 }
 
 /// One reset that took effect.

@@ -29,13 +29,14 @@ pub mod owner;
 pub mod repeats;
 pub mod replicas;
 pub mod restored;
+pub mod slots;
 pub mod states;
 pub mod timed;
 
 #[cfg(test)]
 pub(crate) mod samples;
 
-pub use history::{Answer, Call, Handling, History, Progress, Read, Reset};
+pub use history::{Answer, Call, Handling, History, LongCall, Progress, Read, Reset};
 
 /// An event as read from a node at the end of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]

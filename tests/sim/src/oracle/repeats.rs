@@ -4,10 +4,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Handling, History, Violation};
+use super::{Handling, History, LongCall, Violation};
 
 /// The time within which the calls of one batch begin.
 const BATCH_TIME: Duration = Duration::from_millis(100);
+/// The work of a segment that may wait for an earlier call, and that a crash therefore repeats.
+const HELD_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the events that a processor handled too often. A node reports its progress within `report_time_max`, or
 /// loses its session. A processor `lends` sequences if it sets them aside.
@@ -62,16 +64,29 @@ pub fn check(history: &History, processor: &str, lends: bool, report_time_max: D
 
 /// Returns when the batch of a delivery may have ended. Its progress is reported only then.
 fn end_of_batch(history: &History, handling: &Handling) -> Duration {
-    let calls = history.long_calls.iter().filter(|(epoch, _)| *epoch == handling.epoch);
-    calls.fold(
-        handling.during.end,
-        |end, (_, call)| if call.start <= end + BATCH_TIME { end.max(call.end) } else { end },
-    )
+    let calls = history.long_calls.iter().filter(|call| call.epoch == handling.epoch);
+    let awaited = calls.filter(|call| !must_be_parked(history, call, handling)).map(|call| &call.during);
+    awaited.fold(handling.during.end, |end, call| if call.start <= end + BATCH_TIME { end.max(call.end) } else { end })
+}
+
+/// Returns whether a delivery has overtaken a call too long after another one did. Then the call must be parked, and
+/// delays no report.
+fn must_be_parked(history: &History, call: &LongCall, handling: &Handling) -> bool {
+    let overtakes = |it: &Handling| {
+        it.epoch == call.epoch
+            && !it.is_set_aside
+            && it.position > call.position
+            && call.during.contains(&it.during.start)
+    };
+    let is_long_before = |it: &Handling| {
+        it.position < handling.position && it.during.end + HELD_TIME_MAX + BATCH_TIME < handling.during.start
+    };
+    overtakes(handling) && history.handlings.iter().any(|it| overtakes(it) && is_long_before(it))
 }
 
 #[cfg(test)]
 mod tests {
-    use evener_core::common::{Epoch, NodeId};
+    use evener_core::common::{Epoch, NodeId, Position};
 
     use super::*;
     use crate::oracle::samples::handling_during;
@@ -91,6 +106,17 @@ mod tests {
         assert_eq!(violations(&[1, 20], &[]), 1);
         assert_eq!(violations(&[1, 20], &[(2, 2)]), 1, "another node");
         assert_eq!(violations(&[1, 20], &[(1, 0), (1, 10)]), 1, "too early, and too late");
+    }
+
+    #[test]
+    fn a_long_call_holds_back_only_a_second_of_the_work_that_overtakes_it() {
+        for (began, expected) in [(2, 0), (3, 1)] {
+            let (mut history, during) = (History::default(), Duration::ZERO..Duration::from_secs(20));
+            history.long_calls.push(LongCall { epoch: Epoch(1), position: Position(0), during });
+            history.handlings.extend([(1, 1), (2, began), (2, 30)].map(|(at, time)| handling_during(at, time..time)));
+            history.interruptions.push((NodeId(1), Duration::from_secs(19)));
+            assert_eq!(check(&history, "p", false, Duration::from_secs(5)).len(), expected);
+        }
     }
 
     #[test]

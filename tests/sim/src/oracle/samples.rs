@@ -53,6 +53,8 @@ pub(crate) fn handling(position: u64) -> Handling {
         segment: SegmentId(0),
         epoch: Epoch(1),
         lent: false,
+        attempt: 1,
+        is_set_aside: false,
         position: Position(position),
         done: true,
         generation: Generation(0),

@@ -182,42 +182,6 @@ impl RemoteWorkers {
         }
         workers
     }
-
-    /// Connects a worker that passes each event to `handle`, until this future is dropped.
-    #[cfg(feature = "testing")]
-    pub async fn work(&self, processor: &str, mut handle: impl FnMut(&crate::handler::Delivery)) {
-        let at_once = |delivery| {
-            handle(&delivery);
-            std::future::ready(())
-        };
-        self.work_async(processor, at_once).await;
-    }
-
-    /// Does the same with a handler that takes time. It handles the events that it has received concurrently.
-    #[cfg(feature = "testing")]
-    pub async fn work_async<F: Future>(&self, processor: &str, mut handle: impl FnMut(crate::handler::Delivery) -> F) {
-        use futures::{FutureExt, StreamExt, future::OptionFuture, stream::FuturesUnordered};
-        let Some(mut connection) = self.connect(
-            processor,
-            16,
-            Abilities { capacity: evener_core::processor::capacity::Capacity::SERIAL, ..Abilities::default() },
-        ) else {
-            return;
-        };
-        let mut running = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                biased;
-                Some(number) = running.next() => {
-                    connection.answer(number, super::Reply::Verdict(Verdict::Handled));
-                }
-                Some((number, task)) = connection.next() => {
-                    running.push(OptionFuture::from(task.delivery().cloned().map(&mut handle)).map(move |_| number));
-                }
-                else => return,
-            }
-        }
-    }
 }
 
 impl Pool {
