@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "the panic of a test is its report")]
 
 mod pairs;
+mod scaling;
 
 use std::{fs, process::Command};
 
@@ -74,7 +75,22 @@ fn run_recorded(name: &str) {
 
 #[test]
 fn an_import_of_timers_survives_power_cuts() {
-    run("--seed 117 --seconds 6 --expect imported-timers");
+    run("--seed 117 --seconds 6 --fixed-segments --expect imported-timers");
+}
+
+#[test]
+fn p5_holds_while_a_slow_key_is_parked() {
+    run("--seed 1 --seconds 8 --scenario slow-key --expect parked");
+}
+
+#[test]
+fn p5_holds_while_the_segments_of_busy_keys_are_split() {
+    run("--seed 1 --seconds 8 --scenario busy-key --expect split");
+}
+
+#[test]
+fn p5_holds_while_calls_overlap_on_a_slow_node() {
+    run("--seed 1 --seconds 8 --scenario slow-node --expect overlapped");
 }
 
 #[test]
