@@ -289,7 +289,7 @@ fn set_aside_sequences(
             revision: set_aside.revision,
             wait,
             recorded: set_aside.recorded,
-            remaining: (set_aside.waits_for == WaitsFor::NextTry).then_some(remaining),
+            remaining: (set_aside.waits_for != WaitsFor::Operator).then_some(remaining),
         };
         sequences.push((sequence.clone(), set_aside));
     }

@@ -15,7 +15,7 @@ pub const SLOTS_MAX: u32 = CONCURRENCY_MAX;
 pub const SEGMENTS: u32 = 16;
 /// The most segments into which an automatic processor is split.
 pub const AUTOMATIC_SEGMENTS_MAX: u32 = 1_024;
-/// The same for an exact projection that states no slots. Each segment may have a transaction open, and PostgreSQL
+/// The same for an exact projection that does not state [`SLOTS`] or more. Each segment may have a transaction open, and PostgreSQL
 /// allows 100 connections by default.
 pub const EXACT_SEGMENTS_MAX: u32 = 32;
 /// The segments of each process at which their shares can be evened out to within about a tenth.
@@ -64,7 +64,8 @@ impl Capacity {
         }
         // Half as many again, because segments differ in their numbers of events.
         let wanted = (needed + needed / 2).max(SEGMENTS_PER_PROCESS).saturating_mul(processes);
-        let max = if self.is_exact && self.slots.is_none() { EXACT_SEGMENTS_MAX } else { AUTOMATIC_SEGMENTS_MAX };
+        let is_limited = self.is_exact && self.slots.is_none_or(|slots| slots < SLOTS);
+        let max = if is_limited { EXACT_SEGMENTS_MAX } else { AUTOMATIC_SEGMENTS_MAX };
         wanted.clamp(SEGMENTS, max).next_power_of_two()
     }
 }
@@ -113,6 +114,7 @@ mod tests {
         let exact = Capacity { is_exact: true, ..Capacity::SERIAL };
         assert_eq!(of(exact), [16, EXACT_SEGMENTS_MAX, 32, 32, 32]);
         assert_eq!(of(Capacity { slots: Some(40), ..exact })[..2], [64, 128]);
+        assert_eq!(of(Capacity { slots: Some(8), ..exact })[3], EXACT_SEGMENTS_MAX, "fewer slots raise nothing");
     }
 
     #[test]

@@ -224,6 +224,12 @@ pub enum Input<T> {
     },
     /// The handler can be called again: an event that has waited for that is tried now.
     Available,
+    /// Events were erased, which the results that are held may quote: failures, and what is emitted if the processor
+    /// has process managers. Their calls are repeated.
+    Erased {
+        /// Whether it has process managers.
+        has_processes: bool,
+    },
     /// An operator paused or resumed the processor.
     SetPaused(bool),
     /// The claim is to be handed over: running handlers end, all other events are dropped.

@@ -36,7 +36,7 @@ use self::{
     parking::Parked,
     schedule::{Pace, Run},
     tries::Try,
-    window::Window,
+    window::{Outcome, Window},
 };
 pub use self::{
     flood::{FLOOD_REST, FLOOD_SEQUENCES_MIN, FLOOD_WINDOW},
@@ -243,6 +243,10 @@ impl<T: EventNames + Clone> Worker<T> {
                     *until = now;
                 }
             }
+            Input::Erased { has_processes } => {
+                self.window.forget(|outcome| has_processes || matches!(outcome, Outcome::Failed { .. }));
+                self.parked.retain(|_, parked| !parked.may_quote_erased(has_processes));
+            }
             Input::SetPaused(paused) => {
                 (self.paused, self.pause_reported) = (paused, false);
                 if paused {
@@ -257,6 +261,12 @@ impl<T: EventNames + Clone> Worker<T> {
             Input::Woken => {}
         }
         self.rest.take_if(|rest| matches!(rest, Rest::Flooded(until, ..) if *until <= now));
+    }
+
+    /// Returns whether a result may be waiting to be reported, so that an erasure matters.
+    #[must_use]
+    pub fn holds_results(&self) -> bool {
+        self.window.held() > 0 || !self.parked.is_empty()
     }
 
     /// Returns whether a handler runs.

@@ -29,6 +29,13 @@ pub(super) struct Parked {
     result: Option<(Option<Fault>, EmittedFor)>,
 }
 
+impl Parked {
+    /// See [`Input::Erased`](super::Input::Erased).
+    pub(super) fn may_quote_erased(&self, has_processes: bool) -> bool {
+        self.result.as_ref().is_some_and(|(fault, emitted)| fault.is_some() || (has_processes && !emitted.is_empty()))
+    }
+}
+
 impl<T: EventNames + Clone> Worker<T> {
     /// Parks the first event of the window if others have waited for it long enough. Returns whether it has.
     pub(super) fn park_if_due(&mut self, now: Moment, waiting_since: Moment, effects: &mut Vec<Effect<T>>) -> bool {

@@ -2,7 +2,7 @@
 
 use alloc::{
     boxed::Box,
-    collections::{BTreeMap, VecDeque, btree_map},
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map},
     vec::Vec,
 };
 
@@ -135,6 +135,20 @@ impl<T> Window<T> {
     pub(super) fn pop(&mut self) -> (Work<T>, Stage) {
         let stage = self.set(0, Stage::Waiting);
         (self.entries.pop_front().expect("its stage was set just now").0, stage)
+    }
+
+    /// Makes the events with such outcomes wait again, unless a later event of their sequence has begun.
+    pub(super) fn forget(&mut self, is_void: impl Fn(&Outcome) -> bool) {
+        let mut followed = BTreeSet::new();
+        for index in (0..self.entries.len()).rev() {
+            match &self.entries[index] {
+                (_, Stage::Waiting) => {}
+                (work, Stage::Done(_, Some(outcome))) if is_void(outcome) && !followed.contains(&work.hash) => {
+                    self.set(index, Stage::Waiting);
+                }
+                (work, _) => _ = followed.insert(work.hash),
+            }
+        }
     }
 
     /// Makes all events wait again, and returns the stage of the first one.

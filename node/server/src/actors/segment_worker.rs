@@ -8,7 +8,7 @@ use std::{
 use evener_api::internal::{MissingComponent, NextDeadLetter, SegmentCheckpoint};
 use evener_core::{
     command::SequenceLease,
-    common::{ComponentId, ContextId, Epoch, Moment, Position, ProcessorId, SegmentId},
+    common::{ComponentId, ContextId, Epoch, LogIndex, Moment, Position, ProcessorId, SegmentId},
     coordinator::{self, WorkerId},
     processor::{Processor, Sequencing, dead_letter::SequenceKey},
     segment::Segment,
@@ -69,6 +69,8 @@ const DEAD_LETTER_CHECKPOINTS_MAX: usize = 16;
 /// The state of a running segment worker.
 pub(crate) struct State {
     handling: Handling,
+    /// The last erasure that the state machine knows of.
+    last_erasure: LogIndex,
     arguments: Arguments,
     handler_metrics: HandlerMetrics,
     tally: Arc<Tally>,
@@ -115,6 +117,7 @@ impl Actor for WorkerActor {
             });
         }
         Ok(State {
+            last_erasure: arguments.services.look(|state, _| state.storage.last_and_hidden()).0,
             handling,
             arguments,
             handler_metrics,
@@ -138,9 +141,9 @@ impl Actor for WorkerActor {
     ) -> Result<(), ActorProcessingErr> {
         let now = state.arguments.services.now();
         let has_ran = matches!(input.result(), Input::Ran(_));
-        for effect in state.handling.step(now, input) {
-            state.perform(&me, effect);
-        }
+        state.follow_erasures(&me, now);
+        state.step(&me, now, input);
+        state.follow_erasures(&me, now);
         while state.tasks.try_join_next().is_some() {}
         state.log_failures(&me, now);
         state.publish();
@@ -161,6 +164,22 @@ impl Actor for WorkerActor {
 }
 
 impl State {
+    fn step(&mut self, me: &ActorRef<Input<Arc<LogEvent>>>, now: Moment, input: Input<Arc<LogEvent>>) {
+        for effect in self.handling.step(now, input) {
+            self.perform(me, effect);
+        }
+    }
+
+    /// Keeps the results that are held from reaching the log after an erasure has searched it.
+    fn follow_erasures(&mut self, me: &ActorRef<Input<Arc<LogEvent>>>, now: Moment) {
+        if self.handling.machine.holds_results() {
+            let (last, _) = self.arguments.services.look(|state, _| state.storage.last_and_hidden());
+            if std::mem::replace(&mut self.last_erasure, last) != last {
+                self.step(me, now, Input::Erased { has_processes: self.handling.has_processes });
+            }
+        }
+    }
+
     fn perform(&mut self, me: &ActorRef<Input<Arc<LogEvent>>>, effect: Effect<Arc<LogEvent>>) {
         let me = me.clone();
         let answer = move |input| drop(me.cast(input));

@@ -34,6 +34,8 @@ use crate::{
 pub struct Handling {
     /// The state machine.
     pub machine: Worker<Arc<LogEvent>>,
+    /// Whether a call has gone to a runner with process managers.
+    pub(crate) has_processes: bool,
     settings: Settings,
     processor: Arc<str>,
     /// The component whose events the segment has, if there are several.
@@ -106,6 +108,7 @@ impl Handling {
         let slots = runner.capacity().slots(settings.is_automatic).map(|limit| handlers.slots(&processor, limit));
         Self {
             machine: Worker::new(settings, sequencing),
+            has_processes: false,
             settings,
             processor,
             component: component.map(str::to_owned),
@@ -295,6 +298,7 @@ impl Handling {
         host: &impl Host,
         admission: &Admission,
     ) -> Timing {
+        self.has_processes |= host.own_streams().is_some();
         let avoided = repeated.map(|(hash, position, is_retry)| self.evidence.lock().avoided(hash, position, is_retry));
         let timing = Timing::avoiding(host.deadline(), avoided.unwrap_or_default());
         let call = Attempted { began: self.now, is_alone: admission.is_alone, ..Attempted::default() };

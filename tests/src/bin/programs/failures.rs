@@ -96,8 +96,10 @@ async fn handle(event: Raw, Position(position): Position, claim: Claim) -> Resul
 pub(crate) async fn main() -> Result {
     tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
     let create: Value = serde_json::from_str(&variable("FAILURES_CREATE"))?;
-    let concurrency = variable("FAILURES_CONCURRENCY").parse()?;
-    let processor = declared(Processor::new("steps").on_any(handle), &create).concurrency(concurrency);
+    let mut processor = declared(Processor::new("steps").on_any(handle), &create);
+    if let Ok(concurrency) = std::env::var("FAILURES_CONCURRENCY") {
+        processor = processor.concurrency(concurrency.parse()?);
+    }
     if let Ok(servers) = env::var("EVENER_SERVER") {
         return Node::connect(&servers)?.work(processor).await;
     }

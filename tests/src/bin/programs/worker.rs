@@ -264,6 +264,9 @@ pub(crate) async fn main() -> Result {
     let create: Value = serde_json::from_str(&env::var("WORKER_CREATE").unwrap_or_else(|_| "{}".into()))?;
     let has_leaps = create["types"] == json!(StepOrLeap::NAMES);
     let processor = if has_leaps { handlers::<StepOrLeap>().await? } else { handlers::<Step>().await? };
-    let processor = declared(processor, &create).concurrency(number("WORKER_CONCURRENCY"));
+    let mut processor = declared(processor, &create);
+    if let Ok(concurrency) = env::var("WORKER_CONCURRENCY") {
+        processor = processor.concurrency(concurrency.parse()?);
+    }
     Node::connect(&env::var("EVENER_SERVER")?)?.work(processor).await
 }
