@@ -205,8 +205,10 @@ impl<T: EventNames + Clone> Worker<T> {
             let position = self.window.work(index).position;
             let stage = match results.next().filter(|_| !is_blocked) {
                 Some(Some(fault)) => {
-                    // A serial segment handles what follows again, after the event that blocks it.
-                    is_blocked = run.overlap == Overlap::Never && self.blocks(&fault);
+                    // A serial segment handles what follows again, after the event that blocks it. In an outage the
+                    // handler was called and has failed, so the order is lost already, and nothing need be repeated.
+                    is_blocked =
+                        run.overlap == Overlap::Never && self.blocks(&fault) && fault.kind != FaultKind::Outage;
                     let (attempt, serial) = (if nth == 0 { run.attempt } else { 1 }, run.serial);
                     Stage::Done(now, Some(Box::new(Outcome::Failed { fault, attempt, serial })))
                 }
