@@ -1,6 +1,8 @@
 //! A worker alone: inputs and expected effects. Random orders are tested with its coordinator.
 
 mod abandoned;
+mod parking;
+mod schedule;
 mod stalls;
 
 use std::{format, string::String, time::Duration, vec, vec::Vec};
@@ -45,10 +47,19 @@ fn key(name: &str) -> SequenceKey {
 
 fn worker(on_error: OnError) -> Worker<TestEvent> {
     let (claim, backoff) = (Some((SegmentId(0), Epoch(7))), Backoff::default());
-    Worker::new(
-        Settings { claim, mask: 0, on_error, backoff, batch_events_max: 64, cause_bytes_max: 64, stalled: None },
-        &Sequencing::default(),
-    )
+    let (batch_events_max, cause_bytes_max, stalled, is_automatic, parked_max) = (64, 64, None, false, 8);
+    let settings = Settings {
+        claim,
+        mask: 0,
+        on_error,
+        backoff,
+        batch_events_max,
+        cause_bytes_max,
+        stalled,
+        is_automatic,
+        parked_max,
+    };
+    Worker::new(settings, &Sequencing::default())
 }
 
 fn fault() -> Option<Fault> {
@@ -69,7 +80,7 @@ fn unable() -> Option<Fault> {
 
 /// Returns the result of a run in which nothing was emitted.
 fn ran(handled: usize, fault: Option<Fault>) -> Input<TestEvent> {
-    Input::Ran { handled, fault, later: vec![], emitted: vec![] }
+    Input::Ran(Ran { handled, fault, ..Ran::default() })
 }
 
 /// Returns the result of a try of dead letters in which nothing was emitted.
@@ -79,7 +90,7 @@ fn tried<const N: usize>(name: &str, positions: [u64; N], fault: Option<Fault>) 
 
 fn runs(effects: &[Effect<TestEvent>]) -> Vec<(Vec<u64>, u32)> {
     let run = |effect: &Effect<TestEvent>| match effect {
-        Effect::Run { works, attempt } => Some((works.iter().map(|work| work.position.0).collect(), *attempt)),
+        Effect::Run { works, attempt, .. } => Some((works.iter().map(|work| work.position.0).collect(), *attempt)),
         _ => None,
     };
     effects.iter().filter_map(run).collect()
@@ -443,7 +454,7 @@ fn p6_a_lost_program_is_one_failure_however_many_events_it_had() {
         let works: Vec<_> = positions.map(|nth| work(nth, &format!("s{nth}"))).collect();
         let later = vec![fault(); works.len() - 1];
         worker.step(T0, Input::Feed(works));
-        worker.step(T0, Input::Ran { handled: 0, fault: fault(), later, emitted: vec![] });
+        worker.step(T0, Input::Ran(Ran { fault: fault(), later, ..Ran::default() }));
         worker.status().phase == FLOODED
     };
     assert_eq!([0..1, 1..60, 60..61].map(&mut floods), [false; 3]);
@@ -539,7 +550,7 @@ fn p5_what_two_components_emit_for_one_event_is_kept_apart() {
 fn events_that_were_handled_beside_one_that_failed_are_done() {
     let mut worker = worker(OnError::SetAside);
     worker.step(T0, Input::Feed((0..5).map(|at| work(at, ["a", "b", "c", "d", "e"][at as usize])).collect()));
-    let beside = |fault, later| Input::Ran { handled: 0, fault, later, emitted: vec![] };
+    let beside = |fault, later| Input::Ran(Ran { fault, later, ..Ran::default() });
     let effects = worker.step(T0, beside(fault(), vec![None, fault()]));
     assert_eq!(
         (describe(&report(&effects)), report(&effects).done),
@@ -551,18 +562,6 @@ fn events_that_were_handled_beside_one_that_failed_are_done() {
     assert_eq!(report(&effects).done, 0);
     assert_eq!(runs(&settle(&mut worker, T0.after(WAIT), &effects)), [(vec![3], 1)]);
     assert_eq!(runs(&worker.step(T0.after(WAIT), ran(1, None))), [(vec![4], 1)]);
-}
-
-#[test]
-fn events_that_a_worker_left_wait_behind_the_one_of_their_sequence_that_failed() {
-    let mut worker = worker(OnError::SetAside);
-    worker.step(T0, Input::Feed((0..5).map(|at| work(at, ["a", "a", "b", "a", "c"][at as usize])).collect()));
-    let left = || fault().map(|fault| Fault { kind: FaultKind::Left, ..fault });
-    let later = vec![left(), None, left()];
-    let effects = worker.step(T0, Input::Ran { handled: 0, fault: fault(), later, emitted: vec![] });
-    let expected: Vec<String> = ["aside 0 false", "queue 1", "queue 3"].map(Into::into).into();
-    assert_eq!((describe(&report(&effects)), report(&effects).done), (expected, 4));
-    assert_eq!(runs(&effects), [(vec![4], 1)]);
 }
 
 #[test]
@@ -581,8 +580,8 @@ fn a_worker_that_is_drained_does_not_pass_an_event_that_blocks_its_segment() {
     worker.step(T0, Input::Feed(vec![work(0, "a"), work(1, "b"), work(2, "c")]));
     worker.step(T0, Input::Drain);
     let emitted = [0, 2].map(|at| (Position(at), vec![Event::default()].into())).into();
-    let effects = worker.step(T0, Input::Ran { handled: 1, fault: unable(), later: vec![None], emitted });
-    let report = report(&effects);
+    let ran = Ran { handled: 1, fault: unable(), later: vec![None], emitted, ..Ran::default() };
+    let report = report(&worker.step(T0, Input::Ran(ran)));
     let emitted: Vec<_> = report.emitted.iter().map(|emitted| emitted.position.0).collect();
     assert_eq!((report.done, emitted, report.drained), (1, vec![0], true), "the next owner handles 1 and 2");
 }

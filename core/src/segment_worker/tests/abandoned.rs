@@ -70,8 +70,8 @@ fn a_handler_that_cannot_be_called_uses_no_attempt() {
 
     let mut worker = worker(OnError::SetAside);
     worker.step(T0, Input::Feed(vec![work(0, "a"), work(1, "b")]));
-    let fault = fault().map(|fault| Fault { kind: FaultKind::Deferred, ..fault });
-    let report = report(&worker.step(T0, Input::Ran { handled: 0, fault, later: vec![None], emitted: vec![] }));
+    let fault = fault().map(|fault| Fault { kind: FaultKind::Outage, ..fault });
+    let report = report(&worker.step(T0, Input::Ran(Ran { fault, later: vec![None], ..Ran::default() })));
     assert_eq!((describe(&report), report.done), (vec!["queue 0".into()], 2));
 }
 
