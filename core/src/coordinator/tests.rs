@@ -7,6 +7,7 @@ mod drain;
 mod fence;
 mod limits;
 mod loans;
+mod overlap;
 mod parts;
 mod replay;
 mod reshape;
@@ -249,8 +250,8 @@ fn assert_few_handled_again(cluster: &TestCluster) {
     let again: usize = handled.values().map(|times| times - 1).sum();
     // Per segment a batch, and as many dead letters as are tried at once (all sequences of the test). The claim is also
     // renewed if an operator takes a sequence from the node to which it is lent; that counts like a kill.
-    let allowed =
-        (cluster.kills + cluster.operator_changes) * (cluster.processor().segments.len() * BATCH + SEQUENCES as usize);
+    let each = cluster.processor().segments.len() * cluster.pacing.batch + SEQUENCES as usize;
+    let allowed = (cluster.kills + cluster.operator_changes) * each;
     assert!(again <= allowed, "{again} were handled again after {} kills", cluster.kills);
 }
 
@@ -293,14 +294,19 @@ fn run_at(
     limits: Limits,
     steps: &[Disturbance],
 ) -> TestCluster {
-    let skips =
-        on_error == OnError::Skip || steps.iter().any(|step| matches!(step, Disturbance::ChangeDeadLetters(..)));
     let planned = faults.clone();
     let mut cluster = TestCluster::new(segments, on_error, limits, faults);
     cluster.state.level = level;
     for step in steps {
         disturb(&mut cluster, *step);
     }
+    repair_and_check(cluster, &planned)
+}
+
+/// Repairs a cluster whose handlers had these faults, and checks all promises.
+fn repair_and_check(mut cluster: TestCluster, planned: &Faults) -> TestCluster {
+    let (on_error, limits) = (cluster.processor().definition.on_error, cluster.state.limits);
+    let skips = on_error == OnError::Skip || cluster.operator_changes > 0;
     repair(&mut cluster);
     assert_all_handled_in_order(&cluster, skips);
     assert_settled(&cluster);
@@ -314,7 +320,7 @@ fn run_at(
     if cluster.operator_changes == 0 {
         assert_waits(&cluster); // a retry by an operator follows no schedule
     }
-    assert_refusals_do_not_count(&cluster, &planned, on_error);
+    assert_refusals_do_not_count(&cluster, planned, on_error);
     // After a cooldown has ended, segments may return to the node.
     cluster.pass(cluster.now + u64::from(limits.unable_bar_ms));
     assert!(cluster.settle(cluster.now + 60_000), "the segments do not return");

@@ -18,12 +18,12 @@ use std::{
 
 use uuid::Uuid;
 
-pub(super) use self::feed::name_under;
 use self::{
     checkpoints::Checkpoints,
     emissions::EmittedEvents,
     handlers::{Run, Tried},
 };
+pub(super) use self::{feed::name_under, handlers::Pacing};
 use super::database::Database;
 use crate::{
     backoff::Backoff,
@@ -40,7 +40,7 @@ use crate::{
     events::{Criteria, Event, append::Append},
     processor::{Definition, Handler, OnError, Processor, Sequencing, Start, dead_letter::SequenceKey},
     segment::{Segment, SegmentSet},
-    segment_worker::{self, Worker, tests::TestEvent},
+    segment_worker::{self, RunId, Worker, tests::TestEvent},
     state::State,
 };
 
@@ -71,6 +71,9 @@ pub(super) struct TestCluster {
     pub(super) now: u64,
     pub(super) nodes: BTreeMap<NodeId, Node>,
     pub(super) faults: Faults,
+    pub(super) pacing: Pacing,
+    /// How many events were parked while a handler had them.
+    pub(super) parked_calls: usize,
     /// The sequences of the events, by position.
     pub(super) log: Vec<String>,
     /// Every call of a handler: event, node, attempt, time, whether it succeeded.
@@ -128,7 +131,7 @@ struct TestWorker {
     claim: Option<SequenceLease>,
     mask: u32,
     mail: VecDeque<segment_worker::Input<TestEvent>>,
-    run: Option<Run>,
+    runs: BTreeMap<RunId, Run>,
     tries: VecDeque<Tried>,
     /// The sequences for whose dead letters the log is read, with the first and the last position.
     lists: VecDeque<(SequenceKey, Position, Position)>,
@@ -140,7 +143,7 @@ struct TestWorker {
 pub(super) enum Step {
     Mail(NodeId),
     WorkerMail(NodeId, WorkerId),
-    Handle(NodeId, WorkerId),
+    Handle(NodeId, WorkerId, RunId),
     Try(NodeId, WorkerId),
     List(NodeId, WorkerId),
     Read(NodeId),
@@ -176,6 +179,8 @@ impl TestCluster {
             now: 1_000,
             nodes: BTreeMap::new(),
             faults,
+            pacing: Pacing::default(),
+            parked_calls: 0,
             log: Vec::new(),
             calls: Vec::new(),
             kills: 0,
@@ -257,7 +262,7 @@ impl TestCluster {
         let (node, capabilities) = (NodeId(node), capabilities());
         let begin = Begin { node, incarnation, peer, http, level, capabilities, weight: 1, nonce };
         let Outcome::Begun(session) = self.apply(Command::Begin(begin)) else { panic!("a process begins") };
-        let mut bounds = Bounds { batch_events_max: BATCH, block_events_max: 3, ..Bounds::default() };
+        let mut bounds = Bounds { batch_events_max: self.pacing.batch, block_events_max: 3, ..Bounds::default() };
         if let Some(room) = self.faults.room {
             (bounds.progress_dead_letters_max, bounds.progress_tokens_max, bounds.progress_bytes_max) =
                 (room, room, room * 300);
@@ -357,9 +362,8 @@ impl TestCluster {
                 if !test_worker.mail.is_empty() {
                     steps.push(Step::WorkerMail(*id, *worker));
                 }
-                if test_worker.run.is_some() && !self.slow.contains(id) {
-                    steps.push(Step::Handle(*id, *worker));
-                }
+                let ready = test_worker.runs.iter().filter(|(_, run)| run.until <= self.now && !self.slow.contains(id));
+                steps.extend(ready.map(|(run, _)| Step::Handle(*id, *worker, *run)));
                 if !test_worker.tries.is_empty() && !self.slow.contains(id) {
                     steps.push(Step::Try(*id, *worker));
                 }
@@ -380,7 +384,7 @@ impl TestCluster {
         match step {
             Step::Mail(node) => self.mail(node),
             Step::WorkerMail(node, worker) => self.worker_mail(node, worker),
-            Step::Handle(node, worker) => self.handle(node, worker),
+            Step::Handle(node, worker, run) => self.handle(node, worker, run),
             Step::Try(node, worker) => self.try_dead_letter(node, worker),
             Step::List(node, worker) => self.list(node, worker),
             Step::Read(node) => self.read(node),
@@ -395,6 +399,9 @@ impl TestCluster {
             Step::Hook(node) => self.run_hook(node),
             Step::LoseHandOverAnswer(node, processed) => self.hand_over(node, processed, false),
             Step::UpdateView(node) => self.update_view(node),
+        }
+        if self.pacing.overlap > 1 {
+            self.assert_no_sequence_overlaps();
         }
     }
 
@@ -451,8 +458,8 @@ impl TestCluster {
                     let mask = settings.mask;
                     let checkpoint =
                         settings.claim.map(|(id, epoch)| Checkpoint::new(Segment { id: id.0, mask }, epoch));
-                    let (run, lists, wake) = (None, VecDeque::new(), None);
-                    let test_worker = TestWorker { machine, checkpoint, claim, mask, mail, run, tries, lists, wake };
+                    let (runs, lists, wake) = (BTreeMap::new(), VecDeque::new(), None);
+                    let test_worker = TestWorker { machine, checkpoint, claim, mask, mail, runs, tries, lists, wake };
                     node.workers.insert(worker, test_worker);
                 }
                 Effect::Feed(worker, works) => node.send_to_worker(worker, segment_worker::Input::Feed(works)),
@@ -482,11 +489,12 @@ impl TestCluster {
         stopped.into_iter().for_each(|test_worker| self.delay(id, test_worker));
     }
 
-    /// Returns the next moment for which a timer is set.
+    /// Returns the next moment for which a timer is set, or at which a slow call ends.
     pub(super) fn next_wake(&self) -> Option<u64> {
-        let workers =
-            self.nodes.values().flat_map(|node| node.workers.values().filter_map(|test_worker| test_worker.wake));
-        self.nodes.values().filter_map(|node| node.wake).chain(workers).min()
+        let workers = || self.nodes.values().flat_map(|node| node.workers.values());
+        let calls = workers().flat_map(|it| it.runs.values()).map(|run| run.until).filter(|until| *until > self.now);
+        let timers = self.nodes.values().filter_map(|node| node.wake).chain(workers().filter_map(|it| it.wake));
+        timers.chain(calls).min()
     }
 
     /// Returns when a segment without an owner can get one, because a node's cooldown has ended.

@@ -225,7 +225,7 @@ impl TestCluster {
         self.database.delayed.extend(test_worker.writes(node, &self.processor().definition.sequencing));
         let Some(mut database) = self.checkpoints.take() else { return };
         let processor = self.processor().clone();
-        let next = test_worker.run.iter().filter_map(|run| run.works.get(run.handled));
+        let next = test_worker.runs.values().filter_map(|run| run.works.get(run.handled));
         let runs = next.filter_map(|work| {
             let event =
                 Event { hash: work.hash, position: work.position, is_dead_letter: false, replaying: work.replaying };

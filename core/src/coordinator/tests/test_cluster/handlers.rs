@@ -1,6 +1,6 @@
 //! The handlers: they fail as planned, otherwise they write to the database.
 
-use std::{string::ToString, vec::Vec};
+use std::{mem::take, string::ToString, time::Duration, vec, vec::Vec};
 
 use super::{BATCH, Call, TestCluster, TestWorker, checkpoints::Event, emissions::emitted_for};
 use crate::{
@@ -9,16 +9,57 @@ use crate::{
     coordinator::{WorkerId, tests::database::Write},
     processor::{Sequencing, dead_letter::SequenceKey},
     segment::Segment,
-    segment_worker::{self, Fault, FaultKind, Work, tests::TestEvent},
+    segment_worker::{self, Fault, FaultKind, Overlap, Ran, RunId, SLOW_CALL, Work, tests::TestEvent},
 };
 
+/// How the calls of the handlers overlap, and how long they take. By default they are serial, and take no time.
+#[derive(Clone, Debug)]
+pub(in super::super) struct Pacing {
+    /// How many calls of a segment may overlap.
+    pub overlap: u32,
+    /// The most events that a segment worker has.
+    pub batch: usize,
+    /// The times of the calls in runs, which repeat over the positions.
+    pub took: Vec<Duration>,
+}
+
+impl Default for Pacing {
+    fn default() -> Self {
+        Self { overlap: 1, batch: BATCH, took: vec![Duration::ZERO] }
+    }
+}
+
 /// Events that the handler of a segment gets at once.
+#[derive(Default)]
 pub(super) struct Run {
     pub works: Vec<Work<TestEvent>>,
     pub attempt: u32,
     pub handled: usize,
     pub emitted: segment_worker::EmittedFor,
     pub stop: bool,
+    /// Whether it has yet to say that it has got its slot.
+    pub waits_for_slot: bool,
+    /// Whether it returns its other events if a call is slow.
+    returns_rest: bool,
+    /// Whether a slow call with the next event has begun, ...
+    is_calling: bool,
+    /// ... and when that call ends at the earliest.
+    pub until: u64,
+    took: Duration,
+}
+
+impl Run {
+    pub(super) fn new(works: Vec<Work<TestEvent>>, attempt: u32, overlap: Overlap) -> Self {
+        let waits_for_slot = overlap == Overlap::Always;
+        let returns_rest = overlap == Overlap::IfSlow || (waits_for_slot && works.len() > 1);
+        Self { works, attempt, waits_for_slot, returns_rest, ..Self::default() }
+    }
+
+    /// Takes the results so far.
+    fn results(&mut self, run: RunId) -> Ran {
+        let (handled, emitted, took) = (take(&mut self.handled), take(&mut self.emitted), take(&mut self.took));
+        Ran { run, handled, emitted, took, ..Ran::default() }
+    }
 }
 
 /// Dead letters of a sequence that a handler tries one after the other.
@@ -34,13 +75,34 @@ pub(super) struct Tried {
 }
 
 impl TestCluster {
-    /// Passes the next event of a run to the handler.
-    pub(super) fn handle(&mut self, id: NodeId, worker: WorkerId) {
-        let sequencing = self.processor().definition.sequencing.clone();
-        let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
-        let run = test_worker.run.as_mut().expect("a run is active");
-        if run.stop || run.handled == run.works.len() {
-            return test_worker.end_run(None);
+    /// Changes how the calls overlap, and how long they take. The handlers must not have run yet.
+    pub(in super::super) fn set_pacing(&mut self, pacing: Pacing) {
+        self.nodes.values_mut().for_each(|node| node.coordinator.bounds.batch_events_max = pacing.batch);
+        self.pacing = pacing;
+    }
+
+    /// Takes the next step of a run: it gets its slot, begins a slow call, handles an event, or ends.
+    pub(super) fn handle(&mut self, id: NodeId, worker: WorkerId, run_id: RunId) {
+        let (sequencing, now) = (self.processor().definition.sequencing.clone(), self.now);
+        let test_worker = self.nodes.get_mut(&id).and_then(|it| it.workers.get_mut(&worker)).expect("the worker runs");
+        let run = test_worker.runs.get_mut(&run_id).expect("the run is active");
+        if !take(&mut run.is_calling) {
+            if run.stop || run.handled == run.works.len() {
+                return test_worker.end_run(run_id, None);
+            }
+            if take(&mut run.waits_for_slot) {
+                return test_worker.mail.push_back(segment_worker::Input::Began(run_id));
+            }
+            let took = self.pacing.took[run.works[run.handled].position.0 as usize % self.pacing.took.len()];
+            if took >= SLOW_CALL && take(&mut run.returns_rest) {
+                (run.works, run.took) = (vec![run.works[run.handled].clone()], run.took + SLOW_CALL);
+                test_worker.mail.push_back(segment_worker::Input::Ran(Ran { continues: true, ..run.results(run_id) }));
+            }
+            run.took += took;
+            if took >= SLOW_CALL {
+                (run.is_calling, run.until) = (true, now + took.as_millis() as u64);
+                return;
+            }
         }
         let Work { position, hash, replaying, event } = run.works[run.handled].clone();
         let attempt = if run.handled == 0 { run.attempt } else { 1 };
@@ -50,15 +112,17 @@ impl TestCluster {
             mask: test_worker.mask,
             sequence: test_worker.sequence_of(&event, &sequencing),
         };
+        let is_parked = test_worker.is_parked(run_id);
+        self.parked_calls += usize::from(is_parked);
         let (_, record) = self.processor().segment_of(hash).expect("every hash has a segment");
-        let is_wanted = record.token.wants(hash, position) || !self.database.is_valid(write.lease);
+        let is_wanted = is_parked || record.token.wants(hash, position) || !self.database.is_valid(write.lease);
         assert!(is_wanted, "event {position} is handled though the token has passed it");
         let component = write.sequence.component;
         let fault = self.call_once(worker, Event { hash, position, is_dead_letter: false, replaying }, attempt, write);
         let test_worker = self.node(id).workers.get_mut(&worker).expect("the worker runs");
-        let run = test_worker.run.as_mut().expect("a run is active");
+        let run = test_worker.runs.get_mut(&run_id).expect("the run is active");
         if fault.is_some() {
-            test_worker.end_run(fault);
+            test_worker.end_run(run_id, fault);
         } else {
             run.handled += 1;
             run.emitted.extend(emitted(component, position, replaying));
@@ -127,7 +191,7 @@ impl TestCluster {
 
     /// Returns whether a handler of the node is handling an event in order.
     pub(in super::super) fn is_running(&self, node: NodeId) -> bool {
-        self.nodes[&node].workers.values().any(|test_worker| test_worker.run.is_some())
+        self.nodes[&node].workers.values().any(|test_worker| !test_worker.runs.is_empty())
     }
 }
 
@@ -139,15 +203,20 @@ impl TestWorker {
         SequenceKey { component, name: event.0.clone() }
     }
 
-    /// Ends its run, with the failure of the event after those that were handled.
-    fn end_run(&mut self, fault: Option<Fault>) {
-        let Run { handled, emitted, .. } = self.run.take().expect("a run is active");
-        self.mail.push_back(segment_worker::Input::Ran { handled, fault, later: Vec::new(), emitted });
+    /// Ends a run, with the failure of the event after those that were handled.
+    fn end_run(&mut self, id: RunId, fault: Option<Fault>) {
+        let results = self.runs.remove(&id).expect("the run is active").results(id);
+        self.mail.push_back(segment_worker::Input::Ran(Ran { fault, ..results }));
+    }
+
+    /// Returns whether the event of a run is parked.
+    pub(super) fn is_parked(&self, run: RunId) -> bool {
+        self.machine.running(run).is_some_and(|(.., is_parked)| is_parked)
     }
 
     /// Returns the next writes of its handlers.
     pub(super) fn writes(&self, node: NodeId, sequencing: &Sequencing) -> Vec<Write> {
-        let next = self.run.iter().filter_map(|run| run.works.get(run.handled));
+        let next = self.runs.values().filter_map(|run| run.works.get(run.handled));
         let runs = next.filter_map(|work| Some((self.claim?, self.mask, self.sequence_of(&work.event, sequencing))));
         let tries = self.tries.iter().map(|tried| (tried.lease, tried.mask, tried.sequence.clone()));
         runs.chain(tries).map(|(lease, mask, sequence)| Write { node, lease, mask, sequence }).collect()

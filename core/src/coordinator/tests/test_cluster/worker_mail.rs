@@ -1,37 +1,41 @@
 //! The inputs of workers, and what follows from them.
 
-use std::vec;
+use std::{collections::BTreeMap, vec};
 
-use super::{BATCH, Run, TestCluster, handlers::Tried};
+use super::{Pacing, Run, TestCluster, handlers::Tried};
 use crate::{
     common::{Moment, NodeId},
     coordinator::{Input, WorkerId},
-    segment_worker,
+    processor::capacity::Capacity,
+    segment_worker::{self, Overlap},
 };
 
 impl TestCluster {
     pub(super) fn worker_mail(&mut self, id: NodeId, worker: WorkerId) {
-        let now = Moment(self.now);
+        let (now, Pacing { overlap: calls_max, batch, .. }) = (Moment(self.now), self.pacing.clone());
         let node = self.node(id);
         let test_worker = node.workers.get_mut(&worker).expect("the worker runs");
         let Some(input) = test_worker.mail.pop_front() else { return };
         let mut has_reported = false;
+        test_worker.machine.set_capacity(Capacity { concurrency: Some(calls_max), ..Capacity::default() });
         for effect in test_worker.machine.step(now, input) {
             match effect {
                 segment_worker::Effect::List { sequence, from, last } => {
                     test_worker.lists.push_back((sequence, from, last))
                 }
-                segment_worker::Effect::Run { works, attempt } => {
-                    assert!(
-                        !works.is_empty() && works.len() <= BATCH && test_worker.run.is_none(),
-                        "one run at a time"
-                    );
-                    test_worker.run = Some(Run { works, attempt, handled: 0, emitted: vec![], stop: false });
+                segment_worker::Effect::Run { run, works, attempt, overlap } => {
+                    assert!(!works.is_empty() && works.len() <= batch);
+                    let others = &test_worker.runs;
+                    assert!(others.values().all(|other| !other.waits_for_slot), "S3: one run waits for a slot");
+                    if overlap == Overlap::Never {
+                        assert!(others.keys().all(|other| test_worker.is_parked(*other)), "one run at a time");
+                    } else {
+                        assert!(others.len() < calls_max as usize, "S3: no more runs than may overlap");
+                    }
+                    assert!(test_worker.runs.insert(run, Run::new(works, attempt, overlap)).is_none());
                 }
                 segment_worker::Effect::StopRun => {
-                    if let Some(run) = &mut test_worker.run {
-                        run.stop = true;
-                    }
+                    test_worker.runs.values_mut().for_each(|run| run.stop = true);
                 }
                 segment_worker::Effect::Try { sequence, position, attempt, lease, mask, replaying } => {
                     let positions = vec![position];
@@ -56,6 +60,22 @@ impl TestCluster {
             let test_worker = self.node(id).workers.get_mut(&worker).expect("it runs");
             let unclaimed = test_worker.checkpoint.as_mut().filter(|checkpoint| !checkpoint.is_claimed());
             unclaimed.into_iter().for_each(|checkpoint| checkpoint.forget_passed(&processor));
+        }
+    }
+
+    /// Checks P5: under one epoch, the events of a sequence are in one run or try at most, on all nodes together.
+    pub(super) fn assert_no_sequence_overlaps(&self) {
+        let mut holders = BTreeMap::new();
+        let workers = self.nodes.values().flat_map(|node| node.workers.values());
+        for (nth, test_worker) in workers.enumerate() {
+            let runs = test_worker.runs.iter().flat_map(|(id, run)| {
+                run.works[run.handled..].iter().filter_map(move |work| Some((test_worker.claim?, work.hash, Ok(*id))))
+            });
+            let tries = test_worker.tries.iter().enumerate().map(|(at, it)| (it.lease, it.sequence.hash(), Err(at)));
+            for (lease, hash, call) in runs.chain(tries).filter(|(lease, ..)| self.database.is_valid(*lease)) {
+                let other = holders.insert((lease.claim(), hash), (nth, call));
+                assert!(other.is_none_or(|other| other == (nth, call)), "two calls of a sequence under {lease:?}");
+            }
         }
     }
 }
