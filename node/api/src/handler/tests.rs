@@ -8,6 +8,7 @@ use std::sync::{
 use evener_cluster::transport::SystemClock;
 use evener_core::{
     common::{Epoch, SegmentId, Timestamp},
+    delivery::grouping::Grouping,
     events::{Criteria, Criterion, DataKind},
 };
 use uuid::Uuid;
@@ -417,7 +418,9 @@ fn a_handler_of_batches_is_alone_in_its_processor() {
     let both = Processor::<()>::new("p").on(one).on_batch(store).into_parts().err();
     assert_eq!(both, Some(Incomplete::BatchAndOthers("p".into())));
     let (request, runner) = Processor::<()>::new("p").on_batch(store).no_replay().into_parts().unwrap();
-    assert!(runner.batch_events_max() > 1 && format!("{request:?}").contains("account.credited.v1"));
+    assert!(
+        matches!(runner.grouping(), Grouping::Batch(2..)) && format!("{request:?}").contains("account.credited.v1")
+    );
 }
 
 /// An event that was stored as one and is two now.

@@ -93,3 +93,68 @@ async fn send(requests: &mut mpsc::Sender<WorkRequest>, request: Option<WorkRequ
         let _ = requests.send(request).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{super::attempts::Attempts, *};
+    use crate::wire::protobuf::generated::evener::Event;
+
+    const BEGIN_WITHIN: Duration = Duration::from_millis(50);
+
+    /// Handles a run of deliveries with these sequences, numbered from 1. The second one takes this time, and gets this
+    /// answer. Returns for each message the deliveries that it answers, and those that it returns.
+    async fn run(sequences: &[u64], takes: Duration, second: Answer) -> Vec<(Vec<u64>, Vec<u64>)> {
+        let ((requests, mut sent), unsent) = (mpsc::channel(8), Unsent::default());
+        let mut attempts = Attempts::new(requests.clone());
+        let delivery = |(number, sequence): (u64, &u64)| {
+            let delivery = Delivery { delivery: number, sequence: vec![*sequence], ..Delivery::default() };
+            (delivery, attempts.add(number, Some(unsent.clone())))
+        };
+        let deliveries = (1..).zip(sequences).map(delivery).collect();
+        let handle = |delivery: Delivery, _: Attempt| {
+            let number = delivery.delivery;
+            let answer = if number == 2 { second.clone() } else { handled() };
+            async move {
+                if number == 2 && !takes.is_zero() {
+                    tokio::time::sleep(takes).await;
+                }
+                Answer { delivery: number, ..answer }
+            }
+        };
+        unsent.run(deliveries, Instant::now() + BEGIN_WITHIN, requests, handle).await;
+        let numbers = |request: WorkRequest| match request.request {
+            Some(Request::Answers(run)) => (run.answers.iter().map(|it| it.delivery).collect(), run.returned),
+            Some(Request::Answer(alone)) => (vec![alone.delivery], vec![]),
+            other => panic!("it is no answer: {other:?}"),
+        };
+        std::iter::from_fn(|| sent.try_recv().ok()).map(numbers).collect()
+    }
+
+    fn handled() -> Answer {
+        Answer { verdict: Verdict::Handled.into(), ..Answer::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_run_is_answered_in_one_message_and_ends_at_a_failure() {
+        assert_eq!(run(&[7, 7, 7], BEGIN_WITHIN / 2, handled()).await, [(vec![1, 2, 3], vec![])]);
+        let failed = Answer { verdict: Verdict::Retry.into(), ..Answer::default() };
+        assert_eq!(run(&[7, 8, 9], Duration::ZERO, failed).await, [(vec![1, 2], vec![3])]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_rest_of_a_run_is_returned_while_a_slow_call_runs() {
+        assert_eq!(run(&[6, 7, 8, 9], BEGIN_WITHIN * 2, handled()).await, [(vec![1], vec![3, 4]), (vec![2], vec![])]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn p5_a_run_ends_before_the_next_event_of_a_sequence_that_has_emitted() {
+        let emits = Answer { emit: vec![Event::default()], ..handled() };
+        assert_eq!(run(&[7, 7, 8, 7, 9], Duration::ZERO, emits).await, [(vec![1, 2, 3], vec![4, 5])]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn p10_a_large_answer_is_sent_alone() {
+        let large = Answer { cause: "x".repeat(ANSWER_BYTES_MAX), ..handled() };
+        assert_eq!(run(&[7, 8, 9], Duration::ZERO, large).await, [(vec![1], vec![3]), (vec![2], vec![])]);
+    }
+}

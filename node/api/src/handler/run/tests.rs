@@ -29,8 +29,8 @@ impl Runner for Receiver {
         unreachable!("it takes batches")
     }
 
-    fn batch_events_max(&self) -> usize {
-        8
+    fn grouping(&self) -> Grouping {
+        Grouping::Batch(8)
     }
 
     fn run_batch(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Verdict> {
@@ -56,8 +56,14 @@ async fn run_by(runner: Arc<dyn Runner>, sequences: u64) -> Ran {
     run_after(Arc::default(), runner, sequences).await
 }
 
-/// Does the same after a run that has left this length.
-async fn run_after(row_length: Arc<AtomicUsize>, runner: Arc<dyn Runner>, sequences: u64) -> Ran {
+/// Does the same after a run that has left this size.
+async fn run_after(group_size: Arc<AtomicUsize>, runner: Arc<dyn Runner>, sequences: u64) -> Ran {
+    let [ran] = <[Ran; 1]>::try_from(results(Overlap::Never, group_size, runner, sequences).await).unwrap();
+    ran
+}
+
+/// Returns all results of such a run: it has two if it continues with a slow call.
+async fn results(overlap: Overlap, group_size: Arc<AtomicUsize>, runner: Arc<dyn Runner>, sequences: u64) -> Vec<Ran> {
     let work = move |nth| {
         let event = delivery(0, nth).stored;
         Work { position: Position(nth), hash: nth % sequences, replaying: false, event }
@@ -70,14 +76,18 @@ async fn run_after(row_length: Arc<AtomicUsize>, runner: Arc<dyn Runner>, sequen
         locks: handlers.sequence_locks().clone(),
         processor: 0,
         on_error: OnError::SetAside,
-        row_length,
-        stop: Arc::default(),
+        overlap,
+        group_size,
+        stop: CancellationToken::new(),
         timing: timing.clone(),
         deliver: move |stored, _, _, guard| Delivery { stored, guard, timing: timing.clone(), ..delivery(0, 0) },
     };
     let (done, wait) = tokio::sync::oneshot::channel();
     let _task = handlers.spawn("p".into(), SegmentId(0), |timer| async move {
-        let _ = done.send(run.handle(&timer, (0..8).map(work).collect(), 1, &mut Vec::new()).await);
+        let (works, all) = (Vec::from_iter((0..8).map(work)), Mutex::new(Vec::new()));
+        let last = run.handle(&timer, &works, 1, |ran| all.lock().push(ran)).await;
+        all.lock().push(last);
+        let _ = done.send(all.into_inner());
     });
     wait.await.unwrap()
 }
@@ -114,12 +124,8 @@ impl Runner for Rows {
         unreachable!("it takes rows")
     }
 
-    fn row_max(&self) -> usize {
-        8
-    }
-
-    fn row_repeats(&self) -> bool {
-        self.2
+    fn grouping(&self) -> Grouping {
+        if self.2 { Grouping::Ahead(8) } else { Grouping::Piped(8) }
     }
 
     fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
@@ -127,7 +133,7 @@ impl Runner for Rows {
         let answer = |position| if self.0.contains(position) { Verdict::retry("no") } else { Verdict::Handled };
         let verdicts = row.iter().take(3).map(answer).collect();
         self.1.lock().push(row);
-        Box::pin(ready(Row { verdicts, took: Duration::ZERO }))
+        Box::pin(ready(Row { verdicts, took: Duration::ZERO, running: None }))
     }
 }
 
@@ -141,93 +147,72 @@ async fn a_fast_program_gets_events_of_different_sequences_in_rows() {
         (rows, ran.handled, ran.fault.is_some(), later)
     };
     let rows = vec![vec![0], vec![1, 2, 3, 4], vec![4], vec![5, 6, 7]];
-    assert_eq!(run(&[], 8, false).await, (rows.clone(), 8, false, vec![]), "what was not answered begins the next row");
-    assert_eq!(run(&[], 1, true).await, (rows, 8, false, vec![]), "of one sequence");
+    assert_eq!(run(&[], 8, false).await, (rows, 8, false, vec![]), "what was not answered begins the next row");
+    let rows = vec![vec![0], vec![1, 2, 3, 4], vec![4, 5, 6, 7], vec![7]];
+    assert_eq!(run(&[], 1, true).await, (rows, 8, false, vec![]), "a worker gets several of one sequence");
     let rows = vec![vec![0], vec![1, 2], vec![3, 4], vec![5, 6], vec![7]];
     assert_eq!(run(&[], 2, false).await, (rows, 8, false, vec![]), "a sequence has one event in a row");
     assert_eq!(run(&[1, 3], 8, false).await, (vec![vec![0], vec![1, 2, 3, 4]], 1, true, vec![false, true]));
 }
 
-/// Takes 2 ms for each event, several at a time, and fails for these in this way. Records when it begins and ends
-/// each.
-struct Slow(&'static [u64], fn() -> Verdict, Arc<Mutex<Vec<String>>>);
+/// Takes so many milliseconds for the event at a position.
+struct Slow(fn(u64) -> u64);
 
 impl Runner for Slow {
     fn run(&self, delivery: Delivery) -> BoxFuture<'static, Verdict> {
-        let (position, log, failure) = (delivery.stored.position.0, self.2.clone(), self.1);
-        let fails = self.0.contains(&position);
+        let takes = Duration::from_millis(self.0(delivery.stored.position.0));
         Box::pin(async move {
-            log.lock().push(format!("+{position}"));
-            tokio::time::sleep(Duration::from_millis(2)).await;
-            log.lock().push(format!("-{position}"));
-            if fails { failure() } else { Verdict::Handled }
+            if !takes.is_zero() {
+                sleep(takes).await;
+            }
+            Verdict::Handled
         })
     }
+}
 
-    fn concurrency(&self) -> usize {
-        3
-    }
+/// Returns for each result of a run how many events were handled, and whether the run continues.
+async fn handled(overlap: Overlap, runner: impl Runner) -> Vec<(usize, bool)> {
+    let results = results(overlap, Arc::default(), Arc::new(runner), 8).await;
+    results.iter().map(|ran| (ran.handled, ran.continues)).collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn several_events_are_handled_at_a_time_in_order_within_each_sequence() {
-    let run = async |fails, sequences| {
-        let log = Arc::default();
-        let ran = run_by(Arc::new(Slow(fails, || Verdict::retry("no"), Arc::clone(&log))), sequences).await;
-        let faults: Vec<bool> = ran.later.iter().map(Option::is_some).collect();
-        let log = log.lock().join(" ");
-        (log, ran.handled, ran.fault.is_some(), faults)
-    };
-    let all = "+0 +1 +2 -0 -1 -2 +3 +4 +5 -3 -4 -5 +6 +7 -6 -7";
-    assert_eq!(run(&[], 8).await, (all.into(), 8, false, vec![]));
-    let pairs = "+0 +1 -0 -1 +2 +3 -2 -3 +4 +5 -4 -5";
-    assert_eq!(run(&[], 2).await, (pairs.into(), 6, false, vec![]), "a run ends after 5 ms");
-    // What was begun beside an event that fails is finished, and not handled again.
-    let (log, handled, failed, later) = run(&[3, 5], 8).await;
-    assert_eq!((&*log, handled, failed), ("+0 +1 +2 -0 -1 -2 +3 +4 +5 -3 -4 -5", 3, true));
-    assert_eq!(later, [false, true]);
+async fn a_run_ends_after_its_time() {
+    assert_eq!(handled(Overlap::IfSlow, Slow(|_| 0)).await, [(8, false)]);
+    assert_eq!(handled(Overlap::IfSlow, Slow(|_| 2)).await, [(3, false)]);
 }
 
-/// Handles three events at the same time, and records the numbers of those that it is given together.
-struct AtOnce(Arc<Mutex<Vec<usize>>>);
+#[tokio::test(start_paused = true)]
+async fn a_run_returns_its_other_events_during_a_slow_call_unless_its_segment_is_serial() {
+    let slow = || Slow(|position| if position == 2 { 1_000 } else { 0 });
+    for overlap in [Overlap::IfSlow, Overlap::Always] {
+        assert_eq!(handled(overlap, slow()).await, [(2, true), (1, false)]);
+    }
+    assert_eq!(handled(Overlap::Never, slow()).await, [(3, false)]);
+}
 
-impl Runner for AtOnce {
+/// A worker that answers the first event that it gets, is slow with the second, and returns the others.
+struct Returning;
+
+impl Runner for Returning {
     fn run(&self, _: Delivery) -> BoxFuture<'static, Verdict> {
-        unreachable!("it takes rows")
+        unreachable!("it takes runs")
     }
 
-    fn row_min(&self) -> usize {
-        3
-    }
-
-    fn row_max(&self) -> usize {
-        3
+    fn grouping(&self) -> Grouping {
+        Grouping::Ahead(8)
     }
 
     fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
-        self.0.lock().push(deliveries.len());
-        Box::pin(async move {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-            Row { verdicts: vec![Verdict::Handled; deliveries.len()], took: Duration::from_millis(2) }
-        })
+        let running = deliveries.into_iter().nth(1).map(|second| Slow(|_| 1_000).run(second));
+        Box::pin(ready(Row { verdicts: vec![Verdict::Handled], took: Duration::ZERO, running }))
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_program_that_handles_several_events_at_the_same_time_gets_them_however_slow_it_is() {
-    let rows = Arc::default();
-    let ran = run_by(Arc::new(AtOnce(Arc::clone(&rows))), 8).await;
-    assert_eq!((ran.handled, &rows.lock()[..]), (8, &[3, 3, 2][..]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_event_blocks_the_segment_only_if_no_later_one_is_done() {
-    let kinds = async |fails| {
-        let ran = run_by(Arc::new(Slow(fails, || Verdict::unable("no"), Arc::default())), 8).await;
-        [ran.fault].into_iter().chain(ran.later).map(|fault| fault.map(|fault| fault.kind)).collect::<Vec<_>>()
-    };
-    assert_eq!(kinds(&[0, 2]).await, [Some(FaultKind::Deferred), None, Some(FaultKind::Unable)]);
-    assert_eq!(kinds(&[0, 1, 2]).await, [Some(FaultKind::Unable); 3]);
+async fn a_run_continues_with_the_slow_call_of_a_worker_that_has_returned_the_rest() {
+    assert_eq!(handled(Overlap::IfSlow, Returning).await, [(2, true), (1, false)]);
+    assert_eq!(handled(Overlap::Never, Returning).await, [(3, false)]);
 }
 
 /// Handles events together, in a transaction or else in a row, and fails all of them because of the one at position 3.
@@ -258,19 +243,12 @@ impl Runner for Together {
     }
 
     fn run_row(&self, row: Vec<Delivery>) -> BoxFuture<'static, Row> {
-        Box::pin(ready(Row { verdicts: vec![self.verdict(&row); row.len()], took: Duration::from_millis(100) }))
+        let verdicts = vec![self.verdict(&row); row.len()];
+        Box::pin(ready(Row { verdicts, took: Duration::from_millis(100), running: None }))
     }
 
-    fn shares_transactions(&self) -> bool {
-        self.shares
-    }
-
-    fn row_max(&self) -> usize {
-        8
-    }
-
-    fn row_fails_whole(&self) -> bool {
-        true
+    fn grouping(&self) -> Grouping {
+        if self.shares { Grouping::Shared } else { Grouping::Acknowledged(8) }
     }
 }
 

@@ -168,7 +168,17 @@ mod tests {
 
     fn settings(on_error: OnError) -> Settings {
         let (backoff, claim, stalled) = (Backoff::default(), None, None);
-        Settings { claim, mask: 0, on_error, backoff, batch_events_max: 1, cause_bytes_max: 64, stalled }
+        Settings {
+            claim,
+            mask: 0,
+            on_error,
+            backoff,
+            batch_events_max: 1,
+            cause_bytes_max: 64,
+            stalled,
+            is_automatic: false,
+            parked_max: 0,
+        }
     }
 
     fn report(dead_letters: Vec<DeadLetterMove>) -> Report {

@@ -117,6 +117,8 @@ mod tests {
             batch_events_max: 1,
             cause_bytes_max: 64,
             stalled: None,
+            is_automatic: false,
+            parked_max: 0,
         };
         let (skip, aside) = (settings(OnError::Skip), settings(OnError::SetAside));
         let mut skips = Skips::default();

@@ -1,5 +1,7 @@
 //! Tests of connected workers, as the stream uses them.
 
+use std::ops::Range;
+
 use evener_api::internal::{SequenceLocks, sample::delivery};
 use evener_core::common::Position;
 use tokio::{
@@ -7,7 +9,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{task::TABLE_ROWS_MAX, *};
+use super::{
+    task::{ROW_MAX, TABLE_ROWS_MAX},
+    *,
+};
 
 mod deadlines;
 mod quotas;
@@ -36,12 +41,18 @@ impl Node {
     }
 
     fn connect(&self, credits: u32) -> Connection {
-        self.connect_for(credits, 0)
+        self.workers.connect("p", credits, Abilities::default()).expect("there is room")
     }
 
     /// Connects a worker that handles this many events of a segment at the same time.
     fn connect_for(&self, credits: u32, concurrency: u32) -> Connection {
-        self.workers.connect("p", credits, Abilities { concurrency, ..Abilities::default() }).expect("there is room")
+        let capacity = Capacity { concurrency: Some(concurrency), ..Capacity::default() };
+        self.workers.connect("p", credits, Abilities { capacity, ..Abilities::default() }).expect("there is room")
+    }
+
+    fn connect_for_runs(&self, credits: u32) -> Connection {
+        let abilities = Abilities { takes_runs: true, ..Abilities::default() };
+        self.workers.connect("p", credits, abilities).expect("there is room")
     }
 
     /// Handles an event. Each position of a segment stands for a sequence.
@@ -59,8 +70,16 @@ impl Connection {
     /// Returns the next event for the worker, with its number.
     async fn event(&mut self) -> (u64, Delivery) {
         match self.next().await.unwrap() {
-            (number, Task::Handle(delivery, _, None, _)) => (number, delivery),
+            (number, Task::Handle(delivery, _, None)) => (number, delivery),
             (_, other) => panic!("it is an event without a transaction: {other:?}"),
+        }
+    }
+
+    /// Returns the numbers of the events in the next run for the worker.
+    async fn run(&mut self) -> Range<u64> {
+        match self.next().await.unwrap() {
+            (first, Task::Run(tasks, _)) => first..first + tasks.len() as u64,
+            (_, other) => panic!("it is a run: {other:?}"),
         }
     }
 
@@ -144,7 +163,7 @@ async fn a_segment_gets_no_event_while_a_worker_handles_one_of_it() {
 async fn a_worker_gets_as_many_events_of_a_segment_as_it_offers_to_handle_and_one_of_each_sequence() {
     let node = Node::new();
     let mut first = node.connect_for(10, 2);
-    assert_eq!(node.runner.concurrency(), 2);
+    assert_eq!(node.runner.capacity().overlap(false), 2);
     let cancelled = node.handle(delivery(1, 1));
     let (number, _) = first.event().await;
     cancelled.abort();
@@ -160,7 +179,7 @@ async fn a_worker_gets_as_many_events_of_a_segment_as_it_offers_to_handle_and_on
     // One of an earlier version takes its place.
     first.stop();
     let mut second = node.connect(10);
-    assert_eq!(node.runner.concurrency(), 1);
+    assert_eq!(node.runner.capacity().overlap(false), 1);
     first.handled(numbers[0]);
     assert!(timeout(ANSWER_WAIT / 4, second.next()).await.is_err(), "it gets an event only if there is no other");
     first.handled(numbers[1]);
@@ -215,7 +234,7 @@ async fn the_rows_that_a_worker_sends_are_limited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_keeps_events_in_order_gets_them_in_rows() {
+async fn a_worker_that_takes_runs_gets_events_ahead_and_only_the_first_is_blamed_for_its_loss() {
     let (node, locks) = (Node::new(), SequenceLocks::default());
     let row = async || {
         let mut row = Vec::new();
@@ -228,24 +247,25 @@ async fn a_worker_that_keeps_events_in_order_gets_them_in_rows() {
         let runner = node.runner.clone();
         tokio::spawn(async move { runner.run_row(row).await.verdicts })
     };
-    let connect = || node.workers.connect("p", 10, Abilities { in_order: true, ..Abilities::default() }).unwrap();
+    let connect = || node.connect_for_runs(1);
     let mut worker = connect();
-    assert_eq!((node.runner.row_max(), node.runner.concurrency()), (10, 1), "no more than its credits");
+    assert_eq!((node.runner.grouping(), node.runner.capacity().overlap(false)), (Grouping::Ahead(ROW_MAX), 1));
     let handling = handle(row().await);
-    let numbers = [worker.event().await.0, worker.event().await.0, worker.event().await.0];
-    worker.handled(numbers[0]);
+    let numbers = worker.run().await;
+    assert_eq!(numbers.end - numbers.start, 3, "a run takes one credit");
+    worker.handled(numbers.start);
     drop(worker);
     assert_eq!(handling.await.unwrap(), [Verdict::Handled], "the others are handled again");
 
     let mut worker = connect();
     let handling = handle(row().await);
-    worker.event().await;
+    worker.run().await;
     drop(worker);
     let verdicts = handling.await.unwrap();
     assert!(matches!(&verdicts[..], [Verdict::Retry { .. }]), "{verdicts:?}");
 
     let _workers = [connect(), node.connect(10)];
-    assert_eq!(node.runner.row_max(), 1, "one does not keep them in order");
+    assert_eq!(node.runner.grouping(), Grouping::Single, "one takes no runs");
 }
 
 #[tokio::test(start_paused = true)]
@@ -266,7 +286,7 @@ async fn p6_a_lost_event_keeps_its_place_if_another_one_of_its_run_finds_no_work
 #[tokio::test(start_paused = true)]
 async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a_time() {
     let (node, locks) = (Node::new(), SequenceLocks::default());
-    let connect = || node.workers.connect("p", 100, Abilities { in_order: true, ..Abilities::default() }).unwrap();
+    let connect = || node.connect_for_runs(100);
     let row_length = async |worker: &mut Connection, segment, verdict: Verdict| {
         let mut row = Vec::new();
         for sequence in 1..=3 {
@@ -276,7 +296,9 @@ async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a
         loop {
             tokio::select! {
                 row = &mut handling => return row.unwrap().verdicts.len(),
-                (number, _) = worker.event() => worker.answer(number, Reply::Verdict(verdict.clone())),
+                numbers = worker.run() => for number in numbers {
+                    worker.answer(number, Reply::Verdict(verdict.clone()));
+                },
             };
         }
     };
@@ -294,7 +316,7 @@ async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a
     // It may have had events on another node.
     drop(connect());
     assert_eq!(row_length(&mut worker, 1, Verdict::unable("not now")).await, 1);
-    for _ in 0..worker::ROW_MAX {
+    for _ in 0..ROW_MAX {
         assert_eq!(row_length(&mut worker, 1, Verdict::Handled).await, 1);
     }
     assert_eq!(row_length(&mut worker, 1, Verdict::Handled).await, 3);
@@ -302,39 +324,42 @@ async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_row_repeats_sequences_if_the_worker_leaves_events_that_follow_a_failed_one() {
+async fn a_run_repeats_sequences_and_its_worker_returns_the_events_behind_a_slow_call() {
     let (node, locks) = (Node::new(), SequenceLocks::default());
-    let connect = |checks_after| {
-        let abilities = Abilities { in_order: true, checks_after, ..Abilities::default() };
-        node.workers.connect("p", 100, abilities).unwrap()
-    };
     let guards = [locks.lock(0, 1).await, locks.lock(0, 2).await];
     let row = || (0..5).map(|nth| Delivery { guard: guards[nth % 2].clone(), ..delivery(1, nth as u64) }).collect();
-    let handle = || {
-        let (runner, row) = (node.runner.clone(), row());
-        tokio::spawn(async move { runner.run_row(row).await.verdicts })
-    };
-    let mut worker = connect(true);
-    assert!(node.runner.row_repeats());
+    let handle = || tokio::spawn(node.runner.run_row(row()));
+    let mut worker = node.connect_for_runs(100);
     let handling = handle();
-    let mut given = Vec::new();
-    for _ in 0..5 {
-        let (number, Task::Handle(.., after)) = worker.next().await.unwrap() else { panic!("it is an event") };
-        given.push((number, after));
-    }
-    let first = given[0].0;
-    assert_eq!(given, [(first, 0), (first + 1, 0), (first + 2, first), (first + 3, first + 1), (first + 4, first + 2)]);
-    given.iter().for_each(|(number, _)| assert!(worker.handled(*number)));
-    assert_eq!(handling.await.unwrap(), vec![Verdict::Handled; 5]);
+    let numbers = worker.run().await;
+    let (first, stated) = (numbers.start, Duration::from_millis(7));
+    assert_eq!(numbers.end, first + 5);
+    let returned = numbers.skip(2).map(|number| (number, Reply::Returned));
+    let replies = [(first, Reply::Verdict(Verdict::Handled))].into_iter().chain(returned).collect();
+    assert_eq!(worker.end_run(replies, stated), Ok(()));
+    let Row { verdicts, took, running } = handling.await.unwrap();
+    assert_eq!((verdicts, took), (vec![Verdict::Handled], stated));
+    assert!(worker.handled(first + 1));
+    assert_eq!(running.unwrap().await, Verdict::Handled);
+    assert_eq!(worker.end_run(vec![(first, Reply::Returned)], stated), Err(first), "it is answered already");
 
     worker.stop();
     drop(worker);
-    let mut earlier = connect(false);
-    assert!(!node.runner.row_repeats());
+    let mut earlier = node.connect(100);
     let handling = handle();
-    for _ in 0..2 {
-        let (number, _) = earlier.event().await;
-        earlier.handled(number);
+    let (number, _) = earlier.event().await;
+    earlier.handled(number);
+    assert_eq!(handling.await.unwrap().verdicts, [Verdict::Handled], "a worker without runs gets single events");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_calls_of_a_segment_overlap_by_default_only_if_its_processor_is_automatic() {
+    for is_automatic in [false, true] {
+        let node = Node::new();
+        let mut worker = node.connect(10);
+        node.workers.place("p", Placement { owned: vec![SegmentId(1)], is_automatic, ..Placement::default() });
+        let _handling = [1, 2].map(|position| node.handle(delivery(1, position)));
+        worker.event().await;
+        assert_eq!(timeout(ANSWER_WAIT / 2, worker.next()).await.is_ok(), is_automatic);
     }
-    assert_eq!(handling.await.unwrap(), vec![Verdict::Handled; 2], "the others are handled in the next row");
 }

@@ -163,7 +163,7 @@ async fn a_batch_is_posted_as_an_array() {
     let settings = Settings { hosts: vec!["127.0.0.1".into()], secrets: vec![], answer_wait: Duration::from_secs(30) };
     let runner =
         WebhookRunner::new(Default::default(), (&format!("http://{address}/"), 2), 1, Arc::new(settings), original());
-    assert_eq!(runner.batch_events_max(), 2);
+    assert_eq!(runner.grouping(), Grouping::Batch(2));
     let mut post = async |deliveries: Vec<Delivery>| {
         assert_eq!(runner.run_batch(deliveries).await, Verdict::Handled);
         let (headers, body) = received.recv().await.unwrap();
