@@ -107,4 +107,7 @@ async fn the_demo_tells_its_whole_story() {
     assert!(ended.status.success() && (1..=6).all(|step| told.contains(&format!("\n{step}/6  "))), "{told}");
     let steps = serde_json::json!(["share", "back-off", "reassign", "kill", "join", "check"]);
     assert!(report["steps"] == steps && report["kills"] == 1 && report["lost"] == 0, "{report}");
+    // The rates depend on the machine, so they are not compared.
+    let [before, after] = ["before", "after"].map(|key| report["join_handled_per_s"][key].as_u64().unwrap());
+    assert!(told.contains(&format!("four nodes handle {after} events/s, and three handled {before}\n")), "{told}");
 }

@@ -1,17 +1,20 @@
-//! The demo's handler program: writes one line per event to a file of its own, then answers. It fails where the
-//! story wants that.
+//! The demo's handler program: writes one line per event to a file of its own, then answers. It fails or waits
+//! when the story wants that.
 
 use std::{
     fs::OpenOptions,
     io::{self, BufRead, Write},
     path::{Path, PathBuf},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use serde::Deserialize;
 
 use super::records::Handled;
 use crate::harness::NODE_VARIABLE;
+
+/// How long a slow call waits, as if for a service.
+pub(super) const SLOW_CALL: Duration = Duration::from_millis(200);
 
 #[derive(Deserialize)]
 struct Delivery {
@@ -43,6 +46,11 @@ pub(super) fn broken_file(folder: &Path, node: &str) -> PathBuf {
     folder.with_file_name(format!("{node}.broken"))
 }
 
+/// Returns the file whose existence makes every call slow. Each slow call appends a byte, so the length counts them.
+pub(super) fn slow_file(folder: &Path) -> PathBuf {
+    folder.with_file_name("slow")
+}
+
 /// Handles events from standard input until it ends.
 ///
 /// # Errors
@@ -52,7 +60,7 @@ pub(crate) fn run(folder: &Path) -> io::Result<()> {
     let path = folder.join(format!("{}.ndjson", std::process::id()));
     let mut file = OpenOptions::new().create(true).append(true).open(path)?;
     let (mut out, node) = (io::stdout().lock(), std::env::var(NODE_VARIABLE).unwrap_or_default());
-    let broken = broken_file(folder, &node);
+    let (broken, slow) = (broken_file(folder, &node), slow_file(folder));
     for line in io::stdin().lock().lines() {
         let Delivery { delivery, segment, epoch, attempt, event } = serde_json::from_str(&line?)?;
         let Event { position, subject: stream, data: Data { number, fails } } = event;
@@ -65,6 +73,10 @@ pub(crate) fn run(folder: &Path) -> io::Result<()> {
             writeln!(out, "{}", serde_json::json!({"delivery": delivery, "error": error}))?;
             out.flush()?;
             continue;
+        }
+        if let Ok(mut calls) = OpenOptions::new().append(true).open(&slow) {
+            std::thread::sleep(SLOW_CALL);
+            calls.write_all(b".")?;
         }
         let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let at_us = u64::try_from(at.as_micros()).unwrap_or(u64::MAX);

@@ -4,7 +4,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU32, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -25,6 +25,8 @@ use evener::client::Client;
 const WRITERS: usize = 16;
 /// Streams per writer: the demo's accounts.
 const STREAMS: usize = 8;
+/// The same once the load is widened: enough that each of 128 segments has events.
+const WIDE_STREAMS: usize = 64;
 /// The interval of each writer's appends, if the cluster keeps up: 1,000 events a second in total.
 const APPEND_INTERVAL: Duration = Duration::from_millis(16);
 
@@ -41,6 +43,7 @@ struct Shared {
     acked: Mutex<Vec<Acked>>,
     /// The number of attempts at the next event that are to fail.
     fails: AtomicU32,
+    is_wide: AtomicBool,
 }
 
 impl Load {
@@ -70,6 +73,11 @@ impl Load {
         self.shared.fails.store(attempts, Relaxed);
     }
 
+    /// Spreads the further events over more streams.
+    pub(super) fn widen(&self) {
+        self.shared.is_wide.store(true, Relaxed);
+    }
+
     /// Ends the load, and returns the acknowledgements in order. Each append is repeated until it has one: with an
     /// unknown outcome, it might be stored while the logs are compared.
     pub(super) async fn end(mut self) -> Vec<Acked> {
@@ -82,14 +90,17 @@ impl Load {
 async fn write(client: Client, writer: usize, start: Instant, shared: Arc<Shared>, mut ended: watch::Receiver<bool>) {
     let mut interval = tokio::time::interval(APPEND_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    for nth_append in 0_u64.. {
+    let mut numbers = [0_u64; WIDE_STREAMS];
+    for nth_append in 0_usize.. {
         tokio::select! {
             biased;
             _ = ended.changed() => return,
             _ = interval.tick() => {}
         }
-        let (nth, number) = (nth_append as usize % STREAMS, nth_append / STREAMS as u64);
-        let stream = format!("account-{writer}-{nth}");
+        let streams = if shared.is_wide.load(Relaxed) { WIDE_STREAMS } else { STREAMS };
+        let nth = nth_append % streams;
+        let (stream, number) = (format!("account-{writer}-{nth}"), numbers[nth]);
+        numbers[nth] += 1;
         let event = event(&stream, number, shared.fails.swap(0, Relaxed));
         let id = event.id;
         let request = append::Request { request: Uuid::new_v4(), events: vec![event], ..append::Request::default() };

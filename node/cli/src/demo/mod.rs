@@ -39,6 +39,7 @@ use evener::{
     client::Client,
     engine::{Change, Read, What},
     error::ApiError,
+    internal::start::CreateRequest,
 };
 
 /// The demo's processor.
@@ -185,7 +186,8 @@ async fn create(options: &Options, client: &Client, handled: &Path) -> Result<()
     let quote = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
     let command = format!("exec {} demo-handler {}", quote(&options.program), quote(handled));
     let definition = exec_definition(PROCESSOR, command, evener::handler::SEGMENTS, Criteria::ANY);
-    client.get(Change::new(What::Create(Box::new(definition.into())))).await.map(drop)
+    let request = CreateRequest { is_automatic: true, ..definition.into() };
+    client.get(Change::new(What::Create(Box::new(request)))).await.map(drop)
 }
 
 /// Reads all events from one node.

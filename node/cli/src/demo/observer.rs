@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use serde::Serialize;
 use tokio::{
     sync::watch,
     task::JoinHandle,
@@ -44,8 +45,17 @@ pub(crate) struct Observed {
     pub takeovers_ms: Vec<u64>,
     /// When nodes were killed, in milliseconds after the start.
     pub kills_ms: Vec<u64>,
+    /// The rates of the slow handler, if they were measured.
+    pub join_handled_per_s: Option<JoinRates>,
     /// The steps of the story that were completed.
     pub steps: Vec<&'static str>,
+}
+
+/// The events that the slow handler handled per second, before and after a node joined.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct JoinRates {
+    pub before: u64,
+    pub after: u64,
 }
 
 /// A running observer.
@@ -85,9 +95,12 @@ impl Snapshot {
         counts.values().max().zip(counts.values().min()).map_or(0, |(most, fewest)| most - fewest)
     }
 
-    /// Returns whether every segment has an owner, and the members' numbers differ by at most one.
+    /// Returns whether every segment has an owner, and every member has at least half of an equal share. Segments
+    /// that have moved by load stay there for minutes, so the shares need not become equal.
     pub(super) fn is_even(&self) -> bool {
-        !self.segments.is_empty() && self.segments.values().all(|(owner, _)| owner.is_some()) && self.spread() <= 1
+        let (counts, all) = (self.counts(), self.segments.len() as u64);
+        let is_owned = all > 0 && self.segments.values().all(|(owner, _)| owner.is_some());
+        is_owned && counts.values().all(|&count| 2 * count * counts.len() as u64 >= all)
     }
 
     /// Returns a number that grows while events are handled.
@@ -120,6 +133,11 @@ impl Observer {
     /// Records that a step of the story was completed.
     pub(super) fn completed(&self, step: &'static str) {
         self.state.lock().observed.steps.push(step);
+    }
+
+    /// Records the rates before and after a node joined.
+    pub(super) fn joined(&self, rates: JoinRates) {
+        self.state.lock().observed.join_handled_per_s = Some(rates);
     }
 
     /// Records the current spread. How fast the segments even out depends on the machine, and is not a promise.
@@ -207,4 +225,21 @@ fn record(state: &mut State, seen: &Snapshot) {
 
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_are_even_after_moves_by_load_but_not_while_a_node_lacks_its_share() {
+        let is_even = |shares: &[usize]| {
+            let members: Vec<_> = (0..shares.len()).map(|nth| format!("n{nth}")).collect();
+            let owners = members.iter().zip(shares).flat_map(|(name, share)| vec![(Some(name.clone()), 0); *share]);
+            let segments = (0_u32..).zip(owners).collect();
+            Snapshot { members, segments, ..Snapshot::default() }.is_even()
+        };
+        assert!(is_even(&[5, 5, 6]) && is_even(&[40, 36, 36, 16]));
+        assert!(!is_even(&[8, 8, 0]) && !is_even(&[41, 36, 36, 15]) && !is_even(&[0, 0, 0]));
+    }
 }

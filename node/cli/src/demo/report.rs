@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::{
     checker::{CheckResult, check},
-    observer::Observed,
+    observer::{JoinRates, Observed},
     records::Records,
 };
 use crate::harness::TimeShares;
@@ -24,6 +24,8 @@ pub(crate) struct Report {
     pub(crate) takeover_ms: Spread,
     pub(crate) append_gap_ms: Spread,
     pub(crate) events_per_s: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) join_handled_per_s: Option<JoinRates>,
     #[serde(flatten)]
     pub(crate) machine: TimeShares,
     pub(crate) kills: usize,
@@ -68,6 +70,7 @@ impl Report {
             takeover_ms: Spread::of(observed.takeovers_ms.clone()),
             append_gap_ms: Spread::of(gaps),
             events_per_s: (acked as f64 / seconds.max(0.001)).round(),
+            join_handled_per_s: observed.join_handled_per_s,
             machine,
             kills: observed.kills_ms.len(),
             steps: observed.steps.clone(),

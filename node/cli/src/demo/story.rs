@@ -3,12 +3,13 @@
 
 use std::{path::Path, time::Duration};
 
+use evener_core::processor::capacity::{Capacity, SLOTS};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    handler::broken_file,
+    handler::{SLOW_CALL, broken_file, slow_file},
     load::Load,
-    observer::{Observer, Snapshot},
+    observer::{JoinRates, Observer, Snapshot},
     step::{Step, steps_within},
     view::Stage,
 };
@@ -17,7 +18,10 @@ use crate::harness::Nodes;
 /// How long a killed node stays down.
 const DOWNTIME: Duration = Duration::from_millis(2_500);
 /// How long the result of a step stays on the screen: in a run that is short of time, and otherwise.
-const PAUSES: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs(4)];
+const PAUSES: [Duration; 2] = [Duration::from_millis(2_500), Duration::from_secs(3)];
+/// How long new segments get to start their programs, and how long a rate is measured after that.
+const WARM_UP: Duration = Duration::from_secs(1);
+const MEASURE_TIME: Duration = Duration::from_secs(2);
 /// The longest wait for a result. The story then goes on, and the report leaves the step out.
 const STEP_MAX: Duration = Duration::from_secs(90);
 const TICK: Duration = Duration::from_millis(50);
@@ -130,14 +134,45 @@ impl Story<'_> {
         self.until(Snapshot::is_even).await.map(drop)
     }
 
+    /// Adds a node while the calls are slow, so that the nodes' slots limit the rate.
     async fn join(&mut self) -> Result<(), Cut> {
-        self.until(|seen| seen.leader.is_some()).await?;
+        let file = slow_file(self.handled);
+        self.load.widen();
+        std::fs::write(&file, "").map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+        let joined = self.join_and_measure().await;
+        std::fs::remove_file(&file).map_err(|error| format!("cannot remove {}: {error}", file.display()))?;
+        joined
+    }
+
+    async fn join_and_measure(&mut self) -> Result<(), Cut> {
+        self.stage.say(&format!("each call now waits {} ms, so the processor falls behind", SLOW_CALL.as_millis()));
+        let wanted = |seen: &Snapshot| Capacity::SERIAL.segments_for(seen.members.len() as u32) as usize;
+        let seen = self.until(|seen| seen.leader.is_some() && seen.segments.len() >= wanted(seen)).await?;
+        self.stage
+            .say(&format!("it has split into {} segments; each node uses its {SLOTS} slots", seen.segments.len()));
+        let before = self.slow_rate().await?;
         let name = self.nodes.add()?;
-        self.stage.say(&format!("{name} starts with --join, and copies the log"));
+        self.stage.say(&format!("three nodes handle {before} events/s; {name} starts with --join"));
         self.nodes.restart(&name).await?;
         self.until(|seen| seen.members.contains(&name) && seen.is_even()).await?;
         self.stage.say(&format!("{name} has its share, and no command was needed for that"));
+        let after = self.slow_rate().await?;
+        self.observer.joined(JoinRates { before, after });
+        self.stage.say(&format!("four nodes handle {after} events/s, and three handled {before}"));
         Ok(())
+    }
+
+    /// Measures the slow calls per second.
+    async fn slow_rate(&mut self) -> Result<u64, Cut> {
+        let file = slow_file(self.handled);
+        let calls = || match file.metadata() {
+            Ok(metadata) => Ok(metadata.len()),
+            Err(error) => Err(format!("cannot read {}: {error}", file.display())),
+        };
+        self.wait(WARM_UP).await?;
+        let (earlier, start) = (calls()?, Instant::now());
+        self.wait(MEASURE_TIME).await?;
+        Ok((calls()?.saturating_sub(earlier) as f64 / start.elapsed().as_secs_f64()).round() as u64)
     }
 
     fn kill(&mut self, victim: &str, downtime: Duration) {
