@@ -1,5 +1,7 @@
 """Runs Java programs with the options of Kafka's start scripts."""
 
+import shutil
+
 from bench import HERE, TOOLS, Bench, Program, run
 
 JARS = TOOLS / "jars"
@@ -7,8 +9,11 @@ OPTIONS = "-server -Xms1G -Xmx1G -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:Initia
 
 
 def java() -> list[str]:
-    if not JARS.exists():
-        run("mvn", "-q", "-B", "-f", HERE / "pom.xml", "dependency:copy-dependencies", f"-DoutputDirectory={JARS}")
+    pom, installed = HERE / "pom.xml", JARS / "pom.xml"
+    if not installed.exists() or installed.read_text() != pom.read_text():
+        shutil.rmtree(JARS, ignore_errors=True)
+        run("mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-DoutputDirectory={JARS}")
+        shutil.copy(pom, installed)
     return ["java", *OPTIONS.split(), "-Duser.language=en", "-Duser.country=US", "-cp", f"{JARS}/*"]
 
 

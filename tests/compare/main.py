@@ -13,6 +13,7 @@ import bridges
 import commands
 import kafka
 import languages
+import parallel
 import replay
 import report
 import stores
@@ -33,6 +34,7 @@ PEERS = {
     "managers": workers.managers,
     "inserts": workers.against_inserts,
     "kafka-consumer": workers.against_kafka,
+    "parallel-consumer": parallel.compare,
     "segments": replay.compare,
     "axon": axon.compare,
     "axon-processors": axon.compare_processors,
