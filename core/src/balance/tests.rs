@@ -6,7 +6,7 @@ use proptest::{collection, prelude::*};
 
 use self::unowned::{UnownedReason, unowned_segments};
 use super::*;
-use crate::claim::{Cooldown, CooldownCause, Pin};
+use crate::claim::{Cooldown, CooldownCause, Motion, Pin};
 
 mod limits;
 mod unowned;

@@ -170,7 +170,7 @@ impl ProcessorView {
             rate,
             is_automatic: processor.is_automatic(),
             parked_max: match state.level >= FeatureLevel::SAFE_DEFAULTS {
-                true => state.limits.sequences_max as usize / 2 / processor.segments.len(),
+                true => (state.limits.sequences_max as usize / 2).div_ceil(processor.segments.len()),
                 false => 0,
             },
             cause_bytes_max,
@@ -211,6 +211,7 @@ impl ProcessorView {
             on_error,
             backoff,
             batch_events_max,
+            batch_bytes_max: bounds.batch_bytes_max,
             cause_bytes_max,
             stalled,
             is_automatic,

@@ -68,6 +68,8 @@ pub struct Settings {
     pub backoff: Backoff,
     /// The maximum number of events passed to the handler at once.
     pub batch_events_max: usize,
+    /// The most bytes of events that it is fed ahead.
+    pub batch_bytes_max: usize,
     /// The maximum size of a reported cause: the log keeps no more.
     pub cause_bytes_max: u32,
     /// The event with which it waits since an earlier owner's failure (`on_error: stop`).

@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Draining, Effect, EmittedFor, EventNames, Fault, Work, Worker, tries::Try, window::Stage};
+use super::{Draining, Effect, EmittedFor, EventNames, Fault, Settings, Work, Worker, tries::Try, window::Stage};
 use crate::{
     common::{Moment, Position},
     processor::Sequencing,
@@ -40,7 +40,9 @@ impl<T: EventNames + Clone> Worker<T> {
     /// Parks the first event of the window if others have waited for it long enough. Returns whether it has.
     pub(super) fn park_if_due(&mut self, now: Moment, waiting_since: Moment, effects: &mut Vec<Effect<T>>) -> bool {
         let has_room = self.set_aside.len() + self.unprocessed.len() < self.settings.parked_max;
-        let head = self.window.head().filter(|_| has_room && self.overlap > 1 && self.draining == Draining::No);
+        // A renewal of the claim waits for the calls in the window, and would cancel a parked one.
+        let stays = self.draining == Draining::No && !self.is_abandoned;
+        let head = self.window.head().filter(|_| has_room && self.overlap > 1 && stays);
         let is_slow = self.pace.each >= PARKED_CALL_MIN;
         let (since, run) = match head {
             Some((_, Stage::Waiting)) if is_slow => (waiting_since, None),
@@ -67,8 +69,12 @@ impl<T: EventNames + Clone> Worker<T> {
 
     /// Returns whether the backlog of one sequence keeps the events of all others out of the window.
     pub(super) fn is_crowded(&self) -> bool {
-        let is_full = self.window.len() * 2 > self.settings.batch_events_max;
-        is_full && self.window.held() == 0 && self.open_runs().count() == 1 && self.component.1 != Sequencing::Whole
+        let bytes = || self.window.iter().map(|(work, _)| work.event.bytes()).sum::<usize>();
+        let Settings { batch_events_max, batch_bytes_max, .. } = self.settings;
+        let is_alone = self.window.held() == 0 && self.open_runs().count() == 1 && self.window.len() > 1;
+        is_alone
+            && self.component.1 != Sequencing::Whole
+            && (self.window.len() * 2 > batch_events_max || bytes() * 2 > batch_bytes_max)
     }
 
     /// Takes the result of a parked event; `None` if its handler was not called.

@@ -107,6 +107,13 @@ impl<T: EventNames + Clone> Worker<T> {
         }
     }
 
+    /// Returns whether a run is to return its other events if a call is slow, and let others begin.
+    #[must_use]
+    pub fn returns_rest(&self, id: RunId) -> bool {
+        let run = self.runs.get(id.0).and_then(Option::as_ref);
+        run.is_some_and(|run| run.overlap == Overlap::IfSlow || (run.overlap == Overlap::Always && run.len > 1))
+    }
+
     /// Returns the runs whose events are in the window.
     pub(super) fn open_runs(&self) -> impl Iterator<Item = &Run<T>> {
         self.runs.iter().flatten().filter(|run| run.parked.is_none())

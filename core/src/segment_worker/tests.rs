@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     backoff::Backoff,
     command::SequenceLease,
-    common::{ComponentId, hash},
+    common::{ComponentId, Epoch, Position, SegmentId, hash},
     events::Event,
 };
 
@@ -54,6 +54,7 @@ fn worker(on_error: OnError) -> Worker<TestEvent> {
         on_error,
         backoff,
         batch_events_max,
+        batch_bytes_max: 1 << 20,
         cause_bytes_max,
         stalled,
         is_automatic,

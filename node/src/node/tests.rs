@@ -199,6 +199,7 @@ async fn caught_up_waits_for_every_segment() {
         Ok(AnyReply::Processor(Box::new(Processor {
             name: "p".into(),
             version: 1,
+            automatic: false,
             state: "running".into(),
             display_state: "running".into(),
             head: 9,

@@ -11,7 +11,8 @@ fn create_automatic(log: &mut Log, definition: Definition) -> Vec<Outcome> {
     log.index += 1;
     let (operation, processor) = (Uuid::from_u128(u128::from(log.index) << 64 | 2), definition.name.clone());
     let create = Operate { operation, principal: None, reason: None, change: Change::Create(definition.into()) };
-    let commands = vec![Command::Operate(create), Command::Workers(WorkerChange::Automatic { operation, processor })];
+    let commands: Vec<Command> =
+        vec![Command::Operate(create), Command::Workers(WorkerChange::Automatic { operation, processor })];
     let entry = Entry { proposed: Timestamp(log.index), context: ContextId::DEFAULT, commands };
     log.state.apply(LogIndex(log.index), &entry)
 }

@@ -109,9 +109,9 @@ struct Options {
 
 impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// Creates a processor without handlers. The name is its identity in the cluster: its progress is stored under it.
-    /// By default it scales with its nodes or workers, begins with the first event of the log, handles the events of one key (or of one
-    /// stream, if they have no key) one after the other, retries a failed event after 1 s, doubling up to 60 s, with
-    /// ten attempts in all, and sets its sequence aside meanwhile.
+    /// By default it scales with its nodes or workers, begins with the first event of the log, handles the events of
+    /// one key (or of one stream, if they have no key) one after the other, retries a failed event after 1 s, doubling
+    /// up to 60 s, with ten attempts in all, and sets its sequence aside meanwhile.
     ///
     /// These settings take effect when the processor is created by the first node that runs it.
     ///

@@ -18,7 +18,7 @@ use evener_core::{
     delivery::grouping::{Grouping, Sizing},
     effects::checkpoint::conflict_wait,
     processor::OnError,
-    segment_worker::{Fault, FaultKind, Overlap, RUN_TIME, Ran, SLOW_CALL, Work},
+    segment_worker::{Fault, FaultKind, RUN_TIME, Ran, SLOW_CALL, Work},
 };
 use futures::{future::BoxFuture, poll};
 use tokio::{
@@ -122,8 +122,8 @@ pub struct Run<H, D> {
     pub processor: u64,
     /// What is done if an event fails for the last time.
     pub on_error: OnError,
-    /// Whether other runs of the segment begin beside it.
-    pub overlap: Overlap,
+    /// Whether it returns its other events if a call is slow.
+    pub returns_rest: bool,
     /// See [`Sizing::kept`].
     pub group_size: Arc<AtomicUsize>,
     /// Cancelled to end the run after the event that is being handled.
@@ -154,7 +154,7 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Sync>
         }
         let (grouping, begun) = (self.grouping(), Instant::now());
         let mut sizing = Sizing::new(grouping, self.group_size.load(Relaxed));
-        let returns_rest = self.overlap == Overlap::IfSlow || (self.overlap == Overlap::Always && works.len() > 1);
+        let returns_rest = self.returns_rest;
         let (mut now, mut checked, mut has_continued) = (begun, None, false);
         // A worker that takes other groups may have connected since the run began.
         while ran.handled < works.len()

@@ -46,6 +46,7 @@ impl Slots {
         let mut queue = self.0.lock();
         change(&mut queue);
         while let Some(waiter) = queue.grant() {
+            // A slot that is sent is dropped by its receiver, so never under this lock.
             if let Err(mut unwanted) = waiter.send(Slot(Some(self.clone()))) {
                 unwanted.0 = None;
                 queue.release();

@@ -203,13 +203,15 @@ impl Handling {
         let timing = self.begin_call(Call::Run(id), repeated, &host, &admission);
         let deliver =
             self.delivery(&host, SequenceLease::Claim(segment, epoch), self.settings.mask, None, timing.clone());
+        // An event without a handler fails at once, and blocks the segment unless a later one is handled meanwhile.
+        let lets_others_begin = overlap == Overlap::Always && runner.knows(&works[0].event);
         let run = Run {
             host,
             runner,
             locks: self.handlers.sequence_locks().clone(),
             processor: SequenceLocks::of_processor(&self.processor),
             on_error: self.settings.on_error,
-            overlap,
+            returns_rest: self.machine.returns_rest(id),
             group_size: self.group_size.clone(),
             stop: self.stop.clone(),
             checkpoint: self.checkpoint.clone(),
@@ -220,7 +222,7 @@ impl Handling {
             let (admitted, slot) = (OptionFuture::from(admission.wait).await, slot.await);
             let mut ran = Ran::default();
             if slot.is_some() {
-                if overlap == Overlap::Always {
+                if lets_others_begin {
                     answer(Input::Began(id));
                 }
                 ran = run.handle(&timer, &works, attempt, |ran| answer(Input::Ran(Ran { run: id, ..ran }))).await;

@@ -169,7 +169,7 @@ impl Remote {
 
     /// Gives a worker events of one segment, and returns its verdicts on the first ones.
     async fn run_row(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Row {
-        let (timing, segment) = (deliveries[0].timing.clone(), deliveries[0].segment);
+        let (timing, segment, asked) = (deliveries[0].timing.clone(), deliveries[0].segment, deliveries.len());
         let tasks = deliveries.into_iter().map(|delivery| Task::Handle(delivery, component.clone(), None)).collect();
         let waiting = match self.give((tasks, true), Vec::new(), Some(&timing)).await {
             Ok(waiting) => waiting,
@@ -177,12 +177,12 @@ impl Remote {
                 return Row { verdicts: vec![self.before_move(verdict(Err(no_answer)))], ..Row::default() };
             }
         };
-        let is_running = waiting.answers.run_ended().await;
+        let is_running = (asked > 1 && waiting.answers.is_single_slow().await) || waiting.answers.run_ended().await;
         let (took, replies) = (waiting.answers.took(), waiting.answers.take(0));
         let mut verdicts: Vec<_> = replies.into_iter().map(|reply| verdict(Ok(reply))).collect();
         self.pool.aftermath.count(segment, &verdicts);
         let next = verdicts.len();
-        if !waiting.answers.lacks(next) {
+        if !waiting.answers.is_kept(next) {
             return Row { verdicts, took, running: None };
         }
         if is_running {

@@ -1,6 +1,9 @@
 //! Runs against runners that record their calls.
 
-use evener_core::common::{Position, SegmentId};
+use evener_core::{
+    common::{Position, SegmentId},
+    segment_worker::Overlap,
+};
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 
@@ -76,7 +79,7 @@ async fn results(overlap: Overlap, group_size: Arc<AtomicUsize>, runner: Arc<dyn
         locks: handlers.sequence_locks().clone(),
         processor: 0,
         on_error: OnError::SetAside,
-        overlap,
+        returns_rest: overlap != Overlap::Never,
         group_size,
         stop: CancellationToken::new(),
         timing: timing.clone(),

@@ -63,7 +63,7 @@ impl Workers {
                 Situation::Pause => 1_000,
                 _ => 5,
             });
-            calls.lock().push(Call { key, segment: claim.segment, worker, begun, ends: begun + time });
+            calls.lock().push(Call { key, segment: claim.segment.0, worker, begun, ends: begun + time });
             if !time.is_zero() {
                 sleep(time).await;
             }

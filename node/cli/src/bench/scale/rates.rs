@@ -7,9 +7,10 @@ use evener::{
     client::Client,
     engine::What,
     handler::SEGMENTS,
+    internal::start::CreateRequest,
     prelude::{Node, Processor, Raw, State},
 };
-use evener_core::processor::{CreateRequest, Definition, Handler, capacity::SLOTS};
+use evener_core::processor::{Definition, Handler, capacity::SLOTS};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -108,7 +109,7 @@ impl Setup {
     /// Returns the measured rate, or `None` if interrupted.
     async fn rate(self, program: &Path, time: Duration) -> Result<Option<f64>, String> {
         let mut flags: Vec<OsString> = vec!["--webhook-hosts".into(), "127.0.0.1".into(), "--paced".into()];
-        let embedded = Some(self.pace).filter(|_| self.on == On::Embedded);
+        let embedded = (self.on == On::Embedded).then_some(self.pace);
         flags.push(serde_json::to_string(&embedded).map_err(|error| error.to_string())?.into());
         let nodes = if self.on == On::Workers { 1 } else { self.count };
         with_nodes(program, nodes, &flags, async |nodes| {

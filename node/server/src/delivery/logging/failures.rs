@@ -174,6 +174,7 @@ mod tests {
             on_error,
             backoff,
             batch_events_max: 1,
+            batch_bytes_max: 1 << 20,
             cause_bytes_max: 64,
             stalled,
             is_automatic: false,

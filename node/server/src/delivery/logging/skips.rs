@@ -115,6 +115,7 @@ mod tests {
             on_error,
             backoff: Backoff::default(),
             batch_events_max: 1,
+            batch_bytes_max: 1 << 20,
             cause_bytes_max: 64,
             stalled: None,
             is_automatic: false,

@@ -2,8 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use evener_core::segment_worker::SLOW_CALL;
 use parking_lot::Mutex;
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
 
 use super::Reply;
 
@@ -85,6 +89,13 @@ impl Answers {
         self.state.lock().slots > 0
     }
 
+    /// Waits briefly for the answer if there is only one task, for which a worker ends no run. Returns whether it is
+    /// missing.
+    pub(super) async fn is_single_slow(&self) -> bool {
+        let is_single = self.state.lock().replies.len() == 1;
+        is_single && timeout(SLOW_CALL, self.complete()).await.is_err()
+    }
+
     async fn wait(&self, is_over: impl Fn(&State) -> bool) {
         while !is_over(&self.state.lock()) {
             self.changed.notified().await;
@@ -129,9 +140,9 @@ impl Answers {
         self.state.lock().replies[from..].iter_mut().map_while(|reply| reply.take_if(is_answer)).collect()
     }
 
-    /// Returns whether a task has neither an answer nor was returned. Its answer must not have been taken.
-    pub(super) fn lacks(&self, nth: usize) -> bool {
-        self.state.lock().replies.get(nth).is_some_and(Option::is_none)
+    /// Returns whether there is such a task, and it was not returned.
+    pub(super) fn is_kept(&self, nth: usize) -> bool {
+        self.state.lock().replies.get(nth).is_some_and(|reply| !matches!(reply, Some(Reply::Returned)))
     }
 }
 
