@@ -1,5 +1,7 @@
 //! Slow sequences, which are set aside without a failure.
 
+use std::boxed::Box;
+
 use super::{schedule::Scheduled, *};
 
 const LEASE: SequenceLease = SequenceLease::Claim(SegmentId(0), Epoch(7));
@@ -144,4 +146,40 @@ fn p10_no_more_sequences_are_parked_than_the_limit_allows() {
         segment.pass(PARK_AFTER);
         segment.assert_reports(done, dead_letters);
     }
+}
+
+#[test]
+fn p11_the_calls_of_held_results_that_may_quote_erased_events_are_repeated() {
+    for (has_processes, repeated) in [(false, &[1][..]), (true, &[1, 2][..])] {
+        let mut segment = Scheduled::new(4);
+        segment.feed("abcd");
+        segment.end(1, fault());
+        segment.emit(2);
+        segment.end(3, None);
+        assert_eq!(segment.step(Input::Erased { has_processes }), repeated);
+    }
+    let mut segment = parked();
+    segment.end(0, fault());
+    segment.step(Input::Erased { has_processes: false });
+    segment.settle(stored(0));
+    segment.assert_tries(0);
+}
+
+#[test]
+fn a_backlog_of_large_events_is_parked_too() {
+    let mut segment = Scheduled::new(4);
+    (segment.worker.pace.each, segment.worker.settings.batch_bytes_max) = (Duration::from_millis(50), 3);
+    segment.feed("aa");
+    segment.assert_reports(2, &["queue 0", "queue 1"]);
+}
+
+#[test]
+fn the_renewal_after_a_missed_deadline_waits_for_a_slow_call_beside_it() {
+    let mut segment = Scheduled::new(4);
+    segment.feed("ab");
+    segment.step(Input::Abandoned(Box::new(Input::Ran(Ran { run: RunId(1), fault: fault(), ..Ran::default() }))));
+    segment.pass(PARK_AFTER * 2);
+    segment.assert_reports(0, &[]);
+    segment.end(0, None);
+    segment.assert_reports(2, &["renew 7", "aside 1 false"]);
 }

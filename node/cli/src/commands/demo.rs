@@ -75,6 +75,9 @@ fn words(report: &Report) -> String {
             count(append_gap_ms.max),
         ),
     };
+    if let Some(rates) = &report.join_handled_per_s {
+        words += &format!("A fourth node took waiting calls from {} to {} a second.\n", rates.before, rates.after);
+    }
     words += &format!("{}\n", report.machine);
     match report.broken.as_slice() {
         [] => words + "Every promise held: nothing was lost or stored twice, and all is in order.\n",
