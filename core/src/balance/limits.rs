@@ -12,6 +12,7 @@ use crate::{
     command::Move,
     common::{FeatureLevel, NodeId, ProcessorId, SegmentId},
     membership::session::Session,
+    processor::Processor,
     state::State,
 };
 
@@ -25,6 +26,18 @@ impl State {
     /// Returns the most segments that a process takes. Older logs replay without limits, which decide on loans.
     pub(super) fn segments_max(&self, session: &Session) -> Option<u32> {
         session.segments_max().filter(|_| self.level >= FeatureLevel::BOUNDS)
+    }
+
+    /// Returns into how many equal segments a processor can be split so that all have an owner, even after the loss of
+    /// a node; `None` if one of its nodes has no limit.
+    #[must_use]
+    pub fn room_to_split(&self, processor: &Processor) -> Option<u32> {
+        let capable = self.sessions.values().filter(|session| self.can_run(session.node, processor));
+        let limits: Vec<u64> = capable.map(|it| self.segments_max(it).map(u64::from)).collect::<Option<_>>()?;
+        let spare = limits.iter().copied().max().filter(|_| limits.len() > 1).unwrap_or(0);
+        let others = self.processors.values().filter(|it| it.id != processor.id).map(|it| it.segments.len() as u64);
+        let room = (limits.iter().sum::<u64>() - spare).saturating_sub(others.sum());
+        Some(1 << room.clamp(1, u32::MAX.into()).ilog2())
     }
 
     /// Returns the nodes that have as many segments as they take, or more.

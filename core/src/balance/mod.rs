@@ -1,7 +1,7 @@
 //! The balance plan: which node should own which segment (P7).
 //!
-//! [`plan`] starts from the current owners and moves the least: it counts segments where they are leaves those
-//! that may stay, and when planned again it moves nothing. Its goals:
+//! [`plan`] starts from the current owners and moves the least: it counts segments where they are going, leaves
+//! those that may stay, and when planned again it moves nothing. Its goals:
 //!
 //! ```text
 //!   per processor   |segments of a node - its weighted share| < 1, among nodes that can run it and take work
@@ -122,11 +122,14 @@ impl State {
 }
 
 impl BalanceView {
-    /// Pins the segments that are placed by their load, unless an operator has pinned them.
+    /// Pins the segments that are placed by their load, unless an operator has pinned them. None is added
+    /// to a node with a limit, which a pin would override.
     pub fn place(&mut self, placed: &BTreeMap<ProcessorId, Placed<NodeId>>) {
         for table in &mut self.processors {
             for (segment, &node) in placed.get(&table.processor).into_iter().flatten() {
-                if let Some(claim) = table.claims.get_mut(segment) {
+                let is_limited = self.nodes.iter().any(|it| it.node == node && it.segments_max.is_some());
+                if let Some(claim) = table.claims.get_mut(segment).filter(|it| !is_limited || it.going() == Some(node))
+                {
                     claim.pin.get_or_insert_with(|| Box::new(Pin { node, reason: None }));
                 }
             }

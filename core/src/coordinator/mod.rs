@@ -259,6 +259,7 @@ impl Coordinator {
             let waits = |lease| SetAsideSequence {
                 position,
                 attempts,
+                has_failed: set_aside.has_failed,
                 due,
                 lease,
                 mask,

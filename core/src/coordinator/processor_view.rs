@@ -99,6 +99,8 @@ pub struct SequenceView {
     pub position: Position,
     /// How often the first dead letter was tried.
     pub attempts: u32,
+    /// Whether it has failed, even if an operator has reset its attempts.
+    pub has_failed: bool,
     /// Whether the first dead letter is a replay.
     pub replaying: bool,
     /// If the first dead letter is not listed, the position up to which the log has to be read for it.
@@ -170,7 +172,7 @@ impl ProcessorView {
             rate,
             is_automatic: processor.is_automatic(),
             parked_max: match state.level >= FeatureLevel::SAFE_DEFAULTS {
-                true => (state.limits.sequences_max as usize / 2).div_ceil(processor.segments.len()),
+                true => state.limits.sequences_max as usize / 2 / processor.segments.len(),
                 false => 0,
             },
             cause_bytes_max,
@@ -284,6 +286,7 @@ fn set_aside_sequences(
             is_recalled: false,
             position: first.position,
             attempts: first.attempts,
+            has_failed: !set_aside.is_parked() && !set_aside.cause.is_empty(),
             replaying: first.replaying || processor.was_committed(hash, first.position),
             unlisted: set_aside.dead_letters.to_list().map(|part| part.last),
             mask: record.segment.mask,

@@ -127,7 +127,7 @@ pub enum WaitsFor {
     NextTry,
     /// It is *dead*: only an operator can retry, skip or drop it.
     Operator,
-    /// It is *parked*: it is slow, or catches up after a failure. Its events are pending like those beyond the token,
+    /// It is *parked*: it is slow, and has not failed since it was set aside. Its events are pending like those beyond the token,
     /// and operators do not see them as dead letters. Only from level 23 on.
     Turn,
 }
@@ -176,7 +176,7 @@ impl SetAside {
             .then(|| self.recorded.after(Duration::from_millis(u64::from(self.wait_ms))))
     }
 
-    /// Returns whether it is [parked](WaitsFor::Turn). After an operator's retry or skip, that takes a success.
+    /// Returns whether it is [parked](WaitsFor::Turn). One that has failed stays listed until it has caught up.
     #[must_use]
     pub const fn is_parked(&self) -> bool {
         matches!(self.waits_for, WaitsFor::Turn)

@@ -21,6 +21,8 @@ pub struct SetAsideSequence {
     pub position: Position,
     /// How often the first dead letter was tried.
     pub attempts: u32,
+    /// Whether it has failed, even if an operator has reset its attempts.
+    pub has_failed: bool,
     /// When the first dead letter is tried next; `None` if it waits for an operator.
     pub due: Option<Moment>,
     /// The lease under which this segment worker may try it; `None` while it is lent to another node.
@@ -41,6 +43,11 @@ pub struct SetAsideSequence {
 }
 
 impl SetAsideSequence {
+    /// Returns whether its try takes a slot. Retries need none, so that those which hang delay no other event.
+    pub(super) const fn needs_slot(&self) -> bool {
+        self.attempts == 0 && !self.has_failed
+    }
+
     /// Returns a sequence that no segment worker tries: the log has had no room for it yet.
     #[must_use]
     pub fn untried(position: Position) -> Self {

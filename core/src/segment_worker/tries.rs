@@ -41,7 +41,13 @@ impl<T: EventNames + Clone> Worker<T> {
 
     /// Returns the number of running tries whose events have not failed.
     pub(super) fn first_tries(&self) -> usize {
-        self.tries.values().filter(|tried| matches!(tried, Try::Running(first) if first.attempts == 0)).count()
+        self.tries.values().filter(|tried| matches!(tried, Try::Running(first) if first.needs_slot())).count()
+    }
+
+    /// Returns whether the running try of a sequence is a first attempt, which takes a slot.
+    #[must_use]
+    pub fn is_first_try(&self, sequence: &SequenceKey) -> bool {
+        matches!(self.tries.get(sequence), Some(Try::Running(first)) if first.needs_slot())
     }
 
     /// Tries the dead letters that are due.
@@ -65,7 +71,7 @@ impl<T: EventNames + Clone> Worker<T> {
             if running >= TRIES_MAX.max(self.overlap) {
                 return;
             }
-            if waits.attempts == 0 && self.overlap > 1 && !self.has_room() {
+            if waits.needs_slot() && self.overlap > 1 && !self.has_room() {
                 continue;
             }
             running += 1;

@@ -415,6 +415,7 @@ impl Driver {
             lent: false,
             attempt,
             is_set_aside: false,
+            is_parked: false,
             replaying: false,
             generation: Generation(0),
             replay_context: None,

@@ -234,3 +234,13 @@ fn p7_workers_of_one_processor_do_not_use_up_the_limit_of_their_node() {
     let moves = plan(&BalanceView { nodes: (1..=3).map(node).collect(), processors, ..BalanceView::default() });
     assert_eq!(moves.iter().filter(|it| it.to == NodeId(1)).count(), 14);
 }
+
+#[test]
+fn a_move_by_load_does_not_override_the_limit_of_a_node() {
+    let claims = (0..4).map(|segment| (SegmentId(segment), claim(Some(1)))).collect();
+    let table = ProcessorClaims { capable: [NodeId(1), NodeId(2)].into(), claims, ..ProcessorClaims::default() };
+    let placed = [(table.processor, (0..4).map(|segment| (SegmentId(segment), NodeId(2))).collect())].into();
+    let mut view = BalanceView { now: Timestamp(0), nodes: vec![node(1, 1), limited(2, 1)], processors: vec![table] };
+    view.place(&placed);
+    assert_eq!(plan(&view).len(), 1);
+}

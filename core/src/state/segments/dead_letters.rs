@@ -145,7 +145,6 @@ impl State {
             DeadLetterMove::Done { lease, sequence, position, skipped } => {
                 processor.may_change(node, *lease, sequence, *position)?;
                 processor.pop(sequence, now);
-                processor.park(sequence, level);
                 if *skipped {
                     self.skip(id, sequence, *position, self.skipped_by(id, sequence.hash(), *position));
                 }
@@ -254,7 +253,6 @@ impl State {
         set_aside.loan = None;
         if skips {
             processor.pop(sequence, now);
-            processor.park(sequence, self.level);
             self.skip(id, sequence, tried.position, SkippedBy::Policy);
         } else if tried.failure.last {
             self.record_incident(index, id, sequence);
@@ -468,7 +466,7 @@ impl Processor {
     }
 
     /// Parks a sequence whose first dead letter has not failed, if the level allows that.
-    pub(super) fn park(&mut self, sequence: &SequenceKey, level: FeatureLevel) {
+    fn park(&mut self, sequence: &SequenceKey, level: FeatureLevel) {
         if let Some(set_aside) = self.set_aside.get_mut(sequence).filter(|_| level >= FeatureLevel::SAFE_DEFAULTS) {
             set_aside.waits_for = WaitsFor::Turn;
         }
@@ -484,7 +482,9 @@ impl Processor {
             remove(&mut set_aside.dead_letters);
             set_aside.cause.clear();
             set_aside.attempts.clear();
-            set_aside.waits_for = WaitsFor::NextTry;
+            if !set_aside.is_parked() {
+                set_aside.waits_for = WaitsFor::NextTry;
+            }
             (set_aside.recorded, set_aside.wait_ms, set_aside.random) = (now, 0, 0);
         });
     }

@@ -131,7 +131,6 @@ impl State {
             }
             Handled::DeadLetter { sequence, .. } => {
                 processor.pop(sequence, now);
-                processor.park(sequence, level);
                 processor.changed = index;
             }
         }

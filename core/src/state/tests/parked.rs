@@ -76,16 +76,25 @@ fn commands_on_dead_letters_see_a_parked_sequence_only_once_it_fails() {
 }
 
 #[test]
-fn a_sequence_is_parked_after_a_success_but_not_after_a_skip_or_at_an_earlier_level() {
-    for (level, changed) in [(FeatureLevel::SAFE_DEFAULTS, 0), (FeatureLevel::BLAME, 1)] {
+fn a_sequence_that_has_failed_stays_listed_until_it_has_caught_up() {
+    let mut log = set_up(OnError::SetAside, 8);
+    let sent = [vec![set_aside(&log, "s0", 0, 1)], park(&log, "p", &[1, 2])].concat();
+    pass(&mut log, "p", 8, sent);
+    change_all(&mut log, DeadLetterChange::Skip);
+    assert_eq!(log.processor().failed_events(), 2);
+    handle(&mut log, "p");
+    assert_eq!(log.processor().failed_events(), 1);
+}
+
+#[test]
+fn a_sequence_stays_parked_after_a_success_and_is_never_parked_at_an_earlier_level() {
+    for (level, parked) in [(FeatureLevel::SAFE_DEFAULTS, 1), (FeatureLevel::BLAME, 0)] {
         let mut log = set_up(OnError::SetAside, 8);
         log.state.level = level;
-        let sent = [vec![set_aside(&log, "s0", 0, 1)], park(&log, "p", &[1, 2])].concat();
+        let sent = park(&log, "p", &[1, 2]);
         pass(&mut log, "p", 8, sent);
-        change_all(&mut log, DeadLetterChange::Skip);
-        assert_eq!(log.processor().failed_events(), 2);
         handle(&mut log, "p");
-        assert_eq!(change_all(&mut log, DeadLetterChange::Drop), Outcome::Changed(changed));
+        assert_eq!(log.processor().parked().count(), parked);
     }
 }
 

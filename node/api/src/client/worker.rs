@@ -442,6 +442,7 @@ impl Worker {
             lent: delivery.lent,
             attempt: delivery.attempt,
             is_set_aside: delivery.set_aside,
+            is_parked: false,
             replaying: delivery.replaying,
             generation: Generation(delivery.generation),
             replay_context: delivery.context.map(Into::into),

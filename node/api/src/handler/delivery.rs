@@ -36,6 +36,8 @@ pub struct Delivery {
     pub attempt: u32,
     /// Whether the event's sequence is set aside: it is retried independently of its segment.
     pub is_set_aside: bool,
+    /// Whether it is set aside without having failed. Only the node knows that.
+    pub is_parked: bool,
     /// Whether the processor had passed the event before a reset.
     pub replaying: bool,
     /// The generation of the processor, raised by each reset.

@@ -23,6 +23,7 @@ pub fn delivery(segment: u32, position: u64) -> Delivery {
         lent: false,
         attempt: 1,
         is_set_aside: false,
+        is_parked: false,
         replaying: false,
         generation: Default::default(),
         replay_context: None,

@@ -65,6 +65,7 @@ fn delivery<E: Event>(event: &E) -> Delivery {
         lent: false,
         attempt: 2,
         is_set_aside: false,
+        is_parked: false,
         replaying: false,
         generation: Default::default(),
         replay_context: None,

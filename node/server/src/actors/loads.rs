@@ -8,7 +8,11 @@ use evener_core::{
     claim::Motion,
     command::{Command, WorkerChange},
     common::{Moment, NodeId, Position, ProcessorId, SegmentId, Timestamp},
-    processor::{Handler, OnError, Processor, SegmentRecord, blame::PlaceId, capacity::SEGMENTS},
+    processor::{
+        Handler, OnError, Processor, SegmentRecord,
+        blame::PlaceId,
+        capacity::{Capacity, SEGMENTS},
+    },
     state::State,
 };
 use futures::future::join_all;
@@ -83,7 +87,7 @@ fn lagging(state: &State, watched: &mut BTreeMap<ProcessorId, Watched>) -> Vec<P
     let is_lagging = |processor: &&Processor| {
         let head =
             std::mem::replace(&mut watched.entry(processor.id).or_default().head, state.readable_until(processor));
-        let has_parked = || processor.set_aside.values().any(|it| it.is_parked());
+        let has_parked = || processor.parked().next().is_some();
         !is_held(processor) && (processor.low() < Some(head) || has_parked())
     };
     state.processors.values().filter(is_lagging).map(|processor| processor.id).collect()
@@ -111,7 +115,7 @@ fn loads_of(processor: &Processor, reports: &BTreeMap<NodeId, NodeLoads>) -> BTr
     };
     let mut loads: BTreeMap<_, _> = processor.segments.iter().filter_map(load).collect();
     if !loads.is_empty() {
-        for (sequence, parked) in processor.set_aside.iter().filter(|(_, it)| it.is_parked()) {
+        for (sequence, parked) in processor.parked() {
             let load = processor.segment_of(sequence.hash()).and_then(|(id, _)| loads.get_mut(id));
             load.into_iter().for_each(|load| load.backlog += parked.dead_letters.len() as u64 - 1);
         }
@@ -166,9 +170,13 @@ impl Watched {
         // One busy segment may have a single key.
         let is_behind = self.nodes.is_behind(now) && waiting().count() >= processor.segments.len().min(2);
         let stops = processor.definition.on_error == OnError::Stop;
-        let wanted = waiting().map(|it| if stops { it.capacity.serial() } else { it.capacity }.segments_for(processes));
+        // A node that has lost its worker does not know that.
+        let is_exact = state.databases.contains_key(&processor.id);
+        let capacity = |load: &Load| Capacity { is_exact: is_exact || load.capacity.is_exact, ..load.capacity };
+        let wanted = waiting().map(capacity).map(|it| if stops { it.serial() } else { it }.segments_for(processes));
+        let wanted = wanted.max().filter(|_| is_behind).map(|it| it.min(state.room_to_split(processor).unwrap_or(it)));
         let parts = processor.segments.values().map(|record| record.segment.mask.saturating_add(1)).max()?;
-        let demand = Demand { low: processor.low()?, head, parts, wanted: wanted.max().filter(|_| is_behind) };
+        let demand = Demand { low: processor.low()?, head, parts, wanted };
         let (reshape, parts) = self.scaler.step(now, demand).filter(|_| !is_held(processor))?;
         let count = Some(processor.to_reshape(reshape, parts, &state.limits).len()).filter(|count| *count > 0)?;
         tracing::info!(processor = processor.definition.name, ?reshape, count, toward = parts, "scaling a processor");

@@ -258,11 +258,11 @@ impl Handling {
     ) -> impl Future<Output = Input<Arc<LogEvent>>> + Send + use<H> {
         let (handlers, processor) = (self.handlers.clone(), self.processor.clone());
         let repeated = Some((sequence.hash(), first.position, first.attempt > 1));
-        // Retries need no slot, so that those which hang delay no other event.
         let rank = Rank { calls: 0, position: first.position };
-        let slot = (first.attempt == 1).then(|| self.slot(&runner, lease.claim().0, rank));
+        let is_parked = self.machine.is_first_try(&sequence);
+        let slot = is_parked.then(|| self.slot(&runner, lease.claim().0, rank));
         let timing = self.begin_call(Call::Try(sequence.clone()), repeated, &host, &admission);
-        let deliver = self.delivery(&host, lease, mask, Some(checkpoint), timing.clone());
+        let deliver = self.delivery(&host, lease, mask, Some((checkpoint, is_parked)), timing.clone());
         let run = DeadLetterRun { host, handlers, runner, processor, lease, timing, deliver };
         async move {
             let (_admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
@@ -313,20 +313,20 @@ impl Handling {
         self.settings.claim.map(|(segment, _)| segment.0)
     }
 
-    /// `of_dead_letters` is the checkpoint of events that are set aside.
+    /// `of_dead_letters` is the checkpoint of events that are set aside, and whether they are parked.
     fn delivery<H: Host>(
         &self,
         host: &H,
         lease: SequenceLease,
         mask: u32,
-        of_dead_letters: Option<Arc<SegmentCheckpoint>>,
+        of_dead_letters: Option<(Arc<SegmentCheckpoint>, bool)>,
         timing: Timing,
     ) -> impl Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Send + Sync + use<H> {
         let (timers, own_streams) = (host.timers(), host.own_streams());
         let ((segment, epoch), processor) = (lease.claim(), self.processor.clone());
         let LatestReset { generation, context } = self.reset.clone();
         let is_set_aside = of_dead_letters.is_some();
-        let checkpoint = of_dead_letters.unwrap_or_else(|| self.checkpoint.clone());
+        let (checkpoint, is_parked) = of_dead_letters.unwrap_or_else(|| (self.checkpoint.clone(), false));
         move |stored: Arc<LogEvent>, attempt, replaying, guard| Delivery {
             processor: processor.clone(),
             segment,
@@ -335,6 +335,7 @@ impl Handling {
             lent: lease.is_lent(),
             attempt,
             is_set_aside,
+            is_parked,
             replaying,
             generation,
             replay_context: context.clone().filter(|_| replaying),

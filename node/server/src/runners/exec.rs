@@ -198,9 +198,9 @@ impl Shared {
         if !self.settings.allowed {
             return vec![self.unable("this node was started without --allow-exec and does not run handler programs")];
         }
-        let Delivery { segment, is_set_aside, attempt, lent, .. } = deliveries[0];
+        let Delivery { segment, is_set_aside, is_parked, lent, .. } = deliveries[0];
         // Parked events have not failed, and the few retry programs would limit their concurrency.
-        if !is_set_aside || (self.settings.concurrency > 1 && attempt == 1 && !lent) {
+        if !is_set_aside || (self.settings.concurrency > 1 && is_parked && !lent) {
             let place = self.programs.lock().entry(segment).or_default().clone();
             return self.ask(&place, deliveries).await;
         }

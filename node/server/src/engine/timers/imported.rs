@@ -57,7 +57,7 @@ impl Engine {
         let known = self.cluster().with_state(|state, _| {
             let it = state.processors.get(&id)?;
             let head = *state.restores.last()?.heads.get(&it.definition.context)?;
-            (it.low()? <= head).then(|| (head, split(&it.definition.name).0.to_owned(), state.emits_to(id)))
+            (it.pending_from()? <= head).then(|| (head, split(&it.definition.name).0.to_owned(), state.emits_to(id)))
         });
         let Some((head, name, context)) = known else { return Ok(None) };
         let (mut after, mut left) = (None, EXAMINED_TIMERS_MAX);
@@ -92,7 +92,7 @@ fn awaited(
 ) -> Result<Option<String>, ReadError> {
     let known = cluster.with_state(|state, _| {
         let it = state.processors.get(&id)?;
-        Some((it.definition.clone(), it.low()?, Feed::of(state, id, it.definition.context)))
+        Some((it.definition.clone(), it.pending_from()?, Feed::of(state, id, it.definition.context)))
     });
     let Some((definition, from, feed)) = known else { return Ok(None) };
     let (name, criteria) = (split(&definition.name).0, &definition.criteria);

@@ -28,6 +28,7 @@ fn delivery(segment: u32, data: &str) -> Delivery {
         lent: true,
         attempt: 2,
         is_set_aside: false,
+        is_parked: false,
         replaying: false,
         generation: Default::default(),
         replay_context: None,

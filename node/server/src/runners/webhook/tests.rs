@@ -84,6 +84,7 @@ fn delivery() -> Delivery {
         lent: false,
         attempt: 2,
         is_set_aside: false,
+        is_parked: false,
         replaying: true,
         generation: Generation(1),
         replay_context: Some(r#"{"why":"größer"}"#.into()),
