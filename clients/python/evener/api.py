@@ -215,9 +215,9 @@ class Admin:
         """`evener processor resume`: resume a processor."""
         return cast('Operation', self._send("POST", "/processors/{name}/resume", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason}, timeout))
 
-    def processor_scale(self, name: str, *, dry_run: bool | None = None, max: int | None = None, min: int | None = None, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
+    def processor_scale(self, name: str, *, auto: bool | None = None, dry_run: bool | None = None, max: int | None = None, min: int | None = None, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
         """`evener processor scale`: split and merge the segments of a processor automatically."""
-        return cast('Operation', self._send("POST", "/processors/{name}/scale", {"name": name, "dry_run": dry_run, "max": max, "min": min, "operation": operation, "reason": reason}, timeout))
+        return cast('Operation', self._send("POST", "/processors/{name}/scale", {"name": name, "auto": auto, "dry_run": dry_run, "max": max, "min": min, "operation": operation, "reason": reason}, timeout))
 
     def processor_skip_event(self, name: str, *, as_of: str | None = None, dry_run: bool | None = None, operation: str | UUID | None = None, position: int, reason: str | None = None, segment: int, timeout: float | None = None) -> ChangeReport:
         """`evener processor skip-event`: skip the event that blocks a segment."""
@@ -498,9 +498,9 @@ class AsyncAdmin:
         """`evener processor resume`: resume a processor."""
         return cast('Operation', await self._send("POST", "/processors/{name}/resume", {"name": name, "dry_run": dry_run, "operation": operation, "reason": reason}, timeout))
 
-    async def processor_scale(self, name: str, *, dry_run: bool | None = None, max: int | None = None, min: int | None = None, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
+    async def processor_scale(self, name: str, *, auto: bool | None = None, dry_run: bool | None = None, max: int | None = None, min: int | None = None, operation: str | UUID | None = None, reason: str | None = None, timeout: float | None = None) -> Operation:
         """`evener processor scale`: split and merge the segments of a processor automatically."""
-        return cast('Operation', await self._send("POST", "/processors/{name}/scale", {"name": name, "dry_run": dry_run, "max": max, "min": min, "operation": operation, "reason": reason}, timeout))
+        return cast('Operation', await self._send("POST", "/processors/{name}/scale", {"name": name, "auto": auto, "dry_run": dry_run, "max": max, "min": min, "operation": operation, "reason": reason}, timeout))
 
     async def processor_skip_event(self, name: str, *, as_of: str | None = None, dry_run: bool | None = None, operation: str | UUID | None = None, position: int, reason: str | None = None, segment: int, timeout: float | None = None) -> ChangeReport:
         """`evener processor skip-event`: skip the event that blocks a segment."""
@@ -1440,6 +1440,8 @@ class PendingTimer(TypedDict):
 class Processor(TypedDict):
     """A processor."""
 
+    #: Whether the cluster chooses its segments, so that their number follows its nodes and workers.
+    automatic: NotRequired[bool]
     #: The definition it was created with.
     definition: ProcessorDefinition
     #: The state as tables and the page show it: like `state`, but `N set aside` instead of `running` or `caught-up` if sequences are set aside.
@@ -1479,7 +1481,7 @@ class ProcessorDefinition(TypedDict):
 
     #: The sequencing policy of each component, by its name. Only functions of a program can have components.
     components: NotRequired[dict[str, str | list[str]]]
-    #: How many events of a segment the command or the URL gets at the same time, each of another sequence; 1 if there is none.
+    #: How many events of a segment the command or the URL gets at the same time, each of another sequence. By default 1, or up to 16 for the URL of an automatic processor. With 1, the processor is not automatic.
     concurrency: NotRequired[int | None]
     #: The context whose events it handles, by name or number.
     context: NotRequired[str | None]
@@ -1497,7 +1499,7 @@ class ProcessorDefinition(TypedDict):
     remote: NotRequired[bool]
     #: The retry policy for failed events.
     retry: NotRequired[ProcessorDefinitionRetry | None]
-    #: The number of segments.
+    #: A fixed number of segments. Without it, the processor is automatic: the cluster chooses its segments.
     segments: NotRequired[int | None]
     #: The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`, `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the workers.
     sequencing: NotRequired[str | list[str] | None]

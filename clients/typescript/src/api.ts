@@ -258,7 +258,7 @@ export class Admin {
 
   /** `evener processor scale`: split and merge the segments of a processor automatically. */
   processorScale(name: string, options: ProcessorScaleOptions = {}): Promise<Operation> {
-    return this.send({ method: "POST", path: "/processors/{name}/scale", known: ["dry_run", "max", "min", "operation", "reason"] }, {name}, options);
+    return this.send({ method: "POST", path: "/processors/{name}/scale", known: ["auto", "dry_run", "max", "min", "operation", "reason"] }, {name}, options);
   }
 
   /** `evener processor skip-event`: skip the event that blocks a segment. */
@@ -1508,6 +1508,8 @@ export interface PendingTimer {
 
 /** A processor. */
 export interface Processor {
+  /** Whether the cluster chooses its segments, so that their number follows its nodes and workers. */
+  automatic?: boolean;
   /** The definition it was created with. */
   definition: ProcessorDefinition;
   /** The state as tables and the page show it: like `state`, but `N set aside` instead of `running` or `caught-up` if sequences are set aside. */
@@ -1560,7 +1562,7 @@ export interface ProcessorClaimOptions {
 export interface ProcessorCreateOptions {
   /** The sequencing policy of each component, by its name. Only functions of a program can have components. */
   components?: Record<string, string | Array<string>>;
-  /** How many events of a segment the command or the URL gets at the same time, each of another sequence; 1 if there is none. */
+  /** How many events of a segment the command or the URL gets at the same time, each of another sequence. By default 1, or up to 16 for the URL of an automatic processor. With 1, the processor is not automatic. */
   concurrency?: number | null;
   /** The context whose events it handles, by name or number. */
   context?: string | null;
@@ -1583,7 +1585,7 @@ export interface ProcessorCreateOptions {
   remote?: boolean;
   /** The retry policy for failed events. */
   retry?: RetryPolicy | null;
-  /** The number of segments. */
+  /** A fixed number of segments. Without it, the processor is automatic: the cluster chooses its segments. */
   segments?: number | null;
   /** The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`, `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the workers. */
   sequencing?: string | Array<string> | null;
@@ -1611,7 +1613,7 @@ export interface ProcessorCreateOptions {
 export interface ProcessorDefinition {
   /** The sequencing policy of each component, by its name. Only functions of a program can have components. */
   components?: Record<string, string | Array<string>>;
-  /** How many events of a segment the command or the URL gets at the same time, each of another sequence; 1 if there is none. */
+  /** How many events of a segment the command or the URL gets at the same time, each of another sequence. By default 1, or up to 16 for the URL of an automatic processor. With 1, the processor is not automatic. */
   concurrency?: number | null;
   /** The context whose events it handles, by name or number. */
   context?: string | null;
@@ -1629,7 +1631,7 @@ export interface ProcessorDefinition {
   remote?: boolean;
   /** The retry policy for failed events. */
   retry?: ProcessorDefinitionRetry | null;
-  /** The number of segments. */
+  /** A fixed number of segments. Without it, the processor is automatic: the cluster chooses its segments. */
   segments?: number | null;
   /** The sequencing policy: `key-else-stream`, `key`, `stream`, `tag:NAME`, `extension:NAME`, `payload:POINTER`, `whole` or `none`; of a list, the first that applies to an event. `function:NAME` is a function of the workers. */
   sequencing?: string | Array<string> | null;
@@ -1802,6 +1804,7 @@ export interface ProcessorResumeOptions {
 }
 
 export interface ProcessorScaleOptions {
+  auto?: boolean | null;
   dry_run?: boolean;
   max?: number | null;
   min?: number | null;
