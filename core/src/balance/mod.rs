@@ -44,7 +44,9 @@ mod workers;
 pub use autoscaler::{Autoscaler, Demand};
 pub use load::{CHECK_EVERY, Load, Placed, Relief, Seen, SeenSegment};
 pub use settling::Settling;
-pub use workers::{Layout, Quotas, deal, slot_shares};
+pub use workers::{Layout, deal, slot_shares};
+
+pub use crate::command::Quotas;
 
 /// Everything from which a plan is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -20,6 +20,7 @@ use super::{
     targets::{Demand, targets},
 };
 use crate::{
+    command::Quotas,
     common::{NodeId, ProcessorId, Timestamp},
     processor::{Processor, capacity::SlotShare},
     state::State,
@@ -42,9 +43,6 @@ pub(super) struct NodeLayout {
     /// The segments that it has once all moves are complete.
     pub(super) segments: u64,
 }
-
-/// The instance number of each worker of a node, in order, with its number of that node's segments.
-pub type Quotas = Vec<(u32, u64)>;
 
 impl State {
     /// Returns the instance numbers of a processor's workers on each node that has any. Workers count as distinct

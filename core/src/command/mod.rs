@@ -39,7 +39,7 @@ pub use databases::{Receipts, Repair};
 pub use emission::{Emission, Emit, Handled, Output};
 pub use preview::{Mark, Preview};
 pub use size::{DEAD_LETTER_BYTES_MAX, PROGRESS_HEAD_BYTES, TOKEN_BYTES_MAX, commands_of};
-pub use workers::{Announcement, DEADLINES, DEFAULT_DEADLINE, WorkerChange};
+pub use workers::{Announcement, DEADLINES, DEFAULT_DEADLINE, Quotas, WorkerChange};
 
 /// One entry of the Raft log: the commands that were waiting when it was made. Each succeeds or fails on its own. Its
 /// events are in a form `E`.

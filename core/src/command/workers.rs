@@ -8,7 +8,6 @@ use uuid::Uuid;
 
 use super::{Receipts, Repair};
 use crate::{
-    balance::Quotas,
     common::{ContextId, NodeId, ProcessorId, SessionId},
     processor::{
         Reshape,
@@ -16,6 +15,9 @@ use crate::{
         declaration::{Policy, Types},
     },
 };
+
+/// The instance number of each worker of a node, in order, with its number of that node's segments.
+pub type Quotas = Vec<(u32, u64)>;
 
 /// The deadlines that a processor can have, and by how much a handler can extend one at a time.
 pub const DEADLINES: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(86_400);

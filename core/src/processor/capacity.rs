@@ -15,8 +15,8 @@ pub const SLOTS_MAX: u32 = CONCURRENCY_MAX;
 pub const SEGMENTS: u32 = 16;
 /// The most segments into which an automatic processor is split.
 pub const AUTOMATIC_SEGMENTS_MAX: u32 = 1_024;
-/// The same for an exact projection that does not state [`SLOTS`] or more. Each segment may have a transaction open, and PostgreSQL
-/// allows 100 connections by default.
+/// The same for an exact projection that does not state [`SLOTS`] or more. Each segment may have a transaction open,
+/// and PostgreSQL allows 100 connections by default.
 pub const EXACT_SEGMENTS_MAX: u32 = 32;
 /// The segments of each process at which their shares can be evened out to within about a tenth.
 const SEGMENTS_PER_PROCESS: u32 = 8;

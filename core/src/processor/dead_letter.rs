@@ -127,8 +127,8 @@ pub enum WaitsFor {
     NextTry,
     /// It is *dead*: only an operator can retry, skip or drop it.
     Operator,
-    /// It is *parked*: it is slow, and has not failed since it was set aside. Its events are pending like those beyond the token,
-    /// and operators do not see them as dead letters. Only from level 23 on.
+    /// It is *parked*: it is slow, and has not failed since it was set aside. Its events are pending like those beyond
+    /// the token, and operators do not see them as dead letters. Only from level 23 on.
     Turn,
 }
 

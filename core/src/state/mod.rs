@@ -12,9 +12,8 @@ use alloc::{
 
 use crate::{
     access::Access,
-    balance::Quotas,
     command::{
-        Announcement, Bootstrap, Command, Entry, Existing, Invalid, NotFound, Outcome, Preview, RefusalReason,
+        Announcement, Bootstrap, Command, Entry, Existing, Invalid, NotFound, Outcome, Preview, Quotas, RefusalReason,
         canonical::Canonical,
     },
     common::{

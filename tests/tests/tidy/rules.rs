@@ -138,6 +138,7 @@ pub(crate) const BANS: &[Ban] = &[
         except: &[
             "tests/src/",
             "tests/sim/src/",
+            "tests/sim/tests/scaling/",
             "cluster/src/cluster/tests/loopback.rs",
             "cluster/src/cluster/tests/sim_cluster.rs",
             "node/api/src/handler/tests.rs",

@@ -123,11 +123,7 @@ impl State {
                     // A change makes coordinators read all sequences again; they need only first dead letters.
                     let is_behind =
                         processor.set_aside.get(sequence).is_some_and(|it| it.dead_letters.to_list().is_none());
-                    let is_first = !processor.set_aside.contains_key(sequence);
-                    processor.enqueue(&bounds, sequence, dead_letter, now)?;
-                    if is_first {
-                        processor.park(sequence, level);
-                    }
+                    processor.queue(&bounds, sequence, dead_letter, now, level)?;
                     if is_behind && self.level >= FeatureLevel::MANY_SEQUENCES {
                         processor.changed = changed;
                     }
@@ -465,11 +461,21 @@ impl Processor {
         self.remove_dead_letters(sequence, now, DeadLetterQueue::pop);
     }
 
-    /// Parks a sequence whose first dead letter has not failed, if the level allows that.
-    fn park(&mut self, sequence: &SequenceKey, level: FeatureLevel) {
-        if let Some(set_aside) = self.set_aside.get_mut(sequence).filter(|_| level >= FeatureLevel::SAFE_DEFAULTS) {
+    /// Adds a dead letter that has not failed. If it is the first, its sequence is parked, unless the level forbids it.
+    fn queue(
+        &mut self,
+        bounds: &Bounds,
+        sequence: &SequenceKey,
+        dead_letter: DeadLetter,
+        now: Timestamp,
+        level: FeatureLevel,
+    ) -> Result<(), RefusalReason> {
+        let parks = level >= FeatureLevel::SAFE_DEFAULTS && !self.set_aside.contains_key(sequence);
+        self.enqueue(bounds, sequence, dead_letter, now)?;
+        if let Some(set_aside) = self.set_aside.get_mut(sequence).filter(|_| parks) {
             set_aside.waits_for = WaitsFor::Turn;
         }
+        Ok(())
     }
 
     fn remove_dead_letters(

@@ -136,7 +136,6 @@ impl Verdict {
 pub type SequenceNames = BoxFuture<'static, std::result::Result<Vec<String>, String>>;
 
 /// The results of deliveries that were sent ahead.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Row {
     /// The verdicts on the leading events. The others are handled later: only the first can be blamed for a program's

@@ -117,23 +117,7 @@ pub(in crate::engine) async fn processor(
             dead: known.dead() as u64,
         };
         let room = room(known, &state.limits);
-        let rate = known.rate.map(|rate| {
-            let name = state.address(known);
-            format!(
-                "it handles at most {rate} events per second: `evener processor throttle {name} --unlimited` removes \
-                 the limit"
-            )
-        });
-        let scale = known.bounds().map(|Scale { min, max }| {
-            format!("its segments are split and merged automatically, between {min} and {max} of them")
-        });
-        let as_new = known.replay.as_ref().filter(|replay| replay.as_new);
-        let as_new = as_new.map(|_| "its replay delivers the events as new".to_owned());
-        let is_hung = state.sessions.values().any(|session| !session.announced(known.id).overdue.is_empty());
-        let hung = is_hung.then(|| "a worker has missed a deadline: `evener cluster status` names it".to_owned());
-        let notes = [versions::note(&state, known), hung, rate, scale, reset_waits_for(&state, known.id), as_new];
-        let notes: Vec<String> = notes.into_iter().flatten().collect();
-        let names = (state.address(known), (!notes.is_empty()).then(|| notes.join("; ")));
+        let names = (state.address(known), note(&state, known));
         (names, (light, aside, room), segments, state.head(known.definition.context))
     };
     let (known, set_aside, room) = known;
@@ -221,6 +205,27 @@ async fn recorded_at(engine: &Engine, context: ContextId, positions: Vec<Positio
     };
     let times = timeout(PARKED_READ_WAIT, engine.search_events(SearchPhase::Start, read)).await;
     times.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// Returns what is unusual about a processor.
+fn note(state: &State, known: &processor::Processor) -> Option<String> {
+    let rate = known.rate.map(|rate| {
+        let name = state.address(known);
+        format!(
+            "it handles at most {rate} events per second: `evener processor throttle {name} --unlimited` removes \
+                 the limit"
+        )
+    });
+    let scale = known.bounds().map(|Scale { min, max }| {
+        format!("its segments are split and merged automatically, between {min} and {max} of them")
+    });
+    let as_new = known.replay.as_ref().filter(|replay| replay.as_new);
+    let as_new = as_new.map(|_| "its replay delivers the events as new".to_owned());
+    let is_hung = state.sessions.values().any(|session| !session.announced(known.id).overdue.is_empty());
+    let hung = is_hung.then(|| "a worker has missed a deadline: `evener cluster status` names it".to_owned());
+    let notes = [versions::note(state, known), hung, rate, scale, reset_waits_for(state, known.id), as_new];
+    let notes: Vec<String> = notes.into_iter().flatten().collect();
+    (!notes.is_empty()).then(|| notes.join("; "))
 }
 
 /// Returns a definition as people write it: with the name of its context.
