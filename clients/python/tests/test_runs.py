@@ -164,8 +164,9 @@ def test_the_first_delivery_begins_in_any_case(kind):
 def test_the_wait_for_the_event_loop_is_no_part_of_the_time_of_a_run():
     handler = Blocking(1)
     with Mocked("asyncio", handler) as node:
-        node.send(run(1), run(2))
+        node.send(run(1))
         until(lambda: handler.calls)
+        node.send(run(2))
         time.sleep(1)
         handler.release.set()
         until(lambda: len(node.ends()) == 2)

@@ -55,7 +55,7 @@ def test_a_crash_fails_the_start_or_the_next_settle(client, evener_node, evener_
     with pytest.raises(EvenerError, match="EV0300"):
         evener_node.run("p", print, client=client, create=False)
     worker = evener_node.run("p", print, client=client, create=ONE_ATTEMPT)
-    monkeypatch.setattr("evener.worker.handling.Handling.deliver", lambda *_: 1 / 0)
+    monkeypatch.setattr("evener.worker.handling.Handling.deliver", lambda *_, **__: 1 / 0)
     evener_client.append(Event("t"))
     until(worker._ended.done)
     with pytest.raises(ZeroDivisionError):

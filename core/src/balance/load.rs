@@ -31,7 +31,7 @@ const BEHIND_EVENTS: u64 = 32;
 /// How long a place is behind before segments move, if the processor is automatic and if it is not.
 const PATIENCE: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
 /// The part of its place's time to drain within which a segment's next place must drain.
-const GAIN: f64 = 0.8;
+const GAIN: f64 = 0.9;
 /// A segment whose events take fewer seconds than this is not worth moving.
 const MOVED_SECONDS_MIN: f64 = 0.05;
 /// The most moves of one round.

@@ -88,7 +88,7 @@ async fn change_processors(context: &RunContext, rng: &mut SimRng) {
 /// Returns the position before which a processor has handled all events.
 pub(super) fn handled_until(processor: &Processor) -> Position {
     let dead_letters = processor.set_aside.values().map(|set_aside| set_aside.first().position);
-    dead_letters.chain(processor.low()).min().unwrap_or_default()
+    dead_letters.chain(processor.pending_from()).min().unwrap_or_default()
 }
 
 /// Returns the name that means this version, whichever is in place.
@@ -166,7 +166,7 @@ fn change(rng: &mut SimRng, name: &str, state: &State, is_automatic: bool) -> Ch
         return Change::Create(Box::new(handlers::definition(name)));
     };
     let segments: Vec<SegmentId> = processor.segments.keys().copied().collect();
-    let (name_owned, segment, low) = (address(name), rng.pick(&segments), processor.low().unwrap_or_default());
+    let (name_owned, segment, low) = (address(name), rng.pick(&segments), processor.pending_from().unwrap_or_default());
     match rng.between(1, 19) {
         1 => Change::Pause(name_owned, true),
         2 => Change::Pause(name_owned, false),

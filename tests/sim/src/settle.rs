@@ -143,7 +143,10 @@ impl Settling<'_> {
                 };
                 let mut done = all.map(|p| p.low() == Some(head(p)) && p.set_aside.is_empty() && is_scaled(p));
                 let has_cooldown = state.balance_view(slowest).next_cooldown_end().is_some();
+                // A node withdraws after 30 s that another place has handled what a worker has failed.
+                let mut troubles = state.troubles.values().flat_map(|it| it.nodes.values());
                 let is_pending = has_cooldown
+                    || troubles.any(|it| it.failing_workers.iter().any(|(_, is_acquitted)| *is_acquitted))
                     || is_splitting
                     || places_by_load
                     || state.level < FeatureLevel::CURRENT

@@ -22,6 +22,10 @@ TOOK_US_MAX = (1 << 32) - 1
 SUCCESSES = pb.Answer.VERDICT_HANDLED, pb.Answer.VERDICT_HANDLED_WITH_TIMERS
 
 
+def _elapsed(task: Task | None) -> float:
+    return 0 if task is None or task.began is None else time.monotonic() - task.began
+
+
 class Run:
     """One run. It is in `unfinished` until all its deliveries are answered or returned."""
 
@@ -38,14 +42,16 @@ class Run:
         self._task: Task | None = None
         self._held_until = math.inf
         self._is_cancelled = False
+        #: The seconds that the answered tasks have taken, without their waits for a thread or the event loop.
+        self._took = 0.0
         unfinished.add(self)
         with self._lock:
-            self._first = self._begin_next(follows=False)
+            self._begin_next(follows=False)
 
     def answered(self, task: Task, answer: Any) -> None:
         """Takes the answer of a handler, and begins the next delivery or ends the run."""
         with self._lock:
-            self._task = None
+            self._task, self._took = None, self._took + _elapsed(task)
             if answer.emit or answer.timers:
                 # The node may refuse what was emitted, and the event has failed then.
                 self._emitting |= task.sequences
@@ -88,13 +94,12 @@ class Run:
             return False
         return not self._emitting or self._emitting.isdisjoint(self._waiting[0].sequence)
 
-    def _begin_next(self, *, follows: bool) -> Task:
+    def _begin_next(self, *, follows: bool) -> None:
         self._task = self._handling.deliver(self._stream, self._waiting.popleft(), self, follows=follows)
-        return self._task
 
     def _end(self) -> None:
         if self._answers or self._waiting:
-            took = 0 if self._first.began is None else time.monotonic() - self._first.began
+            took = self._took + _elapsed(self._task)
             returned = self.numbers[len(self.numbers) - len(self._waiting) :]
             answers = pb.Answers(answers=self._answers, returned=returned, took_us=min(int(took * 1e6), TOOK_US_MAX))
             self._stream.send(pb.WorkRequest(answers=answers))

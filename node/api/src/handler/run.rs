@@ -165,7 +165,9 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Sync>
             let checks_lease = checked.is_none_or(|checked| now - checked > LEASE_CHECK);
             checked = if checks_lease { Some(now) } else { checked };
             let mut go_on = |ran: &mut Ran, since: Instant| {
-                continues(Ran { took: ran.took + since.elapsed(), continues: true, ..take(ran) });
+                // A worker states its own time, without the wait for its turn.
+                let so_far = if matches!(grouping, Grouping::Ahead(_)) { Duration::ZERO } else { since.elapsed() };
+                continues(Ran { took: ran.took + so_far, continues: true, ..take(ran) });
                 has_continued = true;
             };
             let mut call = pin!(self.call(timer, grouping, group, (attempt, checks_lease)));

@@ -215,9 +215,9 @@ async fn the_coordinator_of_a_deleted_processor_is_not_restarted() {
 async fn the_tasks_of_the_root_are_restarted() {
     let node = Node::start().await;
     let tasks = node.children::<String>();
-    assert_eq!(tasks.len(), 3);
+    assert_eq!(tasks.len(), 4);
     tasks.iter().for_each(ActorCell::kill);
-    until("the failures are counted", || node.restarts() == 3).await;
+    until("the failures are counted", || node.restarts() == 4).await;
     node.change(Change::Create(definition(r#"{"name":"r","remote":true}"#).into())).await;
     let _worker = node.remote.connect("r", 1, Abilities::default());
     let id = node.engine.cluster().state().processor("r").unwrap().id;

@@ -61,7 +61,7 @@ async fn a_slow_call_delays_no_other_and_only_retries_go_to_other_programs() {
     assert!(futures::poll!(&mut slow).is_pending());
     for _ in 0..5 {
         assert_eq!(runner.run(delivery(3, "1")).await, Verdict::Handled);
-        assert_eq!(runner.run(Delivery { is_parked: true, ..set_aside(3, "1") }).await, Verdict::Handled);
+        assert_eq!(runner.run(Delivery { is_parked: true, lent: false, ..set_aside(3, "1") }).await, Verdict::Handled);
     }
     assert_eq!(runner.0.started.load(Relaxed), 1);
     assert_eq!(runner.run(set_aside(3, "1")).await, Verdict::Handled);
