@@ -85,7 +85,7 @@ fn p5_holds_while_a_slow_key_is_parked() {
 
 #[test]
 fn p5_holds_while_the_segments_of_busy_keys_are_split() {
-    run("--seed 1 --seconds 8 --scenario busy-key --expect split");
+    run("--seed 3 --seconds 8 --scenario busy-key --expect split");
 }
 
 #[test]

@@ -291,6 +291,8 @@ impl State {
             }
             if self.level >= FeatureLevel::PROGRAMS {
                 next.expect_unhandled(previous, self.level, now);
+            }
+            if self.level >= FeatureLevel::SAFE_DEFAULTS {
                 next.replay_parked(previous, now);
             }
             for record in previous.segments.values_mut().filter(|record| record.claim.owner.is_some()) {
@@ -341,17 +343,20 @@ impl Processor {
         }
     }
 
-    /// Makes those of its parked events replays that `previous` has handled in its place.
+    /// Makes those of its parked events replays that `previous` has handled in its place, also if a reset has dropped
+    /// them. Dropped events that have failed stay new: `previous` may have passed them as replays.
     fn replay_parked(&mut self, previous: &Self, now: Timestamp) {
-        let dropped = previous.still_dropped();
-        let handled = self.parked().filter_map(|(key, parked)| {
+        let (dropped, own) = (previous.still_dropped(), self.still_dropped());
+        let unfailed = own.iter().filter(|(_, it)| it.first().is_some_and(|first| first.attempts == 0));
+        let parked = self.parked().map(|(key, it)| (key, &it.dead_letters)).chain(unfailed);
+        let handled = parked.filter_map(|(key, parked)| {
             let part = Segment::of_hash(key.hash());
             let passed = previous.passed(part, self.fingerprint).into_iter().filter(|(of, _)| of.overlaps(part));
             let unhandled = previous.set_aside.get(key).map(|it| &it.dead_letters).into_iter().chain(dropped.get(key));
             let unhandled = unhandled.filter_map(|it| Some(it.first()?.position));
             let ends = passed.map(|(_, until)| until).chain(unhandled);
-            let until = ends.fold(parked.dead_letters.last()?.next(), Position::min);
-            Some(Span { from: parked.first().position, until, part })
+            let until = ends.fold(parked.last()?.next(), Position::min);
+            Some(Span { from: parked.first()?.position, until, part })
         });
         let spans: Vec<Span> = handled.filter(|span| span.from < span.until && self.role == Role::Previous).collect();
         if !spans.is_empty() {

@@ -120,6 +120,23 @@ fn p5_the_next_version_handles_parked_events_as_new_and_a_rollback_replays_them(
 }
 
 #[test]
+fn p5_a_rollback_replays_parked_events_that_a_reset_of_the_replaced_version_has_dropped() {
+    let mut log = with_parked();
+    create(&mut log, 2);
+    assign(&mut log);
+    promote(&mut log, 2);
+    pass(&mut log, "p@2", 2, vec![]);
+    release(&mut log, "p", |_| 8);
+    log.change(Change::Reset("p@1".into(), ResetTo::Beginning, None));
+    assign(&mut log);
+    pass(&mut log, "p", 4, vec![]);
+    promote(&mut log, 1);
+    release(&mut log, "p", |_| 4);
+    assert_eq!(meant(&log, "p"), Some(("p".into(), Role::Present)));
+    assert_eq!([2, 5].map(|at| replays(&log, "s0", at)), [true, false].map(Some));
+}
+
+#[test]
 fn p5_a_version_with_other_sequences_continues_at_the_first_parked_event() {
     let mut log = with_parked();
     let whole = Definition { sequencing: Sequencing::Whole, segments: 1, ..of_version(2, Start::Beginning) };
