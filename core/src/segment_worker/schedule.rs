@@ -60,6 +60,9 @@ pub(super) struct Run<T> {
 pub(super) struct Pace {
     pub each: Duration,
     events: u32,
+    /// Twice the events of the last run, as far as they fit into [`RUN_TIME`] at its pace. So runs grow again soon
+    /// after one long pause, which dominates the mean.
+    grown: usize,
 }
 
 impl Pace {
@@ -68,6 +71,7 @@ impl Pace {
         if events > 0 {
             self.events = earlier + events as u32;
             self.each = (self.each * earlier + took) / self.events;
+            self.grown = Self { each: took / events as u32, ..*self }.run_events().min(2 * events);
         }
     }
 
@@ -82,7 +86,8 @@ impl<T: EventNames + Clone> Worker<T> {
     pub(super) fn schedule(&mut self, now: Moment, effects: &mut Vec<Effect<T>>) {
         while self.is_active() && self.rest.is_none() && self.may_begin() && !self.resumes_stall(now) {
             let is_exclusive = self.overlap == 1 || self.pace.run_events() >= FAST_EVENTS;
-            let next = self.next(now, if is_exclusive { self.run_events_max } else { self.pace.run_events() });
+            let overlapping = self.pace.run_events().max(self.pace.grown);
+            let next = self.next(now, if is_exclusive { self.run_events_max } else { overlapping });
             if !next.is_empty() {
                 next.iter().for_each(|index| self.flood.saw(now, self.window.work(*index).hash));
                 let exclusive = if self.overlap == 1 { Overlap::Never } else { Overlap::IfSlow };

@@ -229,3 +229,17 @@ fn a_segment_that_stops_at_a_failure_is_serial_whatever_its_handler_can_take() {
     worker.pace.each = CALL;
     assert_eq!(only_run(&worker.step(T0, Input::Feed(works(0, "abc")))), (vec![0, 1, 2], Overlap::Never));
 }
+
+#[test]
+fn runs_double_while_calls_are_quick_although_one_was_very_slow() {
+    let mut worker = overlapping(4);
+    let mut effects = worker.step(T0, Input::Feed(works(0, "a")));
+    let mut sizes = Vec::new();
+    for took in [1_000_000, 50, 100, 200].map(Duration::from_micros) {
+        let handled = runs(&effects)[0].0.len();
+        worker.step(T0, Input::Ran(Ran { handled, took, ..Ran::default() }));
+        effects = worker.step(T0, Input::Feed(works(100 * (sizes.len() as u64 + 1), &"a".repeat(1 << sizes.len()))));
+        sizes.push(runs(&effects)[0].0.len());
+    }
+    assert_eq!(sizes, [1, 2, 4, 8]);
+}
