@@ -73,7 +73,7 @@ BENCH = {
     "handlers": Section(tables.handlers, benches(process="process --events {200000|500}")),
     "set-aside": Section(tables.set_aside, benches(aside="set-aside --sequences {100000|10} --events {300000|5000}")),
     "segments": Section(tables.segments, benches(segments="segments --segments {10000|100} --for {5s|100ms}")),
-    "scaling": Section(tables.scaling, benches(scale="scale --nodes {1,3,9|1,2} --for {3s|100ms}")),
+    "scaling": Section(tables.scaling, benches(scale="scale --nodes {1,3,9|1,2} --rate 500 --for {3s|100ms}")),
     "timers": Section(tables.timers, benches(timers="timers --for {2s|200ms --pending 1000 --burst 1000}")),
     "failover": Section(
         tables.failover,
