@@ -64,6 +64,7 @@ def patient(monkeypatch):
         start(self, message)
 
     monkeypatch.setattr(runs.Runs, "start", start_patiently)
+    monkeypatch.setattr(runs, "_elapsed", lambda _: 0)
 
 
 def test_a_warm_command_writes_twice(evener_client, writes):
