@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     backoff::doubled,
     common::{Moment, Position, SegmentId},
-    processor::capacity::Capacity,
+    processor::capacity::{Capacity, SLOTS},
 };
 
 /// How often loads are compared.
@@ -126,6 +126,11 @@ impl Place {
     /// Returns the seconds that these events take here.
     fn seconds(&self, events: u64) -> f64 {
         events as f64 / self.rate
+    }
+
+    /// Returns when it is done with such a backlog, which follows the calls in its slots.
+    fn done_after(&self, backlog: u64) -> f64 {
+        self.seconds(backlog + u64::from(SLOTS))
     }
 
     fn is_behind(&self) -> bool {
@@ -244,14 +249,14 @@ impl<P: Copy + Ord> Relief<P> {
 /// its movable segments, and the next place.
 fn best_move<P: Copy + Ord>(places: &BTreeMap<P, Place>) -> Option<(P, usize, P)> {
     let mut behind: Vec<_> = places.iter().filter(|(_, place)| place.is_behind()).collect();
-    behind.sort_by(|(_, a), (_, b)| b.seconds(b.backlog).total_cmp(&a.seconds(a.backlog)));
+    behind.sort_by(|(_, a), (_, b)| b.done_after(b.backlog).total_cmp(&a.done_after(a.backlog)));
     behind.into_iter().find_map(|(from, source)| {
         let option = |(nth, &(_, events)): (usize, &(SegmentId, u64))| {
             let others = places.iter().filter(|(to, _)| *to != from);
-            let drained = others.map(|(to, place)| (place.seconds(place.backlog + events), *to));
+            let drained = others.map(|(to, place)| (place.done_after(place.backlog + events), *to));
             let (there, to) = drained.min_by(|a, b| a.0.total_cmp(&b.0))?;
-            let helps = there < GAIN * source.seconds(source.backlog) && source.seconds(events) >= MOVED_SECONDS_MIN;
-            helps.then(|| (there.max(source.seconds(source.backlog - events)), (*from, nth, to)))
+            let helps = there < GAIN * source.done_after(source.backlog) && source.seconds(events) >= MOVED_SECONDS_MIN;
+            helps.then(|| (there.max(source.done_after(source.backlog - events)), (*from, nth, to)))
         };
         let options = source.movable.iter().enumerate().filter_map(option);
         options.min_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, best)| best)

@@ -29,11 +29,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming, body::Body, metadata::MetadataMap};
 
+use self::attempts::{Attempt, Attempts, Unsent};
 pub use self::identity::Identity;
-use self::{
-    attempts::{Attempt, Attempts},
-    run::Unsent,
-};
 use super::{Client, access::Access, address::is_https, handshake, transport::Transport};
 use crate::{
     codes,

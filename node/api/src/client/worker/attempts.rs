@@ -2,18 +2,40 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    mem::take,
     sync::Arc,
     time::Duration,
 };
 
 use futures::channel::mpsc;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::run::Unsent;
 use crate::{
     handler::{CREDITS_MAX, Deadline, Delivery, SequenceGuard, SequenceLocks, Verdict},
-    wire::protobuf::generated::evener::{Extend, WorkRequest, work_request::Request},
+    wire::protobuf::generated::evener::{self, Answer, Answers, Extend, WorkRequest, work_request::Request},
 };
+
+/// What the node has not heard of a run yet. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct Unsent(pub(super) Arc<Mutex<Pending>>);
+
+#[derive(Default)]
+pub(super) struct Pending {
+    pub answers: Vec<Answer>,
+    pub waiting: VecDeque<(evener::Delivery, Attempt)>,
+}
+
+impl Unsent {
+    /// Ends the run. Returns its answers so far, with the deliveries that have not begun.
+    pub(super) fn end(&self, took: Duration) -> Option<WorkRequest> {
+        let Pending { answers, waiting } = take(&mut *self.0.lock());
+        let returned: Vec<_> = waiting.iter().map(|(delivery, _)| delivery.delivery).collect();
+        let (is_empty, took_us) = (answers.is_empty() && returned.is_empty(), took.as_micros().try_into());
+        let answers = Answers { answers, returned, took_us: took_us.unwrap_or(u32::MAX) };
+        (!is_empty).then_some(WorkRequest { request: Some(Request::Answers(answers)) })
+    }
+}
 
 /// How long an event waits for an earlier attempt of its sequence, which another node may have sent.
 const EARLIER_WAIT: Duration = Duration::from_secs(1);

@@ -1,40 +1,18 @@
 //! A run: deliveries that a worker handles one after the other, and of which it returns those that it does not get to.
 
-use std::{collections::VecDeque, mem::take, pin::pin, sync::Arc, time::Duration};
+use std::{collections::VecDeque, pin::pin, time::Duration};
 
 use futures::{SinkExt, channel::mpsc, poll};
-use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::{Instant, timeout_at};
 
-use super::attempts::Attempt;
-use crate::wire::protobuf::generated::evener::{
-    Answer, Answers, Delivery, WorkRequest, answer::Verdict, work_request::Request,
-};
+use super::attempts::{Attempt, Unsent};
+use crate::wire::protobuf::generated::evener::{Answer, Delivery, WorkRequest, answer::Verdict, work_request::Request};
 
 /// The bytes from which on an answer ends its run, and is sent alone: a node limits the size of a message.
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
-/// What the node has not heard of a run yet. Clones share it.
-#[derive(Clone, Default)]
-pub(super) struct Unsent(Arc<Mutex<Pending>>);
-
-#[derive(Default)]
-struct Pending {
-    answers: Vec<Answer>,
-    waiting: VecDeque<(Delivery, Attempt)>,
-}
-
 impl Unsent {
-    /// Ends the run. Returns its answers so far, with the deliveries that have not begun.
-    pub(super) fn end(&self, took: Duration) -> Option<WorkRequest> {
-        let Pending { answers, waiting } = take(&mut *self.0.lock());
-        let returned: Vec<_> = waiting.iter().map(|(delivery, _)| delivery.delivery).collect();
-        let (is_empty, took_us) = (answers.is_empty() && returned.is_empty(), took.as_micros().try_into());
-        let answers = Answers { answers, returned, took_us: took_us.unwrap_or(u32::MAX) };
-        (!is_empty).then_some(WorkRequest { request: Some(Request::Answers(answers)) })
-    }
-
     /// Handles the deliveries, as long as they succeed and may begin. The first one begins in any case.
     pub(super) async fn run<F: Future<Output = Answer>>(
         self,
