@@ -28,6 +28,8 @@ pub const CHECK_EVERY: Duration = Duration::from_secs(1);
 const BEHIND_SECONDS: f64 = 1.5;
 /// ... if at least this many events wait there.
 const BEHIND_EVENTS: u64 = 32;
+/// A place that has been this many times slower than the fastest one is behind with fewer events, too.
+const SLOW_TIMES: f64 = 4.0;
 /// How long a place is behind before segments move, if the processor is automatic and if it is not.
 const PATIENCE: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
 /// The part of its place's time to drain within which a segment's next place must drain.
@@ -118,6 +120,8 @@ struct Place {
     /// Events per second.
     rate: f64,
     backlog: u64,
+    /// See [`SLOW_TIMES`].
+    is_slow: bool,
     /// The segments that may leave, with their backlogs.
     movable: Vec<(SegmentId, u64)>,
 }
@@ -134,7 +138,7 @@ impl Place {
     }
 
     fn is_behind(&self) -> bool {
-        self.backlog >= BEHIND_EVENTS && self.seconds(self.backlog) >= BEHIND_SECONDS
+        (self.is_slow || self.backlog >= BEHIND_EVENTS) && self.seconds(self.backlog) >= BEHIND_SECONDS
     }
 }
 
@@ -171,7 +175,9 @@ impl<P: Copy + Ord> Relief<P> {
         let is_behind = places.values().any(Place::is_behind);
         self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
         self.was_behind = if is_behind { now } else { self.was_behind };
-        let is_busy = seen.head != last.head || places.values().any(|place| place.backlog > 0);
+        // A slow place may take long for the calls in its slots, while no event waits.
+        let has_results = self.tracks.values().any(|track| track.progressed == Some(now));
+        let is_busy = has_results || seen.head != last.head || places.values().any(|place| place.backlog > 0);
         self.was_busy = if is_busy { now } else { self.was_busy };
         let present = |(id, segment): (&SegmentId, &SeenSegment<P>)| (*id, segment.place);
         let present: Placed<P> = seen.segments.iter().map(present).collect();
@@ -220,9 +226,11 @@ impl<P: Copy + Ord> Relief<P> {
         }
         let rate = |(events, time): &(f64, f64)| events.max(1.0) / time;
         // A place that has never been behind is expected to be faster than those that have.
-        let expected = self.rates.values().map(rate).reduce(f64::max).map_or(f64::INFINITY, |best| 2.0 * best);
+        let best = self.rates.values().map(rate).reduce(f64::max);
+        let expected = best.map_or(f64::INFINITY, |best| 2.0 * best);
         for (id, place) in &mut places {
             place.rate = place.rate.max(self.rates.get(id).map_or(expected, rate));
+            place.is_slow = best.is_some_and(|best| SLOW_TIMES * place.rate < best);
         }
         places
     }

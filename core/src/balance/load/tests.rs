@@ -91,6 +91,14 @@ fn p7_a_slow_place_gives_up_its_backlog_and_gets_its_share_back_once_the_process
 }
 
 #[test]
+fn p7_a_slow_place_also_gives_up_a_backlog_of_few_events() {
+    let mut cluster = Cluster::new(&[25.0, 25.0, 1.0]);
+    cluster.waiting.fill(25.0);
+    let rate = cluster.drain();
+    assert!(rate > 0.7, "{rate}");
+}
+
+#[test]
 fn p7_busy_segments_spread_over_the_places() {
     let mut cluster = Cluster::new(&[100.0; 8]);
     cluster.waiting.fill(100.0);
