@@ -22,9 +22,9 @@ async fn the_benchmarks_of_processors_report_their_results() {
     let segments = bench("segments --segments 100 --for 100ms").await;
     assert_eq!((&segments["moved"], &segments["moved_min"]), (&25.into(), &25.into()), "{segments}");
     assert_eq!(bench("scale --nodes 2 --for 100ms").await[1]["on"], "workers");
-    let scale = bench("scale --situation workers,slow-key,backlog --for 100ms").await;
+    let scale = bench("scale --situation workers,webhook,exec,slow-key,backlog --for 100ms").await;
     let counts: Vec<_> = scale.as_array().unwrap().iter().map(|row| row["count"].as_u64().unwrap()).collect();
-    assert_eq!(counts, [1, 4, 1, 1, 1], "{scale}");
+    assert_eq!(counts, [1, 4, 1, 5, 1, 5, 1, 1, 1, 1], "{scale}");
     assert!(bench("steady --nodes 1 --rate 20 --for 2s").await["events"].as_u64() > Some(0));
     let tailed = bench("steady --nodes 1 --rate 20 --for 2s --tail --probe").await;
     assert!(

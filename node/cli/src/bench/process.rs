@@ -53,6 +53,12 @@ impl Credited {
     pub(super) const fn key(&self) -> u64 {
         self.cents.cast_unsigned()
     }
+
+    /// Emits the event that follows from it.
+    pub(super) fn book(self, emit: &Emit) -> evener::Result {
+        let Self { account, cents, .. } = self;
+        emit.append(account.clone(), [Booked { account, cents }])
+    }
 }
 
 /// The event that is emitted for each event of the benchmark.
@@ -122,8 +128,7 @@ pub(crate) fn processors() -> Vec<Processor> {
         std::hint::black_box(event);
     }
     async fn book(event: Credited, emit: Emit) -> evener::Result {
-        let Credited { account, cents, .. } = event;
-        emit.append(account.clone(), [Booked { account, cents }])
+        event.book(&emit)
     }
     vec![Processor::new(PROCESSOR).on(ignore), Processor::new(EMITTING).on(book)]
 }

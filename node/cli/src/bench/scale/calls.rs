@@ -4,14 +4,16 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use evener::{
     client::Client,
-    engine::What,
-    prelude::{Claim, Node, Processor, State},
+    engine::{AwaitHandled, What},
+    prelude::{Claim, Emit, Node, Processor, State},
 };
+use evener_core::events::append;
 use parking_lot::Mutex;
 use tokio::{
     task::JoinSet,
     time::{Instant, interval, sleep},
 };
+use uuid::Uuid;
 
 use super::{Measured, ScaleRow, Situation};
 use crate::bench::{
@@ -53,8 +55,9 @@ impl Workers {
         async fn call(
             event: Credited,
             claim: Claim,
+            emit: Emit,
             State((situation, worker, calls)): State<(Situation, usize, Calls)>,
-        ) {
+        ) -> evener::Result {
             let (key, begun) = (event.key(), Instant::now());
             let time = Duration::from_millis(match situation {
                 Situation::SlowKey if key == SPECIAL => 3_000,
@@ -67,6 +70,7 @@ impl Workers {
             if !time.is_zero() {
                 sleep(time).await;
             }
+            if situation == Situation::SlowKey { event.book(&emit) } else { Ok(()) }
         }
         let mut processor = Processor::new(PROCESSOR).on(call);
         if self.situation == Situation::Backlog {
@@ -79,14 +83,29 @@ impl Workers {
         wait_created(&self.client, PROCESSOR).await
     }
 
-    /// Appends an event of each key, one every [`STEP`], and returns when each was due.
-    async fn append_steadily(&self, keys: impl Iterator<Item = u64>) -> Result<BTreeMap<u64, Instant>, String> {
-        let (mut ticks, mut due) = (interval(STEP), BTreeMap::new());
+    /// Appends an event of each key, one every [`STEP`]. Calls `stored` with its key, due time and position.
+    async fn append_steadily(
+        &self,
+        keys: impl Iterator<Item = u64>,
+        mut stored: impl FnMut(u64, Instant, u64),
+    ) -> Result<(), String> {
+        let mut ticks = interval(STEP);
         for key in keys {
-            due.insert(key, ticks.tick().await);
-            append_batches(&self.client, 1, 1, |_| keyed_event(key)).await?;
+            let (due, events) = (ticks.tick().await, vec![keyed_event(key)?]);
+            let request = append::Request { request: Uuid::new_v4(), events, ..append::Request::default() };
+            stored(key, due, self.client.append(&request).await.map_err(|error| error.to_string())?.first.0);
         }
-        Ok(due)
+        Ok(())
+    }
+
+    /// Returns how long after `due` the event at a position is handled, and what its handler has emitted is stored.
+    fn waited(&self, due: Instant, first: u64) -> impl Future<Output = Result<Duration, String>> + use<> {
+        let (client, name) = (self.client.clone(), PROCESSOR.into());
+        async move {
+            let request = AwaitHandled { name, first, next: first + 1, ..AwaitHandled::default() };
+            while !client.get(request.clone()).await.map_err(|error| error.to_string())?.handled {}
+            Ok(due.elapsed())
+        }
     }
 
     /// Waits until this many calls that match have begun, and returns all calls since the last wait.
@@ -106,13 +125,21 @@ impl Workers {
         match self.situation {
             Situation::SlowKey => {
                 let keys = (0..events).map(|nth| if nth.is_multiple_of(600) { SPECIAL } else { nth });
-                let due = self.append_steadily(keys).await?;
-                let calls = self.wait(due.len() as u64 - 1, |call| call.key != SPECIAL).await?;
-                let quick = calls.iter().filter(|call| call.key != SPECIAL);
-                let mut times: Vec<_> = quick.map(|call| call.ends - due[&call.key]).collect();
-                times.sort();
-                let p99 = times.get(times.len() * 99 / 100).map_or(0, |time| time.as_millis() as u64);
-                Ok(vec![(p99, "ms: p99 of the other keys")])
+                let (mut due, mut waits) = (BTreeMap::new(), JoinSet::new());
+                let stored = |key, at, position| {
+                    if key != SPECIAL {
+                        due.insert(key, at);
+                        waits.spawn(self.waited(at, position));
+                    }
+                };
+                self.append_steadily(keys, stored).await?;
+                let waits = waits.join_all().await.into_iter().collect::<Result<_, _>>()?;
+                let calls = self.calls.lock().iter().filter_map(|it| Some(it.ends - *due.get(&it.key)?)).collect();
+                let p99 = |mut times: Vec<Duration>| {
+                    times.sort();
+                    times.get(times.len() * 99 / 100).map_or(0, |time| time.as_millis() as u64)
+                };
+                Ok(vec![(p99(calls), "ms: p99 of the other keys"), (p99(waits), "ms: p99 of their emits and waits")])
             }
             Situation::Backlog => {
                 append_batches(&self.client, 74, 1, |nth| keyed_event(nth.saturating_sub(59))).await?;
@@ -139,7 +166,7 @@ impl Workers {
                         self.tasks[0].shutdown().await;
                         self.add().await?;
                     }
-                    self.append_steadily(phase * events..(phase + 1) * events).await?;
+                    self.append_steadily(phase * events..(phase + 1) * events, |_, _, _| {}).await?;
                     phases.push(self.wait(events, |_| true).await?);
                 }
                 let moved = |before: &[Call], after: &[Call]| {
