@@ -56,7 +56,7 @@ pub(crate) use checkpoint::{OpenTransaction, SegmentCheckpoint, Store, Tables};
 pub use codec::{Bincode, Codec, CodecError, Protobuf, RawBytes};
 pub use deadline::Deadline;
 pub(crate) use deadline::{Timing, missed};
-pub use delivery::{CAUSE_BYTES_MAX, Delivery, Row, Runner, SequenceNames, Verdict};
+pub use delivery::{Ahead, CAUSE_BYTES_MAX, Delivery, Runner, SequenceNames, Verdict};
 pub(crate) use delivery::{MissingComponent, cause};
 pub use emit::Emit;
 pub(crate) use emit::{EmittedEvents, TimerSink};

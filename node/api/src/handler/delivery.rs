@@ -137,7 +137,7 @@ pub type SequenceNames = BoxFuture<'static, std::result::Result<Vec<String>, Str
 
 /// The results of deliveries that were sent ahead.
 #[derive(Default)]
-pub struct Row {
+pub struct Ahead {
     /// The verdicts on the leading events. The others are handled later: only the first can be blamed for a program's
     /// exit.
     pub verdicts: Vec<Verdict>,
@@ -196,9 +196,9 @@ pub trait Runner: Send + Sync + 'static {
     }
 
     /// Handles events of a segment one after the other, which it gets together. There is at least one.
-    fn run_row(&self, mut deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
+    fn run_ahead(&self, mut deliveries: Vec<Delivery>) -> BoxFuture<'static, Ahead> {
         let (begun, first) = (Instant::now(), self.run(deliveries.swap_remove(0)));
-        Box::pin(async move { Row { verdicts: vec![first.await], took: begun.elapsed(), running: None } })
+        Box::pin(async move { Ahead { verdicts: vec![first.await], took: begun.elapsed(), running: None } })
     }
 
     /// Returns the runner of the component with this name, if it has one.

@@ -21,7 +21,7 @@ use tokio::{task::JoinHandle, time::timeout};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{
-    Delivery, Error, HandlerTimer, HandlerWatch, Reset, Result, Row, Runner, SequenceLocks, Slots, Spans, Verdict,
+    Ahead, Delivery, Error, HandlerTimer, HandlerWatch, Reset, Result, Runner, SequenceLocks, Slots, Spans, Verdict,
     function_runner::message,
 };
 use crate::process::threads::Threads;
@@ -174,12 +174,12 @@ impl HandlerTimer {
         verdict
     }
 
-    /// Handles events one after the other, as [`Runner::run_row`] says.
-    pub(crate) async fn handle_row(&self, runner: &Arc<dyn Runner>, deliveries: Vec<Delivery>) -> Row {
+    /// Handles events one after the other, as [`Runner::run_ahead`] says.
+    pub(crate) async fn handle_ahead(&self, runner: &Arc<dyn Runner>, deliveries: Vec<Delivery>) -> Ahead {
         deliveries.iter().take(1).for_each(|first| self.begin(first, deliveries.len() > 1));
         let mut guards: Vec<_> = deliveries.iter().map(|it| (it.guard.clone(), it.stored.clone())).collect();
         let spans = Spans::begin(&deliveries);
-        let mut row = runner.run_row(deliveries).await;
+        let mut row = runner.run_ahead(deliveries).await;
         if let Some(running) = row.running.take() {
             let (guard, event) = guards.swap_remove(row.verdicts.len());
             self.continue_with(event);

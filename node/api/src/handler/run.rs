@@ -28,7 +28,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Delivery, HandlerTimer, OwnStream, Row, Runner, SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing, Verdict,
+    Ahead, Delivery, HandlerTimer, OwnStream, Runner, SegmentCheckpoint, SequenceGuard, SequenceLocks, Timing, Verdict,
     stubs,
 };
 use crate::event::LogEvent;
@@ -140,7 +140,7 @@ pub struct Run<H, D> {
 enum Called<'r> {
     /// One verdict on so many of them.
     Together(usize, Verdict),
-    /// Like a [`Row`].
+    /// Like [`Ahead`].
     Each(Vec<Verdict>, Duration, Option<BoxFuture<'r, Verdict>>),
 }
 
@@ -287,12 +287,12 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Sync>
             let (count, verdict) = stubs::batch(&self.host, deliveries, call).await;
             return Called::Together(count, verdict);
         }
-        let mut prepared = match stubs::prepare_row(&self.host, &mut deliveries).await {
+        let mut prepared = match stubs::prepare_ahead(&self.host, &mut deliveries).await {
             Ok(prepared) => prepared.into_iter(),
             Err(verdicts) => return Called::Each(verdicts, Duration::ZERO, None),
         };
         let begun = Instant::now();
-        let Row { verdicts, took, running } = timer.handle_row(&self.runner, deliveries).await;
+        let Ahead { verdicts, took, running } = timer.handle_ahead(&self.runner, deliveries).await;
         let (each, mut completed) =
             (begun.elapsed() / verdicts.len().max(1) as u32, Vec::with_capacity(verdicts.len()));
         for (verdict, event) in verdicts.into_iter().zip(prepared.by_ref()) {

@@ -44,7 +44,7 @@ pub(super) async fn batch<F: Future<Output = Verdict>>(
 pub(super) struct Prepared(Arc<LogEvent>, Option<Arc<OwnStream>>);
 
 /// Keeps the leading events that can be sent ahead. Fails with their verdicts if no handler is to get the first.
-pub(super) async fn prepare_row(
+pub(super) async fn prepare_ahead(
     host: &impl Host,
     deliveries: &mut Vec<Delivery>,
 ) -> Result<Vec<Prepared>, Vec<Verdict>> {

@@ -67,7 +67,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::handler::{Delivery, Row, Runner, Verdict};
+use crate::handler::{Ahead, Delivery, Runner, Verdict};
 use limit::ProgramLimit;
 use program::{Call, Fault, Program, Reply};
 
@@ -301,9 +301,9 @@ impl Runner for ExecRunner {
         if self.0.settings.concurrency > 1 { Grouping::Single } else { Grouping::Piped(ROW_MAX) }
     }
 
-    fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
+    fn run_ahead(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Ahead> {
         let (begun, shared) = (Instant::now(), self.0.clone());
-        Box::pin(async move { Row { verdicts: shared.run(&deliveries).await, took: begun.elapsed(), running: None } })
+        Box::pin(async move { Ahead { verdicts: shared.run(&deliveries).await, took: begun.elapsed(), running: None } })
     }
 
     fn close(&self, segment: SegmentId) -> BoxFuture<'static, ()> {

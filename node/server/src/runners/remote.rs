@@ -58,7 +58,7 @@ pub(crate) use self::{
 };
 use crate::{
     event::LogEvent,
-    handler::{Delivery, Reset, Result as Handled, Row, Runner, SequenceNames, Verdict},
+    handler::{Ahead, Delivery, Reset, Result as Handled, Runner, SequenceNames, Verdict},
 };
 
 /// The permits for the calls of a segment. A call takes an equal part of them: all, if its worker handles one at a
@@ -85,7 +85,7 @@ impl fmt::Debug for RemoteWorkers {
 /// Held while an event of a segment is unanswered, or a hook, even after its delivery was cancelled, until its
 /// deadline. There is none if the sequence is set aside: its events are tried independently of their segment.
 struct Guard {
-    /// The events of a row share them.
+    /// The events of a run share them.
     permits: Arc<OwnedSemaphorePermit>,
     _sequence: SequenceGuard,
     /// The other sequences of a batch.
@@ -168,13 +168,13 @@ impl Remote {
     }
 
     /// Gives a worker events of one segment, and returns its verdicts on the first ones.
-    async fn run_row(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Row {
+    async fn run_ahead(&self, deliveries: Vec<Delivery>, component: Arc<str>) -> Ahead {
         let (timing, segment, asked) = (deliveries[0].timing.clone(), deliveries[0].segment, deliveries.len());
         let tasks = deliveries.into_iter().map(|delivery| Task::Handle(delivery, component.clone(), None)).collect();
         let waiting = match self.give((tasks, true), Vec::new(), Some(&timing)).await {
             Ok(waiting) => waiting,
             Err(no_answer) => {
-                return Row { verdicts: vec![self.before_move(verdict(Err(no_answer)))], ..Row::default() };
+                return Ahead { verdicts: vec![self.before_move(verdict(Err(no_answer)))], ..Ahead::default() };
             }
         };
         let is_running = (asked > 1 && waiting.answers.is_single_slow().await) || waiting.answers.run_ended().await;
@@ -183,21 +183,21 @@ impl Remote {
         self.pool.aftermath.count(segment, &verdicts);
         let next = verdicts.len();
         if !waiting.answers.is_kept(next) {
-            return Row { verdicts, took, running: None };
+            return Ahead { verdicts, took, running: None };
         }
         if is_running {
             let running = async move {
                 waiting.answers.complete().await;
                 verdict(waiting.answers.take(next).pop().ok_or_else(|| abandon(&waiting, Some(&timing))))
             };
-            return Row { verdicts, took, running: Some(Box::pin(running)) };
+            return Ahead { verdicts, took, running: Some(Box::pin(running)) };
         }
         let no_answer = abandon(&waiting, Some(&timing));
         // The answers to earlier events may be lost with a worker, so only the first can be what ended it.
         if verdicts.is_empty() || !matches!(no_answer, NoAnswer::Lost(_)) {
             verdicts.push(verdict(Err(no_answer)));
         }
-        Row { verdicts, took, running: None }
+        Ahead { verdicts, took, running: None }
     }
 
     /// Waits until this worker can take these events of a segment, beside those that are unanswered.
@@ -255,7 +255,7 @@ impl Remote {
         worker
     }
 
-    /// Gives a worker tasks: one, or a row of events, of which it may take only the first ones. Waits for the guards
+    /// Gives a worker tasks: one, or a run of events, of which it may take only the first ones. Waits for the guards
     /// of events that have none yet.
     async fn give(
         &self,
@@ -409,9 +409,9 @@ impl Runner for RemoteRunner {
         self.remote.pool.workers.borrow().iter().map(|it| it.abilities.has_own_streams(&self.component)).max()
     }
 
-    fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
+    fn run_ahead(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Ahead> {
         let Self { remote, component } = self.clone();
-        Box::pin(async move { remote.run_row(deliveries, component).await })
+        Box::pin(async move { remote.run_ahead(deliveries, component).await })
     }
 
     /// Connected workers have the components with which their processor was created.

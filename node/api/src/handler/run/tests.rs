@@ -131,12 +131,12 @@ impl Runner for Rows {
         if self.2 { Grouping::Ahead(8) } else { Grouping::Piped(8) }
     }
 
-    fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
+    fn run_ahead(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Ahead> {
         let row: Vec<u64> = deliveries.iter().map(|delivery| delivery.stored.position.0).collect();
         let answer = |position| if self.0.contains(position) { Verdict::retry("no") } else { Verdict::Handled };
         let verdicts = row.iter().take(3).map(answer).collect();
         self.1.lock().push(row);
-        Box::pin(ready(Row { verdicts, took: Duration::ZERO, running: None }))
+        Box::pin(ready(Ahead { verdicts, took: Duration::ZERO, running: None }))
     }
 }
 
@@ -206,9 +206,9 @@ impl Runner for Returning {
         Grouping::Ahead(8)
     }
 
-    fn run_row(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Row> {
+    fn run_ahead(&self, deliveries: Vec<Delivery>) -> BoxFuture<'static, Ahead> {
         let running = deliveries.into_iter().nth(1).map(|second| Slow(|_| 1_000).run(second));
-        Box::pin(ready(Row { verdicts: vec![Verdict::Handled], took: Duration::ZERO, running }))
+        Box::pin(ready(Ahead { verdicts: vec![Verdict::Handled], took: Duration::ZERO, running }))
     }
 }
 
@@ -245,9 +245,9 @@ impl Runner for Together {
         Box::pin(ready(self.verdict(&deliveries)))
     }
 
-    fn run_row(&self, row: Vec<Delivery>) -> BoxFuture<'static, Row> {
+    fn run_ahead(&self, row: Vec<Delivery>) -> BoxFuture<'static, Ahead> {
         let verdicts = vec![self.verdict(&row); row.len()];
-        Box::pin(ready(Row { verdicts, took: Duration::from_millis(100), running: None }))
+        Box::pin(ready(Ahead { verdicts, took: Duration::from_millis(100), running: None }))
     }
 
     fn grouping(&self) -> Grouping {

@@ -399,17 +399,17 @@ async fn a_program_gets_events_in_a_row_and_only_the_first_can_have_ended_it() {
         *) echo "{\"delivery\":$n,\"ok\":true}";;
         esac; done"#;
     let (runner, row) = (program(answers), |data: &[&str]| data.iter().map(|data| delivery(3, data)).collect());
-    let verdicts = runner.run_row(row(&["1", r#""fails""#, "2"])).await.verdicts;
+    let verdicts = runner.run_ahead(row(&["1", r#""fails""#, "2"])).await.verdicts;
     assert_eq!(verdicts, [Verdict::Handled, Verdict::retry("no"), Verdict::Handled]);
-    assert_eq!(runner.run_row(row(&["1", r#""dies""#, "2"])).await.verdicts, [Verdict::Handled]);
-    let verdicts = runner.run_row(row(&[r#""dies""#, "2"])).await.verdicts;
+    assert_eq!(runner.run_ahead(row(&["1", r#""dies""#, "2"])).await.verdicts, [Verdict::Handled]);
+    let verdicts = runner.run_ahead(row(&[r#""dies""#, "2"])).await.verdicts;
     let is_blamed = matches!(&verdicts[..], [Verdict::Retry { cause, .. }] if cause.contains("exit status: 3"));
     assert!(is_blamed, "{verdicts:?}");
 
     let once = program(r#"read -r line; echo '{"delivery":1,"ok":true}'"#);
     for _ in 0..3 {
         assert_eq!(
-            once.run_row(row(&["1", "2", "3"])).await.verdicts,
+            once.run_ahead(row(&["1", "2", "3"])).await.verdicts,
             [Verdict::Handled],
             "each program answers one event"
         );
@@ -423,5 +423,5 @@ async fn a_program_that_answers_at_length_is_read_while_it_is_written_to() {
     let command =
         format!("blanks=$(printf '%100000s' ''); n=0; while read -r line; do n=$((n+1)); echo \"{answer}\"; done");
     let row = (0..9).map(|_| delivery(3, &format!("\"{long}\""))).collect();
-    assert_eq!(program(command).run_row(row).await.verdicts, vec![Verdict::Handled; 9]);
+    assert_eq!(program(command).run_ahead(row).await.verdicts, vec![Verdict::Handled; 9]);
 }

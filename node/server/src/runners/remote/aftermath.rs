@@ -1,6 +1,6 @@
-//! The events that may have been in the rows of a lost worker.
+//! The events that may have been in the runs of a lost worker.
 //!
-//! A worker's answers are lost with it, so any event of a row may have ended it. Each segment therefore gives its
+//! A worker's answers are lost with it, so any event of a run may have ended it. Each segment therefore gives its
 //! next events one at a time: if one of them ends a worker again, that event is known. So does a segment that may come
 //! from another node, because this node does not know what was lost there.
 
@@ -43,7 +43,7 @@ impl Aftermath {
         *left = left.saturating_sub(ran.count());
     }
 
-    /// Returns whether the next event of a segment may have been in a lost row.
+    /// Returns whether the next event of a segment may have been in a lost run.
     pub(super) fn has_suspects(&self, segment: SegmentId) -> bool {
         let Counts { left, default } = &*self.0.lock();
         left.get(&segment).unwrap_or(default) > &0

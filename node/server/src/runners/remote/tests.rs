@@ -245,7 +245,7 @@ async fn a_worker_that_takes_runs_gets_events_ahead_and_only_the_first_is_blamed
     };
     let handle = |row| {
         let runner = node.runner.clone();
-        tokio::spawn(async move { runner.run_row(row).await.verdicts })
+        tokio::spawn(async move { runner.run_ahead(row).await.verdicts })
     };
     let connect = || node.connect_for_runs(1);
     let mut worker = connect();
@@ -292,7 +292,7 @@ async fn p6_after_a_loss_each_segment_gives_as_many_events_as_a_row_has_one_at_a
         for sequence in 1..=3 {
             row.push(Delivery { guard: locks.lock(0, sequence).await, ..delivery(segment, sequence) });
         }
-        let mut handling = tokio::spawn(node.runner.run_row(row));
+        let mut handling = tokio::spawn(node.runner.run_ahead(row));
         loop {
             tokio::select! {
                 row = &mut handling => return row.unwrap().verdicts.len(),
@@ -328,7 +328,7 @@ async fn a_run_repeats_sequences_and_its_worker_returns_the_events_behind_a_slow
     let (node, locks) = (Node::new(), SequenceLocks::default());
     let guards = [locks.lock(0, 1).await, locks.lock(0, 2).await];
     let row = || (0..5).map(|nth| Delivery { guard: guards[nth % 2].clone(), ..delivery(1, nth as u64) }).collect();
-    let handle = || tokio::spawn(node.runner.run_row(row()));
+    let handle = || tokio::spawn(node.runner.run_ahead(row()));
     let mut worker = node.connect_for_runs(100);
     let handling = handle();
     let numbers = worker.run().await;
@@ -337,7 +337,7 @@ async fn a_run_repeats_sequences_and_its_worker_returns_the_events_behind_a_slow
     let returned = numbers.skip(2).map(|number| (number, Reply::Returned));
     let replies = [(first, Reply::Verdict(Verdict::Handled))].into_iter().chain(returned).collect();
     assert_eq!(worker.end_run(replies, stated), Ok(()));
-    let Row { verdicts, took, running } = handling.await.unwrap();
+    let Ahead { verdicts, took, running } = handling.await.unwrap();
     assert_eq!((verdicts, took), (vec![Verdict::Handled], stated));
     assert!(worker.handled(first + 1));
     assert_eq!(running.unwrap().await, Verdict::Handled);

@@ -144,7 +144,7 @@ impl RemoteWorker {
         self.ledger.lock().overdue.values().any(|(debt, _)| tasks.iter().any(|task| blocks(debt, task)))
     }
 
-    /// Gives the worker a task or a row of events, and so much time for each. If it has stopped meanwhile, they are
+    /// Gives the worker a task or a run of events, and so much time for each. If it has stopped meanwhile, they are
     /// returned.
     pub(super) fn give(
         self: Arc<Self>,
