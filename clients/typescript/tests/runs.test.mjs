@@ -61,12 +61,13 @@ test("a backlog of distinct sequences takes at most one socket write for eight e
 
 for (const [options, offered, handler = () => {}] of [
   [{}, [0, 0, 16, true]],
-  [{ slots: 1000 }, [1000, 0, 1024, true]],
-  [{ concurrency: 8 }, [0, 8, 1024, true]],
+  [{ slots: 1000 }, [1000, 0, 1000, true]],
+  [{ concurrency: 8 }, [0, 8, 128, true]],
+  [{ concurrency: 100 }, [0, 100, 1024, true]],
   [{ credits: 1 }, [0, 1, 1, false]],
   [{ credits: 32, slots: 64, concurrency: 2 }, [64, 2, 32, true]],
   [{ create: { segments: 4 } }, [0, 1, 16, true]],
-  [{ create: { segments: 4 }, slots: 8 }, [8, 1, 1024, true]],
+  [{ create: { segments: 4 }, slots: 8 }, [8, 1, 16, true]],
   [{ worker: "batches" }, [0, 0, 16, false], { batch() {} }],
 ]) {
   test(`the slots, concurrency, credits and runs of ${JSON.stringify(options)} are ${offered}`, async ({ t }) => {

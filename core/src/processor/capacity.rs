@@ -42,10 +42,10 @@ impl Capacity {
         self.slots.or_else(|| is_automatic.then(|| SLOTS.saturating_mul(self.concurrency.unwrap_or(1))))
     }
 
-    /// Returns how many calls of one segment may overlap.
+    /// Returns how many calls of one segment may overlap. Slots alone never end the order of fixed segments.
     #[must_use]
     pub fn overlap(self, is_automatic: bool) -> u32 {
-        self.concurrency.or(self.slots(is_automatic)).unwrap_or(1).clamp(1, CONCURRENCY_MAX)
+        self.concurrency.or(self.slots(true).filter(|_| is_automatic)).unwrap_or(1).clamp(1, CONCURRENCY_MAX)
     }
 
     /// Returns the same slots with one call of a segment at a time.
@@ -98,12 +98,12 @@ mod tests {
     const DEFAULT: Capacity = Capacity { slots: None, concurrency: None, is_exact: false };
 
     #[test]
-    fn only_an_automatic_processor_or_its_program_lets_calls_overlap_or_limits_them() {
+    fn calls_overlap_only_in_an_automatic_processor_or_with_a_concurrency() {
         let of = |capacity: Capacity| [false, true].map(|it| (capacity.slots(it), capacity.overlap(it)));
         assert_eq!(of(DEFAULT), [(None, 1), (Some(16), 16)]);
         assert_eq!(of(Capacity::SERIAL), [(None, 1), (Some(16), 1)]);
         assert_eq!(of(Capacity { concurrency: Some(8), ..DEFAULT }), [(None, 8), (Some(128), 8)]);
-        assert_eq!(of(Capacity { slots: Some(100), ..DEFAULT }), [(Some(100), 100); 2]);
+        assert_eq!(of(Capacity { slots: Some(100), ..DEFAULT }), [(Some(100), 1), (Some(100), 100)]);
     }
 
     #[test]

@@ -132,6 +132,9 @@ pub enum WaitsFor {
     Turn,
 }
 
+/// The attempts that mark the first of the parked events which a reset has dropped. No failed event has so many.
+pub(crate) const WAS_PARKED: u32 = u32::MAX;
+
 /// One try of a sequence, lent to another node. The claim does not move.
 ///
 /// It has an epoch of its own, by which the log knows it. Its holder passes another epoch to handlers: that of the

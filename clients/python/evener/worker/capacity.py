@@ -24,8 +24,8 @@ class Capacity:
                 raise ValueError(f"`{name}` is {value}: it must be at least 1")
 
     def offered_credits(self) -> int:
-        """Returns the `credits` of the offer, which must not undercut a limit that the program has raised."""
-        return self.credits or (CALLS_MAX if self.slots or self.concurrency else CREDITS)
+        """Returns the `credits` of the offer: enough for the slots, and no more, because only credits limit retries."""
+        return self.credits or min(max(self.slots or CREDITS * (self.concurrency or 1), CREDITS), CALLS_MAX)
 
     def offered_concurrency(self, *, has_segments: bool) -> int:
         """Returns the `concurrency` of the offer. A program with credits or segments may rely on a segment's order."""

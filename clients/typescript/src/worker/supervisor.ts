@@ -66,6 +66,7 @@ function limitsOf({ slots, concurrency, credits, create }: WorkerOptions) {
   return {
     slots: slots ?? 0,
     concurrency: concurrency ?? (isSerial ? 1 : 0),
-    credits: credits ?? ((slots ?? concurrency) == null ? CREDITS : CALLS_MAX),
+    // Enough for the slots, and no more, because only credits limit retries.
+    credits: credits ?? Math.min(Math.max(slots ?? CREDITS * (concurrency ?? 1), CREDITS), CALLS_MAX),
   };
 }

@@ -7,7 +7,7 @@ use crate::{
     common::{FeatureLevel, LogIndex, Position, ProcessorId, Timestamp},
     processor::{
         Handler, Processor,
-        dead_letter::{DeadLetterQueue, SequenceKey, SetAside},
+        dead_letter::{DeadLetterQueue, SequenceKey, SetAside, WAS_PARKED},
         replay::{Committed, HookDone, Replay, ReplayPhase, Reset, ResetTo, Span},
     },
     state::{Goal, IssuedIds, State, invalid, processor_not_found},
@@ -246,7 +246,10 @@ impl Processor {
             record.stalled = None;
         }
         self.set_aside.retain(|sequence, set_aside| {
-            let dead_letters = set_aside.dead_letters.split_off(next);
+            let mut dead_letters = set_aside.dead_letters.split_off(next);
+            if set_aside.is_parked() {
+                dead_letters.set_attempts(WAS_PARKED);
+            }
             if !dead_letters.is_empty() {
                 dropped.entry(sequence.clone()).or_default().merge(&dead_letters);
             }

@@ -9,7 +9,7 @@ use crate::{
     common::{FeatureLevel, LogIndex, Position, ProcessorId, Timestamp},
     processor::{
         Processor,
-        dead_letter::{DeadLetter, DeadLetterQueue, SequenceKey, SetAside, WaitsFor},
+        dead_letter::{DeadLetter, DeadLetterQueue, SequenceKey, SetAside, WAS_PARKED, WaitsFor},
         replay::{Committed, Replay, ReplayPhase, Span},
         skips::Passed,
         version::{Promote, Promotion, Role, full_name, split},
@@ -347,7 +347,7 @@ impl Processor {
     /// them. Dropped events that have failed stay new: `previous` may have passed them as replays.
     fn replay_parked(&mut self, previous: &Self, now: Timestamp) {
         let (dropped, own) = (previous.still_dropped(), self.still_dropped());
-        let unfailed = own.iter().filter(|(_, it)| it.first().is_some_and(|first| first.attempts == 0));
+        let unfailed = own.iter().filter(|(_, it)| it.first().is_some_and(|first| first.attempts == WAS_PARKED));
         let parked = self.parked().map(|(key, it)| (key, &it.dead_letters)).chain(unfailed);
         let handled = parked.filter_map(|(key, parked)| {
             let part = Segment::of_hash(key.hash());

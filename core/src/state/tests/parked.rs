@@ -15,7 +15,7 @@ use crate::{
         dead_letter::DeadLetterEdit,
         replay::{ReplayPhase, ResetTo},
         skips::{Passed, SkippedBy},
-        version::Role,
+        version::{Promote, Role},
     },
     state::{DeliveryStatus, Routed},
 };
@@ -134,6 +134,25 @@ fn p5_a_rollback_replays_parked_events_that_a_reset_of_the_replaced_version_has_
     release(&mut log, "p", |_| 4);
     assert_eq!(meant(&log, "p"), Some(("p".into(), Role::Present)));
     assert_eq!([2, 5].map(|at| replays(&log, "s0", at)), [true, false].map(Some));
+}
+
+#[test]
+fn p5_a_rollback_does_not_replay_the_dropped_events_behind_a_failed_one() {
+    let mut log = set_up(OnError::SetAside, 8);
+    let sent = [vec![set_aside(&log, "s0", 2, 1)], park(&log, "p", &[5])].concat();
+    pass(&mut log, "p", 8, sent);
+    create(&mut log, 2);
+    assign(&mut log);
+    pass(&mut log, "p@2", 8, vec![]);
+    log.change(Change::Promote("p".into(), Promote { version: Some(2), force: false, leave_letters: true }));
+    release(&mut log, "p", |_| 8);
+    assert_eq!(meant(&log, "p"), Some(("p@2".into(), Role::Present)));
+    log.change(Change::Reset("p@1".into(), ResetTo::At(Position(3)), None));
+    assign(&mut log);
+    promote(&mut log, 1);
+    release(&mut log, "p", |_| 8);
+    assert_eq!(meant(&log, "p"), Some(("p".into(), Role::Present)));
+    assert_eq!(replays(&log, "s0", 5), Some(false));
 }
 
 #[test]
