@@ -61,10 +61,10 @@ EXTRAS = {
     "last_place": row(["python"], scenarios.outage, workers=1),
     "outage_skip": row(["embedded", "python"], scenarios.outage, on_error="skip"),
     "outage_crash": row(["rust"], scenarios.crashing_workers),
-    "error_automatic": row(["exec", "python", "webhook"], scenarios.failing_event, action="error", **AUTOMATIC),
-    "crash_automatic": row(["exec", "python", "webhook"], scenarios.crashing_event, **AUTOMATIC),
-    "bad_place_automatic": row(["exec", "python", "webhook"], scenarios.bad_place, **AUTOMATIC),
-    "outage_automatic": row(["exec", "python", "webhook"], scenarios.outage, **AUTOMATIC),
+    "error_automatic": row(KINDS, scenarios.failing_event, action="error", **AUTOMATIC),
+    "crash_automatic": row(KINDS, scenarios.crashing_event, **AUTOMATIC),
+    "bad_place_automatic": row(KINDS, scenarios.bad_place, **AUTOMATIC),
+    "outage_automatic": row(KINDS, scenarios.outage, **AUTOMATIC),
     "outage_slow_retries": row(["embedded"], scenarios.outage_with_slow_retries),
 }
 
