@@ -35,7 +35,9 @@
 //! only the operator knows whether the application's tables still have the effects of those events.
 //!
 //! **Lost transactions.** A failover or a restore can put the database behind. The log keeps what it
-//! [expects](Expected), and nothing is handled under a claim unless the tables [have that](compare).
+//! [expects](Expected), and nothing is handled under a claim unless the tables [have that](compare). The transaction of
+//! a dead letter changes no row, so it would not notice the loss of the previous one of its sequence. It therefore
+//! begins only once the log has the [receipt](Receipts) for that, with which a comparison finds the wrong order.
 
 mod comparison;
 mod contention;

@@ -83,6 +83,14 @@ impl Receipts {
         self.rows.is_empty() && self.records.is_empty()
     }
 
+    /// Returns those for the retried events of a sequence and for its row; `None` if it has no retried events.
+    #[must_use]
+    pub fn of_retries(&self, hash: u64) -> Option<Self> {
+        let records: BTreeSet<_> = self.records.iter().filter(|(_, _, of, _)| *of == hash as u32).copied().collect();
+        let rows = self.rows.iter().filter(|((_, part), _)| part.holds(hash)).map(|(key, row)| (*key, *row));
+        (!records.is_empty()).then(|| Self { rows: rows.collect(), records })
+    }
+
     /// Adds the `next` that a row has.
     pub(super) fn add_row(&mut self, epoch: Epoch, part: Segment, next: Position) {
         let (_, latest) = self.rows.entry((epoch, part)).or_insert((next, next));

@@ -191,6 +191,7 @@ impl SegmentCheckpoint {
         };
         let save = match events.as_slice() {
             [(hash, position)] if is_dead_letter => {
+                debug_assert!(!self.lacks_receipt(*hash, deliveries[0].epoch), "P5: a loss would go unnoticed");
                 self.begin(&[], |checkpoint| checkpoint.save_dead_letter(*hash, *position))
             }
             events => self.begin(events, |checkpoint| checkpoint.save(events)),
@@ -336,6 +337,13 @@ impl SegmentCheckpoint {
 
     fn add_receipts(&self, events: &[(u64, Position)]) {
         self.known.lock().checkpoint.add_receipts(events, &mut self.database.receipts.lock());
+    }
+
+    /// Returns whether the log lacks the receipt for a dead letter of a sequence that was handled under this epoch.
+    fn lacks_receipt(&self, hash: u64, epoch: Epoch) -> bool {
+        let (unsent, mut takes_receipts) = (self.database.receipts.lock().of_retries(hash), false);
+        (self.state)(&mut |state, _| takes_receipts = state.takes_receipts());
+        takes_receipts && unsent.is_some_and(|unsent| unsent.records.iter().any(|(of, ..)| *of == epoch))
     }
 
     fn has_handled(&self, (hash, position): (u64, Position)) -> bool {
