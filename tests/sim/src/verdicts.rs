@@ -42,6 +42,8 @@ pub(super) enum Stuck {
     Hangs,
     Unable,
     FailsAndThenIsUnable,
+    /// An automatic processor parks the event before it fails.
+    IsSlowAndThenFails,
 }
 
 impl Stuck {
@@ -53,7 +55,11 @@ impl Stuck {
             Self::Hangs => std::future::pending().await,
             Self::Unable => Verdict::Unable { cause, after },
             Self::FailsAndThenIsUnable if delivery.is_set_aside => Verdict::Unable { cause, after },
-            Self::Fails | Self::FailsAndThenIsUnable => Verdict::Retry { cause, after },
+            Self::IsSlowAndThenFails if delivery.attempt == 1 => {
+                sleep(STALL_MAX + 2 * INTERVAL).await;
+                Verdict::Retry { cause, after }
+            }
+            Self::Fails | Self::FailsAndThenIsUnable | Self::IsSlowAndThenFails => Verdict::Retry { cause, after },
         })
     }
 }
@@ -142,7 +148,8 @@ fn has_event(node: &Cluster, &(_, id, _, oldest, is_dead_letter, _): &Front, hea
 
 /// Lets a processor and its next version get stuck for longer than the observer tolerates.
 pub(super) async fn get_stuck(cluster: &SimCluster, is_automatic: bool, mut rng: SimRng) {
-    let stuck = rng.pick(&[Stuck::Fails, Stuck::Hangs, Stuck::Unable, Stuck::FailsAndThenIsUnable]);
+    let stuck =
+        rng.pick(&[Stuck::Fails, Stuck::Hangs, Stuck::Unable, Stuck::FailsAndThenIsUnable, Stuck::IsSlowAndThenFails]);
     cluster.trace.record(format_args!("the handlers get stuck: {stuck:?}"));
     *cluster.handler_context.stuck.lock() = Some(stuck);
     let Some((_, process)) = cluster.members().pop() else { return };

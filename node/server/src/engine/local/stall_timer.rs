@@ -16,7 +16,7 @@ use tokio::time::Instant;
 pub(in crate::engine) enum Front {
     /// The lowest token, or the oldest parked event.
     Token,
-    /// The oldest dead letter that will be tried again.
+    /// The oldest dead letter that will be tried again, and the oldest parked event, which keeps its time if it fails.
     DeadLetter,
 }
 
@@ -34,7 +34,9 @@ impl StallTimer {
             let (token, reset) = (unread(processor), state.after_resets(*id).and_then(|it| unread(&it)));
             let retried = processor.failed().filter(|(_, aside)| aside.due().is_some());
             let dead_letter = retried.map(|(_, aside)| aside.first().position).min();
-            let fronts = [(Front::Token, token), (Front::Token, reset), (Front::DeadLetter, dead_letter)].into_iter();
+            let parked = processor.parked().map(|(_, aside)| aside.first().position).min();
+            let fronts = [token, reset].map(|at| (Front::Token, at)).into_iter();
+            let fronts = fronts.chain([dead_letter, parked].map(|at| (Front::DeadLetter, at)));
             fronts.filter_map(|(front, at)| Some((*id, processor.generation, front, at?)))
         });
         let mut all = self.0.lock();
