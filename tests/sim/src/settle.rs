@@ -143,10 +143,12 @@ impl Settling<'_> {
                 };
                 let mut done = all.map(|p| p.low() == Some(head(p)) && p.set_aside.is_empty() && is_scaled(p));
                 let has_cooldown = state.balance_view(slowest).next_cooldown_end().is_some();
-                // A node withdraws after 30 s that another place has handled what a worker has failed.
+                // An ejected node is put on trial after a wait. A node withdraws after 30 s that another place has
+                // handled what a worker has failed.
                 let mut troubles = state.troubles.values().flat_map(|it| it.nodes.values());
                 let is_pending = has_cooldown
-                    || troubles.any(|it| it.failing_workers.iter().any(|(_, is_acquitted)| *is_acquitted))
+                    || troubles
+                        .any(|it| it.is_ejected || it.failing_workers.iter().any(|(_, is_acquitted)| *is_acquitted))
                     || is_splitting
                     || places_by_load
                     || state.level < FeatureLevel::CURRENT
@@ -184,8 +186,9 @@ impl Settling<'_> {
         let is_fence_due = self.plan.local_chunks.is_some() && (has_handed_over || has_fenced);
         let written = u64::from(has_handed_over) + u64::from(is_fence_due);
         let expected = before.map(|before| LogIndex(before.0 + written));
-        (expected != after)
-            .then(|| format!("an idle cluster's log went from {before:?} to {after:?}: {:?}", self.last_entry()))
+        (expected != after).then(|| {
+            format!("an idle cluster's log went from {before:?} to {after:?}: {:?}", self.entries_after(before))
+        })
     }
 
     /// Returns whether all erasures are complete, and all sealed chunks but the first are archived if any are to be.
@@ -201,11 +204,11 @@ impl Settling<'_> {
             && (self.plan.local_chunks.is_none() || archived + 2 >= chunks)
     }
 
-    fn last_entry(&self) -> Option<String> {
+    fn entries_after(&self, index: Option<LogIndex>) -> Option<Vec<String>> {
         let (machine, process) = self.cluster.members().into_iter().next()?;
         let (mut cursor, disk) = (LogCursor::new(process.cluster.chunk_bytes()), machine.chunks());
-        let last = std::iter::from_fn(|| cursor.read(&disk)).last()?;
-        Some(format!("{:?} in term {}", decode_entry(&last.payload).ok(), last.term))
+        let later = std::iter::from_fn(|| cursor.read(&disk)).filter(|entry| Some(entry.index) > index);
+        Some(later.map(|entry| format!("{:?} in term {}", decode_entry(&entry.payload).ok(), entry.term)).collect())
     }
 
     fn node_statuses(&self) -> impl Iterator<Item = String> {

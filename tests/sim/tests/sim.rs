@@ -49,7 +49,7 @@ cases! { p1_p2_p3_p4_p5_p7_p8_p9_hold_for_seeds_that_once_failed, run_recorded:
     last_copy_overwritten late_manifest loops_without_waiting lost_object slow_vote spliced_log torn_acknowledged_block
     unanswered_older_copy unknown_candidate wrong_year young_founder early_stand_in moved_after_renewal
     blocked_erasure restored_timer stale_load late_candidate kills_in_a_row reduced_share slow_heartbeat
-    concealed_tag
+    concealed_tag idle_with_an_ejection
 }
 
 fn run_seed(name: &str) -> String {
