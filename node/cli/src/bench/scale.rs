@@ -33,6 +33,8 @@ pub(crate) enum Situation {
     BusyKeys,
     /// One of three such workers is 20 times slower
     SlowWorker,
+    /// One worker has 1,000 slots, and its handler waits 50 ms
+    Slots,
     /// One key's calls take 3 s, beside quick ones
     SlowKey,
     /// One segment with a concurrency of 8, and a key with a backlog of 60 events
@@ -85,6 +87,7 @@ pub(crate) async fn run_scale(
             Situation::Limited => vec![limited(12), limited(24)],
             Situation::BusyKeys => vec![Setup { has_busy_keys: true, ..limited(8) }],
             Situation::SlowWorker => vec![Setup { has_slow_worker: true, ..limited(3) }],
+            Situation::Slots => vec![Setup { slots: Some(1_000), ..waits(On::Workers, 1, 50) }],
             Situation::SlowKey | Situation::Backlog | Situation::Pause | Situation::Replace => {
                 let Some(measured) = calls::measure(program, situation, time).await? else { return Ok(None) };
                 rows.extend(measured);

@@ -80,13 +80,15 @@ pub(super) struct Setup {
     /// The number of nodes, or of workers.
     pub count: usize,
     pub pace: Pace,
+    /// The slots of each worker, unless it has the default.
+    pub slots: Option<u32>,
     pub has_busy_keys: bool,
     pub has_slow_worker: bool,
 }
 
 impl Setup {
     pub(super) const fn new(on: On, count: usize, pace: Pace) -> Self {
-        Self { on, count, pace, has_busy_keys: false, has_slow_worker: false }
+        Self { on, count, pace, slots: None, has_busy_keys: false, has_slow_worker: false }
     }
 
     fn paces(self) -> impl Iterator<Item = Pace> {
@@ -100,7 +102,7 @@ impl Setup {
     fn ideal(self) -> f64 {
         let batch = if let On::Webhook(events) = self.on { events } else { 1 };
         let rate = |pace| match pace {
-            Pace::Waits(ms) => f64::from(SLOTS * batch) * 1_000.0 / ms as f64,
+            Pace::Waits(ms) => f64::from(self.slots.unwrap_or(SLOTS) * batch) * 1_000.0 / ms as f64,
             Pace::Limited(rate) => f64::from(rate),
         };
         self.paces().map(rate).sum()
@@ -141,7 +143,8 @@ impl Setup {
             _ => {
                 for pace in self.paces().filter(|_| self.on == On::Workers) {
                     let cluster = Node::connect(&nodes.urls()).map_err(|error| error.to_string())?;
-                    tasks.spawn(async move { drop(cluster.work(pace.processor()).await) });
+                    let processor = self.slots.into_iter().fold(pace.processor(), Processor::slots);
+                    tasks.spawn(async move { drop(cluster.work(processor).await) });
                 }
                 return Ok(tasks);
             }
@@ -170,7 +173,8 @@ impl Setup {
     }
 }
 
-/// Measures each setup. What a process whose calls wait can do is measured, too. Returns `None` if interrupted.
+/// Measures each setup. Several processes whose calls wait are compared with a single one, and all else with the
+/// ideal. Returns `None` if interrupted.
 pub(super) async fn measure(
     program: &Path,
     situation: Situation,
@@ -184,7 +188,7 @@ pub(super) async fn measure(
     };
     for setup in setups {
         let mut linear = setup.ideal();
-        if matches!(setup.pace, Pace::Waits(_)) {
+        if setup.count > 1 && matches!(setup.pace, Pace::Waits(_)) {
             let single = Setup { count: 1, ..setup };
             let Some(rate) = single.rate(program, time).await? else { return Ok(None) };
             add(single, rate, rate);
