@@ -56,10 +56,10 @@ def test_a_worker_makes_as_many_calls_as_it_has_slots(scenario):
 
 def test_calls_of_one_segment_overlap_by_default(scenario):
     worker = start_worker(scenario)
-    # The segment has at least its node's part of the slots.
-    part = SLOTS // len(scenario.cluster.nodes)
-    calls = hanging_calls(scenario, worker, keys_of_one_segment(scenario, 2 * SLOTS), part)
-    assert len(calls) <= SLOTS and len({call.segment for call in calls}) == 1
+    # Each of the other nodes keeps a slot.
+    slots = SLOTS - (len(scenario.cluster.nodes) - 1)
+    calls = hanging_calls(scenario, worker, keys_of_one_segment(scenario, 2 * SLOTS), slots)
+    assert len(calls) == slots and len({call.segment for call in calls}) == 1
     scenario.check_no_repeats()
 
 
@@ -88,6 +88,18 @@ def test_other_keys_of_its_segment_overtake_a_slow_key(scenario):
 
     [last] = scenario.calls(position=first + 3)
     assert all(call.ended < last.began for call in scenario.calls() if call.key != slow)
+
+
+def test_slow_keys_that_fill_the_part_of_a_node_leave_the_other_slots_to_quick_ones(scenario):
+    start_worker(scenario)
+    same_segment = keys_of_one_segment(scenario, 14)
+    slow, quick = same_segment[:10], same_segment[10:]
+    first = scenario.append(*slow, sleep_ms=15_000)
+    scenario.wait_handled(scenario.append(*quick * 10), 10 * len(quick))
+    scenario.check_no_repeats()
+
+    first_end = min(call.ended for call in scenario.calls() if call.key in slow and call.position >= first)
+    assert all(call.ended < first_end for call in scenario.calls() if call.key in quick)
 
 
 def test_a_pause_stops_a_fast_worker_that_has_turned_slow(scenario):

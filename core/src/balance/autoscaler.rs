@@ -18,7 +18,7 @@ const HEADROOM: u128 = 4;
 
 /// What the leader sees of a processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Demand {
+pub(super) struct Demand {
     /// Its lowest token.
     pub low: Position,
     /// The end of its events.
@@ -31,7 +31,7 @@ pub struct Demand {
 
 /// What the leader remembers of a processor.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Autoscaler {
+pub(super) struct Autoscaler {
     /// Since when it is behind, and its token then.
     behind_since: Option<(Moment, Position)>,
     /// The positions that it has passed while it was last behind, and in what time.
@@ -43,7 +43,7 @@ pub struct Autoscaler {
 
 impl Autoscaler {
     /// Takes an observation. Returns toward how many equal segments the processor is to be split or merged.
-    pub fn step(&mut self, now: Moment, Demand { low, head, parts, wanted }: Demand) -> Option<(Reshape, u32)> {
+    pub(super) fn step(&mut self, now: Moment, Demand { low, head, parts, wanted }: Demand) -> Option<(Reshape, u32)> {
         if let Some(wanted) = wanted {
             let (since, from) = *self.behind_since.get_or_insert((now, low));
             self.speed = (low.0.saturating_sub(from.0), now.since(since));

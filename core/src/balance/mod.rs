@@ -31,6 +31,8 @@ use crate::{
 };
 
 mod autoscaler;
+mod control;
+mod division;
 mod limits;
 mod load;
 mod network;
@@ -41,7 +43,8 @@ mod targets;
 mod tests;
 mod workers;
 
-pub use autoscaler::{Autoscaler, Demand};
+pub use control::{Check, LoadControl, LoadReport, Shifts};
+pub use division::{SHIFT_TIME, SlotUse};
 pub use load::{CHECK_EVERY, Load, Placed, Relief, Seen, SeenSegment};
 pub use settling::Settling;
 pub use workers::{Layout, deal, slot_shares};

@@ -40,6 +40,12 @@ impl<W> SlotQueue<W> {
         Self { limit, used: 0, waiting: BTreeMap::new(), ranked: BTreeSet::new(), arrivals: 0, grants: 0 }
     }
 
+    /// Returns the calls that have a slot, and those that wait.
+    #[must_use]
+    pub fn calls(&self) -> (u32, u32) {
+        (self.used as u32, self.waiting.len() as u32)
+    }
+
     /// Takes a slot, if one is free and no call waits.
     pub fn try_take(&mut self) -> bool {
         let is_free = self.used < self.limit && self.waiting.is_empty();

@@ -70,7 +70,8 @@ impl Capacity {
     }
 }
 
-/// A node's part of the segments of a worker. The nodes divide the worker's slots in the same proportion.
+/// A node's part of the segments of a worker. The nodes divide the worker's slots in the same proportion, unless the
+/// leader [shifts](crate::balance::Shifts) some.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotShare {
     /// The worker's segments on the nodes with lower numbers.

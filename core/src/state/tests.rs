@@ -14,6 +14,7 @@ mod drained_nodes;
 mod edit;
 mod erasure;
 mod full_nodes;
+mod load_control;
 mod loans;
 mod marks;
 mod members;

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Begins a session of a member's process that takes at most so many segments.
-fn limit(log: &mut Log, node: u64, max: u32) {
+pub(super) fn limit(log: &mut Log, node: u64, max: u32) {
     let mut begin = begin(node, u128::from(log.index) << 64);
     begin.capabilities.insert(TAKES_SEGMENTS.into(), vec![max]);
     log.apply(Command::Begin(begin));

@@ -26,6 +26,12 @@ impl Slots {
         self.change(|queue| queue.limit = limit as usize);
     }
 
+    /// Returns the calls that have a slot, and those that wait.
+    #[must_use]
+    pub fn calls(&self) -> (u32, u32) {
+        self.0.lock().calls()
+    }
+
     /// Waits for a free slot.
     pub async fn acquire(&self, rank: Rank) -> Slot {
         if self.0.lock().try_take() {

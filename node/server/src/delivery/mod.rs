@@ -5,6 +5,7 @@ pub(crate) mod emitter;
 pub mod evidence;
 pub mod handling;
 pub(crate) mod hook_wait;
+pub(crate) mod loads;
 pub mod logging;
 mod notes;
 pub(crate) mod precautions;

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     api::{self, Change, Erased, Operation, Page, ask},
+    delivery::loads::LoadQuestion,
     error::{ApiError, Class},
     event::PackedEvents,
 };
@@ -35,8 +36,10 @@ impl Engine {
                 let engine = engine.upgrade()?;
                 if question.is_empty() {
                     Some(peers::write(node_status::report(&engine)))
-                } else if let Ok(question) = serde_json::from_slice(&question) {
-                    serde_json::to_vec(&engine.metrics().activity.loads(&question)).ok().map(Into::into)
+                } else if let Ok(question) = serde_json::from_slice::<LoadQuestion>(&question) {
+                    let answer =
+                        question.answer(engine.cluster(), &engine.metrics().activity, &engine.monitor().remote);
+                    serde_json::to_vec(&answer).ok().map(Into::into)
                 } else if let Some(answer) = super::status::actors::answer_member(&engine, &question) {
                     Some(answer)
                 } else if let Some(answer) = super::change::tables::answer_member(&engine, &question) {

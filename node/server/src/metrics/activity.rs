@@ -19,7 +19,6 @@ use evener_core::{
     state::State,
 };
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::api::Rates;
@@ -53,15 +52,6 @@ pub(crate) struct Tally {
     earlier: Mutex<VecDeque<(Instant, Counts)>>,
     failure: Mutex<Option<Failure>>,
 }
-
-/// Asks a node for the loads of its segments of these processors.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct LoadQuestion {
-    pub loads_of: Vec<ProcessorId>,
-}
-
-/// The answer, by the numbers of the processors and of their segments.
-pub(crate) type NodeLoads = BTreeMap<u32, BTreeMap<u32, Load>>;
 
 /// The values of counters, or their growth.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,10 +92,9 @@ impl Activity {
         own.map(|((_, segment), tally)| (*segment, tally.clone())).collect()
     }
 
-    /// Returns the loads of the segments that this node has worked on.
-    pub(crate) fn loads(&self, question: &LoadQuestion) -> NodeLoads {
-        let of = |id| self.of(id).into_iter().filter_map(|(segment, tally)| Some((segment?.0, tally.load()))).collect();
-        question.loads_of.iter().map(|id| (id.0, of(*id))).collect()
+    /// Returns the loads of the segments of a processor that this node has worked on.
+    pub(crate) fn loads(&self, processor: ProcessorId) -> BTreeMap<u32, Load> {
+        self.of(processor).into_iter().filter_map(|(segment, tally)| Some((segment?.0, tally.load()))).collect()
     }
 
     /// Returns the counts of each processor since this node has started.

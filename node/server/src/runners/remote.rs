@@ -18,6 +18,7 @@ mod hook;
 mod names;
 mod placement;
 mod places;
+mod slots;
 mod task;
 #[cfg(feature = "testing")]
 mod testing;

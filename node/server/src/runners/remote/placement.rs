@@ -29,7 +29,7 @@ use tokio::{
 
 use super::{
     Abilities, CONNECT_WAIT, Connection, Needed, NeededTypes, NoAnswer, Remote, RemoteWorker, RemoteWorkers,
-    SEGMENT_PERMITS, Task, WORKERS_MAX, aftermath::Aftermath, places::Ejected,
+    SEGMENT_PERMITS, Task, WORKERS_MAX, aftermath::Aftermath, places::Ejected, slots::Division,
 };
 use crate::{api::Worker, handler::Verdict};
 
@@ -91,6 +91,7 @@ pub(super) struct Pool {
     pub placed: Mutex<Placed<PlaceId>>,
     /// The worker that has each segment, by its load or else as it is dealt.
     pub holders: Mutex<Holders>,
+    pub division: Mutex<Division>,
 }
 
 impl RemoteWorkers {
@@ -207,6 +208,7 @@ impl Pool {
             dealt_to: Mutex::default(),
             placed: Mutex::default(),
             holders,
+            division: Mutex::default(),
         }
     }
 
@@ -297,11 +299,7 @@ impl Pool {
         };
         *self.holders.lock() = holders.iter().map(holder).collect();
         self.is_automatic.store(placement.is_automatic, Relaxed);
-        for worker in usable {
-            let share = placement.slot_shares.get(&worker.abilities.instance).copied().unwrap_or_default();
-            let slots = worker.abilities.capacity.slots(placement.is_automatic).map(|slots| share.of(slots));
-            worker.slots.set_limit(slots.unwrap_or(u32::MAX).min(worker.credits_max));
-        }
+        self.division.lock().apply(usable, &placement.slot_shares, placement.is_automatic);
     }
 
     pub(super) fn is_automatic(&self) -> bool {
