@@ -36,8 +36,8 @@
 //!
 //! **Lost transactions.** A failover or a restore can put the database behind. The log keeps what it
 //! [expects](Expected), and nothing is handled under a claim unless the tables [have that](compare). The transaction of
-//! a dead letter changes no row, so it would not notice the loss of the previous one of its sequence. It therefore
-//! begins only once the log has the [receipt](Receipts) for that, with which a comparison finds the wrong order.
+//! an event that was passed over changes no row, so the next one of its sequence would not notice its loss. That one
+//! therefore begins only once the log has the [receipt](Receipts::of_retries), with which a comparison finds the loss.
 
 mod comparison;
 mod contention;
@@ -207,6 +207,12 @@ impl Checkpoint {
     #[must_use]
     pub const fn segment(&self) -> Segment {
         self.segment
+    }
+
+    /// Returns the epoch of the claim.
+    #[must_use]
+    pub const fn epoch(&self) -> Epoch {
+        self.epoch
     }
 
     /// Returns whether the database was asked. Until then, nothing may be handled.

@@ -83,12 +83,13 @@ impl Receipts {
         self.rows.is_empty() && self.records.is_empty()
     }
 
-    /// Returns those for the retried events of a sequence and for its row; `None` if it has no retried events.
+    /// Returns the receipts that the log must have before a transaction with these events begins: those for the retried
+    /// events of their sequences, and for the rows. `None` if there are no such events.
     #[must_use]
-    pub fn of_retries(&self, hash: u64) -> Option<Self> {
-        let records: BTreeSet<_> = self.records.iter().filter(|(_, _, of, _)| *of == hash as u32).copied().collect();
-        let rows = self.rows.iter().filter(|((_, part), _)| part.holds(hash)).map(|(key, row)| (*key, *row));
-        (!records.is_empty()).then(|| Self { rows: rows.collect(), records })
+    pub fn of_retries(&self, events: &[(u64, Position)]) -> Option<Self> {
+        let precedes = |(_, _, of, _): &&(_, _, u32, _)| events.iter().any(|(hash, _)| *hash as u32 == *of);
+        let records: BTreeSet<_> = self.records.iter().filter(precedes).copied().collect();
+        (!records.is_empty()).then(|| Self { rows: self.rows.clone(), records })
     }
 
     /// Adds the `next` that a row has.

@@ -10,6 +10,8 @@ mod log_view;
 mod outage;
 mod segment;
 mod store;
+#[cfg(test)]
+mod tests;
 mod transaction;
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]

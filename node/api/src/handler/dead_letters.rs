@@ -66,12 +66,6 @@ pub trait DeadLetterHost: Host {
         sequence: &SequenceKey,
         position: Position,
     ) -> Option<NextDeadLetter>;
-
-    /// Stores in the log which dead letters of a sequence a database has committed, and returns whether it has. If a
-    /// failover loses one of them and the next one takes effect, only that shows that their order is wrong.
-    fn store_receipts(&self, _: &SequenceKey) -> impl Future<Output = bool> + Send {
-        std::future::ready(true)
-    }
 }
 
 /// See the module.
@@ -111,9 +105,7 @@ impl<H: DeadLetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delive
                 || !emitted.is_empty()
                 || positions.len() >= TRY_DEAD_LETTERS_MAX
                 || begun.elapsed() > TRY_TIME_MAX;
-            let following = || self.host.next_dead_letter(self.lease, sequence, dead_letter.position);
-            let continues = !ends && following().is_some() && self.host.store_receipts(sequence).await;
-            next = continues.then(following).flatten();
+            next = if ends { None } else { self.host.next_dead_letter(self.lease, sequence, dead_letter.position) };
         }
         (positions, fault)
     }

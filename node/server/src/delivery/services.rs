@@ -10,7 +10,7 @@ use std::{
 use evener_api::internal::{Handlers, SegmentCheckpoint};
 use evener_cluster::{Applied, Cluster, SearchPhase, transport::Clock};
 use evener_core::{
-    command::{Command, DEFAULT_DEADLINE, Emit, Outcome},
+    command::{Command, DEFAULT_DEADLINE, Emit, Outcome, WorkerChange},
     common::{ContextId, Epoch, LogIndex, Moment, NodeId, Position, ProcessorId, SessionId, Timestamp},
     delivery::unstored::Unstored,
     processor::dead_letter::{Payload, SequenceKey},
@@ -23,6 +23,7 @@ use evener_store::{
     disk::Disk,
     events::{Block, ReadError},
 };
+use futures::FutureExt;
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::{
@@ -257,7 +258,13 @@ impl NodeServices {
     ) -> Arc<SegmentCheckpoint> {
         let services = self.clone();
         let state = move |look: &mut dyn FnMut(&State, ProcessorId)| services.look(|state, _| look(state, processor));
-        Arc::new(SegmentCheckpoint::new(name, Arc::new(state), segment, epoch).sharing(self.board.database(processor)))
+        let services = self.clone();
+        let store_receipts = move |receipts| {
+            let (services, command) = (services.clone(), Command::Workers(WorkerChange::Receipts(processor, receipts)));
+            async move { matches!(services.propose(command).await, Ok(Outcome::Done)) }.boxed()
+        };
+        let checkpoint = SegmentCheckpoint::new(name, Arc::new(state), segment, epoch);
+        Arc::new(checkpoint.sharing(self.board.database(processor), Box::new(store_receipts)))
     }
 
     /// Proposes a command and waits until it is applied on this node.

@@ -12,7 +12,7 @@ use std::{
 use evener_core::{
     common::{Epoch, Position, ProcessorId},
     effects::checkpoint::{
-        CONFLICTS_TIME_MAX, Changes, Checkpoint, ClaimError, Doubt, Save, compare, lacks_rows, survey,
+        CONFLICTS_TIME_MAX, Changes, Checkpoint, ClaimError, Doubt, Receipts, Save, compare, lacks_rows, survey,
     },
     processor::replay::Committed,
     segment::Segment,
@@ -42,9 +42,13 @@ const DATABASE_RETRY: Duration = Duration::from_millis(250);
 const REPAIR_WAIT: Duration = Duration::from_secs(2);
 /// A pause between two transactions in which the database may have failed over.
 const PAUSE: Duration = Duration::from_millis(250);
+pub(super) const NO_RECEIPT: &str = "the log has not stored what the database has committed under this claim";
 
 /// Passes the log's state, as this node has applied it, and the number of the processor to a function.
 pub(crate) type ProcessorState = Arc<dyn Fn(&mut dyn FnMut(&State, ProcessorId)) + Send + Sync>;
+
+/// Proposes receipts, and returns whether the log has them.
+type StoreReceipts = Box<dyn Fn(Receipts) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// See the module.
 pub struct SegmentCheckpoint {
@@ -52,6 +56,8 @@ pub struct SegmentCheckpoint {
     state: ProcessorState,
     known: Mutex<Known>,
     database: Arc<SharedDatabase>,
+    /// None if the log takes no receipts.
+    store_receipts: Option<StoreReceipts>,
     /// What a worker writes in the transaction. The node that owns the segment does all else.
     given: Option<Given>,
 }
@@ -105,13 +111,14 @@ impl SegmentCheckpoint {
             has_new_conflict: false,
             is_commit_bound: false,
         };
-        Self { processor, state, known: Mutex::new(known), database: Arc::default(), given: None }
+        Self { processor, state, known: Mutex::new(known), database: Arc::default(), store_receipts: None, given: None }
     }
 
-    /// Shares its receipts and conflicts with the other segments of its processor on this node.
+    /// Shares its receipts and conflicts with the other segments of its processor on this node. `store_receipts`
+    /// proposes those that cannot wait for the next progress.
     #[must_use]
-    pub fn sharing(self, database: Arc<SharedDatabase>) -> Self {
-        Self { database, ..self }
+    pub fn sharing(self, database: Arc<SharedDatabase>, store_receipts: StoreReceipts) -> Self {
+        Self { database, store_receipts: Some(store_receipts), ..self }
     }
 
     /// Makes the checkpoint of a worker, which writes this with the event or the hook.
@@ -182,6 +189,9 @@ impl SegmentCheckpoint {
         transact: impl FnOnce(Vec<Delivery>, Save) -> BoxFuture<'a, Result<(), Failure>> + Send,
     ) -> Verdict {
         let mut events: Vec<_> = deliveries.iter().map(event_of).collect();
+        if !self.store_retries(&events).await {
+            return Verdict::Unable { cause: NO_RECEIPT.into(), after: Some(DATABASE_RETRY) };
+        }
         if let Err(verdict) = self.retain_unhandled(store, &mut events).await {
             return verdict;
         }
@@ -191,7 +201,6 @@ impl SegmentCheckpoint {
         };
         let save = match events.as_slice() {
             [(hash, position)] if is_dead_letter => {
-                debug_assert!(!self.lacks_receipt(*hash, deliveries[0].epoch), "P5: a loss would go unnoticed");
                 self.begin(&[], |checkpoint| checkpoint.save_dead_letter(*hash, *position))
             }
             events => self.begin(events, |checkpoint| checkpoint.save(events)),
@@ -339,11 +348,19 @@ impl SegmentCheckpoint {
         self.known.lock().checkpoint.add_receipts(events, &mut self.database.receipts.lock());
     }
 
-    /// Returns whether the log lacks the receipt for a dead letter of a sequence that was handled under this epoch.
-    fn lacks_receipt(&self, hash: u64, epoch: Epoch) -> bool {
-        let (unsent, mut takes_receipts) = (self.database.receipts.lock().of_retries(hash), false);
-        (self.state)(&mut |state, _| takes_receipts = state.takes_receipts());
-        takes_receipts && unsent.is_some_and(|unsent| unsent.records.iter().any(|(of, ..)| *of == epoch))
+    /// Stores the receipts for the retried events of these sequences. Returns whether the log has all of them.
+    async fn store_retries(&self, events: &[(u64, Position)]) -> bool {
+        let unsent = self.database.receipts.lock().of_retries(events);
+        if let Some((store, unsent)) = self.store_receipts.as_ref().zip(unsent) {
+            if !store(unsent.clone()).await {
+                return false;
+            }
+            self.database.receipts.lock().remove(&unsent);
+        }
+        // The log drops the receipts of a claim from before a repair.
+        let mut fence = None;
+        (self.state)(&mut |state, id| fence = state.databases.get(&id).map(|expected| expected.fence));
+        fence < Some(self.known.lock().checkpoint.epoch())
     }
 
     fn has_handled(&self, (hash, position): (u64, Position)) -> bool {

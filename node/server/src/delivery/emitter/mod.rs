@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::{DeadLetterHost, Emitted, Host, NextDeadLetter, OwnStream, OwnStreams, TimerSink, fault_of};
 use evener_core::{
-    command::{Command, Outcome, Output, SequenceLease, WorkerChange},
+    command::{Output, SequenceLease},
     common::{ContextId, Limits, Position, ProcessorId, SessionId},
     delivery::unstored,
     events::{
@@ -156,17 +156,6 @@ impl DeadLetterHost for HandlingNode {
             let next = NextDeadLetter::after(processor, self.services.me(), lease, sequence, position);
             next.filter(|next| next.position <= self.last_dead_letter)
         })
-    }
-
-    async fn store_receipts(&self, sequence: &SequenceKey) -> bool {
-        let database = self.services.board.database(self.processor_id);
-        let Some(receipts) = database.receipts.lock().of_retries(sequence.hash()) else { return true };
-        let change = WorkerChange::Receipts(self.processor_id, receipts.clone());
-        let is_stored = matches!(self.services.propose(Command::Workers(change)).await, Ok(Outcome::Done));
-        if is_stored {
-            database.receipts.lock().remove(&receipts);
-        }
-        is_stored
     }
 }
 
