@@ -56,8 +56,8 @@ def test_a_worker_makes_as_many_calls_as_it_has_slots(scenario):
 
 def test_calls_of_one_segment_overlap_by_default(scenario):
     worker = start_worker(scenario)
-    # Each of the other nodes keeps a slot.
-    slots = SLOTS - (len(scenario.cluster.nodes) - 1)
+    # The other two nodes keep half of their five or six slots.
+    slots = SLOTS - 2 * 3
     calls = hanging_calls(scenario, worker, keys_of_one_segment(scenario, 2 * SLOTS), slots)
     assert len(calls) == slots and len({call.segment for call in calls}) == 1
     scenario.check_no_repeats()
@@ -92,8 +92,8 @@ def test_other_keys_of_its_segment_overtake_a_slow_key(scenario):
 
 def test_slow_keys_that_fill_the_part_of_a_node_leave_the_other_slots_to_quick_ones(scenario):
     start_worker(scenario)
-    same_segment = keys_of_one_segment(scenario, 14)
-    slow, quick = same_segment[:10], same_segment[10:]
+    same_segment = keys_of_one_segment(scenario, 12)
+    slow, quick = same_segment[:8], same_segment[8:]
     first = scenario.append(*slow, sleep_ms=15_000)
     scenario.wait_handled(scenario.append(*quick * 10), 10 * len(quick))
     scenario.check_no_repeats()

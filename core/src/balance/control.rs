@@ -1,8 +1,11 @@
 //! What a node decides about one processor from the loads that are reported: every node places its segments on its
 //! workers, and the leader places them on the nodes, divides the workers' slots, and scales an automatic processor.
 
-use alloc::{collections::BTreeMap, vec::Vec};
-use core::mem::replace;
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
+use core::mem::{replace, take};
 
 use serde::{Deserialize, Serialize};
 
@@ -57,7 +60,8 @@ pub struct LoadControl {
     workers: Relief<PlaceId>,
     nodes: Relief<NodeId>,
     scaler: Autoscaler,
-    has_shifted: bool,
+    /// The nodes that had shifts after the previous check.
+    shifted: BTreeSet<NodeId>,
 }
 
 /// Returns whether a processor's backlog says nothing about its processes.
@@ -150,28 +154,34 @@ impl LoadControl {
         decision.filter(|(reshape, parts)| !processor.to_reshape(*reshape, *parts, &state.limits).is_empty())
     }
 
-    /// Divides the slots of the workers. Returns the shifts of each node that has reported, if there are or were any.
+    /// Divides the slots of the workers. Returns the shifts of each node that has any, or had any before.
     pub fn shift_slots(&mut self, reports: &BTreeMap<NodeId, LoadReport>) -> BTreeMap<NodeId, Shifts> {
+        let shifted = take(&mut self.shifted);
+        // A node that has not answered may still use the slots of the others.
+        if !reports.is_empty() && !shifted.iter().all(|node| reports.contains_key(node)) {
+            return BTreeMap::new();
+        }
         let mut workers = BTreeMap::<u32, (Vec<NodeId>, Vec<SlotUse>)>::new();
         for (node, report) in reports {
             for (instance, used) in &report.slots {
                 workers.entry(*instance).or_default().extend([(*node, *used)]);
             }
         }
-        let mut shifts: BTreeMap<_, _> = reports.keys().map(|node| (*node, Shifts::new())).collect();
+        let mut shifts: BTreeMap<_, _> = shifted.into_iter().map(|node| (node, Shifts::new())).collect();
         for (instance, (nodes, uses)) in workers {
             for ((node, used), slots) in nodes.into_iter().zip(&uses).zip(divide(&uses)) {
-                let shift = slots.cast_signed() - used.part.cast_signed();
-                shifts.entry(node).or_default().extend((shift != 0).then_some((instance, shift)));
+                if slots != used.part {
+                    shifts.entry(node).or_default().insert(instance, slots.cast_signed() - used.part.cast_signed());
+                    self.shifted.insert(node);
+                }
             }
         }
-        let has_shifted = shifts.values().any(|it| !it.is_empty());
-        if replace(&mut self.has_shifted, has_shifted) || has_shifted { shifts } else { BTreeMap::new() }
+        shifts
     }
 
     /// Forgets what this node has decided as the leader.
     pub fn follow(&mut self) {
-        (self.nodes, self.scaler, self.has_shifted) = Default::default();
+        (self.nodes, self.scaler, self.shifted) = Default::default();
     }
 
     /// Returns the segments that are placed on nodes by their load.

@@ -60,16 +60,20 @@ fn a_pinned_segment_does_not_move_by_its_load() {
 }
 
 #[test]
-fn shifts_are_sent_while_they_last_and_once_more() {
+fn shifts_are_revoked_once_they_end_unless_a_node_does_not_answer() {
     let mut control = LoadControl::default();
-    let mut shifts = |waiting| {
-        let used = |running, waiting| SlotUse { part: 8, credits: 16, running, waiting };
-        let report = |used| LoadReport { slots: [(7, used)].into(), ..LoadReport::default() };
-        let reports = BTreeMap::from([(NodeId(1), report(used(7, waiting))), (NodeId(2), report(used(0, 0)))]);
-        Vec::from_iter(control.shift_slots(&reports).into_values().map(|shifts| shifts.get(&7).copied()))
+    // Takes the running and the waiting calls of the nodes that report.
+    let mut shifts = |calls: &[(u32, u32)]| {
+        let used = |&(running, waiting): &_| SlotUse { part: 8, credits: 16, running, waiting };
+        let report = |calls| LoadReport { slots: [(7, used(calls))].into(), ..LoadReport::default() };
+        let reports: BTreeMap<_, _> = (1..).map(NodeId).zip(calls.iter().map(report)).collect();
+        Vec::from_iter(control.shift_slots(&reports).values().map(|shifts| shifts.get(&7).copied().unwrap_or(0)))
     };
-    assert_eq!(
-        [0, 3, 3, 0, 0].map(&mut shifts),
-        [&[][..], &[Some(3), Some(-3)], &[Some(3), Some(-3)], &[None; 2], &[]]
-    );
+    let (calm, uneven) = ([(0, 0), (7, 0)], [(0, 0), (8, 1)]);
+    assert_eq!(shifts(&calm), []);
+    for (next, expected) in [(&calm[..], &[0, 0][..]), (&[], &[0, 0]), (&uneven[..1], &[])] {
+        assert_eq!([shifts(&uneven), shifts(&uneven)], [[-4, 4]; 2]);
+        assert_eq!(shifts(next), expected);
+        assert_eq!(shifts(next), []);
+    }
 }

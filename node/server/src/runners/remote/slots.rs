@@ -32,11 +32,11 @@ impl Division {
         self.parts.clear();
         for worker in workers {
             let instance = worker.abilities.instance;
-            let share = shares.get(&instance).copied();
-            let part = worker.abilities.capacity.slots(is_automatic).map(|slots| share.unwrap_or_default().of(slots));
+            let (share, all) = (shares.get(&instance).copied(), worker.abilities.capacity.slots(is_automatic));
+            let part = all.map(|all| share.unwrap_or_default().of(all));
             self.parts.extend(share.and(part).map(|part| (instance, part)));
             let shift = self.shifts.get(&instance).copied().unwrap_or_default();
-            let slots = part.map_or(u32::MAX, |part| part.saturating_add_signed(shift).max(1));
+            let slots = part.zip(all).map_or(u32::MAX, |(part, all)| part.saturating_add_signed(shift).min(all).max(1));
             worker.slots.set_limit(slots.min(worker.credits_max));
         }
     }
@@ -51,7 +51,10 @@ impl RemoteWorkers {
             let part = *pool.division.lock().parts.get(&instance)?;
             Some((instance, SlotUse { part, credits: worker.credits_max, running, waiting }))
         };
-        pool.usable().into_iter().filter_map(of).collect()
+        let mut uses: Vec<_> = pool.usable().into_iter().filter_map(of).collect();
+        // Of several connections of one worker, the busiest counts.
+        uses.sort_by_key(|(_, used)| (used.waiting, used.running));
+        uses.into_iter().collect()
     }
 
     /// Replaces the shifts of a processor, for [`SHIFT_TIME`].
