@@ -73,7 +73,7 @@ BENCH = {
     "handlers": Section(tables.handlers, benches(process="process --events {200000|500}")),
     "set-aside": Section(tables.set_aside, benches(aside="set-aside --sequences {100000|10} --events {300000|5000}")),
     "segments": Section(tables.segments, benches(segments="segments --segments {10000|100} --for {5s|100ms}")),
-    "scaling": Section(tables.scaling, benches(scale="scale --nodes {1,3,9|1,2} --rate 500 --for {3s|100ms}")),
+    "scaling": Section(tables.scaling, benches(scale="scale {|--situation workers,pause --for 100ms}")),
     "timers": Section(tables.timers, benches(timers="timers --for {2s|200ms --pending 1000 --burst 1000}")),
     "failover": Section(
         tables.failover,
@@ -92,12 +92,15 @@ BENCH = {
 
 #: The JVMs of Kafka warm up so slowly that a shorter pass would hide the rise.
 SECONDS = {"kafka": 4}
+#: Handlers that wait hardly depend on the machine's speed, and a round of them takes 12 minutes.
+ROUNDS = {"parallel-consumer": 1}
 UNCHARTED = (
     "postgres-uncached",
     "postgres-standby",
     "psycopg",
     "pg",
     "kafka-consumer",
+    "parallel-consumer",
     "inserts",
     "axon",
     "axon-processors",
@@ -105,7 +108,8 @@ UNCHARTED = (
 
 
 def compare(peer: str) -> dict[str, str]:
-    return {"compare": f"tests/compare/run {peer} --rounds {{3|1}} --seconds {{{SECONDS.get(peer, 2)}|0.5}} --json"}
+    rounds, seconds = ROUNDS.get(peer, 3), SECONDS.get(peer, 2)
+    return {"compare": f"tests/compare/run {peer} --rounds {{{rounds}|1}} --seconds {{{seconds}|0.5}} --json"}
 
 
 PEERS = {peer: Section(tables.comparison, compare(peer)) for peer in (*CHARTED, *UNCHARTED)}

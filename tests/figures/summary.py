@@ -20,17 +20,21 @@ NAMES = {
     "psycopg": "PostgreSQL, from Python and TypeScript",
     "pg": "PostgreSQL, from Python and TypeScript",
     "kafka-consumer": "Kafka's consumers",
+    "parallel-consumer": "Confluent's Parallel Consumer",
     "inserts": "PostgreSQL inserts without checkpoints",
     "axon": "Axon on JPA",
     "axon-processors": "Axon on JPA",
     "kafka-bridge": "Kafka's benchmark tools",
     "rabbitmq-bridge": "RabbitMQ's benchmark tool",
 }
+#: The peer of a line that compares Evener with no other system.
+IDEAL = "The ideal rate"
 #: The kind of a measure is that of the first pattern that its name contains.
 KINDS = {
     "bridge": "bridges",
     "commit per batch": "workers, if the consumer commits per batch,",
     "commit per message": "workers, if the consumer commits per message,",
+    "instances": "handlers that wait",
     "exact projection": "exact projections",
     "catch-up": "catch-up",
     "killed|takeover": "failover",
@@ -48,7 +52,9 @@ class Measure(NamedTuple):
 def summary(page: str) -> str:
     peers: dict[tuple[str, str], dict[str, list[Measure]]] = {}
     for block, peer in NAMES.items():
-        for _, name, _, ours, _, theirs, ratio, _ in rows(page, block)[1:]:
+        for against, name, _, ours, _, theirs, ratio, _ in rows(page, block)[1:]:
+            if against == IDEAL:
+                continue
             key = peer + " without fsync" * ("no fsync" in theirs), re.findall(r"(\d+) node", ours)[0]
             kind = next(kind for pattern, kind in KINDS.items() if re.search(pattern, name))
             measure = Measure(name.rpartition(" (")[0], float(ratio.replace(",", "")))

@@ -41,6 +41,21 @@ CONDITIONS = {
     "worst": "the longest such condition, which is refused on a log of this size",
 }
 HANDLERS = {"exec": "`--exec` program", "connected": "Rust worker", "emit": "Rust, emitting one event for each"}
+SITUATIONS = {
+    "workers": "waits 50 ms",
+    "webhook": "a webhook that takes 50 ms",
+    "embedded": "embedded, waits 50 ms",
+    "exec": "a program that waits 50 ms",
+    "batches": "a webhook that takes 500 ms for ten events",
+    "limited": "has a limited capacity",
+    "busy-keys": "the same, and 16 keys have four fifths of the events",
+    "slow-worker": "the same, and one worker is 20 times slower",
+    "slots": "waits 50 ms, with 1,000 slots",
+    "slow-key": "one key's calls take 3 s",
+    "backlog": "`concurrency` is 8, and one key has a backlog",
+    "pause": "a fast worker turns slow, and is paused",
+    "replace": "one of seven workers is replaced",
+}
 WAITED_FOR = {"empty": "does nothing", "projection": "inserts a row into PostgreSQL, exactly once"}
 SCENARIOS = {"segment-moved": "segment moved: its events", "other-segments": "segment moved: other events"}
 #: The figures in the output of `tests/archive/bench.py`.
@@ -176,11 +191,12 @@ def segments(results: Results) -> str:
 
 
 def scaling(results: Results) -> str:
-    shares: dict[str, dict[int, str]] = {}
-    for it in results["scale"]:
-        shares.setdefault(it["on"], {})[it["count"]] = f"{it['of_linear']:.2f}"
-    heads = " | ".join(["Handler on", *map(str, shares["nodes"])])
-    return table(heads, ([on, *by_count.values()] for on, by_count in shares.items()))
+    def rate(it: Any) -> list[Cell]:
+        return [SITUATIONS[it["situation"]], it["on"], it["count"], it["events_per_s"], f"{it['of_linear']:.2f}"]
+
+    rates = [rate(it) for it in results["scale"] if "of_linear" in it]
+    others = [[SITUATIONS[it["situation"]], f"{it['figure']} {it['of']}"] for it in results["scale"] if "figure" in it]
+    return f"{table('Handler | On | Number | Events/s | Of linear', rates)}\n\n{table('Situation | Result', others)}"
 
 
 def managers(results: Results) -> str:

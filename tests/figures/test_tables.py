@@ -79,7 +79,12 @@ OUTPUTS: dict[str, list[Any]] = {
     "handlers": [process("handle", "exec", "emit")],
     "set-aside": [sample("sequences baseline_ns set_aside_ns")],
     "segments": [sample("bytes_per_segment even_s", rows=[sample("segments cpu_percent")])],
-    "scaling": [[{"on": on, "count": 3, "of_linear": 0.9} for on in ("nodes", "workers")]],
+    "scaling": [
+        [
+            sample("count events_per_s of_linear", situation="workers", on="workers"),
+            sample("figure", situation="pause", of="calls begin late"),
+        ]
+    ],
     "timers": [[sample(f"{TIMERS} append_p50_ms append_p99_ms late_p50_ms late_p99_ms")]],
     "failover": [takeover("other-segments"), takeover("leader-killed"), takeover("leader-frozen")],
     "join": [sample("log_mb caught_up_s before_p50_us before_p99_us joining_p50_us joining_p99_us")],
