@@ -24,7 +24,7 @@ pub(in crate::engine) fn status(processor: &Processor, now: Timestamp, pace: Opt
         ReplayPhase::Ending | ReplayPhase::Ended => *until,
     };
     // In its first seconds, its pace is that since it began.
-    let since_begun = || (position.0 - from.0) as f64 / now.since(*started).as_secs_f64().max(0.001);
+    let since_begun = || position.0.saturating_sub(from.0) as f64 / now.since(*started).as_secs_f64().max(0.001);
     let rate = pace.map_or_else(since_begun, |pace| pace.passed);
     let running = *phase == ReplayPhase::Running;
     let left = until.0.saturating_sub(position.0) as f64;
