@@ -16,7 +16,7 @@ use crate::{metrics::activity::Activity, runners::remote::RemoteWorkers};
 pub(crate) struct LoadQuestion {
     /// The processors to report on.
     pub loads_of: Vec<ProcessorId>,
-    /// The processors whose workers' slots are divided anew.
+    /// The new slot shifts of each processor.
     pub shifts: Vec<(ProcessorId, Shifts)>,
 }
 
