@@ -9,6 +9,7 @@ use std::{
 };
 
 use evener::{Criteria, Node, RawEvent};
+use evener_core::{common::ComponentId, segment::Segment};
 use evener_tests::test_cluster::{TestCluster, handled_events, pause};
 use futures::{FutureExt, StreamExt, stream};
 use serde_json::Value;
@@ -50,18 +51,25 @@ async fn busy_cluster() -> (TestCluster, PathBuf) {
     (cluster, seen)
 }
 
+/// Returns the token of the restored segment that holds a stream. The segment in a handler's record may be a part of
+/// that one, because both clusters split the segments of a processor that is behind.
+fn restored_token(restored: &Value, stream: &str) -> u64 {
+    let mut segments = Segment::of_hash(ComponentId(0).hash(stream)).with_ancestors();
+    segments.find_map(|segment| restored["tokens"][segment.id.to_string()].as_u64()).unwrap()
+}
+
 /// Checks that the node `new` handled exactly the events before `head` that the restored tokens had not passed, and the
 /// event at `head`, with higher epochs than the old nodes.
 fn check_continued(records: &Path, new: u32, restored: &Value, head: u64, failing: &[u64]) {
     let all = handled_events(records);
-    let segments: BTreeMap<u64, u32> = all.iter().map(|seen| (seen.position, seen.segment)).collect();
+    let streams: BTreeMap<u64, &str> = all.iter().map(|seen| (seen.position, seen.stream.as_str())).collect();
     let handled = all.iter().filter(|seen| seen.node == new && seen.ok);
     let handled: BTreeSet<u64> = handled.map(|seen| seen.position).collect();
     assert!(handled.contains(&head), "the next event is handled");
     for position in (0..head).filter(|position| !failing.contains(position)) {
-        let segment = segments.get(&position).unwrap_or_else(|| panic!("no node handled the event at {position}"));
-        let token = restored["tokens"][segment.to_string()].as_u64().unwrap();
-        assert_eq!(handled.contains(&position), position >= token, "{position} of segment {segment} at {token}");
+        let stream = streams.get(&position).unwrap_or_else(|| panic!("no node handled the event at {position}"));
+        let token = restored_token(restored, stream);
+        assert_eq!(handled.contains(&position), position >= token, "{position} of stream {stream} at {token}");
     }
     let epochs = |is_new: bool| all.iter().filter(move |seen| (seen.node == new) == is_new).map(|seen| seen.epoch);
     assert!(epochs(true).min() > epochs(false).max(), "databases accept the new owners");

@@ -38,8 +38,9 @@ async fn p6_a_failing_case_delays_only_itself() {
     std::fs::write(folder.join("fail-thrice"), thrice_at.to_string()).unwrap();
     let exec = format!("exec {RECORD} {}", folder.display());
     let last = attempts().to_string();
-    cluster.run_ok(&["processor", "create", "receipts", "--exec", &exec, "--retry-attempts", &last]).await;
-    // No segment moves while attempts are counted.
+    // No segment may split or move while attempts are counted.
+    let flags = ["--segments", "16", "--retry-attempts", &last];
+    cluster.run_ok(&[&["processor", "create", "receipts", "--exec", &exec], &flags[..]].concat()).await;
     cluster.wait_for("receipts", "shared", |processor| balanced_over(processor, &cluster.running())).await;
     let (due, ()) = tokio::join!(due_until_dead(&cluster), handle_all(&cluster, &path));
 
