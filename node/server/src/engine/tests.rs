@@ -220,7 +220,7 @@ async fn page(engine: &Engine, read: Read) -> Page {
     engine.get(ask::Read(read)).await.unwrap()
 }
 
-async fn change(engine: &Engine, what: What) -> Result<Operation, ApiError> {
+pub(super) async fn change(engine: &Engine, what: What) -> Result<Operation, ApiError> {
     Ok(engine.get(Change::new(what)).await?.outcome)
 }
 
@@ -228,7 +228,7 @@ async fn processor(engine: &Engine, name: &str) -> Processor {
     *engine.get(ask::Processor(name.into())).await.unwrap()
 }
 
-fn create(json: &str) -> What {
+pub(super) fn create(json: &str) -> What {
     let fields: Fields = serde_json::from_str(json).expect("it is well-formed");
     What::Create(Box::new(fields.request().expect("it is complete")))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evener_api::internal::Blocker;
-use evener_core::{effects::checkpoint::ClaimError, processor::replay::ResetTo};
+use evener_core::{command::SequenceLease, effects::checkpoint::ClaimError, processor::replay::ResetTo};
 use tokio::time::Instant;
 
 use super::*;
@@ -56,4 +56,29 @@ async fn a_processor_that_stands_still_is_late_although_a_reset_is_pending() {
         let findings = GetHealth::default().send(&engine).await.unwrap().findings;
         assert!(findings.iter().any(|it| it.code == "segments-lagging"), "{to:?}: {findings:?}");
     }
+}
+
+#[tokio::test]
+async fn a_parked_event_keeps_its_age_when_it_fails() {
+    let engine = alone().await;
+    change(&engine, create(r#"{"name":"p","exec":"cat"}"#)).await.unwrap();
+    own_all(&engine).await;
+    fill(&engine, 0..1).await;
+    let (sequence, position) = (SequenceKey { component: ComponentId(0), name: "s".into() }, Position(0));
+    let stored = engine.cluster().state().processor("p").unwrap().clone();
+    let (&segment, record) = stored.segment_of(sequence.hash()).unwrap();
+    let epoch = record.claim.epoch;
+    let passed =
+        stored.segments.iter().map(|(&segment, it)| TokenMove { segment, epoch: it.claim.epoch, next: Position(1) });
+    let park = DeadLetterMove::Queue { segment, epoch, sequence: sequence.clone(), position, kind: "t".into() };
+    progress(&engine, passed.collect(), vec![park]).await;
+    let long_ago = Instant::now().checked_sub(engine.monitor().settings.lag_max * 10);
+    engine.monitor().stall_timer.measure(long_ago.unwrap(), &engine.cluster().state());
+
+    let failure = Failure { attempt: 1, cause: "no".into(), wait_ms: 60_000, random: 0, last: false };
+    let lease = SequenceLease::Claim(segment, epoch);
+    progress(&engine, vec![], vec![DeadLetterMove::Failed { lease, sequence, position, failure }]).await;
+    engine.monitor().stall_timer.measure(Instant::now(), &engine.cluster().state());
+    let findings = GetHealth::default().send(&engine).await.unwrap().findings;
+    assert!(findings.iter().any(|it| it.code == "sequences-failing"), "{findings:?}");
 }
