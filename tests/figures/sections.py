@@ -73,7 +73,6 @@ BENCH = {
     "handlers": Section(tables.handlers, benches(process="process --events {200000|500}")),
     "set-aside": Section(tables.set_aside, benches(aside="set-aside --sequences {100000|10} --events {300000|5000}")),
     "segments": Section(tables.segments, benches(segments="segments --segments {10000|100} --for {5s|100ms}")),
-    "scaling": Section(tables.scaling, benches(scale="scale {|--situation workers,pause --for 100ms}")),
     "timers": Section(tables.timers, benches(timers="timers --for {2s|200ms --pending 1000 --burst 1000}")),
     "failover": Section(
         tables.failover,
@@ -122,6 +121,11 @@ OTHERS = {
     ),
     "erasures": Section(
         tables.erasures, {"erasures": 'tests/archive/erasures.py "$BINARY" --erasures {1000|200}'}, needs=(minio,)
+    ),
+    "scaling": Section(
+        tables.scaling,
+        benches(scale='scale --postgres "$POSTGRES" {|--situation exact,pause --for 100ms}'),
+        needs=(postgres,),
     ),
     "managers": Section(tables.managers, compare("managers")),
     "workers": Section(tables.workers, {"rates": f"{RATES} {CLIENTS}"}, needs=(typescript, postgres)),

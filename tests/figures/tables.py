@@ -47,6 +47,7 @@ SITUATIONS = {
     "embedded": "embedded, waits 50 ms",
     "exec": "a program that waits 50 ms",
     "batches": "a webhook that takes 500 ms for ten events",
+    "exact": "an exact projection that waits 500 ms",
     "limited": "has a limited capacity",
     "busy-keys": "the same, and 16 keys have four fifths of the events",
     "slow-worker": "the same, and one worker is 20 times slower",

@@ -1,6 +1,6 @@
 //! The benchmarks run, and print their results. They count the events themselves; no time is asserted.
 
-use evener_tests::test_cluster::TIMEOUT;
+use evener_tests::{postgres::Postgres, test_cluster::TIMEOUT};
 use serde_json::Value;
 use tokio::{process::Command, time::timeout};
 
@@ -34,6 +34,20 @@ async fn the_benchmarks_of_processors_report_their_results() {
     assert_eq!(bench("commands --nodes 1 --streams 10 --clients 2 --for 100ms").await[0]["clients"], 2);
     let takeover = bench("takeover --rounds 1 --scenario owner-frozen").await;
     assert!(takeover["rows"][0]["claims_changed"].as_u64() >= Some(5), "{takeover}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_benchmark_of_an_exact_projection_leaves_nothing_in_its_database() {
+    let server = Postgres::start();
+    let rows = bench(&format!("scale --situation exact --for 100ms --postgres {}", server.url())).await;
+    assert_eq!((&rows[0]["count"], &rows[1]["count"]), (&1.into(), &2.into()), "{rows}");
+    let pool = sqlx::PgPool::connect(&server.url()).await.unwrap();
+    let tables = "SELECT count(*) FROM pg_tables WHERE schemaname NOT IN ('pg_catalog', 'information_schema')";
+    assert_eq!(sqlx::query_scalar::<_, i64>(tables).fetch_one(&pool).await.unwrap(), 0);
+
+    let output = Command::new(EVENER).args(["bench", "scale", "--situation", "exact"]).output().await.unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("pass --postgres URL"), "{output:?}");
 }
 
 #[tokio::test]

@@ -4,6 +4,8 @@
 //! follows a longer one during which the cluster may adapt.
 
 mod calls;
+#[cfg(feature = "postgres")]
+mod exact;
 mod rates;
 
 use std::{path::Path, time::Duration};
@@ -27,6 +29,8 @@ pub(crate) enum Situation {
     Exec,
     /// The same for a webhook that takes 500 ms for a batch of ten
     Batches,
+    /// An exact projection waits 500 ms, in 1 worker and in 2; needs --postgres
+    Exact,
     /// 12 and 24 workers, each of limited capacity
     Limited,
     /// 8 such workers, and 16 keys that have four fifths of the events
@@ -67,10 +71,12 @@ pub(crate) enum Measured {
     Figure { figure: u64, of: &'static str },
 }
 
-/// Measures these situations, each for about `time`. Returns `None` if interrupted.
+/// Measures these situations, each for about `time`. The exact projection uses the database at the URL `postgres`.
+/// Returns `None` if interrupted.
 pub(crate) async fn run_scale(
     program: &Path,
     situations: &[Situation],
+    postgres: &str,
     rate: u32,
     time: Duration,
 ) -> Result<Option<Vec<ScaleRow>>, String> {
@@ -84,6 +90,7 @@ pub(crate) async fn run_scale(
             Situation::Embedded => vec![waits(On::Embedded, 5, 50)],
             Situation::Exec => vec![waits(On::Exec, 5, 50)],
             Situation::Batches => vec![waits(On::Webhook(10), 5, 500)],
+            Situation::Exact => vec![waits(On::Exact(postgres), 2, 500)],
             Situation::Limited => vec![limited(12), limited(24)],
             Situation::BusyKeys => vec![Setup { has_busy_keys: true, ..limited(8) }],
             Situation::SlowWorker => vec![Setup { has_slow_worker: true, ..limited(3) }],

@@ -446,6 +446,12 @@ impl ReadArgs {
     }
 }
 
+/// Returns the error for an argument that needs a cargo feature which this build lacks.
+pub(super) fn missing_feature(feature: &str) -> ApiError {
+    let error = ApiError::new(&codes::USAGE, format!("this program was built without the feature `{feature}`"));
+    error.hint(format!("install it with `cargo install --locked --path node/cli --features {feature}`"))
+}
+
 /// Returns the name of a file in messages.
 pub(super) fn name_of(path: &Path) -> String {
     if path.to_str() == Some("-") { "stdin".into() } else { path.display().to_string() }

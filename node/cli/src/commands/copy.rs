@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{
-    args::{ReadArgs, credentials, duration},
+    args::{ReadArgs, credentials, duration, missing_feature},
     block_on,
     left_out::{BEFORE_HEAD, note_not_copied, note_only_default, note_timers_left_out},
     output::{count, some},
@@ -326,12 +326,7 @@ async fn open(url: &str, credentials: Credentials) -> Result<Arc<dyn EventStore>
         Some("mongodb") => Node::on(evener_mongodb::MongoStore::connect(url).await?),
         #[cfg(feature = "axon")]
         Some("axon") => return Err(ApiError::new(&codes::USAGE, "an axon:// store can only be the first source")),
-        Some(feature) => {
-            let error = ApiError::new(&codes::USAGE, format!("this program was built without the feature `{feature}`"));
-            return Err(
-                error.hint(format!("install it with `cargo install --locked --path node/cli --features {feature}`"))
-            );
-        }
+        Some(feature) => return Err(missing_feature(feature)),
         None => Node::connect_with(url, credentials)?,
     }))
 }

@@ -65,18 +65,26 @@ impl Pace {
 
 /// The kind of handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum On {
+pub(super) enum On<'a> {
     Workers,
+    /// Workers of an exact projection, with the URL of its database.
+    Exact(&'a str),
     Embedded,
     Exec,
     /// With this many events in a request.
     Webhook(u32),
 }
 
+impl On<'_> {
+    const fn is_workers(self) -> bool {
+        matches!(self, Self::Workers | Self::Exact(_))
+    }
+}
+
 /// What is measured.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Setup {
-    pub on: On,
+pub(super) struct Setup<'a> {
+    pub on: On<'a>,
     /// The number of nodes, or of workers.
     pub count: usize,
     pub pace: Pace,
@@ -86,8 +94,8 @@ pub(super) struct Setup {
     pub has_slow_worker: bool,
 }
 
-impl Setup {
-    pub(super) const fn new(on: On, count: usize, pace: Pace) -> Self {
+impl<'a> Setup<'a> {
+    pub(super) const fn new(on: On<'a>, count: usize, pace: Pace) -> Self {
         Self { on, count, pace, slots: None, has_busy_keys: false, has_slow_worker: false }
     }
 
@@ -110,13 +118,31 @@ impl Setup {
 
     /// Returns the measured rate, or `None` if interrupted.
     async fn rate(self, program: &Path, time: Duration) -> Result<Option<f64>, String> {
+        #[cfg(feature = "postgres")]
+        if let (On::Exact(url), Pace::Waits(ms)) = (self.on, self.pace) {
+            let schema = super::exact::Schema::create(url).await?;
+            let rate = self.rate_of(program, time, |_| schema.projection(PROCESSOR, Duration::from_millis(ms))).await;
+            let removed = schema.remove().await;
+            return rate.and_then(|rate| removed.map(|()| rate));
+        }
+        assert!(!matches!(self.on, On::Exact(_)), "an exact projection needs PostgreSQL, and calls that wait");
+        self.rate_of(program, time, Pace::processor).await
+    }
+
+    /// Does the same with a function that returns the processor of a worker.
+    async fn rate_of(
+        self,
+        program: &Path,
+        time: Duration,
+        of_worker: impl Fn(Pace) -> Processor,
+    ) -> Result<Option<f64>, String> {
         let mut flags: Vec<OsString> = vec!["--webhook-hosts".into(), "127.0.0.1".into(), "--paced".into()];
         let embedded = (self.on == On::Embedded).then_some(self.pace);
         flags.push(serde_json::to_string(&embedded).map_err(|error| error.to_string())?.into());
-        let nodes = if self.on == On::Workers { 1 } else { self.count };
+        let nodes = if self.on.is_workers() { 1 } else { self.count };
         with_nodes(program, nodes, &flags, async |nodes| {
             let client = Client::connect(&nodes.urls()).map_err(|error| error.to_string())?;
-            let _handlers = self.start(program, nodes, &client).await?;
+            let _handlers = self.start(program, nodes, &client, &of_worker).await?;
             wait_created(&client, PROCESSOR).await?;
             let events = (self.ideal() * time.as_secs_f64()).ceil() as u64;
             let first = if self.count > 1 { events * u64::from(ADAPTING) } else { events / 10 };
@@ -129,7 +155,13 @@ impl Setup {
     }
 
     /// Creates the processor, and returns the tasks of its workers or its webhook.
-    async fn start(self, program: &Path, nodes: &Nodes, client: &Client) -> Result<JoinSet<()>, String> {
+    async fn start(
+        self,
+        program: &Path,
+        nodes: &Nodes,
+        client: &Client,
+        of_worker: impl Fn(Pace) -> Processor,
+    ) -> Result<JoinSet<()>, String> {
         let mut tasks = JoinSet::new();
         let handler = match (self.on, self.pace) {
             (On::Exec, Pace::Waits(ms)) => Handler::Exec(format!("{} --wait-ms {ms}", programs::command(program))),
@@ -141,9 +173,9 @@ impl Setup {
                 if batch > 1 { Handler::WebhookBatch(url, batch) } else { Handler::Webhook(url) }
             }
             _ => {
-                for pace in self.paces().filter(|_| self.on == On::Workers) {
+                for pace in self.paces().filter(|_| self.on.is_workers()) {
                     let cluster = Node::connect(&nodes.urls()).map_err(|error| error.to_string())?;
-                    let processor = self.slots.into_iter().fold(pace.processor(), Processor::slots);
+                    let processor = self.slots.into_iter().fold(of_worker(pace), Processor::slots);
                     tasks.spawn(async move { drop(cluster.work(processor).await) });
                 }
                 return Ok(tasks);
@@ -178,13 +210,13 @@ impl Setup {
 pub(super) async fn measure(
     program: &Path,
     situation: Situation,
-    setups: Vec<Setup>,
+    setups: Vec<Setup<'_>>,
     time: Duration,
 ) -> Result<Option<Vec<ScaleRow>>, String> {
     let mut rows = Vec::new();
     let mut add = |Setup { on, count, .. }, rate: f64, linear: f64| {
         let result = Measured::Rate { events_per_s: rate.round(), of_linear: (rate / linear * 100.0).round() / 100.0 };
-        rows.push(ScaleRow { situation, on: if on == On::Workers { "workers" } else { "nodes" }, count, result });
+        rows.push(ScaleRow { situation, on: if on.is_workers() { "workers" } else { "nodes" }, count, result });
     };
     for setup in setups {
         let mut linear = setup.ideal();

@@ -3,13 +3,13 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
-use evener::error::ApiError;
+use evener::{codes, error::ApiError};
 
 use super::{bounded, on_all_threads, on_one_thread, rounded};
 use crate::{
     bench::{Consumer, Measured, Shape, Situation, run_commands, run_counts, run_scale, run_shapes, run_steady},
     commands::{
-        args::measured_time,
+        args::{measured_time, missing_feature},
         demo::program,
         output::{Format, count, table},
     },
@@ -24,6 +24,9 @@ pub(in crate::commands) struct ScaleArgs {
     /// Measure these numbers of nodes, and of workers, of limited capacity instead
     #[arg(long, value_name = "N,…", value_delimiter = ',', value_parser = bounded::<9>, conflicts_with = "situations")]
     nodes: Vec<usize>,
+    /// Database for the exact projection, which is left out otherwise; it gets a temporary schema
+    #[arg(long, value_name = "URL", conflicts_with = "nodes")]
+    postgres: Option<String>,
     /// Events per second of a node or worker of limited capacity
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = bounded::<100_000>)]
     rate: usize,
@@ -142,11 +145,30 @@ impl ShapesArgs {
 }
 
 impl ScaleArgs {
+    /// Returns the situations to measure, or why one of them cannot be.
+    fn situations(&self) -> Result<Vec<Situation>, ApiError> {
+        let has_database = self.postgres.is_some();
+        if has_database && !cfg!(feature = "postgres") {
+            return Err(missing_feature("postgres"));
+        }
+        if !has_database && self.situations.contains(&Situation::Exact) {
+            let error = ApiError::new(&codes::USAGE, "the situation `exact` needs a database");
+            return Err(error.hint("pass --postgres URL"));
+        }
+        let situations = if self.situations.is_empty() { Situation::value_variants() } else { &self.situations };
+        Ok(situations.iter().copied().filter(|situation| has_database || *situation != Situation::Exact).collect())
+    }
+
     pub(super) fn run(self) -> Result<(), ApiError> {
         let (program, rate) = (program()?, self.rate as u32);
-        let situations = if self.situations.is_empty() { Situation::value_variants() } else { &self.situations };
         let rows = if self.nodes.is_empty() {
-            on_all_threads(run_scale(&program, situations, rate, self.time))?
+            on_all_threads(run_scale(
+                &program,
+                &self.situations()?,
+                self.postgres.as_deref().unwrap_or_default(),
+                rate,
+                self.time,
+            ))?
         } else {
             on_all_threads(run_counts(&program, &self.nodes, rate, self.time))?
         };
