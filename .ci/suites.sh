@@ -4,12 +4,12 @@ suites=()
 declare -A tools_of executable_of filter_of sources_of
 
 # suite NAME TOOLS [EXECUTABLE FILTER]
-# TOOLS are those of .ci/install, and FILTER is a filterset of nextest for one test executable of the harness.
+# TOOLS are those of .ci/install, and FILTER is a filterset of nextest for one test executable.
 # A suite without them is the function run_NAME of .ci/run.
 suite() {
     suites+=("$1")
     tools_of[$1]=$2
-    if (($# > 2)); then executable_of[$1]=$3 filter_of[$1]="binary_id(evener-tests::$3) & ($4)"; fi
+    if (($# > 2)); then executable_of[$1]=$3 filter_of[$1]="binary(=$3) & kind(test) & ($4)"; fi
 }
 
 # integration NAME TOOLS MODULE [FILTER]
@@ -27,6 +27,10 @@ integration otlp "" traces
 integration s3 "minio" storage
 
 suite workers "postgres pgbouncer nodejs" accept 'test(/^workers::.*_conforms$/)'
+suite clients "postgres pgbouncer nodejs" accept 'test(/^workers::.*_passes_its_own_tests$/)'
+suite exact "postgres" accept 'test(/^changing::|^checkpoint::p5_each_.*_in_sqlite_|^exact::p4_p5_each_event_of_a_batch_/)'
+suite benchmarks "postgres" accept 'test(/^benchmarks::/)'
+suite sim "" sim 'test(/^pairs::no_|_hold::seed_|_identical::seed_[^1]/)'
 suite failures "nodejs" accept 'test(/^failures::/)'
 suite console "nodejs chromium npm_tools" accept 'test(/^(page|history::browser|findings)::|^erasure::.*_console$/)'
 suite proxies "nodejs chromium npm_tools nginx" accept 'test(/^proxies::/)'
