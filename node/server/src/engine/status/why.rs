@@ -18,8 +18,10 @@ impl Answer<Explain> for Engine {
             segments.filter(|(it, ..)| only.as_ref().is_none_or(|id| id.parse() == Ok(it.id)))
         {
             let (state, detail) = (segment.state, segment.reason);
+            // A command may name its segment, and then helps no other.
             let is_alike = |it: &Explanation| {
                 (&it.state, &it.waits_for, it.detail.is_some()) == (&state, &waits_for, detail.is_some())
+                    && (&it.remedy, &it.last_resort) == (&remedy, &last_resort)
             };
             let at = all.iter().position(is_alike).unwrap_or(all.len());
             if at == all.len() {

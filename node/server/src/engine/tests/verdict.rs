@@ -7,7 +7,7 @@ use evener_core::{command::SequenceLease, effects::checkpoint::ClaimError, proce
 use tokio::time::Instant;
 
 use super::*;
-use crate::api::{Ask, GetHealth};
+use crate::api::{Ask, Explain, GetHealth};
 
 async fn advises_a_reset(engine: &Engine) -> bool {
     GetHealth::default().send(engine).await.unwrap().findings.iter().any(|it| it.code == "token-beyond-head")
@@ -81,4 +81,25 @@ async fn a_parked_event_keeps_its_age_when_it_fails() {
     engine.monitor().stall_timer.measure(Instant::now(), &engine.cluster().state());
     let findings = GetHealth::default().send(&engine).await.unwrap().findings;
     assert!(findings.iter().any(|it| it.code == "sequences-failing"), "{findings:?}");
+}
+
+#[tokio::test]
+async fn why_names_the_event_of_each_stopped_segment() {
+    let engine = alone().await;
+    change(&engine, create(r#"{"name":"p","exec":"cat","segments":4,"on_error":"stop"}"#)).await.unwrap();
+    own_all(&engine).await;
+    fill(&engine, 0..2).await;
+    let segments = processor(&engine, "p").await.segments;
+    let stalls = segments.iter().zip(0..2).map(|(segment, position)| DeadLetterMove::Stall {
+        segment: SegmentId(segment.id),
+        epoch: Epoch(segment.epoch),
+        position: Position(position),
+        failure: Failure { attempt: 1, cause: "no".into(), wait_ms: 60_000, random: 0, last: false },
+        unable: false,
+    });
+    progress(&engine, vec![], stalls.collect()).await;
+    let mut why = Explain::default();
+    why.name = "p".into();
+    let skips: Vec<_> = engine.get(why).await.unwrap().into_iter().filter_map(|it| it.last_resort).collect();
+    assert_eq!(skips, [0, 1].map(|nth| format!("evener processor skip-event p --segment {nth} --position {nth}")));
 }
