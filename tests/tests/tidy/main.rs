@@ -196,6 +196,13 @@ fn only_the_gate_holds_the_engine() {
 }
 
 #[test]
+fn the_tasks_of_actors_are_supervised() {
+    let text = "fn start() { tokio::spawn(async {}); }";
+    refused("node/server/src/actors/progress_sender.rs", text, "2: names `tokio::spawn`");
+    fine("node/server/src/actors/support/task.rs", text);
+}
+
+#[test]
 fn the_workspace_forbids_unsafe_code_and_core_is_no_std() {
     let manifest: toml::Table = fs::read_to_string(top().join("Cargo.toml")).unwrap().parse().unwrap();
     assert_eq!(manifest["workspace"]["lints"]["rust"]["unsafe_code"].as_str(), Some("forbid"));

@@ -97,6 +97,13 @@ pub(crate) const BANS: &[Ban] = &[
         why: "a route reaches the node only through its `Caller`, so that the gate sees every request",
     },
     Ban {
+        names: &["tokio::spawn", "JoinSet"],
+        within: &["node/server/src/actors/"],
+        except: &["node/server/src/actors/mod.rs", "node/server/src/actors/support/"],
+        kinds: SHIPPED,
+        why: "an actor starts its tasks with `support::task`, so that its supervisor learns of a panic in them",
+    },
+    Ban {
         names: &["rand", "Uuid::new_v4", "Uuid::now_v7", "RandomState"],
         within: &["core/", "store/", "cluster/"],
         except: &[],

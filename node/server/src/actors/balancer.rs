@@ -7,9 +7,9 @@ use evener_core::{
     command::{Assign, Command},
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::{sync::OwnedSemaphorePermit, task::JoinSet};
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::support::{status_row::StatusRow, timer::Timer, watch::watch_as_leader};
+use super::support::{status_row::StatusRow, task::Tasks, timer::Timer, watch::watch_as_leader};
 use crate::delivery::NodeServices;
 
 /// The delay before planning again after a failed proposal.
@@ -30,7 +30,7 @@ pub(crate) enum Message {
 pub(crate) struct State {
     services: Arc<NodeServices>,
     proposing: bool,
-    tasks: JoinSet<()>,
+    tasks: Tasks,
     timer: Timer,
     settling: Settling,
     row: StatusRow,
@@ -43,7 +43,7 @@ impl Actor for Balancer {
 
     async fn pre_start(&self, me: ActorRef<Message>, services: Arc<NodeServices>) -> Result<State, ActorProcessingErr> {
         let row = StatusRow::new(&services.board, "balancer", "balancer", Some("node"), services.wall());
-        let mut tasks = JoinSet::new();
+        let mut tasks = Tasks::new(me.get_cell());
         tasks.spawn(watch_as_leader(services.clone(), me.clone(), |permit| Message::Refresh(Some(permit))));
         let node = services.clone();
         tasks.spawn(async move {
@@ -105,8 +105,6 @@ impl State {
         }
         self.proposing = true;
         let (services, me) = (self.services.clone(), me.clone());
-        // A set keeps its finished tasks until they are joined.
-        while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn(async move {
             let result = services.propose(Command::Assign(Assign { generation, moves })).await;
             let _ = me.cast(Message::Proposed(result.map(drop).map_err(|error| error.message)));

@@ -15,20 +15,19 @@ use evener_core::{
     state::State as Replicated,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     database_check::DatabaseCheck,
+    ended,
     progress_sender::{self, PendingProgress},
     segment_worker::WorkerActor,
     stop_children,
     support::{
         coordinator_message::{CoordinatorMessage, SendError, SendResult},
         status_row::StatusRow,
+        task::{self, Tasks},
         timer::Timer,
         watch::{Subscription, watch_log},
     },
@@ -115,7 +114,7 @@ pub(crate) struct State {
     /// The task of a replay's hook that runs on this node.
     hook: Option<AbortOnDropHandle<()>>,
     database: DatabaseCheck,
-    tasks: JoinSet<()>,
+    tasks: Tasks,
     timer: Timer,
     row: StatusRow,
 }
@@ -133,7 +132,7 @@ impl Actor for CoordinatorActor {
         let services = &arguments.services;
         let mut row = StatusRow::new(&services.board, &arguments.name, "coordinator", Some("node"), services.wall());
         row.restarted(arguments.restarts, arguments.last_error.clone());
-        let mut tasks = JoinSet::new();
+        let mut tasks = Tasks::new(me.get_cell());
         let subscription = Subscription::new(services, arguments.id);
         tasks.spawn(watch_log(services.clone(), subscription.waker.clone(), me, CoordinatorMessage::Refresh));
         Ok(State {
@@ -198,7 +197,6 @@ impl Actor for CoordinatorActor {
                 state.step(&me, input).await;
             }
         }
-        while state.tasks.try_join_next().is_some() {}
         if let Some(events) = state.machine.foreign_events_wanted() {
             state.subscription.wake_after(events);
         }
@@ -212,13 +210,13 @@ impl Actor for CoordinatorActor {
         event: SupervisionEvent,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
-        if let SupervisionEvent::ActorFailed(actor, error) = event {
-            let failed = state.workers.iter().find(|(_, worker)| worker.get_id() == actor.get_id());
-            if let Some((&id, _)) = failed {
-                state.workers.remove(&id);
-                tracing::error!(processor = %state.arguments.name, %error, "a segment worker failed; restarting it");
-                state.step(&me, Input::WorkerFailed(id, error.to_string())).await;
-            }
+        // A segment worker that the coordinator has stopped is no longer listed.
+        if let Some((actor, error)) = ended(event)
+            && let Some((&id, _)) = state.workers.iter().find(|(_, worker)| worker.get_id() == actor)
+        {
+            state.workers.remove(&id);
+            tracing::error!(processor = %state.arguments.name, %error, "a segment worker failed; restarting it");
+            state.step(&me, Input::WorkerFailed(id, error)).await;
         }
         Ok(())
     }
@@ -480,7 +478,7 @@ impl State {
         let Some((_, session, ..)) = self.seen else { return };
         let (services, runner) = (self.arguments.services.clone(), self.arguments.runner.clone());
         let (processor, name) = (self.arguments.id, self.arguments.name.clone());
-        self.hook = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        self.hook = Some(task::spawn(me.get_cell(), async move {
             let phase = hook.phase;
             tracing::info!(processor = %name, ?phase, "running a replay hook");
             let segment = Segment { id: hook.segment.0, mask: hook.mask };
@@ -507,7 +505,7 @@ impl State {
                 }
             }
             let _ = me.cast(CoordinatorMessage::Input(Input::HookRan(hook, result.map(drop))));
-        })));
+        }));
     }
 
     fn hand_over(

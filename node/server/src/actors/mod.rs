@@ -14,7 +14,8 @@
 //! ```
 //!
 //! The root restarts a child that fails, with exponential back-off, and a coordinator replaces a segment worker that
-//! fails. The word "worker" alone means an external program.
+//! fails. A panic in a task fails its actor, and a failure of the root stops the node. The word "worker" alone
+//! means an external program.
 //!
 //! A message *is* the machine's input. Effects are performed in order before the next input; long-running work has its
 //! own task and its result returns as an input. Each actor publishes its status on the
@@ -37,7 +38,8 @@ mod troubles;
 use std::{sync::Arc, time::Duration};
 
 use evener_core::processor::Definition;
-use ractor::{Actor, ActorCell, ActorRef};
+use ractor::{Actor, ActorCell, ActorId, ActorRef, SupervisionEvent};
+use tokio::task::AbortHandle;
 
 use crate::{
     delivery::{NodeServices, Settings, runners::Runners},
@@ -54,6 +56,8 @@ pub type Embedded = (Definition, Arc<dyn Runner>);
 #[derive(Clone)]
 pub struct Actors {
     root: ActorRef<root::Message>,
+    /// The task that stops the node if the root fails.
+    root_watch: AbortHandle,
     services: Arc<NodeServices>,
 }
 
@@ -68,10 +72,16 @@ impl Actors {
         let embedded = embedded.into_iter().map(|(definition, runner)| (definition.name, runner)).collect();
         let runners = Arc::new(Runners { embedded, settings });
         let arguments = root::Arguments { services: services.clone(), runners };
-        let (root, _) = Actor::spawn(None, root::Root, arguments)
+        let (root, root_ended) = Actor::spawn(None, root::Root, arguments)
             .await
             .map_err(|error| format!("the actors could not be started: {error}"))?;
-        Ok(Self { root, services })
+        let cluster = services.cluster().clone();
+        // Without actors, the node would keep its session and its segments, and handle no event.
+        let root_watch = tokio::spawn(async move {
+            let _ = root_ended.await;
+            cluster.fail("its root actor has failed; restart the node, and report this with its log output".into());
+        });
+        Ok(Self { root, root_watch: root_watch.abort_handle(), services })
     }
 
     /// Drains the node: hands over segments to other nodes if there are any, waits for running handlers, and sends
@@ -92,6 +102,7 @@ impl Actors {
 
     /// Stops all actors. Running handlers are cancelled.
     pub async fn stop(&self) {
+        self.root_watch.abort();
         let _ = self.root.stop_and_wait(None, None).await;
     }
 
@@ -103,7 +114,21 @@ impl Actors {
     /// Ends all actors at once, as if the process had ended.
     #[cfg(any(test, feature = "testing"))]
     pub async fn kill(&self) {
+        self.root_watch.abort();
         let _ = self.root.kill_and_wait(None).await;
+    }
+}
+
+/// Returns the child that has failed or stopped, and why.
+fn ended(event: SupervisionEvent) -> Option<(ActorId, String)> {
+    match event {
+        SupervisionEvent::ActorFailed(actor, error) => Some((actor.get_id(), error.to_string())),
+        SupervisionEvent::ActorTerminated(actor, last_state, reason) => {
+            // Dropping the state removes the actor's status row, which must happen before a successor publishes one.
+            drop(last_state);
+            Some((actor.get_id(), reason.unwrap_or_else(|| "it stopped".into())))
+        }
+        _ => None,
     }
 }
 

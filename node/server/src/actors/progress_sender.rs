@@ -18,6 +18,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use super::support::{
     coordinator_message::{CoordinatorMessage, SendError, SendResult},
     status_row::StatusRow,
+    task::Tasks,
 };
 use crate::{delivery::NodeServices, text::describe};
 
@@ -65,6 +66,7 @@ pub(crate) struct State {
     services: Arc<NodeServices>,
     waiting: Vec<PendingProgress>,
     is_sending: bool,
+    tasks: Tasks,
     row: StatusRow,
 }
 
@@ -73,9 +75,9 @@ impl Actor for ProgressSender {
     type State = State;
     type Arguments = Arc<NodeServices>;
 
-    async fn pre_start(&self, _: ActorRef<Message>, services: Arc<NodeServices>) -> Result<State, ActorProcessingErr> {
+    async fn pre_start(&self, me: ActorRef<Message>, services: Arc<NodeServices>) -> Result<State, ActorProcessingErr> {
         let row = StatusRow::new(&services.board, "progress-sender", "progress-sender", Some("node"), services.wall());
-        Ok(State { services, waiting: Vec::new(), is_sending: false, row })
+        Ok(State { services, waiting: Vec::new(), is_sending: false, tasks: Tasks::new(me.get_cell()), row })
     }
 
     async fn handle(
@@ -95,7 +97,7 @@ impl Actor for ProgressSender {
         }
         if !state.is_sending && !state.waiting.is_empty() {
             state.is_sending = true;
-            tokio::spawn(send(state.services.clone(), std::mem::take(&mut state.waiting), me));
+            state.tasks.spawn(send(state.services.clone(), std::mem::take(&mut state.waiting), me));
         }
         let phase = if state.is_sending { "sending" } else { "idle" };
         state.row.set_phase(state.services.wall(), phase, state.waiting.len() as u64, None);

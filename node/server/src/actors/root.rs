@@ -16,6 +16,7 @@ use super::{
     announcer,
     balancer::Balancer,
     coordinator::{self, CoordinatorActor},
+    ended,
     progress_sender::{self, ProgressSender},
     scaler::Scaler,
     stop_children,
@@ -114,15 +115,7 @@ impl Actor for Root {
         event: SupervisionEvent,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
-        let (actor, error) = match event {
-            SupervisionEvent::ActorFailed(actor, error) => (actor.get_id(), error.to_string()),
-            SupervisionEvent::ActorTerminated(actor, last_state, reason) => {
-                // That removes its row, which must not happen after a successor has published its own.
-                drop(last_state);
-                (actor.get_id(), reason.unwrap_or_else(|| "it stopped".into()))
-            }
-            _ => return Ok(()),
-        };
+        let Some((actor, error)) = ended(event) else { return Ok(()) };
         let Some((child, _)) = state.children.remove(&actor) else { return Ok(()) };
         if state.stopping.remove(&actor) {
             state.refresh(&me).await;

@@ -16,7 +16,7 @@ use evener_core::{
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::support::{status_row::StatusRow, timer::Timer, watch::watch_as_leader};
+use super::support::{status_row::StatusRow, task::Tasks, timer::Timer, watch::watch_as_leader};
 use crate::delivery::NodeServices;
 
 /// See the [module](self).
@@ -34,7 +34,7 @@ pub(crate) enum Message {
 pub(crate) struct State {
     services: Arc<NodeServices>,
     machines: BTreeMap<ProcessorId, Machine>,
-    _watch: tokio::task::JoinSet<()>,
+    _watch: Tasks,
     timer: Timer,
     row: StatusRow,
 }
@@ -56,7 +56,7 @@ impl Actor for Scaler {
 
     async fn pre_start(&self, me: ActorRef<Message>, services: Arc<NodeServices>) -> Result<State, ActorProcessingErr> {
         let row = StatusRow::new(&services.board, "scaler", "scaler", Some("node"), services.wall());
-        let mut tasks = tokio::task::JoinSet::new();
+        let mut tasks = Tasks::new(me.get_cell());
         tasks.spawn(watch_as_leader(services.clone(), me, Message::Refresh));
         Ok(State { services, machines: BTreeMap::new(), _watch: tasks, timer: Timer::default(), row })
     }

@@ -16,10 +16,14 @@ use evener_core::{
 };
 use futures::FutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::support::{coordinator_message::CoordinatorMessage, status_row::StatusRow, timer::Timer};
+use super::support::{
+    coordinator_message::CoordinatorMessage,
+    status_row::StatusRow,
+    task::{self, Tasks},
+    timer::Timer,
+};
 use crate::{
     delivery::{
         NodeServices,
@@ -74,7 +78,7 @@ pub(crate) struct State {
     arguments: Arguments,
     handler_metrics: HandlerMetrics,
     tally: Arc<Tally>,
-    tasks: JoinSet<()>,
+    tasks: Tasks,
     /// The checkpoints of the sequences tried last: each asks the database about all dead letters of the segment, once
     /// for a claim.
     dead_letter_checkpoints: BTreeMap<SequenceKey, (SequenceLease, u32, Arc<SegmentCheckpoint>)>,
@@ -105,7 +109,7 @@ impl Actor for WorkerActor {
         let (reset, evidence) = (reset.clone(), services.evidence(arguments.processor_id));
         let handlers = (handlers, &arguments.runner);
         let handling = Handling::new(processor.clone(), sequencing, *settings, reset, handlers, checkpoint, evidence);
-        let mut tasks = JoinSet::new();
+        let mut tasks = Tasks::new(me.get_cell());
         if let Some(mut available) = arguments.runner.available() {
             let runner = arguments.runner.clone();
             tasks.spawn(async move {
@@ -144,7 +148,6 @@ impl Actor for WorkerActor {
         state.follow_erasures(&me, now);
         state.step(&me, now, input);
         state.follow_erasures(&me, now);
-        while state.tasks.try_join_next().is_some() {}
         state.log_failures(&me, now);
         state.publish();
         if let Some(failed) = state.handling.machine.quoted().filter(|event| has_ran && !event.is_erased()) {
@@ -286,13 +289,13 @@ impl State {
         // A handler that fails on a stub keeps its schedule.
         failed.retain(|event| event.stub().is_none());
         let mut changes = services.cluster().changes();
-        self.erasure_watch = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        self.erasure_watch = Some(task::spawn(me.get_cell(), async move {
             while changes.changed().await.is_ok() {
                 if failed.iter().any(|event| event.stub().is_some()) {
                     return drop(me.cast(Input::Available));
                 }
             }
-        })));
+        }));
     }
 
     fn close(&self) {

@@ -2,17 +2,21 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 
-use evener_api::internal::Handlers;
+use evener_api::internal::{Handlers, Slot};
 use evener_cluster::transport::{Clock, SystemClock};
 use evener_core::{
     command::{Change, Command, Operate},
-    common::{ContextId, Timestamp},
+    common::{ContextId, SegmentId, Timestamp},
     coordinator::Input,
+    delivery::slots::Rank,
     events::{Event, append},
 };
-use futures::future::BoxFuture;
-use ractor::Message;
-use tokio::time::{Instant, sleep};
+use futures::{FutureExt, future::BoxFuture};
+use ractor::{ActorStatus, Message};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
 use uuid::Uuid;
 
 use super::{support::coordinator_message::CoordinatorMessage, *};
@@ -39,9 +43,17 @@ impl Clock for FaultyClock {
     }
 }
 
-/// Handles all events, and makes this many workers panic first.
+/// Handles all events. Before that, it makes so many workers panic, and so many of their runs and other tasks.
 #[derive(Default)]
-struct FaultyRunner(AtomicU32);
+struct FaultyRunner {
+    workers: AtomicU32,
+    runs: AtomicU32,
+    tasks: AtomicU32,
+}
+
+fn take_one(faults: &AtomicU32) -> bool {
+    faults.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok()
+}
 
 impl Runner for FaultyRunner {
     fn run(&self, _: Delivery) -> BoxFuture<'static, Verdict> {
@@ -49,8 +61,12 @@ impl Runner for FaultyRunner {
     }
 
     fn available(&self) -> Option<BoxFuture<'static, ()>> {
-        assert!(self.0.try_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_err(), "a fault in a worker");
-        None
+        assert!(!take_one(&self.workers), "a fault in a worker");
+        take_one(&self.tasks).then(|| async { panic!("a fault in a task") }.boxed())
+    }
+
+    fn slot(&self, _: SegmentId, _: Rank) -> Option<BoxFuture<'static, Slot>> {
+        take_one(&self.runs).then(|| async { panic!("a fault in a run") }.boxed())
     }
 }
 
@@ -158,7 +174,7 @@ async fn every_kind_of_actor_is_restarted() {
     node.check_handles("p").await;
     node.fail(wake_coordinator()).await;
     node.check_handles("p").await;
-    node.runner.0.store(1, SeqCst);
+    node.runner.workers.store(1, SeqCst);
     node.change(Change::Create(embedded("q").into())).await;
     node.check_handles("q").await;
     assert_eq!(node.restarts(), 5);
@@ -214,7 +230,7 @@ async fn the_coordinator_of_a_deleted_processor_is_not_restarted() {
 #[tokio::test(start_paused = true)]
 async fn the_tasks_of_the_root_are_restarted() {
     let node = Node::start().await;
-    let tasks = node.children::<String>();
+    let tasks = node.children::<()>();
     assert_eq!(tasks.len(), 4);
     tasks.iter().for_each(ActorCell::kill);
     until("the failures are counted", || node.restarts() == 4).await;
@@ -223,4 +239,39 @@ async fn the_tasks_of_the_root_are_restarted() {
     let id = node.engine.cluster().state().processor("r").unwrap().id;
     until("the worker is announced", || node.engine.cluster().state().workers(id).count() == 1).await;
     until("the processor has a coordinator", || node.shown_restarts("r").is_some()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_worker_is_replaced_after_a_panic_in_one_of_its_runs() {
+    let node = Node::start().await;
+    node.runner.runs.store(1, SeqCst);
+    node.check_handles("p").await;
+    assert_eq!(node.restarts(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_worker_is_replaced_after_a_panic_in_one_of_its_tasks() {
+    let node = Node::start().await;
+    node.runner.tasks.store(1, SeqCst);
+    node.change(Change::Create(embedded("q").into())).await;
+    node.check_handles("q").await;
+    until("the failure is counted", || node.restarts() == 1).await;
+    node.check_handles("q").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_node_stops_if_the_root_fails_but_not_if_it_is_stopped() {
+    for fails in [false, true] {
+        let node = Node::start().await;
+        if fails {
+            node.clock.0.store(true, SeqCst);
+            let credit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+            node.actors.root.cast(root::Message::Refresh(credit)).unwrap();
+        } else {
+            node.actors.stop().await;
+        }
+        until("the root has ended", || node.actors.root.get_status() == ActorStatus::Stopped).await;
+        let why = node.engine.cluster().stopped().borrow().clone();
+        assert_eq!(why.is_some_and(|why| why.contains("root actor")), fails);
+    }
 }

@@ -2,7 +2,9 @@
 //! and with a PostgreSQL store.
 
 use std::{
+    any::Any,
     collections::BTreeMap,
+    panic::{AssertUnwindSafe, resume_unwind},
     sync::{Arc, atomic::AtomicUsize},
 };
 
@@ -18,7 +20,11 @@ use evener_core::{
     processor::{Sequencing, blame::Attempted, capacity::Capacity, dead_letter::SequenceKey},
     segment_worker::{Effect, FaultKind, Input, Overlap, Ran, RunId, Settings, Work, Worker},
 };
-use futures::future::{BoxFuture, OptionFuture};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture},
+};
+use parking_lot::Mutex;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
@@ -52,6 +58,8 @@ pub struct Handling {
     stop: CancellationToken,
     /// The latest run with each id. Dropping it cancels its handler.
     runs: BTreeMap<RunId, AbortOnDropHandle<()>>,
+    /// A panic in the task of a run, outside the handler. The next step resumes it.
+    panic: Arc<Mutex<Option<Box<dyn Any + Send>>>>,
     /// See [`Run::group_size`].
     group_size: Arc<AtomicUsize>,
     skips: Skips,
@@ -119,6 +127,7 @@ impl Handling {
             slots,
             stop: CancellationToken::new(),
             runs: BTreeMap::new(),
+            panic: Arc::default(),
             // The stall may be that of a batch with an event that hangs or ends its handler.
             group_size: Arc::new(usize::from(settings.stalled.is_some()).into()),
             skips: Skips::default(),
@@ -131,6 +140,9 @@ impl Handling {
 
     /// Takes one input, records its reports in the checkpoint and for the log, and returns all its effects.
     pub fn step(&mut self, now: Moment, mut input: Input<Arc<LogEvent>>) -> Vec<Effect<Arc<LogEvent>>> {
+        if let Some(panic) = self.panic.lock().take() {
+            resume_unwind(panic);
+        }
         self.now = now;
         self.machine.set_capacity(self.capacity());
         let call = match input.result() {
@@ -218,17 +230,26 @@ impl Handling {
             deliver,
             timing,
         };
+        let panicked = self.panic.clone();
         let task = self.handlers.spawn(self.processor.clone(), segment, |timer| async move {
-            let (admitted, slot) = (OptionFuture::from(admission.wait).await, slot.await);
-            let mut ran = Ran::default();
-            if slot.is_some() {
+            let running = async {
+                let (_admitted, slot) = (OptionFuture::from(admission.wait).await, slot.await);
+                if slot.is_none() {
+                    return Ran::default();
+                }
                 if lets_others_begin {
                     answer(Input::Began(id));
                 }
-                ran = run.handle(&timer, &works, attempt, |ran| answer(Input::Ran(Ran { run: id, ..ran }))).await;
-            }
-            drop((admitted, slot));
-            answer(marked(Input::Ran(Ran { run: id, ..ran }), &run.timing));
+                run.handle(&timer, &works, attempt, |ran| answer(Input::Ran(Ran { run: id, ..ran }))).await
+            };
+            // Unwind safety: the owner of the state machine panics too, and drops all that the run has shared.
+            answer(match AssertUnwindSafe(running).catch_unwind().await {
+                Ok(ran) => marked(Input::Ran(Ran { run: id, ..ran }), &run.timing),
+                Err(panic) => {
+                    *panicked.lock() = Some(panic);
+                    Input::Woken
+                }
+            });
         });
         self.runs.insert(id, task);
     }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::inspection::{Inspection, Problem};
-use super::support::coordinator_message::CoordinatorMessage;
+use super::support::{coordinator_message::CoordinatorMessage, task};
 use crate::{delivery::NodeServices, handler::Runner};
 
 /// The time between two checks that nobody has requested.
@@ -78,7 +78,7 @@ impl DatabaseCheck {
                 shared: self.shared.clone(),
                 coordinator: coordinator.clone(),
             };
-            self.running = Some((runner.clone(), AbortOnDropHandle::new(tokio::spawn(checks.run()))));
+            self.running = Some((runner.clone(), task::spawn(coordinator.get_cell(), checks.run())));
         }
     }
 
