@@ -1,8 +1,9 @@
 //! The sessions of a processor in this program: if one is lost, the next one begins.
 
-use std::{sync::Arc, time::Duration};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use evener_api::internal::Handlers;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -38,10 +39,12 @@ impl Sessions {
     pub(super) async fn run(self, stop: CancellationToken) {
         let processor = &self.table.definition.name;
         while !stop.is_cancelled() {
-            match self.session(&stop).await {
-                Ok(End::Stopped) => return,
-                Ok(End::Lost) => tracing::warn!(processor, "lost the lease of a processor; joining it again"),
-                Err(error) => tracing::warn!(processor, %error, "failed to join a processor; retrying"),
+            // Unwind safety: the next session takes its state from the database.
+            match AssertUnwindSafe(self.session(&stop)).catch_unwind().await {
+                Ok(Ok(End::Stopped)) => return,
+                Ok(Ok(End::Lost)) => tracing::warn!(processor, "lost the lease of a processor; joining it again"),
+                Ok(Err(error)) => tracing::warn!(processor, %error, "failed to join a processor; retrying"),
+                Err(_) => tracing::error!(processor, "the session of a processor panicked; joining it again"),
             }
             stop.run_until_cancelled(sleep(JOIN_RETRY_DELAY)).await;
         }
