@@ -46,8 +46,17 @@ async fn the_benchmark_of_an_exact_projection_leaves_nothing_in_its_database() {
     let tables = "SELECT count(*) FROM pg_tables WHERE schemaname NOT IN ('pg_catalog', 'information_schema')";
     assert_eq!(sqlx::query_scalar::<_, i64>(tables).fetch_one(&pool).await.unwrap(), 0);
 
-    let output = Command::new(EVENER).args(["bench", "scale", "--situation", "exact"]).output().await.unwrap();
-    assert!(String::from_utf8_lossy(&output.stderr).contains("pass --postgres URL"), "{output:?}");
+    let missing = format!("--postgres {}&dbname=missing", server.url());
+    for (flags, error) in [
+        ("--situation exact", "pass --postgres URL"),
+        ("--postgres db:5432/app", "needs a URL such as"),
+        (&missing, "\"missing\" does not exist"),
+    ] {
+        let mut command = Command::new(EVENER);
+        command.args(["bench", "scale"]).args(flags.split(' ')).kill_on_drop(true);
+        let output = timeout(TIMEOUT, command.output()).await.expect("it fails before it measures").unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains(error), "{output:?}");
+    }
 }
 
 #[tokio::test]

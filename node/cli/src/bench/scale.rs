@@ -82,6 +82,11 @@ pub(crate) async fn run_scale(
 ) -> Result<Option<Vec<ScaleRow>>, String> {
     let waits = |on, count, ms| Setup::new(on, count, Pace::Waits(ms));
     let limited = |count| Setup::new(On::Workers, count, Pace::Limited(rate));
+    // A database that cannot be used would otherwise end the run only after minutes.
+    #[cfg(feature = "postgres")]
+    if situations.contains(&Situation::Exact) {
+        exact::Schema::create(postgres).await?.remove().await?;
+    }
     let mut rows = Vec::new();
     for &situation in situations {
         let setups = match situation {

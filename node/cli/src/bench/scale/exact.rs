@@ -20,6 +20,10 @@ pub(super) struct Schema {
 impl Schema {
     /// Creates a new schema in the database at `url`.
     pub(super) async fn create(url: &str) -> Result<Self, String> {
+        // sqlx takes any scheme, and connects to a local server if it finds no host.
+        if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
+            return Err("--postgres needs a URL such as postgres://USER@HOST/DATABASE".into());
+        }
         let name = format!("evener_bench_{}", Uuid::new_v4().simple());
         let options: PgConnectOptions = url.parse().map_err(|error| format!("--postgres is not valid: {error}"))?;
         let schema = Self { options: options.options([("search_path", &name)]), name };
