@@ -11,6 +11,9 @@ use crate::{
     error::ApiError,
 };
 
+/// The most segments that get an explanation of their own for their last resort. A request for one segment has it.
+const LAST_RESORTS_MAX: usize = 16;
+
 impl Answer<Explain> for Engine {
     async fn answer(&self, Explain { name, segment: only, .. }: &Explain) -> Result<Vec<Explanation>, ApiError> {
         let (mut all, segments) = (Vec::<Explanation>::new(), waits(self, name).await?.into_iter());
@@ -18,6 +21,8 @@ impl Answer<Explain> for Engine {
             segments.filter(|(it, ..)| only.as_ref().is_none_or(|id| id.parse() == Ok(it.id)))
         {
             let (state, detail) = (segment.state, segment.reason);
+            let named = || all.iter().filter(|it| it.last_resort.is_some()).count();
+            let last_resort = last_resort.filter(|_| named() < LAST_RESORTS_MAX);
             // A command may name its segment, and then helps no other.
             let is_alike = |it: &Explanation| {
                 (&it.state, &it.waits_for, it.detail.is_some()) == (&state, &waits_for, detail.is_some())

@@ -84,13 +84,13 @@ async fn a_parked_event_keeps_its_age_when_it_fails() {
 }
 
 #[tokio::test]
-async fn why_names_the_event_of_each_stopped_segment() {
+async fn p10_why_names_the_events_of_up_to_sixteen_stopped_segments() {
     let engine = alone().await;
-    change(&engine, create(r#"{"name":"p","exec":"cat","segments":4,"on_error":"stop"}"#)).await.unwrap();
+    change(&engine, create(r#"{"name":"p","exec":"cat","segments":32,"on_error":"stop"}"#)).await.unwrap();
     own_all(&engine).await;
-    fill(&engine, 0..2).await;
+    fill(&engine, 0..18).await;
     let segments = processor(&engine, "p").await.segments;
-    let stalls = segments.iter().zip(0..2).map(|(segment, position)| DeadLetterMove::Stall {
+    let stalls = segments.iter().zip(0..18).map(|(segment, position)| DeadLetterMove::Stall {
         segment: SegmentId(segment.id),
         epoch: Epoch(segment.epoch),
         position: Position(position),
@@ -100,6 +100,10 @@ async fn why_names_the_event_of_each_stopped_segment() {
     progress(&engine, vec![], stalls.collect()).await;
     let mut why = Explain::default();
     why.name = "p".into();
-    let skips: Vec<_> = engine.get(why).await.unwrap().into_iter().filter_map(|it| it.last_resort).collect();
-    assert_eq!(skips, [0, 1].map(|nth| format!("evener processor skip-event p --segment {nth} --position {nth}")));
+    let all = engine.get(why).await.unwrap();
+    for (nth, explanation) in all[..16].iter().enumerate() {
+        let skip = format!("evener processor skip-event p --segment {nth} --position {nth}");
+        assert_eq!(explanation.last_resort, Some(skip));
+    }
+    assert_eq!((&all[16].segments[..], &all[16].last_resort), (&[16, 17][..], &None));
 }
