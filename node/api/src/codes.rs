@@ -296,7 +296,8 @@ codes! {
         "do what the message or its log says, and keep its data directory; other nodes continue",
         "A write or sync to its disk failed, its log has an entry that it cannot apply, its data directory is an older \
          copy, or its log has diverged from the cluster's. A node that cannot trust its data stops working (P8). A \
-         directory that has diverged may have the only copy of acknowledged events: see the runbook.";
+         directory that has diverged may have the only copy of acknowledged events: see the runbook. A node \
+         also stops if its root actor fails; its data is intact then, so restart it.";
 
     UNREADABLE = "EV0408" Refused 500 "events cannot be read from this server's disk",
         "use another node, and check this one's log: its stored data may be damaged",
