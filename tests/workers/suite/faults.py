@@ -4,7 +4,8 @@ import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from .processes import sleep
+from .cluster import Refused
+from .processes import sleep, wait
 from .scenario import KEYS, PROCESSOR
 
 #: The oracles cannot explain a repeat whose delivery was on its way for over half of this time.
@@ -124,10 +125,10 @@ class ClusterFaults:
             self.cluster.wait_whole()
 
     def split(self):
-        self._change("split", self._segments())
+        self._change("split", self._segments)
 
     def merge(self):
-        self._change("merge", mergeable(self._segments()))
+        self._change("merge", lambda: mergeable(self._segments()))
 
     def reset(self):
         # A position beyond a token would skip events. A state that has a new event also has the previous reset.
@@ -140,7 +141,20 @@ class ClusterFaults:
     def _segments(self):
         return self.scenario.processor()["segments"]
 
-    def _change(self, kind, segments):
-        segment = segments[int(self.draws.random() * len(segments))]["id"]
-        with self.journal.fault(kind, segment):
-            self.cluster.change(f"/processors/{PROCESSOR}/{kind}", segment=segment)
+    def _change(self, kind, candidates):
+        draw = self.draws.random()
+
+        def attempt():
+            segments = candidates()
+            segment = segments[int(draw * len(segments))]["id"]
+            with self.journal.fault(kind, segment):
+                try:
+                    self.cluster.change(f"/processors/{PROCESSOR}/{kind}", segment=segment)
+                except Refused as refused:
+                    # Until an operator's first split or merge, an automatic processor splits its segments itself.
+                    if "is being split or merged" in str(refused) or "has no sibling" in str(refused):
+                        return False
+                    raise
+            return True
+
+        wait(f"a {kind} is accepted", attempt)
