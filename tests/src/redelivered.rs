@@ -44,8 +44,7 @@ fn unexplained(seen: &[Handled], killed: &[Killed], before: &Handled, again: &Ha
     let Some(kill) = killed.iter().find(|kill| kill.node == before.node) else {
         return Some(format!("{before:?} was not killed"));
     };
-    // The segment may have been split since, so its id can differ.
-    if again.epoch <= before.epoch {
+    if again.segment != before.segment || again.epoch <= before.epoch {
         return Some(format!("the segment was not taken over from {before:?}"));
     }
     // The owner of a segment at the time of the kill has its latest epoch.
@@ -84,12 +83,6 @@ mod tests {
         assert_eq!((counts, wrong), (Counts::from([((7, 0), 2), ((7, 1), 1)]), vec![]));
         let (_, wrong) = check(&rows, &killed, 1);
         assert_eq!(wrong, ["process 7 left 2 events of segment 0: more than 1"]);
-    }
-
-    #[test]
-    fn a_segment_may_be_split_before_its_events_are_handled_again() {
-        let (counts, wrong) = check(&seen(&[(0, 0, 1, 7), (0, 16, 3, 8)]), &[Killed { node: 7, at_us: 1 }], 64);
-        assert_eq!((counts, wrong), (Counts::from([((7, 0), 1)]), vec![]));
     }
 
     #[test]

@@ -53,7 +53,8 @@ async fn kill_in_the_middle(mut cluster: TestCluster, path: &Path) {
     // On a busy machine, the handlers would otherwise finish before the leader is back.
     std::fs::write(folder.join("brake"), "").unwrap();
     let exec = format!("exec {RECORD} {}", folder.display());
-    cluster.run_ok(&["processor", "create", "receipts", "--exec", &exec]).await;
+    // An automatic processor would split, and finish before the second kill.
+    cluster.run_ok(&["processor", "create", "receipts", "--exec", &exec, "--segments", "16"]).await;
     cluster.wait_for("receipts", "shared", |processor| balanced_over(processor, &cluster.running())).await;
 
     let (leader, first) = import_while_the_leader_is_killed(&cluster, path).await;

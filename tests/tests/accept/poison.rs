@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use evener_core::{backoff::Backoff, common::Limits};
+use evener_core::{
+    backoff::Backoff,
+    common::{Limits, hash},
+};
 use evener_tests::{
     receipt,
     test_cluster::{Handled, TIMEOUT, TestCluster, balanced_over, handled_events, now_us, pause},
@@ -38,9 +41,13 @@ async fn p6_a_failing_case_delays_only_itself() {
     std::fs::write(folder.join("fail-thrice"), thrice_at.to_string()).unwrap();
     let exec = format!("exec {RECORD} {}", folder.display());
     let last = attempts().to_string();
-    // No segment may split or move while attempts are counted.
     let flags = ["--segments", "16", "--retry-attempts", &last];
     cluster.run_ok(&[&["processor", "create", "receipts", "--exec", &exec], &flags[..]].concat()).await;
+    // The segments of the failing cases must not move while attempts are counted, even if their node is slow.
+    for case in [ALWAYS, thrice] {
+        let segment = (hash::sequence(case.as_bytes()) % 16).to_string();
+        cluster.run_ok(&["processor", "move", "receipts", "--segment", &segment, "--node", "n1"]).await;
+    }
     cluster.wait_for("receipts", "shared", |processor| balanced_over(processor, &cluster.running())).await;
     let (due, ()) = tokio::join!(due_until_dead(&cluster), handle_all(&cluster, &path));
 
