@@ -36,8 +36,11 @@ async fn p7_a_node_that_falls_behind_the_others_gets_fewer_segments() {
         std::fs::write(&path, text).unwrap();
         cluster.run_ok(&["import", &path.display().to_string()]).await;
         if let Some(shares) = shares(&cluster.processor("slow").await)
-            && shares["n3"] < SEGMENTS / 3
+            && shares.get("n3").is_none_or(|share| *share < SEGMENTS / 3)
         {
+            // The balancer may take all of them, but so would the end of the node's session.
+            let log = std::fs::read_to_string(cluster.log(&cluster.leader().await)).unwrap();
+            assert!(!log.contains("no renewal from"), "{log}");
             break;
         }
         assert!(begun.elapsed() < 3 * TIMEOUT, "the slow node has its full share");
