@@ -1,6 +1,6 @@
 //! The feature level that a command needs.
 
-use super::{Change, Command, Operate, WorkerChange};
+use super::{Change, Command, DeadLetterMove, Operate, WorkerChange};
 use crate::{
     common::FeatureLevel,
     events::{
@@ -26,6 +26,12 @@ impl Command {
                 steps.iter().any(|it| matches!(it.1, Some((_, Record::Continuing(..)))))
             }
             Some(effect) => matches!(effect, Effect::Rename(_)),
+            None if let Self::Advance(advance) = self => {
+                advance.items.iter().flat_map(|item| &item.dead_letters).any(DeadLetterMove::has_excuse)
+            }
+            None if let Self::HandOver(hand_over) = self => {
+                hand_over.dead_letters.iter().any(DeadLetterMove::has_excuse)
+            }
             None => matches!(
                 self,
                 Self::Previewed(..)

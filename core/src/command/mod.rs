@@ -25,6 +25,7 @@ use crate::{
 pub mod canonical;
 mod change;
 mod databases;
+mod dead_letter_move;
 mod emission;
 mod level;
 mod preview;

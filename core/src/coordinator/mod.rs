@@ -259,6 +259,7 @@ impl Coordinator {
             let waits = |lease| SetAsideSequence {
                 position,
                 attempts,
+                record: set_aside.record,
                 has_failed: set_aside.has_failed,
                 due,
                 lease,

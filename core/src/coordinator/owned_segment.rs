@@ -9,7 +9,7 @@ use crate::{
     claim::Motion,
     command::{DeadLetterMove, Emission, LimitReached},
     common::{Epoch, Moment, Position, SegmentId},
-    processor::dead_letter::{Failure, SequenceKey},
+    processor::dead_letter::{Failure, SequenceKey, Weight},
     segment::{Segment, token::Token},
     segment_worker::{EventNames, Report, SetAsideSequences, Work},
 };
@@ -318,7 +318,7 @@ impl OwnedSegment {
         let stalled = stalled.filter(|(position, ..)| *position >= self.from);
         let (position, attempt, wait) = stalled.unwrap_or((position.max(self.from), 0, Duration::ZERO));
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
-        let failure = Failure { attempt, cause: cause.into(), wait_ms, random: 0, last: false };
+        let failure = Failure { attempt, cause: cause.into(), wait_ms, random: 0, weight: Weight::Counts };
         let (segment, epoch) = (self.segment.name(), self.epoch);
         self.outbox.add_dead_letters([DeadLetterMove::Stall { segment, epoch, position, failure, unable: true }]);
     }

@@ -10,7 +10,7 @@ use crate::{
     common::{Epoch, FeatureLevel, Generation, LogIndex, Moment, NodeId, Position, ProcessorId, SegmentId, Timestamp},
     processor::{
         Definition, Processor, SegmentRecord,
-        dead_letter::{DeadLetterQueue, Loan, SequenceKey, WaitsFor},
+        dead_letter::{DeadLetterQueue, Loan, Record, SequenceKey, WaitsFor},
         replay::{Committed, PendingResets, ReplayPhase},
         version::Role,
     },
@@ -99,6 +99,8 @@ pub struct SequenceView {
     pub position: Position,
     /// How often the first dead letter was tried.
     pub attempts: u32,
+    /// Which of those attempts count.
+    pub record: Record,
     /// Whether it has failed, even if an operator has reset its attempts.
     pub has_failed: bool,
     /// Whether the first dead letter is a replay.
@@ -286,6 +288,7 @@ fn set_aside_sequences(
             is_recalled: false,
             position: first.position,
             attempts: first.attempts,
+            record: set_aside.record(),
             has_failed: !set_aside.is_parked() && !set_aside.cause.is_empty(),
             replaying: first.replaying || processor.was_committed(hash, first.position),
             unlisted: set_aside.dead_letters.to_list().map(|part| part.last),

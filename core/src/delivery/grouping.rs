@@ -76,6 +76,11 @@ impl Sizing {
         };
     }
 
+    /// Lets the next run continue with the present size of batches.
+    pub fn interrupt(&mut self) {
+        self.kept = self.size();
+    }
+
     /// Returns the fault of the first event after so many have failed together; `None` if the run goes on with a
     /// smaller group. A batch is halved until the event that fails is alone, unless no event is at fault.
     pub fn failed(&mut self, events: usize, fault: Fault, is_abandoned: bool) -> Option<Fault> {

@@ -5,12 +5,13 @@
 //! miss, it is *silent* and gets nothing at all.
 //!
 //! A late success shows that a worker works. A late failure does not, because a cancelled handler fails at once even if
-//! every call of it hangs. So unless the worker has handled another event meanwhile, it stays hung for a *rest*, which
-//! doubles until it handles one.
+//! every call of it hangs. So unless the worker has handled another event meanwhile, its [`CircuitBreaker`] opens, and
+//! it stays hung for that *rest*.
 
 use core::time::Duration;
 
-use crate::{backoff::doubled, common::Moment};
+use super::circuit_breaker::CircuitBreaker;
+use crate::common::Moment;
 
 /// The shortest and the longest rest. The first one is twice the deadline.
 const REST_MIN: Duration = Duration::from_secs(5);
@@ -37,8 +38,7 @@ pub struct Responsiveness {
     /// The number of answers at the last missed deadline.
     answers_at_miss: u64,
     has_failed_probe: bool,
-    rests: u32,
-    rests_until: Option<Moment>,
+    breaker: CircuitBreaker,
 }
 
 /// What was known of a worker when it was given a task.
@@ -58,10 +58,10 @@ impl Responsiveness {
     }
 
     /// Takes an answer that has come in time.
-    pub const fn answered(&mut self, is_success: bool) {
+    pub fn answered(&mut self, is_success: bool) {
         (self.answers, self.has_failed_probe) = (self.answers + 1, false);
         if is_success {
-            (self.successes, self.rests, self.rests_until) = (self.successes + 1, 0, None);
+            (self.successes, self.breaker) = (self.successes + 1, CircuitBreaker::default());
         }
     }
 
@@ -78,16 +78,14 @@ impl Responsiveness {
         self.overdue -= 1;
         self.answered(is_success);
         if task.successes == self.successes && self.rest_end(now).is_none() {
-            self.rests += 1;
-            let rest = doubled((allowed * 2).max(REST_MIN), self.rests - 1, REST_MAX);
-            self.rests_until = Some(now.after(rest));
+            self.breaker.open(now, (allowed * 2).max(REST_MIN)..=REST_MAX);
         }
     }
 
     /// Returns when its rest ends, if it rests.
     #[must_use]
     pub fn rest_end(&self, now: Moment) -> Option<Moment> {
-        self.rests_until.filter(|until| now < *until)
+        self.breaker.open_until(now)
     }
 
     /// Returns how far the worker can be used now.

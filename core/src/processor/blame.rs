@@ -1,11 +1,14 @@
-//! Who is at fault when a handler fails: the event, the place where it ran, or something that all places need.
+//! Who is at fault when a handler fails. An event dies only of its own failures: an attempt counts only if the event
+//! was singled out.
 //!
 //! ```text
 //!   at fault   evidence                                       consequence
 //!   event      it keeps failing while other events succeed    its sequence backs off, and dies at the last attempt
 //!   place      nothing succeeds there, and the events that    the place is ejected: its segments go elsewhere, and
 //!              failed there succeed elsewhere                 it gets trials with exponential back-off
-//!   outage     several sequences fail, and nothing succeeds   everything backs off, and no attempt is the last
+//!   outage     several sequences fail, and few others work    everything backs off
+//!   overload   the service refuses calls, or many events      the calls are paced
+//!              fail and then succeed
 //! ```
 //!
 //! A place is a node, or a worker that is connected to one. Each node weighs the results of its own calls as
@@ -26,8 +29,14 @@ pub use self::{
 };
 use crate::common::{Epoch, NodeId, Position, SegmentId};
 
-/// The number of sequences that fail without a success before their events are in doubt.
+/// The least number of failing sequences that are an outage.
 pub const FAILURES_MIN: usize = 5;
+/// The failures of an event at one worker, after which it goes to another one.
+pub const OWN_ATTEMPTS: u32 = 3;
+/// A segment that waits longer for an overloaded service counts as stalled.
+pub const BACK_PRESSURE_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The wait before a probe, in which the nodes announce their failures.
+pub const PROBE_WAIT: Duration = Duration::from_millis(250);
 /// The exits in a row from which a place may be at fault. Fewer may be kills, or the fault of one event.
 pub const EXITS_MIN: u32 = 3;
 /// The wait before the first trial of an ejected place.
@@ -68,12 +77,21 @@ impl Blame {
     }
 }
 
+/// What paces the calls of a processor: see [`back_pressure`](crate::delivery::back_pressure).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Limiter {
+    /// The handler's service.
+    Service,
+    /// The rate limit of its program.
+    Program,
+}
+
 /// What a node has concluded about a processor in its present session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// How many sequences have failed there since the last success, up to [`FAILURES_MIN`].
+    /// How many sequences fail there that no successes refute. A large number is rounded up.
     pub failing: u8,
-    /// Whether its calls succeed although that many sequences fail elsewhere, which refutes an outage.
+    /// Whether its calls succeed although several sequences fail elsewhere, which refutes an outage.
     pub succeeds: bool,
     /// Whether the node itself is ejected.
     pub is_ejected: bool,

@@ -30,11 +30,13 @@ pub struct Capacity {
     pub concurrency: Option<u32>,
     /// Whether each call is a transaction of an exact projection.
     pub is_exact: bool,
+    /// The most calls per second of all processes together, with retries.
+    pub rate_limit: Option<u32>,
 }
 
 impl Capacity {
     /// That of a handler that takes one call of a segment at a time.
-    pub const SERIAL: Self = Self { slots: None, concurrency: Some(1), is_exact: false };
+    pub const SERIAL: Self = Self { slots: None, concurrency: Some(1), is_exact: false, rate_limit: None };
 
     /// Returns the slots of the process; `None` if only the segments limit its calls.
     #[must_use]
@@ -96,7 +98,7 @@ impl SlotShare {
 mod tests {
     use super::*;
 
-    const DEFAULT: Capacity = Capacity { slots: None, concurrency: None, is_exact: false };
+    const DEFAULT: Capacity = Capacity { slots: None, concurrency: None, is_exact: false, rate_limit: None };
 
     #[test]
     fn calls_overlap_only_in_an_automatic_processor_or_with_a_concurrency() {

@@ -2,6 +2,7 @@
 
 mod attempt;
 mod queue;
+mod weight;
 
 use alloc::{string::String, sync::Arc, vec::Vec};
 use core::time::Duration;
@@ -17,6 +18,7 @@ use crate::{
 pub use attempt::{ATTEMPTS_KEPT, Attempt};
 pub(crate) use queue::dead_letter_bytes;
 pub use queue::{DeadLetterQueue, Found, LISTED_BYTES_MAX, Unlisted};
+pub use weight::{Excuse, Record, Weight};
 
 /// How long a segment waits with an event that the program of its node has no handler for, before it is tried there
 /// again: other nodes take it over at once.
@@ -108,11 +110,17 @@ pub struct Failure {
     pub wait_ms: u32,
     /// The random number for the jitter, in 1/65536, kept so that the schedule can be explained.
     pub random: u16,
-    /// No further attempt is made automatically: this was the last one, or the handler returned *set aside*.
-    pub last: bool,
+    /// What it means for the event.
+    pub weight: Weight,
 }
 
 impl Failure {
+    /// Returns whether no further attempt is made automatically.
+    #[must_use]
+    pub const fn is_last(&self) -> bool {
+        matches!(self.weight, Weight::Last)
+    }
+
     /// Returns the wait before the next attempt.
     #[must_use]
     pub const fn wait(&self) -> Duration {
@@ -164,7 +172,7 @@ pub struct SetAside {
     pub random: u16,
     /// What it waits for.
     pub waits_for: WaitsFor,
-    /// The loan of its next try, from the fourth attempt on.
+    /// The loan of its next try, if another node than the owner is to make it.
     pub loan: Option<Loan>,
     /// Grows whenever the schedule is changed by anything but an attempt. The result of a try that began under an
     /// earlier revision is not counted.

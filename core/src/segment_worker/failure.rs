@@ -1,7 +1,9 @@
 //! What a failure makes of an event: a dead letter, a skipped event, or a stall of its segment.
 
+use core::time::Duration;
+
 use super::{
-    EventNames, FLOOD_REST, Fault, FaultKind, Flood, Rest, SetAsideSequence, Work, Worker,
+    EventNames, Fault, FaultKind, Rest, SetAsideSequence, Work, Worker,
     window::{Outcome, Stage},
 };
 use crate::{
@@ -9,17 +11,26 @@ use crate::{
     common::Moment,
     processor::{
         OnError,
-        dead_letter::{Failure, NO_HANDLER_WAIT, truncate},
+        blame::PROBE_WAIT,
+        dead_letter::{Excuse, Failure, NO_HANDLER_WAIT, Record, Weight, truncate},
     },
 };
+
+/// The bounds of the failed sequences from which a segment is *flooded*, and pauses so that an outage does not fill
+/// `sequences_max`. Between them, that number is the segment's part of half the limit. Each success takes two away.
+pub const FLOOD_SEQUENCES: (usize, usize) = (20, 64);
+/// How long a flooded segment pauses, unless one of its sequences recovers.
+pub const FLOOD_REST: Duration = Duration::from_secs(30);
+/// The further sequences that may fail after such a pause.
+const FLOOD_STEP: usize = 16;
 
 impl<T: EventNames + Clone> Worker<T> {
     /// Returns whether the segment should wait with an event that has this fault.
     pub(super) fn blocks(&self, fault: &Fault) -> bool {
         match fault.kind {
-            FaultKind::Unable | FaultKind::Outage | FaultKind::NoHandler => true,
+            FaultKind::Unable | FaultKind::Outage | FaultKind::Overloaded | FaultKind::NoHandler => true,
             FaultKind::SetAside | FaultKind::Skip => false,
-            FaultKind::Retry | FaultKind::Doubted | FaultKind::Left => self.settings.on_error == OnError::Stop,
+            FaultKind::Retry | FaultKind::Excused(_) | FaultKind::Left => self.settings.on_error == OnError::Stop,
         }
     }
 
@@ -40,18 +51,30 @@ impl<T: EventNames + Clone> Worker<T> {
             return;
         }
         let cause = fault.cause.clone();
-        let failure = self.failure(self.attempt_seen(attempt), fault);
-        self.flood.failed(now, work.hash);
+        // A process that is lost fails all its events at once.
+        self.flood += usize::from(fault.kind != FaultKind::Excused(Excuse::Lost));
+        let failure = self.failure(self.attempt_seen(attempt), Record::default(), fault);
         let (position, sequence, kind) = (work.position, self.sequence_of(&work), work.event.kind());
         // A skipped event is only counted by the log: no later event needs to wait for it.
-        if !(self.settings.on_error == OnError::Skip && failure.last) {
+        if !(self.settings.on_error == OnError::Skip && failure.is_last()) {
             self.unprocessed.insert(sequence.clone(), self.reports + 1);
             self.unusual.insert(work.hash);
         }
         self.dead_letters.push(DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure });
-        if self.flood.is_one() && self.draining.takes_events() {
-            self.flood = Flood::new(now);
+        let flood_max = self.settings.parked_max.clamp(FLOOD_SEQUENCES.0, FLOOD_SEQUENCES.1);
+        if self.flood >= flood_max && self.draining.takes_events() {
+            self.flood = flood_max;
             self.rest = Some(Rest::Flooded(now.after(FLOOD_REST), cause, work.event));
+        }
+    }
+
+    /// Ends the pause of a flooded segment if it is over, or if so many sequences have recovered.
+    pub(super) fn end_flood(&mut self, now: Moment, recovered: usize) {
+        self.flood = self.flood.saturating_sub(2 * recovered);
+        let ended =
+            self.rest.take_if(|rest| matches!(rest, Rest::Flooded(until, ..) if *until <= now || recovered > 0));
+        if ended.is_some() && recovered == 0 {
+            self.flood = self.flood.saturating_sub(FLOOD_STEP);
         }
     }
 
@@ -59,15 +82,15 @@ impl<T: EventNames + Clone> Worker<T> {
     pub(super) fn stall_at_head(&mut self, now: Moment) {
         let position = self.window.work(0).position;
         let Stage::Done(_, Some(outcome)) = self.window.rewind() else { return };
-        let (Outcome::Failed { fault, attempt, .. }, Some((segment, epoch))) = (*outcome, self.settings.claim) else {
+        let (Outcome::Failed { fault, attempt }, Some((segment, epoch))) = (*outcome, self.settings.claim) else {
             return;
         };
-        let stays = fault.kind == FaultKind::Outage;
+        let stays = matches!(fault.kind, FaultKind::Outage | FaultKind::Overloaded);
         let (unable, is_uncalled) = (fault.kind.is_unable() && !stays, stays || fault.kind == FaultKind::Unable);
         // Another node may have a handler for it, and takes the segment over at once.
         let is_first = fault.kind == FaultKind::NoHandler && attempt == 1;
         let after = if is_first { Some(NO_HANDLER_WAIT) } else { fault.after };
-        let mut failure = self.failure(attempt + self.unable_stalls, Fault { after, ..fault });
+        let mut failure = self.failure(attempt + self.unable_stalls, Record::default(), Fault { after, ..fault });
         // The handler sees the attempts of a segment that stops, so only those count in which it was called.
         let is_no_attempt = is_uncalled && self.settings.on_error == OnError::Stop;
         let attempt = attempt - u32::from(is_no_attempt);
@@ -108,21 +131,26 @@ impl<T: EventNames + Clone> Worker<T> {
         self.done += 1;
     }
 
-    pub(super) fn failure(&self, attempt: u32, fault: Fault) -> Failure {
+    /// Returns the failure of an attempt, after the earlier ones of this record.
+    pub(super) fn failure(&self, attempt: u32, record: Record, fault: Fault) -> Failure {
         let backoff = self.settings.backoff;
-        let wait = fault.after.unwrap_or_else(|| backoff.wait(attempt, fault.random));
+        let scheduled = backoff.wait(attempt - record.probes, fault.random);
+        let is_probed = fault.kind == FaultKind::Excused(Excuse::Suspected);
+        let wait = fault.after.unwrap_or(if is_probed { scheduled.min(PROBE_WAIT) } else { scheduled });
         Failure {
             attempt,
             cause: truncate(&fault.cause, self.settings.cause_bytes_max),
             wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             random: fault.random,
-            last: match fault.kind {
-                FaultKind::SetAside | FaultKind::Skip => true,
+            weight: match fault.kind {
+                FaultKind::SetAside | FaultKind::Skip => Weight::Last,
                 // A segment that stops is tried without end: only the handler can make it continue.
                 FaultKind::Retry | FaultKind::Left => {
-                    self.settings.on_error != OnError::Stop && attempt >= backoff.attempts
+                    Weight::of(self.settings.on_error != OnError::Stop && attempt - record.excused >= backoff.attempts)
                 }
-                FaultKind::Doubted | FaultKind::Unable | FaultKind::Outage | FaultKind::NoHandler => false,
+                FaultKind::Excused(excuse) => Weight::Excused(excuse),
+                FaultKind::Overloaded => Weight::Excused(Excuse::Overload),
+                FaultKind::Unable | FaultKind::Outage | FaultKind::NoHandler => Weight::Counts,
             },
         }
     }
@@ -132,6 +160,6 @@ impl<T: EventNames + Clone> Worker<T> {
     pub(super) fn unable(&self, waits: &SetAsideSequence, fault: Fault) -> Failure {
         let wait = fault.after.unwrap_or_else(|| self.settings.backoff.after(waits.wait, fault.random));
         let fault = Fault { after: Some(wait), ..fault };
-        Failure { attempt: waits.attempts, ..self.failure(waits.attempts + 1, fault) }
+        Failure { attempt: waits.attempts, ..self.failure(waits.attempts + 1, waits.record, fault) }
     }
 }

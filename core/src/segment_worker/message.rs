@@ -10,7 +10,7 @@ use crate::{
     common::{Epoch, Moment, Position, SegmentId},
     processor::{
         OnError, Sequencing,
-        dead_letter::{Found, SequenceKey},
+        dead_letter::{Excuse, Found, SequenceKey},
     },
     segment::Segment,
 };
@@ -117,9 +117,9 @@ pub struct Fault {
 pub enum FaultKind {
     /// Another attempt may help.
     Retry,
-    /// Like `Retry`, but the [evidence](crate::processor::blame) does not point at the event, so this is not its last
-    /// attempt.
-    Doubted,
+    /// Like `Retry`, but the [evidence](crate::processor::blame) does not point at the event, so the attempt does not
+    /// count.
+    Excused(Excuse),
     /// No further attempt is made automatically.
     SetAside,
     /// The event is skipped.
@@ -130,6 +130,8 @@ pub enum FaultKind {
     Unable,
     /// Like `Unable`, but no other node could do better, so the segment stays.
     Outage,
+    /// Like `Outage`, but the service handles other events, so the wait is no incident.
+    Overloaded,
     /// The program of this node has no handler for the event, and that of another node has: the segment moves there.
     NoHandler,
     /// The event was not handled, because an earlier one of its run was not.
@@ -140,7 +142,7 @@ impl FaultKind {
     /// Returns whether the handler could not be called, so that the event is not at fault.
     #[must_use]
     pub const fn is_unable(self) -> bool {
-        matches!(self, Self::Unable | Self::Outage | Self::NoHandler)
+        matches!(self, Self::Unable | Self::Outage | Self::Overloaded | Self::NoHandler)
     }
 }
 

@@ -13,7 +13,6 @@
 //! reports the failure together with a renewal of the claim, and a new segment worker continues under the new epoch.
 
 mod failure;
-mod flood;
 mod message;
 mod parking;
 mod schedule;
@@ -31,15 +30,8 @@ use alloc::{
 };
 use core::mem::take;
 
-use self::{
-    flood::Flood,
-    parking::Parked,
-    schedule::{Pace, Run},
-    tries::Try,
-    window::{Outcome, Window},
-};
 pub use self::{
-    flood::{FLOOD_REST, FLOOD_SEQUENCES_MIN, FLOOD_WINDOW},
+    failure::{FLOOD_REST, FLOOD_SEQUENCES},
     message::{
         Effect, Emitted, EmittedFor, EventNames, FLOODED, Fault, FaultKind, Input, Overlap, Ran, Report, RunId,
         Settings, Stalled, Status, TRY_DEAD_LETTERS_MAX, Work,
@@ -49,10 +41,20 @@ pub use self::{
     sequences::{SetAsideSequence, SetAsideSequences},
     tries::TRIES_MAX,
 };
+use self::{
+    parking::Parked,
+    schedule::{Pace, Run},
+    tries::Try,
+    window::{Outcome, Window},
+};
 use crate::{
     command::DeadLetterMove,
     common::{ComponentId, Moment},
-    processor::{OnError, Sequencing, capacity::Capacity, dead_letter::SequenceKey},
+    processor::{
+        OnError, Sequencing,
+        capacity::Capacity,
+        dead_letter::{Record, SequenceKey},
+    },
 };
 
 /// Why no run begins.
@@ -74,9 +76,6 @@ pub struct Worker<T> {
     window: Window<T>,
     /// The runs, each at the index of its id.
     runs: Vec<Option<Run<T>>>,
-    runs_begun: u64,
-    /// The last run that had begun when the flood breaker last counted a new one.
-    overlapped_until: u64,
     /// How many calls of the segment may overlap.
     overlap: usize,
     pace: Pace,
@@ -101,7 +100,8 @@ pub struct Worker<T> {
     /// The hashes of all sequences in `unprocessed`, `tries` and `parked`, and perhaps of some that have left them: an
     /// event with another hash needs no look into the maps.
     unusual: BTreeSet<u64>,
-    flood: Flood,
+    /// The failed sequences that count towards a [flood](FLOOD_SEQUENCES).
+    flood: usize,
     /// How many events an exclusive run may have: not many more than the last one could handle.
     run_events_max: usize,
     paused: bool,
@@ -142,8 +142,6 @@ impl<T: EventNames + Clone> Worker<T> {
             component: (component, sequencing.clone()),
             window: Window::new(),
             runs: Vec::new(),
-            runs_begun: 0,
-            overlapped_until: 0,
             overlap: 1,
             pace: Pace::default(),
             rest: None,
@@ -157,7 +155,7 @@ impl<T: EventNames + Clone> Worker<T> {
             is_abandoned: false,
             unable_stalls: 0,
             unusual: BTreeSet::new(),
-            flood: Flood::new(Moment(0)),
+            flood: 0,
             run_events_max: settings.batch_events_max,
             paused: false,
             pause_reported: false,
@@ -234,6 +232,7 @@ impl<T: EventNames + Clone> Worker<T> {
                 self.unprocessed.retain(|_, report| *report > settled);
                 self.tries.retain(|_, tried| !matches!(tried, Try::Reported(report) if *report <= settled));
                 self.unprocessed_stall.take_if(|report| *report <= settled);
+                self.end_flood(now, self.set_aside.len().saturating_sub(sequences.len()));
                 (self.set_aside, self.settled) = (sequences, settled);
                 let sequences = self.unprocessed.keys().chain(self.tries.keys()).chain(self.parked.keys());
                 self.unusual = sequences.map(|sequence| sequence.hash()).collect();
@@ -260,7 +259,7 @@ impl<T: EventNames + Clone> Worker<T> {
             }
             Input::Woken => {}
         }
-        self.rest.take_if(|rest| matches!(rest, Rest::Flooded(until, ..) if *until <= now));
+        self.end_flood(now, 0);
     }
 
     /// Returns whether a result may be waiting to be reported, so that an erasure matters.
@@ -333,15 +332,14 @@ impl<T: EventNames + Clone> Worker<T> {
         Some((run.parked.iter().chain(open), run.attempt + self.unable_stalls, run.parked.is_some()))
     }
 
-    /// Returns the attempt at the first dead letter of a sequence that is being tried.
-    pub(crate) fn trying(&self, sequence: &SequenceKey) -> Option<u32> {
+    /// Returns the attempt at the first dead letter of a sequence that is being tried, and the earlier ones.
+    pub(crate) fn trying(&self, sequence: &SequenceKey) -> Option<(u32, Record)> {
         let Some(Try::Running(first)) = self.tries.get(sequence) else { return None };
-        Some(first.attempts + 1)
+        Some((first.attempts + 1, first.record))
     }
 
-    /// Returns whether a dead letter at this attempt is lent to the segment worker with attempts left.
-    pub(crate) fn borrows(&self, attempt: u32) -> bool {
-        self.settings.claim.is_none() && attempt <= self.settings.backoff.attempts
+    pub(crate) const fn settings(&self) -> &Settings {
+        &self.settings
     }
 
     /// Returns the sequence of an event.

@@ -49,8 +49,6 @@ pub(super) struct Run<T> {
     pub overlap: Overlap,
     /// When it got its slot, if others may begin beside it.
     pub began: Option<Moment>,
-    /// Its number, counted over all runs.
-    pub serial: u64,
     /// Its only event, once that has left the window.
     pub parked: Option<Work<T>>,
 }
@@ -89,7 +87,6 @@ impl<T: EventNames + Clone> Worker<T> {
             let overlapping = self.pace.run_events().max(self.pace.grown);
             let next = self.next(now, if is_exclusive { self.run_events_max } else { overlapping });
             if !next.is_empty() {
-                next.iter().for_each(|index| self.flood.saw(now, self.window.work(*index).hash));
                 let exclusive = if self.overlap == 1 { Overlap::Never } else { Overlap::IfSlow };
                 return self.begin(&next, 1, if is_exclusive { exclusive } else { Overlap::Always }, effects);
             }
@@ -169,9 +166,8 @@ impl<T: EventNames + Clone> Worker<T> {
         debug_assert!(self.open_runs().all(|run| run.began.is_some()), "S3");
         let run = self.runs.iter().position(Option::is_none).unwrap_or(self.runs.len());
         self.runs.resize_with(self.runs.len().max(run + 1), || None);
-        self.runs_begun += 1;
-        let (first, len, serial) = (works[0].position, works.len(), self.runs_begun);
-        self.runs[run] = Some(Run { first, len, attempt, overlap, began: None, serial, parked: None });
+        let (first, len) = (works[0].position, works.len());
+        self.runs[run] = Some(Run { first, len, attempt, overlap, began: None, parked: None });
         let stage = if overlap == Overlap::Always { Stage::Running } else { Stage::Exclusive };
         indices.iter().for_each(|index| drop(self.window.set(*index, stage(RunId(run)))));
         effects.push(Effect::Run { run: RunId(run), works, attempt: self.attempt_seen(attempt), overlap });
@@ -221,8 +217,8 @@ impl<T: EventNames + Clone> Worker<T> {
                     // handler was called and has failed, so the order is lost already, and nothing need be repeated.
                     is_blocked =
                         run.overlap == Overlap::Never && self.blocks(&fault) && fault.kind != FaultKind::Outage;
-                    let (attempt, serial) = (if nth == 0 { run.attempt } else { 1 }, run.serial);
-                    Stage::Done(now, Some(Box::new(Outcome::Failed { fault, attempt, serial })))
+                    let attempt = if nth == 0 { run.attempt } else { 1 };
+                    Stage::Done(now, Some(Box::new(Outcome::Failed { fault, attempt })))
                 }
                 Some(None) => {
                     let output = emitted.next_if(|(cause, _)| *cause == position);
@@ -268,20 +264,13 @@ impl<T: EventNames + Clone> Worker<T> {
     fn report_head(&mut self, now: Moment) {
         let (work, Stage::Done(_, outcome)) = self.window.pop() else { unreachable!("S2: only results are reported") };
         match outcome.map(|outcome| *outcome) {
-            Some(Outcome::Failed { fault, attempt, serial }) => {
-                // Calls that overlapped may have been lost together.
-                if serial > self.overlapped_until {
-                    self.overlapped_until = self.runs_begun;
-                    self.flood.next_run();
-                }
-                return self.failed(now, work, attempt, fault);
-            }
+            Some(Outcome::Failed { fault, attempt }) => return self.failed(now, work, attempt, fault),
             Some(Outcome::Emitted(output)) => {
                 self.emitted.push(Emitted { position: work.position, dead_letter: None, output });
             }
             None => {}
         }
-        self.done += 1;
+        (self.done, self.flood) = (self.done + 1, self.flood.saturating_sub(2));
     }
 
     fn queue_head(&mut self) {

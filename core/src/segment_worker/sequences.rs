@@ -7,7 +7,7 @@ use core::time::Duration;
 use crate::{
     command::SequenceLease,
     common::{Moment, Position},
-    processor::dead_letter::SequenceKey,
+    processor::dead_letter::{Record, SequenceKey},
 };
 
 /// An immutable map of sequences that are set aside. Cloning it, and comparing it with a clone, takes constant time.
@@ -21,6 +21,8 @@ pub struct SetAsideSequence {
     pub position: Position,
     /// How often the first dead letter was tried.
     pub attempts: u32,
+    /// Which of those attempts count.
+    pub record: Record,
     /// Whether it has failed, even if an operator has reset its attempts.
     pub has_failed: bool,
     /// When the first dead letter is tried next; `None` if it waits for an operator.

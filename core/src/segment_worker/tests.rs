@@ -113,7 +113,7 @@ fn settle(worker: &mut Worker<TestEvent>, now: Moment, effects: &[Effect<TestEve
 /// Describes the dead letters of a report.
 fn describe(report: &Report) -> Vec<String> {
     let dead_letters = report.dead_letters.iter().map(|dead_letter| match dead_letter {
-        DeadLetterMove::SetAside { position, failure, .. } => format!("aside {position} {}", failure.last),
+        DeadLetterMove::SetAside { position, failure, .. } => format!("aside {position} {}", failure.is_last()),
         DeadLetterMove::Queue { position, .. } => format!("queue {position}"),
         DeadLetterMove::Skipped { position, .. } => format!("skipped {position}"),
         DeadLetterMove::Done { position, skipped, .. } => {
@@ -307,7 +307,11 @@ fn a_sequence_is_not_dead_while_its_handler_cannot_be_called() {
     let [DeadLetterMove::Tried { failure, unable: true, .. }] = report.dead_letters.as_slice() else {
         panic!("{report:?}")
     };
-    assert_eq!((failure.attempt, failure.last, failure.wait_ms), (50, false, 16_000), "no attempt; the waits double");
+    assert_eq!(
+        (failure.attempt, failure.is_last(), failure.wait_ms),
+        (50, false, 16_000),
+        "no attempt; the waits double"
+    );
 }
 
 #[test]
@@ -330,7 +334,7 @@ fn the_handlers_own_wait_is_used_and_the_last_attempt_is_marked() {
     let fault = fault().map(|fault| Fault { after, ..fault });
     let report = report(&worker.step(T0, tried("a", [0], fault)));
     let [DeadLetterMove::Tried { failure, .. }] = report.dead_letters.as_slice() else { panic!("{report:?}") };
-    assert_eq!((failure.attempt, failure.wait_ms, failure.last), (attempts, 30_000, true));
+    assert_eq!((failure.attempt, failure.wait_ms, failure.is_last()), (attempts, 30_000, true));
 }
 
 #[test]
@@ -433,7 +437,7 @@ fn a_draining_worker_finishes_running_events_and_takes_no_more() {
 fn p6_a_flood_pauses_the_segment_and_is_reported() {
     let mut worker = worker(OnError::SetAside);
     let mut effects = Vec::new();
-    for nth in 0..FLOOD_SEQUENCES_MIN as u64 {
+    for nth in 0..FLOOD_SEQUENCES.0 as u64 {
         assert_eq!(worker.status().reason, None);
         effects = worker.step(T0, Input::Feed(vec![work(nth, &format!("s{nth}"))]));
         assert_eq!(runs(&effects).len(), 1);
@@ -449,24 +453,30 @@ fn p6_a_flood_pauses_the_segment_and_is_reported() {
 }
 
 #[test]
-fn p6_a_lost_program_is_one_failure_however_many_events_it_had() {
+fn p6_a_flood_ends_when_a_sequence_recovers_and_a_lost_program_is_none() {
     let mut worker = worker(OnError::SetAside);
-    let mut floods = |positions: core::ops::Range<u64>| {
+    let mut floods = |positions: core::ops::Range<u64>, kind| {
         let works: Vec<_> = positions.map(|nth| work(nth, &format!("s{nth}"))).collect();
-        let later = vec![fault(); works.len() - 1];
+        let fault = fault().map(|fault| Fault { kind, ..fault });
+        let later = vec![fault.clone(); works.len() - 1];
         worker.step(T0, Input::Feed(works));
-        worker.step(T0, Input::Ran(Ran { fault: fault(), later, ..Ran::default() }));
+        worker.step(T0, Input::Ran(Ran { fault, later, ..Ran::default() }));
         worker.status().phase == FLOODED
     };
-    assert_eq!([0..1, 1..60, 60..61].map(&mut floods), [false; 3]);
-    assert!(floods(61..90), "many sequences fail again");
+    assert!(!floods(0..60, FaultKind::Excused(crate::processor::dead_letter::Excuse::Lost)));
+    assert!(floods(60..80, FaultKind::Retry));
+    for (count, is_flooded) in [(80, true), (79, false)] {
+        let sequences = (0..count).map(|nth| (key(&format!("s{nth}")), SetAsideSequence::untried(Position(nth))));
+        worker.step(T0, Input::SetAside { settled: 2, sequences: sequences.collect() });
+        assert_eq!(worker.status().phase == FLOODED, is_flooded);
+    }
 }
 
 #[test]
 fn p6_sequences_that_recover_are_no_flood() {
     let mut worker = worker(OnError::SetAside);
     let lease = Some(SequenceLease::Claim(SegmentId(0), Epoch(7)));
-    for nth in 0..3 * FLOOD_SEQUENCES_MIN as u64 {
+    for nth in 0..3 * FLOOD_SEQUENCES.0 as u64 {
         let name = format!("s{nth}");
         worker.step(T0, Input::Feed(vec![work(nth, &name)]));
         let failed = report(&worker.step(T0, ran(0, fault())));
@@ -480,23 +490,11 @@ fn p6_sequences_that_recover_are_no_flood() {
 }
 
 #[test]
-fn a_tenth_that_fails_or_failures_over_many_minutes_are_no_flood() {
-    let mut flood = Flood::new(T0);
-    (0..1_000).for_each(|hash| flood.saw(T0, hash));
-    for hash in 0..100 {
-        flood.failed(T0, hash);
-        flood.next_run();
-    }
-    assert!(!flood.is_one(), "a tenth is not more than a tenth");
-    flood.failed(T0, 100);
-    assert!(flood.is_one());
-    let mut slow = Flood::new(T0);
-    for hash in 0..100 {
-        let now = T0.after(Duration::from_secs(hash * 10));
-        slow.saw(now, hash);
-        slow.failed(now, hash);
-        slow.next_run();
-        assert!(!slow.is_one());
+fn p6_keys_that_fail_among_successes_are_no_flood() {
+    let mut worker = worker(OnError::SetAside);
+    for nth in 0..200 {
+        assert_eq!(runs(&worker.step(T0, Input::Feed(vec![work(nth, &format!("s{nth}"))]))).len(), 1);
+        worker.step(T0, if nth % 10 < 6 { ran(0, fault()) } else { ran(1, None) });
     }
 }
 

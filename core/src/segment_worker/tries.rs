@@ -99,9 +99,6 @@ impl<T: EventNames + Clone> Worker<T> {
             return;
         };
         self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
-        if fault.is_none() || !handled.is_empty() {
-            self.flood.recovered(sequence.hash());
-        }
         let done = |position, skipped| DeadLetterMove::Done { lease, sequence: sequence.clone(), position, skipped };
         self.dead_letters.extend(handled.iter().map(|position| done(*position, false)));
         let (position, untried) = (*last, SetAsideSequence::untried(*last));
@@ -114,7 +111,11 @@ impl<T: EventNames + Clone> Worker<T> {
             None => done(position, skipped),
             Some(fault) => {
                 let unable = fault.kind.is_unable();
-                let failure = if unable { self.unable(&waits, fault) } else { self.failure(waits.attempts + 1, fault) };
+                let failure = if unable {
+                    self.unable(&waits, fault)
+                } else {
+                    self.failure(waits.attempts + 1, waits.record, fault)
+                };
                 let (sequence, revision) = (sequence.clone(), waits.revision);
                 DeadLetterMove::Tried { lease, sequence, position, revision, failure, unable }
             }

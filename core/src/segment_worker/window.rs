@@ -38,12 +38,7 @@ pub(super) enum Stage {
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
     Emitted(Output),
-    Failed {
-        fault: Fault,
-        attempt: u32,
-        /// The number of its run, counted over all runs.
-        serial: u64,
-    },
+    Failed { fault: Fault, attempt: u32 },
 }
 
 impl Stage {

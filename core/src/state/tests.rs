@@ -13,6 +13,7 @@ mod drain;
 mod drained_nodes;
 mod edit;
 mod erasure;
+mod evidence;
 mod full_nodes;
 mod load_control;
 mod loans;

@@ -22,7 +22,7 @@ pub use blame::Conclusion;
 pub use bridges::{BRIDGE_GRACE, BridgeFacts, BridgeState};
 pub use members::MemberFacts;
 pub use nodes::NodeFacts;
-pub use processors::{Explained, ProcessorFacts, SegmentFacts, Wait};
+pub use processors::{EVENTS_NAMED_MAX, Explained, ProcessorFacts, SegmentFacts, Wait};
 pub use storage::StorageFacts;
 pub use workers::{WorkerState, is_slow};
 

@@ -161,7 +161,7 @@ async fn a_flooded_segment_is_reported_until_it_continues() {
     }
     let down = Arc::new(AtomicU32::new(1));
     let node = started(Processor::new("fails").on(fails).with_state(down.clone()).segments(1)).await;
-    node.append("s", (0..40).map(|account| Opened { account })).await.unwrap();
+    node.append("s", (0..100).map(|account| Opened { account })).await.unwrap();
     let processor = node.processor("fails");
     let flooded = loop {
         let status = processor.status().await.unwrap();

@@ -82,8 +82,8 @@ pub struct HandlerContext {
     pub database: Database,
     /// The time for which a node waits for a worker's answer.
     pub answer_wait: Duration,
-    /// One more processor that every node runs.
-    pub custom: Option<Embedded>,
+    /// One more processor that every node runs, with its handler on each.
+    pub custom: Option<Arc<dyn Fn(NodeId) -> Embedded + Send + Sync>>,
     pub(super) quoting: super::quoting::Quoting,
     pub(super) culprits: super::culprits::Culprits,
     /// The node on which the processor that stops fails at every event.
@@ -128,7 +128,7 @@ impl HandlerContext {
             .chain([self.quoting.embedded(), super::managers::embedded(1), super::managers::embedded(2)])
             .chain([super::lifetimes::embedded(), super::requests::embedded(), self.culprits.embedded(node, killed)])
             .chain(exactly_once::processors(self.seed, &self.database))
-            .chain(self.custom.clone())
+            .chain(self.custom.as_ref().map(|custom| custom(node)))
             .collect()
     }
 

@@ -86,6 +86,7 @@ impl Workers {
                 sleep(duration).await;
                 running.lock().remove(&key);
                 self.handlers.record(process.cluster.me(), &delivery, began, None, duration >= ANSWER_WAIT);
+                evener::handler::Verdict::Handled
             }
         };
         tokio::select! {

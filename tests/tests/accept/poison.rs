@@ -141,7 +141,8 @@ async fn assert_lent_after_own_attempts(cluster: &TestCluster, deliveries: &[&Ha
     let segment = processor.segments.iter().find(|segment| segment.id == deliveries[0].segment);
     let owner = cluster.process_id(segment.and_then(|segment| segment.owner.as_deref()).expect("it has an owner"));
     let (own, lent) = deliveries.split_at(Limits::DEFAULT.own_attempts as usize);
-    assert!(own.iter().all(|seen| seen.node == owner), "attempts of {owner}: {own:#?}");
+    let (last, lent) = lent.split_last().expect("it has more attempts");
+    assert!(own.iter().chain([last]).all(|seen| seen.node == owner), "attempts of {owner}: {own:#?}, {last:#?}");
     assert!(lent.iter().all(|seen| seen.node != owner), "attempts of others than {owner}: {lent:#?}");
     assert!(lent.windows(2).all(|pair| pair[0].node != pair[1].node), "one after the other: {lent:#?}");
 }

@@ -9,7 +9,7 @@ use crate::{
     command::SequenceLease,
     common::{ComponentId, Epoch, LimitName, SegmentId},
     coordinator::Bounds,
-    processor::dead_letter::Failure,
+    processor::dead_letter::{Failure, Weight},
 };
 
 const SEGMENT: SegmentId = SegmentId(0);
@@ -288,7 +288,7 @@ fn sequence(position: u64) -> SequenceKey {
 }
 
 fn failure() -> Failure {
-    Failure { attempt: 1, cause: "cause".into(), wait_ms: 1_000, random: 0, last: false }
+    Failure { attempt: 1, cause: "cause".into(), wait_ms: 1_000, random: 0, weight: Weight::Counts }
 }
 
 proptest! {
@@ -317,7 +317,7 @@ fn an_abandoned_outbox_awaits_its_answer_and_is_empty_after_it() {
 
 #[test]
 fn p5_a_renewal_waits_for_emitted_events_but_no_failure_overtakes_it() {
-    let failure = Failure { attempt: 1, cause: String::new(), wait_ms: 0, random: 0, last: false };
+    let failure = Failure { attempt: 1, cause: String::new(), wait_ms: 0, random: 0, weight: Weight::Counts };
     let (sequence, position) = (SequenceKey { component: ComponentId(0), name: "a".into() }, Position(5));
     let aside =
         DeadLetterMove::SetAside { segment: SEGMENT, epoch: EPOCH, sequence, position, kind: "t".into(), failure };

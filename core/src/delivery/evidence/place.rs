@@ -1,148 +1,181 @@
-//! The streak of one place, and its ejection.
+//! Whether a node or a worker is at fault. Its *streak* is what has failed there since its last success.
+//!
+//! A place is *suspected* once an event of its streak is handled elsewhere. That may just be the end of an outage, so
+//! its next failure is followed by a *probe*: an attempt at another place, at once. If the probe succeeds, the place
+//! is ejected. With slow retries, the first event is probed too. Any success at the place clears it.
 
-use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-use super::Ejection;
+use super::{
+    Failed,
+    outage::{Entry, Stamp},
+};
 use crate::{
-    backoff::doubled,
-    common::{Moment, NodeId},
+    common::Moment,
+    delivery::circuit_breaker::{Circuit, CircuitBreaker},
     processor::{
-        Processor,
-        blame::{EXITS_MIN, TRIAL_TIME, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX},
-        dead_letter::WaitsFor,
-        skips::{Passed, SkippedBy},
+        blame::{Attempted, EXITS_MIN, TRIAL_WAIT_FIRST, TRIAL_WAIT_MAX},
+        dead_letter::Excuse,
     },
-    state::{DeliveryStatus, Routed, State},
 };
 
-/// A streak that grows for so long, to so many sequences, ejects its place if no other place fails.
-const LONE_STREAK: (Duration, usize) = (Duration::from_secs(10), 3);
-/// For how long the evidence against a place must hold. In this time, other nodes announce a failure that is common.
-const ACCUSATION_TIME: Duration = Duration::from_secs(1);
-/// For how long a node announces that another place has handled an event of a worker's streak.
-const ACQUITTAL_TIME: Duration = Duration::from_secs(30);
+/// For how long after a successful probe the place can still clear itself.
+const APPEAL_TIME: Duration = Duration::from_secs(2);
+/// The failures in a row from which a place is ejected while its service is overloaded.
+const OVERLOAD_FAILURES_MIN: u32 = 16;
+/// The probes of a streak, and the time after which it gets one more. A probe may meet a bad event or a broken place.
+const PROBES: (u32, Duration) = (3, Duration::from_secs(5));
+/// How much the wait grows between the events that pass an endpoint which is down, and the longest wait.
+const PASS_WAIT_STEP: Duration = Duration::from_secs(1);
+const PASS_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A sequence of a streak.
-#[derive(Clone, Debug)]
-pub(super) struct Entry {
-    pub event: Routed,
-    pub since: Moment,
-    /// When the call began that has failed first.
-    pub began: Moment,
-    /// The node's successes before its first failure.
-    pub successes: u64,
-    /// How often it has failed here; at least [`OWN_ATTEMPTS`](super::OWN_ATTEMPTS) if the handler could not be called.
-    pub failures: u32,
-    pub has_failed_elsewhere: bool,
-    /// Since when its sequence is known to be dead.
-    pub dead: Option<Moment>,
-    pub was_revived: bool,
-    /// Whether `on_error: skip` has skipped it.
-    pub is_skipped: bool,
+/// How much speaks against a place, and since when.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Suspicion {
+    #[default]
+    None,
+    Suspected(Moment),
+    Proven(Moment),
 }
 
-impl Entry {
-    pub(super) const fn new(event: Routed, since: Moment, began: Moment, successes: u64) -> Self {
-        let (has_failed_elsewhere, was_revived, is_skipped) = (false, false, false);
-        Self { event, since, began, successes, failures: 0, has_failed_elsewhere, dead: None, was_revived, is_skipped }
-    }
-
-    /// Returns whether its event gets further attempts.
-    pub(super) const fn is_open(&self) -> bool {
-        self.dead.is_none() && !self.is_skipped
-    }
-}
-
+/// See the [module](self).
 #[derive(Clone, Debug, Default)]
 pub(super) struct PlaceEvidence {
-    /// The node's successes up to the last one here, and when that call began.
-    pub success: Option<(u64, Moment)>,
-    /// By the hashes of the sequences.
-    pub streak: BTreeMap<u64, Entry>,
-    /// Up to two sequences of the streak whose events were handled elsewhere, and when the first one was.
-    pub acquitted: Option<([u64; 2], Moment)>,
-    /// Since when another node says that of this worker.
-    pub heard: Option<Moment>,
-    /// When the latest call began that has failed at an event which no other place has failed at.
-    pub failed: Moment,
-    /// Since when the evidence is against it.
-    pub accused: Option<Moment>,
-    pub ejection: Option<Ejection>,
-    /// The ejections since the last success.
-    pub ejections: u32,
-    /// The predecessors of this worker that have exited during calls with new events, since the last success.
+    /// Its last successful call, and when that ended.
+    pub success: Option<Stamp>,
+    pub succeeded: Option<Moment>,
+    /// The failed calls of its streak, the sequences that began to fail in them, and when the first one failed.
+    pub failures: u32,
+    pub sequences: u32,
+    pub since: Moment,
+    pub suspicion: Suspicion,
+    probes: u32,
+    pub breaker: CircuitBreaker,
+    /// Whether another node has ejected the worker.
+    is_ejected_elsewhere: bool,
+    /// The predecessors of this worker that have exited during calls with new events.
     pub exits: u32,
+    /// When its process was last lost during a call.
+    pub lost: Option<Moment>,
     /// Whether this worker was lost during a call, and if so, whether it had a new event.
     pub loss: Option<bool>,
-    /// When an endpoint was last probed, and the wait until the next probe.
-    pub probe: Option<(Moment, Duration)>,
+    /// When an event last passed an endpoint that is down, and the wait until the next one may.
+    passed: Option<(Moment, Duration)>,
 }
 
 impl PlaceEvidence {
-    /// Learns from the log what has become of the events of the streak.
-    pub(super) fn compare(&mut self, now: Moment, state: &State, processor: &Processor, me: NodeId) {
-        let acquitted = &mut self.acquitted;
-        self.streak.retain(|hash, entry| {
-            let dead = entry.dead.take();
-            match state.delivery_status(processor, &entry.event) {
-                DeliveryStatus::SetAside(_, aside) if aside.first().position == entry.event.position => {
-                    entry.has_failed_elsewhere |= aside.attempts.iter().any(|attempt| attempt.node != me);
-                    entry.dead = (aside.waits_for == WaitsFor::Operator).then(|| dead.unwrap_or(now));
-                }
-                DeliveryStatus::Stalled(_) => {
-                    // A claim moves in the entry that records the failure, and its former owner gets a cooldown.
-                    let mut cooldowns =
-                        processor.segment_of(*hash).into_iter().flat_map(|(_, record)| &record.claim.cooldowns);
-                    entry.has_failed_elsewhere |= cooldowns.any(|cooldown| cooldown.node != me);
-                }
-                DeliveryStatus::Passed(passed) if entry.is_skipped || passed == Passed::Skipped(SkippedBy::Policy) => {
-                    entry.is_skipped = true;
-                }
-                DeliveryStatus::Passed(passed) => {
-                    if passed == Passed::Handled && !entry.has_failed_elsewhere {
-                        let ([first, second], _) = acquitted.get_or_insert(([*hash; 2], now));
-                        *second = if first == hash { *second } else { *hash };
-                    }
-                    return false;
-                }
-                DeliveryStatus::SetAside(..)
-                | DeliveryStatus::NotSelected
-                | DeliveryStatus::Pending
-                | DeliveryStatus::Replaced
-                | DeliveryStatus::Unknown => {}
-            }
-            true
-        });
+    pub(super) fn after_success(now: Moment, stamp: Stamp) -> Self {
+        Self { success: Some(stamp), succeeded: Some(now), ..Self::default() }
     }
 
-    /// Ejects or readmits the place. `is_lone` if no other place has a streak, and one succeeds.
-    pub(super) fn decide(&mut self, now: Moment, has_other: bool, is_lone: bool, is_ejected_elsewhere: bool) {
-        match self.ejection {
-            Some(Ejection::Until(until)) if now < until => {}
-            _ if is_ejected_elsewhere => (self.ejection, self.accused) = (Some(Ejection::Elsewhere), None),
-            Some(Ejection::Until(_) | Ejection::Elsewhere) => {
-                self.ejections += u32::from(self.ejection == Some(Ejection::Elsewhere));
-                self.ejection = Some(Ejection::OnTrial(now.after(TRIAL_TIME)));
-            }
-            Some(Ejection::OnTrial(until)) if now < until => {}
-            Some(Ejection::OnTrial(_)) => (self.ejection, self.acquitted, self.heard) = (None, None, None),
-            None if !has_other || !self.is_at_fault(is_lone) => self.accused = None,
-            None if now.since(*self.accused.get_or_insert(now)) >= ACCUSATION_TIME => self.eject(now),
-            None => {}
-        }
-    }
-
-    /// Takes the way in which a call has failed.
-    pub(super) fn note_failure(&mut self, is_lost: bool, is_new: bool) {
-        if is_lost {
-            self.loss = Some(is_new || self.loss == Some(true));
+    /// Takes a failed call, and whether its event is new.
+    pub(super) fn failed(&mut self, now: Moment, call: &Attempted, is_new: bool) {
+        self.since = if self.failures == 0 { now } else { self.since };
+        self.failures = self.failures.saturating_add(1);
+        if call.is_lost {
+            (self.lost, self.loss) = (Some(now), Some(is_new || self.loss == Some(true)));
         } else if self.exits > 0 {
-            // The worker answers, so the exits of its predecessors say nothing about it. Their events may still show an
-            // outage.
-            (self.exits, self.acquitted, self.heard) = (0, None, None);
-            self.streak.values_mut().for_each(|entry| entry.has_failed_elsewhere = true);
+            // The worker answers, so the exits of its predecessors say nothing about it.
+            (self.exits, self.suspicion) = (0, Suspicion::None);
         }
+        if is_new && matches!(self.circuit(now), Circuit::HalfOpen(_)) {
+            self.eject(now);
+        }
+    }
+
+    pub(super) fn has_in_streak(&self, entry: &Entry) -> bool {
+        self.success.is_none_or(|success| success.serial < entry.latest.0.serial)
+    }
+
+    /// Takes an event of the streak that another place has handled.
+    pub(super) fn acquit(&mut self, now: Moment, entry: &Entry) {
+        let (failed, attempt) = entry.latest;
+        let was_probe = entry.probed == Some(attempt) && !entry.has_failed_elsewhere;
+        match self.suspicion {
+            Suspicion::Suspected(since) if was_probe && failed.began >= since => {
+                self.suspicion = Suspicion::Proven(now)
+            }
+            _ => self.suspect(now),
+        }
+    }
+
+    pub(super) fn suspect(&mut self, now: Moment) {
+        if self.suspicion == Suspicion::None && !self.is_ejected(now) {
+            (self.suspicion, self.probes) = (Suspicion::Suspected(now), 0);
+        }
+    }
+
+    /// Returns whether the next attempt at an event that has failed here is to be a probe. `is_failing` if that
+    /// is not the only failure since its last success.
+    pub(super) fn wants_probe(&mut self, now: Moment, is_failing: bool, entry: &mut Entry, failed: &Failed) -> bool {
+        if failed.record.previous == Some(Excuse::Suspected) {
+            return is_failing && failed.record.probes < PROBES.0;
+        }
+        let earned = now.since(self.since).div_duration_f64(PROBES.1) as u32;
+        let is_needed = match self.suspicion {
+            Suspicion::None => is_failing && failed.has_slow_retries && !self.is_ejected(now),
+            Suspicion::Suspected(_) => true,
+            Suspicion::Proven(_) => false,
+        };
+        let is_untested = entry.probed.is_none() && !entry.has_failed_elsewhere;
+        let wants = is_needed && is_untested && self.probes < PROBES.0.saturating_add(earned);
+        if wants {
+            (self.probes, entry.probed, entry.leaves) = (self.probes + 1, Some(failed.attempt), true);
+        }
+        wants
+    }
+
+    /// Returns whether an event is set aside although its endpoint is down, and does not block its segment. Now and
+    /// then one is, in case only the events so far are bad.
+    pub(super) fn may_pass(&mut self, now: Moment, failed: &Failed) -> bool {
+        let (passed, wait) = *self.passed.get_or_insert((now, PASS_WAIT_STEP));
+        let passes = !failed.is_dead_letter && now >= passed.after(wait);
+        if passes {
+            self.passed = Some((now, PASS_WAIT_MAX.min(wait + PASS_WAIT_STEP)));
+        }
+        passes
+    }
+
+    /// Ejects the place if it is at fault, and follows the other nodes.
+    pub(super) fn decide(
+        &mut self,
+        now: Moment,
+        is_replaceable: bool,
+        is_overloaded: bool,
+        is_ejected_elsewhere: bool,
+    ) {
+        let was_ejected_elsewhere = core::mem::replace(&mut self.is_ejected_elsewhere, is_ejected_elsewhere);
+        if was_ejected_elsewhere && !is_ejected_elsewhere && self.breaker.open_until(now).is_none() {
+            self.breaker.open(now, Duration::ZERO..=Duration::ZERO);
+        }
+        let is_proven = matches!(self.suspicion, Suspicion::Proven(since) if now.since(since) >= APPEAL_TIME);
+        if is_ejected_elsewhere {
+            self.suspicion = Suspicion::None;
+        } else if is_proven
+            && is_replaceable
+            && !self.has_few_exits()
+            && (!is_overloaded || self.failures >= OVERLOAD_FAILURES_MIN)
+        {
+            self.eject(now);
+        }
+    }
+
+    pub(super) fn eject(&mut self, now: Moment) {
+        self.breaker.open(now, TRIAL_WAIT_FIRST..=TRIAL_WAIT_MAX);
+        self.suspicion = Suspicion::None;
+    }
+
+    /// Returns whether it gets events. A worker that another node has ejected is open without a known end.
+    pub(super) fn circuit(&self, now: Moment) -> Circuit {
+        match self.breaker.circuit(now) {
+            Circuit::Closed | Circuit::HalfOpen(_) if self.is_ejected_elsewhere => Circuit::Open(Moment(u64::MAX)),
+            circuit => circuit,
+        }
+    }
+
+    /// Returns whether it is ejected or on trial.
+    pub(super) fn is_ejected(&self, now: Moment) -> bool {
+        self.circuit(now) != Circuit::Closed
     }
 
     /// Returns the exits of its predecessors, and its own.
@@ -150,45 +183,8 @@ impl PlaceEvidence {
         self.exits + u32::from(self.loss == Some(true))
     }
 
-    /// Returns whether the evidence against a worker that has ended passes to its successor: not if the worker was
-    /// ejected and had no call, because then an operator has restarted it.
-    pub(super) fn passes_on(&self) -> bool {
-        let is_idle = matches!(self.ejection, Some(Ejection::Until(_) | Ejection::Elsewhere));
-        self.all_exits() > 0 && (self.loss.is_some() || !is_idle)
-    }
-
-    pub(super) fn may_keep_exiting(&self) -> bool {
-        self.all_exits() >= EXITS_MIN || self.ejection.is_some()
-    }
-
-    pub(super) fn has_recent_acquittal(&self, now: Moment) -> bool {
-        !self.has_few_exits() && self.acquitted.is_some_and(|(_, since)| now.since(since) < ACQUITTAL_TIME)
-    }
-
     /// Returns whether its streak may be the bystanders of a kill, or of one event that ends the worker.
-    const fn has_few_exits(&self) -> bool {
+    pub(super) const fn has_few_exits(&self) -> bool {
         self.exits > 0 && self.exits < EXITS_MIN
-    }
-
-    fn is_at_fault(&self, is_lone: bool) -> bool {
-        if self.has_few_exits() {
-            return false;
-        }
-        if self.heard.is_some_and(|since| self.failed >= since && !self.streak.is_empty()) {
-            return true;
-        }
-        if let Some(([first, second], since)) = self.acquitted {
-            return self.streak.keys().chain([&second]).any(|other| *other != first) && self.failed >= since;
-        }
-        let times = || self.streak.values().map(|entry| entry.since);
-        let span = times().max().unwrap_or_default().since(times().min().unwrap_or_default());
-        let is_untested = self.streak.values().all(|entry| !entry.has_failed_elsewhere);
-        is_lone && is_untested && span >= LONE_STREAK.0 && self.streak.len() >= LONE_STREAK.1
-    }
-
-    pub(super) fn eject(&mut self, now: Moment) {
-        let wait = doubled(TRIAL_WAIT_FIRST, self.ejections, TRIAL_WAIT_MAX);
-        (self.ejection, self.ejections) = (Some(Ejection::Until(now.after(wait))), self.ejections + 1);
-        self.accused = None;
     }
 }

@@ -1,9 +1,13 @@
-//! The retry decisions that follow from a node's own calls. Those that need the log are tested with the state.
+//! What follows from a node's own calls. What needs the log is tested with the state.
 
-use std::{format, vec::Vec};
+use std::{format, ops::Range, vec::Vec};
 
-use super::{RetryDecision::*, *};
-use crate::{common::ComponentId, processor::blame::Blame};
+use super::*;
+use crate::{
+    common::ComponentId,
+    processor::{blame::Blame, dead_letter::Excuse::*},
+    segment_worker::FaultKind::{Excused, Retry, SetAside},
+};
 
 /// A place at which each call takes a millisecond.
 #[derive(Default)]
@@ -13,129 +17,226 @@ struct Calls {
     borrows: bool,
 }
 
+fn key(position: u64) -> SequenceKey {
+    SequenceKey { component: ComponentId(0), name: format!("s{position}") }
+}
+
+impl Failed {
+    /// Returns a failure of the only event of a sequence, with the default retries.
+    pub(crate) fn at(position: u64, attempt: u32) -> Self {
+        Self {
+            sequence: key(position),
+            position: Position(position),
+            attempt,
+            record: Record::default(),
+            left: 11_u32.saturating_sub(attempt).max(1),
+            has_slow_retries: false,
+            is_dead_letter: attempt > 1,
+            is_borrowed: false,
+            after: None,
+            is_unable: false,
+        }
+    }
+}
+
 impl Calls {
+    fn wait(&mut self, seconds: u64) {
+        self.now = self.now.after(Duration::from_secs(seconds));
+    }
+
     fn call(&mut self) -> Attempted {
         let began = self.now;
         self.now = began.after(Duration::from_millis(1));
         Attempted { place: Some(PlaceId::NODE), began, ..Attempted::default() }
     }
 
-    fn succeed(&mut self) {
+    fn succeed_in(&mut self, call: &Attempted, positions: Range<u64>, are_dead_letters: bool) {
+        self.evidence.pressure.succeeded(self.now, positions.clone().count() as u32, None);
+        self.evidence.succeeded(self.now, call, positions.map(|at| (key(at).hash(), Position(at))), are_dead_letters);
+    }
+
+    fn succeed(&mut self, positions: Range<u64>) {
         let call = self.call();
-        self.evidence.succeeded(self.now, &call);
+        self.succeed_in(&call, positions, false);
     }
 
-    fn fail_in(&mut self, call: &Attempted, position: u64, attempt: u32) -> RetryDecision {
-        let sequence = SequenceKey { component: ComponentId(0), name: format!("s{position}") };
-        let failed = Failed {
-            sequence,
-            position: Position(position),
-            attempt,
-            is_dead_letter: attempt > 1,
-            is_borrowed: self.borrows,
-        };
-        self.evidence.failed(self.now, call, &failed, false);
-        self.evidence.decide_retry(self.now, call, &failed)
+    fn recover(&mut self, positions: Range<u64>) {
+        let call = self.call();
+        self.succeed_in(&call, positions, true);
     }
 
-    fn fail(&mut self, position: u64, attempt: u32, sign: Sign) -> RetryDecision {
+    fn judge(&mut self, call: &Attempted, failed: Failed) -> FaultKind {
+        let failed = Failed { is_borrowed: self.borrows, ..failed };
+        self.evidence.failed(self.now, call, &failed);
+        self.evidence.judge(self.now, call, &failed)
+    }
+
+    fn refuse(&mut self, position: u64, attempt: u32, sign: Sign) -> FaultKind {
         let call = Attempted { signs: [(Position(position), sign)].into(), ..self.call() };
-        self.fail_in(&call, position, attempt)
+        self.judge(&call, Failed::at(position, attempt))
+    }
+
+    fn fail(&mut self, position: u64, attempt: u32) -> FaultKind {
+        self.refuse(position, attempt, Sign::Error)
+    }
+
+    /// Has had an outage of so many sequences.
+    fn with_outage(count: u64) -> Self {
+        let mut calls = Self::default();
+        calls.succeed(9_000..9_001);
+        (0..count).for_each(|position| _ = calls.fail(position, 1));
+        calls
     }
 }
 
 #[test]
-fn no_attempt_is_the_last_while_everything_fails_and_events_are_blamed_again_after_a_success() {
-    let mut calls = Calls::default();
-    calls.succeed();
-    assert_eq!(
-        [0, 1, 2, 3, 4, 5].map(|at| calls.fail(at, 1, Sign::Error)),
-        [Retry, Retry, Retry, Retry, Doubted, Doubted]
-    );
-    assert_eq!(calls.fail(0, 10, Sign::Error), Doubted);
-    assert_eq!(calls.evidence.sees_outage(calls.now), Some(false), "a healthy place may be about to succeed");
-    assert_eq!(calls.evidence.sees_outage(calls.now.after(Duration::from_secs(3))), Some(true));
-    calls.succeed();
-    assert_eq!([0, 1, 2, 3, 4, 5].map(|at| calls.fail(at, 11, Sign::Error)), [Retry; 6]);
-    assert_eq!(calls.evidence.sees_outage(calls.now.after(Duration::from_secs(3))), None);
+fn p6_attempts_do_not_count_from_the_fifth_failure_until_half_as_many_sequences_succeed() {
+    let mut calls = Calls::with_outage(3);
+    assert_eq!([3, 4, 5].map(|at| calls.fail(at, 1)), [Retry, Excused(Outage), Excused(Outage)]);
+    let is_outage = |calls: &Calls| calls.evidence.sees_outage(calls.now.after(Duration::from_secs(3)));
+    assert_eq!((calls.evidence.sees_outage(calls.now), is_outage(&calls)), (Some(false), Some(true)));
+    calls.succeed(100..102);
+    assert_eq!(calls.fail(0, 2), Excused(Outage));
+    calls.succeed(102..103);
+    assert_eq!([0, 1, 2, 3, 4, 5].map(|at| calls.fail(at, 3)), [Retry; 6]);
+    assert_ne!(is_outage(&calls), Some(true));
 }
 
 #[test]
-fn a_call_that_fails_while_the_places_recover_is_not_the_last_attempt() {
+fn p6_neither_a_busy_key_nor_recovered_events_end_an_outage() {
     let mut calls = Calls::default();
-    (0..5).for_each(|position| _ = calls.fail(position, 1, Sign::Error));
-    calls.now = calls.now.after(OUTAGE_AFTER);
+    for position in 0..40 {
+        calls.succeed(100..101);
+        assert_eq!(calls.fail(position, 1), if position < 4 { Retry } else { Excused(Outage) });
+    }
+    calls.recover(0..35);
+    calls.wait(60);
+    assert_eq!(calls.fail(39, 2), Excused(Outage));
+}
+
+#[test]
+fn a_call_that_fails_while_the_places_recover_does_not_count() {
+    let mut calls = Calls::with_outage(5);
+    calls.wait(3);
+    calls.fail(0, 2);
     let slow = calls.call();
-    calls.succeed();
-    assert_eq!(calls.fail(0, 11, Sign::Error), Doubted);
-    calls.now = calls.now.after(RECOVERY_TIME);
-    assert_eq!([calls.fail_in(&slow, 1, 11), calls.fail(0, 12, Sign::Error)], [Doubted, Retry]);
+    calls.succeed(100..110);
+    assert_eq!(calls.fail(0, 11), Excused(Outage));
+    calls.wait(11);
+    assert_eq!([calls.judge(&slow, Failed::at(1, 11)), calls.fail(0, 12)], [Excused(Outage), Retry]);
 }
 
 #[test]
-fn p6_the_retries_of_events_that_failed_among_successes_are_no_outage() {
+fn p6_keys_that_fail_among_successes_are_no_outage() {
     let mut calls = Calls::default();
-    for position in 0..20 {
-        assert_eq!(calls.fail(position, 1, Sign::Error), Retry);
-        calls.succeed();
+    for position in (0..3_000).step_by(3) {
+        assert_eq!(calls.fail(position, 1), Retry);
+        calls.succeed(position + 1..position + 2);
     }
-    (0..20).for_each(|position| assert_eq!(calls.fail(position, 2, Sign::Error), Retry));
+    (0..3_000).step_by(3).for_each(|position| assert_eq!(calls.fail(position, 2), Retry));
+    assert_eq!(calls.evidence.outage.entries.len(), outage::ENTRIES_MAX);
 }
 
 #[test]
-fn a_node_that_starts_during_an_outage_learns_of_it_from_retries() {
+fn p6_a_node_that_starts_during_an_outage_continues_from_the_log() {
+    let record = Record { excused: 8, previous: Some(Outage), ..Record::default() };
+    for borrows in [false, true] {
+        let mut calls = Calls { borrows, ..Calls::default() };
+        let fail = |calls: &mut Calls, position| {
+            let call = calls.call();
+            calls.judge(&call, Failed { record, ..Failed::at(position, 12) })
+        };
+        assert_eq!([0, 1, 2, 3, 4].map(|at| fail(&mut calls, at)), [Excused(Outage); 5]);
+        calls.wait(11);
+        assert_eq!(fail(&mut calls, 0), Excused(Outage));
+        calls.succeed(100..103);
+        calls.wait(9);
+        assert_eq!(fail(&mut calls, 0), if borrows { Retry } else { Excused(Outage) }, "the owner has reported it");
+    }
+}
+
+#[test]
+fn p10_more_retries_than_a_node_remembers_do_not_sustain_an_outage() {
+    let count = outage::ENTRIES_MAX as u64 + 100;
+    let mut calls = Calls::with_outage(count);
+    calls.succeed(1_000..2_000);
+    calls.wait(11);
+    let record = Record { excused: 1, previous: Some(Outage), ..Record::default() };
+    for position in 0..count {
+        let call = calls.call();
+        assert_eq!(calls.judge(&call, Failed { record, ..Failed::at(position, 2) }), Retry);
+    }
+}
+
+#[test]
+fn p6_keys_that_are_always_unavailable_do_not_slow_the_others() {
     let mut calls = Calls::default();
-    assert_eq!([0, 1, 2, 3, 4].map(|at| calls.fail(at, 12, Sign::Error))[4], Doubted);
+    for round in 0..60 {
+        let call = Attempted { place: Some(PlaceId(1 + round.min(1))), ..calls.call() };
+        for position in 0..5 {
+            calls.succeed_in(&call, 100 + position..102 + position, false);
+            calls.judge(
+                &call,
+                Failed { is_unable: true, after: Some(Duration::from_secs(1)), ..Failed::at(position, 1) },
+            );
+        }
+        calls.wait(1);
+    }
+    assert_eq!(calls.evidence.pressure.burst(calls.now), None);
 }
 
 #[test]
 fn p6_bad_events_die_on_a_node_that_has_only_borrowed_them() {
     let mut calls = Calls { borrows: true, ..Calls::default() };
-    (0..20).for_each(|position| assert_eq!(calls.fail(position, 4, Sign::Error), Retry));
+    (0..20).for_each(|position| assert_eq!(calls.fail(position, 4), Retry));
 }
 
 #[test]
-fn p6_the_last_failures_of_many_workers_are_no_outage_if_another_worker_has_succeeded_since() {
-    let mut calls = Calls::default();
-    for worker in 1..20 {
-        let call = Attempted { place: Some(PlaceId(worker)), ..calls.call() };
-        assert_eq!(calls.fail_in(&call, worker, 1), Retry);
-        calls.succeed();
-    }
-}
-
-#[test]
-fn the_success_of_a_call_that_began_before_an_outage_does_not_hide_it() {
+fn the_successes_of_calls_that_began_before_an_outage_do_not_hide_it() {
     let mut calls = Calls::default();
     let slow = calls.call();
-    (0..5).for_each(|position| _ = calls.fail(position, 1, Sign::Error));
-    calls.evidence.succeeded(calls.now, &slow);
-    (0..5).for_each(|position| _ = calls.fail(position, 2, Sign::Error));
-    assert_eq!(calls.fail(0, 3, Sign::Error), Doubted);
-    calls.succeed();
-    assert_eq!([0, 1, 2, 3, 4].map(|at| calls.fail(at, 4, Sign::Error)), [Retry; 5]);
+    (0..5).for_each(|position| _ = calls.fail(position, 1));
+    calls.succeed_in(&slow, 100..200, false);
+    assert_eq!(calls.fail(0, 2), Excused(Outage));
 }
 
 #[test]
-fn workers_that_exit_at_every_call_are_an_outage() {
+fn p6_an_attempt_does_not_count_while_many_events_fail_and_then_succeed() {
     let mut calls = Calls::default();
-    calls.succeed();
-    let decisions = [1, 2, 3, 4, 5].map(|worker| {
-        let call = Attempted { place: Some(PlaceId(worker)), ..calls.call() };
-        calls.evidence.set_workers(calls.now, &Workers::new());
-        calls.fail_in(&call, worker, 1)
-    });
-    assert_eq!(decisions, [Retry, Retry, Retry, Retry, Doubted]);
-    calls.succeed();
-    calls.evidence.set_workers(calls.now, &Workers::new());
-    assert!(calls.evidence.is_clear());
+    for position in 0..10 {
+        calls.fail(position, 1);
+        calls.succeed(100 + position..101 + position);
+        calls.recover(position..position + 1);
+    }
+    assert_eq!([calls.fail(50, 1), calls.fail(50, OVERLOAD_ATTEMPTS_MAX + 1)], [Excused(Overload), Retry]);
+    calls.wait(10);
+    assert_eq!(calls.fail(51, 1), Retry);
 }
 
 #[test]
-fn p6_the_events_that_are_lost_with_one_program_are_no_outage_while_it_restarts() {
+fn a_refusal_is_back_pressure_if_it_is_brief_or_other_calls_succeed() {
+    let judge = |succeeds: bool, attempt, after: Option<u64>| {
+        let mut calls = Calls::default();
+        succeeds.then(|| calls.succeed(100..101));
+        let (call, after) = (calls.call(), after.map(Duration::from_secs));
+        calls.judge(&call, Failed { is_unable: true, after, ..Failed::at(0, attempt) }) == FaultKind::Overloaded
+    };
+    assert!(judge(false, 1, Some(1)) && judge(true, REFUSALS_MAX, Some(60)));
+    assert!(!judge(false, 2, Some(1)) && !judge(false, 1, Some(60)) && !judge(true, REFUSALS_MAX + 1, Some(1)));
+    assert!(!judge(true, 1, None), "the handler could not be called");
+}
+
+#[test]
+fn workers_that_exit_at_every_call_are_an_outage_and_one_exit_is_none() {
     let mut calls = Calls::default();
-    let call = Attempted { is_lost: true, ..calls.call() };
-    (0..10).for_each(|position| assert_eq!(calls.fail_in(&call, position, 1), Doubted));
+    let lost = |calls: &mut Calls, worker| Attempted { place: Some(PlaceId(worker)), is_lost: true, ..calls.call() };
+    let call = lost(&mut calls, 1);
+    (10..30).for_each(|position| assert_eq!(calls.judge(&call, Failed::at(position, 1)), Excused(Lost)));
+    assert_eq!(calls.evidence.sees_outage(calls.now), None);
+    for worker in 2..6 {
+        let call = lost(&mut calls, worker);
+        calls.judge(&call, Failed::at(worker, 1));
+    }
     let is_outage = |seconds| calls.evidence.sees_outage(calls.now.after(Duration::from_secs(seconds)));
     assert_eq!([14, 15].map(is_outage), [Some(false), Some(true)]);
 }
@@ -147,100 +248,71 @@ fn p10_the_workers_that_wait_for_a_successor_are_limited_in_number_and_time() {
     calls.evidence.set_workers(calls.now, &workers);
     for id in workers.keys() {
         let call = Attempted { place: Some(*id), is_lost: true, ..calls.call() };
-        calls.fail_in(&call, id.0, 1);
+        calls.judge(&call, Failed::at(id.0, 1));
     }
-    for (time, count) in [(Duration::ZERO, workers::EXITED_MAX), (LOSS_REMEMBERED, 0)] {
+    for (time, count) in [(Duration::ZERO, workers::EXITED_MAX), (workers::SUCCESSOR_WAIT, 0)] {
         calls.evidence.set_workers(calls.now.after(time), &Workers::new());
         assert_eq!(calls.evidence.exited.len(), count);
     }
 }
 
 #[test]
-fn a_lost_event_is_blamed_only_if_it_ran_alone() {
+fn p6_a_lost_or_late_call_counts_only_if_it_ran_alone() {
     let mut calls = Calls::default();
-    calls.succeed();
-    let alone = |calls: &Calls, position, attempts| -> Vec<u32> {
-        (1..=attempts).filter(|nth| calls.evidence.runs_alone(calls.now, Position(position), *nth, attempts)).collect()
-    };
-    assert_eq!(alone(&calls, 0, 5), []);
-    let call = Attempted { is_lost: true, ..calls.call() };
-    assert_eq!(calls.fail_in(&call, 0, 1), Doubted);
-    assert_eq!(
-        [alone(&calls, 0, 3), alone(&calls, 0, 6), alone(&calls, 1, 6)],
-        [&[1, 2, 3][..], &[1, 3, 4, 5, 6], &[5, 6]]
-    );
-    assert_eq!(calls.fail_in(&Attempted { is_alone: true, ..call }, 0, 3), Retry);
-}
-
-#[test]
-fn p6_an_event_that_is_lost_beside_rows_has_three_attempts() {
-    let mut calls = Calls::default();
-    calls.succeed();
-    let call = Attempted { is_lost: true, is_alone: true, takes_rows: true, ..calls.call() };
-    assert_eq!([1, 2, 3].map(|attempt| calls.fail_in(&call, 0, attempt)), [Doubted, Doubted, Retry]);
-    assert_eq!(calls.fail_in(&Attempted { takes_rows: false, ..call }, 1, 2), Retry);
+    let lost = Attempted { is_lost: true, ..calls.call() };
+    let alone = Attempted { is_alone: true, ..lost.clone() };
+    assert_eq!([&lost, &alone].map(|call| calls.judge(call, Failed::at(0, 2))), [Excused(Lost), Retry]);
+    let in_row = Attempted { takes_rows: true, ..alone };
+    assert_eq!([2, 3].map(|attempt| calls.judge(&in_row, Failed::at(0, attempt))), [Excused(Lost), Retry]);
+    let late = Attempted { is_late: true, can_isolate: true, ..calls.call() };
+    assert_eq!([8, 9].map(|attempt| calls.judge(&late, Failed::at(1, attempt))), [Retry, Excused(Lost)]);
 }
 
 #[test]
 fn p6_events_that_an_endpoint_refuses_among_accepted_ones_are_at_fault() {
-    for (refusal, expected) in [(Refusal::NotFound, Dead), (Refusal::Invalid, Dead), (Refusal::Other, Retry)] {
+    for (refusal, expected) in [(Refusal::NotFound, SetAside), (Refusal::Invalid, SetAside), (Refusal::Other, Retry)] {
         let mut calls = Calls::default();
         for position in 0..20 {
-            assert_eq!(calls.fail(position, 1, Sign::Refused(refusal)), Retry);
-            calls.succeed();
+            assert_eq!(calls.refuse(position, 1, Sign::Refused(refusal)), Retry);
+            calls.succeed(100 + position..101 + position);
         }
-        (0..20).for_each(|position| assert_eq!(calls.fail(position, 2, Sign::Refused(refusal)), expected));
+        (0..20).for_each(|position| assert_eq!(calls.refuse(position, 2, Sign::Refused(refusal)), expected));
     }
 }
 
 #[test]
-fn without_other_events_only_a_404_gets_all_its_attempts() {
+fn without_later_requests_only_a_404_gets_all_its_attempts() {
     let attempts = |refusal| {
         let mut calls = Calls::default();
-        calls.succeed();
-        (1..20).find(|attempt| calls.fail(0, *attempt, Sign::Refused(refusal)) == Dead)
+        let earlier = calls.call();
+        calls.refuse(0, 1, Sign::Refused(refusal));
+        calls.succeed_in(&earlier, 100..101, false);
+        (2..20).find(|attempt| calls.refuse(0, *attempt, Sign::Refused(refusal)) == SetAside)
     };
     assert_eq!([attempts(Refusal::Invalid), attempts(Refusal::NotFound)], [Some(2), Some(10)]);
 }
 
 #[test]
-fn a_request_that_was_under_way_is_no_evidence() {
-    let mut calls = Calls::default();
-    let earlier = calls.call();
-    calls.fail(0, 1, Sign::Refused(Refusal::NotFound));
-    calls.evidence.succeeded(calls.now, &earlier);
-    assert_eq!(calls.fail(0, 2, Sign::Refused(Refusal::NotFound)), Retry);
-}
-
-#[test]
-fn no_event_dies_while_an_endpoint_is_down_and_probes_are_rare() {
+fn no_event_dies_while_an_endpoint_is_down_and_few_are_set_aside() {
+    let wait = FaultKind::Outage;
     for sign in [Refusal::NotFound, Refusal::Invalid, Refusal::Other].map(Sign::Refused) {
         let mut calls = Calls::default();
-        assert_eq!([0, 1, 2, 3, 4].map(|position| calls.fail(position, 1, sign)), [Retry, Retry, Retry, Retry, Wait]);
+        assert_eq!([0, 1, 2, 3, 4].map(|position| calls.refuse(position, 1, sign)), [Retry, Retry, Retry, Retry, wait]);
         for position in 4..100 {
-            assert_eq!(calls.fail(position, 1, sign), Wait);
-            calls.now = calls.now.after(Duration::from_secs(60));
-            assert_eq!([calls.fail(0, 2, sign), calls.fail(position, 1, sign)], [Wait, Doubted]);
+            assert_eq!(calls.refuse(position, 1, sign), wait);
+            calls.wait(60);
+            assert_eq!([calls.refuse(0, 2, sign), calls.refuse(position, 1, sign)], [wait, Excused(Outage)]);
         }
-        calls.succeed();
-        calls.now = calls.now.after(RECOVERY_TIME);
-        assert_eq!(calls.fail(200, 1, sign), Retry);
+        calls.succeed(1_000..1_100);
+        calls.wait(11);
+        assert_eq!(calls.refuse(200, 1, sign), Retry);
     }
 }
 
 #[test]
 fn an_endpoint_that_gives_verdicts_is_not_down() {
     let mut calls = Calls::default();
-    (0..20).for_each(|position| assert_eq!(calls.fail(position, 1, Sign::Answered), Retry));
-}
-
-#[test]
-fn p10_the_oldest_lost_events_are_forgotten() {
-    let mut calls = Calls::default();
-    let call = Attempted { is_lost: true, ..calls.call() };
-    (0..5_000).for_each(|position| _ = calls.fail_in(&call, position, 1));
-    let is_known = |position| calls.evidence.runs_alone(calls.now, Position(position), 3, 10);
-    assert_eq!((0..5_000).filter(|position| is_known(*position)).count(), 4_096);
+    assert_eq!(Vec::from_iter((0..20).map(|position| calls.refuse(position, 1, Sign::Answered))), [Retry; 20]);
 }
 
 #[test]
@@ -248,17 +320,4 @@ fn stalls_are_blamed_on_their_events_unless_every_segment_has_one() {
     let blame = |stalled, segments| Blame::of_stalls(stalled, segments, false);
     assert_eq!([blame(1, 1), blame(2, 8), blame(4, 4)], [Blame::Event, Blame::Event, Blame::Outage]);
     assert_eq!(Blame::of_stalls(6, 16, true), Blame::Outage);
-}
-
-#[test]
-fn p10_the_evidence_of_many_failures_is_bounded() {
-    let mut calls = Calls::default();
-    for position in 0..=REMEMBERED_MAX as u64 {
-        let signs = [(Position(position), Sign::Refused(Refusal::NotFound))].into();
-        let call = Attempted { is_lost: true, signs, ..calls.call() };
-        calls.fail_in(&call, position, 1);
-    }
-    let Evidence { lost, refused, places, .. } = &calls.evidence;
-    assert_eq!([lost.len(), refused.len()], [REMEMBERED_MAX; 2]);
-    assert_eq!(places[&PlaceId::NODE].streak.len(), STREAK_MAX);
 }

@@ -28,6 +28,8 @@ pub enum Sign {
     Answered,
     /// An endpoint has refused the event, or is down.
     Refused(Refusal),
+    /// An endpoint has too many requests.
+    Overloaded,
 }
 
 /// How an endpoint has refused an event.
@@ -48,8 +50,14 @@ pub struct Attempted {
     pub place: Option<PlaceId>,
     /// When it began.
     pub began: Moment,
+    /// The most events of one call.
+    pub batch: usize,
     /// Whether no other suspect was in flight.
     pub is_alone: bool,
+    /// Whether its process has other calls too, and a suspect can run alone there.
+    pub can_isolate: bool,
+    /// Whether it has missed its deadline.
+    pub is_late: bool,
     /// Whether a process has ended while it had the events, perhaps because of another one.
     pub is_lost: bool,
     /// Whether that process takes rows, so that an earlier loss may have hidden the event that ends it.

@@ -96,8 +96,6 @@ pub enum Precaution {
     Deciding(Duration),
     /// Not at all: the event has ended the process this many times.
     Refused(usize),
-    /// Not on this node, whose process ends at every call.
-    Elsewhere,
     /// Not at all: an operator has skipped the event.
     Skipped,
 }

@@ -184,21 +184,6 @@ fn an_event_that_cannot_be_handled_blocks_the_segment_only_if_no_later_one_is_ha
 }
 
 #[test]
-fn p6_calls_that_overlap_and_are_lost_together_are_no_flood() {
-    let mut segment = Scheduled::new(32);
-    let mut floods = |sequences: String| {
-        let begun = segment.feed(&sequences);
-        assert!(begun.len() > FLOOD_SEQUENCES_MIN);
-        for position in begun {
-            segment.end(position, fault());
-        }
-        segment.worker.status().phase == FLOODED
-    };
-    assert!(!floods(('a'..='z').collect()));
-    assert!(floods(('A'..='Z').collect()), "many sequences fail again");
-}
-
-#[test]
 fn a_fast_handler_keeps_long_exclusive_runs_until_a_call_is_slow() {
     let mut worker = overlapping(16);
     let effects = worker.step(T0, Input::Feed(works(0, &"ab".repeat(100))));

@@ -11,7 +11,7 @@ use crate::{
     common::{FeatureLevel, LogIndex, NodeId, ProcessorId, SessionId},
     processor::{
         Processor, Stall,
-        dead_letter::Failure,
+        dead_letter::{Failure, Weight},
         declaration::{Declared, NamedBy, Policy},
         scale::Scale,
     },
@@ -178,7 +178,8 @@ impl State {
             // The owner forgets its refused dead letter with the epoch, and would try the event again at once.
             if let Some(&position) = held.get(segment) {
                 let cause = "its handler did not answer, and no more can be set aside (sequences_max)".into();
-                let failure = Failure { attempt: 0, cause, wait_ms: NO_ROOM_WAIT_MS, random: 0, last: false };
+                let failure =
+                    Failure { attempt: 0, cause, wait_ms: NO_ROOM_WAIT_MS, random: 0, weight: Weight::Counts };
                 record.stalled = Some(Box::new(Stall { position, failure, recorded: self.recorded }));
             }
             processor.changed = index;

@@ -11,7 +11,8 @@ use crate::{
     processor::{
         OnError, Processor, SegmentRecord, Stall,
         dead_letter::{
-            DeadLetter, DeadLetterQueue, Failure, Loan, NO_HANDLER_WAIT, SequenceKey, SetAside, WaitsFor, truncate,
+            DeadLetter, DeadLetterQueue, Excuse, Failure, Loan, NO_HANDLER_WAIT, SequenceKey, SetAside, WaitsFor,
+            Weight, truncate,
         },
         incident::Incident,
         skips::SkippedBy,
@@ -35,48 +36,6 @@ struct Tried<'f> {
     revision: u32,
     failure: &'f Failure,
     unable: bool,
-}
-
-impl DeadLetterMove {
-    /// Returns the segment whose claim is its lease; `None` for a loan.
-    #[must_use]
-    pub fn segment(&self) -> Option<SegmentId> {
-        match self {
-            Self::SetAside { segment, .. }
-            | Self::Queue { segment, .. }
-            | Self::Skipped { segment, .. }
-            | Self::Stall { segment, .. }
-            | Self::Resume { segment, .. }
-            | Self::Done { lease: SequenceLease::Claim(segment, _), .. }
-            | Self::Failed { lease: SequenceLease::Claim(segment, _), .. }
-            | Self::Tried { lease: SequenceLease::Claim(segment, _), .. }
-            | Self::List { lease: SequenceLease::Claim(segment, _), .. } => Some(*segment),
-            Self::Done { .. }
-            | Self::Failed { .. }
-            | Self::Tried { .. }
-            | Self::Return { .. }
-            | Self::List { .. }
-            | Self::Renew { .. } => None,
-        }
-    }
-
-    /// Returns whether it removes the first dead letter of this sequence.
-    #[must_use]
-    pub fn is_done_in(&self, sequence: &SequenceKey) -> bool {
-        matches!(self, Self::Done { sequence: done, .. } if done == sequence)
-    }
-
-    /// Returns the position before which the token of its segment must stay if it is refused: otherwise the event would
-    /// not be kept or counted anywhere.
-    #[must_use]
-    pub fn holds(&self) -> Option<Position> {
-        match self {
-            Self::SetAside { position, .. } | Self::Queue { position, .. } | Self::Skipped { position, .. } => {
-                Some(*position)
-            }
-            _ => None,
-        }
-    }
 }
 
 impl State {
@@ -250,7 +209,7 @@ impl State {
         if skips {
             processor.pop(sequence, now);
             self.skip(id, sequence, tried.position, SkippedBy::Policy);
-        } else if tried.failure.last {
+        } else if tried.failure.is_last() {
             self.record_incident(index, id, sequence);
         }
         self.lend(index, id, sequence);
@@ -295,7 +254,10 @@ impl State {
     ) {
         let DeadLetterMove::Stall { segment, epoch, position, failure, unable } = dead_letter else { return };
         let (now, limits, mut others) = (self.recorded, self.limits, self.others(id, *segment));
-        let full = self.full_nodes();
+        let (full, is_probe) = (self.full_nodes(), failure.weight == Weight::Excused(Excuse::Suspected));
+        if !unable {
+            self.prefer_healthy(id, &mut others);
+        }
         let name = self.processors.get(&id).map_or("", |processor| processor.definition.name.as_str());
         // The node has no handler for this event, and may take the following ones.
         let is_brief = failure.wait() <= NO_HANDLER_WAIT
@@ -316,7 +278,7 @@ impl State {
         if others.iter().any(|other| !full.contains(other)) {
             others.retain(|other| !full.contains(other));
         }
-        if (*unable || failure.attempt >= limits.own_attempts) && !others.is_empty() {
+        if (*unable || is_probe || failure.attempt >= limits.own_attempts) && !others.is_empty() {
             let to = others[failure.attempt as usize % others.len()];
             let (cause, cooldown_ms) = match unable {
                 true if is_brief => (CooldownCause::Unable, failure.wait_ms),
@@ -411,7 +373,7 @@ impl Processor {
 
     /// Returns whether an event that failed like this is skipped.
     fn skips(&self, failure: &Failure) -> bool {
-        failure.last && self.definition.on_error == OnError::Skip
+        failure.is_last() && self.definition.on_error == OnError::Skip
     }
 
     /// Queues a dead letter behind those of its sequence, within the limits. Returns whether it was not reported
@@ -522,7 +484,7 @@ impl SetAside {
         self.dead_letters.set_attempts(failure.attempt);
         self.add_attempt(node, failure, now, cause_bytes_max);
         (self.recorded, self.wait_ms, self.random) = (now, failure.wait_ms, failure.random);
-        self.waits_for = if failure.last { WaitsFor::Operator } else { WaitsFor::NextTry };
+        self.waits_for = if failure.is_last() { WaitsFor::Operator } else { WaitsFor::NextTry };
     }
 
     /// Records that the handler could not be called: this is no attempt, and the dead letter is tried again after a

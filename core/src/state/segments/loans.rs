@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 
 use crate::{
-    common::{LogIndex, NodeId, ProcessorId, SegmentId},
-    processor::dead_letter::{Loan, SequenceKey, WaitsFor},
+    common::{FeatureLevel, LogIndex, NodeId, ProcessorId, SegmentId},
+    processor::dead_letter::{Excuse, Loan, SequenceKey, WaitsFor},
     state::State,
 };
 
@@ -24,16 +24,29 @@ impl State {
     }
 
     /// Decides whether, and to which node, the next try of a sequence is lent: after `own_attempts` attempts to another
-    /// capable node, a different one each time if there are several.
+    /// capable node, a different one each time if there are several. A probe is lent too. The last attempt, and one
+    /// after a borrower's has not counted, go to the other side, so that no broken or idle node decides alone.
     pub(in crate::state) fn lend(&mut self, index: LogIndex, id: ProcessorId, sequence: &SequenceKey) {
         let own_attempts = self.limits.own_attempts;
         let segment = self.processors.get(&id).and_then(|p| p.segment_of(sequence.hash())).map(|(id, _)| *id);
-        let others = segment.map_or_else(Vec::new, |segment| self.others(id, segment));
+        let mut others = segment.map_or_else(Vec::new, |segment| self.others(id, segment));
+        self.prefer_healthy(id, &mut others);
         let Some(processor) = self.processors.get_mut(&id) else { return };
+        let owner = segment.and_then(|segment| processor.segments[&segment].claim.owner);
         let Some(set_aside) = processor.set_aside.get_mut(sequence) else { return };
         let attempts = set_aside.first().attempts;
-        let wanted =
-            set_aside.waits_for == WaitsFor::NextTry && attempts >= own_attempts && !self.resets.contains_key(&id);
+        let record = set_aside.record();
+        let is_last =
+            attempts > 0 && attempts - record.excused >= processor.definition.backoff.attempts.saturating_sub(1);
+        let was_lent = attempts > 0 && set_aside.attempts.last().is_some_and(|latest| Some(latest.node) != owner);
+        let is_lent = match record.previous {
+            _ if self.level < FeatureLevel::SAFE_DEFAULTS && !self.drains_early => attempts >= own_attempts,
+            Some(Excuse::Suspected) => true,
+            Some(Excuse::Outage | Excuse::Place) if was_lent => false,
+            _ if is_last => !was_lent,
+            _ => attempts >= own_attempts,
+        };
+        let wanted = set_aside.waits_for == WaitsFor::NextTry && is_lent && !self.resets.contains_key(&id);
         let to = (wanted && !others.is_empty()).then(|| others[attempts as usize % others.len()]);
         debug_assert!(set_aside.loan.is_none(), "a loan ends with a report, or is taken back");
         set_aside.loan = to.map(|node| Loan { node, epoch: self.issued.next_epoch() });
@@ -55,6 +68,17 @@ impl State {
             set_aside.loan = loan;
         }
         processor.changed = index;
+    }
+
+    /// Removes the nodes whose latest calls have failed, unless no other one is left.
+    pub(super) fn prefer_healthy(&self, id: ProcessorId, nodes: &mut Vec<NodeId>) {
+        let Some(troubles) = self.troubles.get(&id).filter(|_| self.level >= FeatureLevel::SAFE_DEFAULTS) else {
+            return;
+        };
+        let is_healthy = |node: &NodeId| troubles.nodes.get(node).is_none_or(|trouble| trouble.failing == 0);
+        if nodes.iter().any(is_healthy) {
+            nodes.retain(is_healthy);
+        }
     }
 
     /// Returns the nodes that may be given work of this processor, without the segment's owner, in order.

@@ -10,7 +10,7 @@ use crate::{
     },
     common::{ComponentId, ContextId, Epoch, FeatureLevel, LimitName, LogIndex, NodeId, Position, SegmentId, hash},
     events::{Event, append::Append},
-    processor::dead_letter::{Failure, Loan, SequenceKey, WaitsFor},
+    processor::dead_letter::{Failure, Loan, SequenceKey, WaitsFor, Weight},
 };
 
 pub(super) fn key(name: &str) -> SequenceKey {
@@ -18,7 +18,7 @@ pub(super) fn key(name: &str) -> SequenceKey {
 }
 
 pub(super) fn failure(attempt: u32, last: bool) -> Failure {
-    Failure { attempt, cause: format!("attempt {attempt} failed"), wait_ms: 1_000, random: 0, last }
+    Failure { attempt, cause: format!("attempt {attempt} failed"), wait_ms: 1_000, random: 0, weight: Weight::of(last) }
 }
 
 /// Returns three nodes, of which node 1 owns everything, and `n` events of the streams `s0..`.

@@ -12,7 +12,7 @@ use crate::{
     events::{Criteria, Criterion, DataKind},
     processor::{
         DefinitionEdit, Handler,
-        dead_letter::{DeadLetterEdit, Failure, Payload, WaitsFor},
+        dead_letter::{DeadLetterEdit, Failure, Payload, WaitsFor, Weight},
         replay::ResetTo,
     },
 };
@@ -30,7 +30,7 @@ fn edit(name: &str, position: Option<u64>, payload: Option<Payload>) -> Change {
 
 fn tried(log: &Log, revision: u32, attempt: u32, last: bool) -> DeadLetterMove {
     let (segment, epoch) = place(log, "s0");
-    let failure = Failure { attempt, cause: "no".into(), wait_ms: 1_000, random: 0, last };
+    let failure = Failure { attempt, cause: "no".into(), wait_ms: 1_000, random: 0, weight: Weight::of(last) };
     let (lease, sequence, position) = (SequenceLease::Claim(segment, epoch), key("s0"), Position(0));
     DeadLetterMove::Tried { lease, sequence, position, revision, failure, unable: false }
 }

@@ -13,7 +13,7 @@ use crate::{
     effects::checkpoint::{Checkpoint, Row, SourceLog},
     processor::{
         Handler,
-        dead_letter::{DeadLetterQueue, Failure},
+        dead_letter::{DeadLetterQueue, Failure, Weight},
         replay::{HookDone, ReplayPhase, ResetTo},
     },
     segment::Segment,
@@ -27,7 +27,8 @@ pub(super) fn passed() -> Log {
     for position in [0, EVENTS - 1] {
         let name = format!("s{position}");
         let (segment, epoch) = place(&log, &name);
-        let failure = Failure { attempt: 3, cause: "planned".into(), wait_ms: 1_000, random: 0, last: false };
+        let failure =
+            Failure { attempt: 3, cause: "planned".into(), wait_ms: 1_000, random: 0, weight: Weight::Counts };
         let (sequence, position, kind) = (key(&name), Position(position), String::from("t"));
         let dead_letter = DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure };
         assert_eq!(send(&mut log, 1, vec![dead_letter], vec![]), []);
@@ -261,7 +262,8 @@ fn a_dead_letter_of_a_replayed_event_is_marked_for_its_tries() {
     let set_aside = |log: &mut Log, position: u64| {
         let name = format!("s{position}");
         let (segment, epoch): (SegmentId, Epoch) = place(log, &name);
-        let failure = Failure { attempt: 1, cause: "planned".into(), wait_ms: 1_000, random: 0, last: false };
+        let failure =
+            Failure { attempt: 1, cause: "planned".into(), wait_ms: 1_000, random: 0, weight: Weight::Counts };
         let (sequence, position, kind) = (key(&name), Position(position), String::from("t"));
         send(log, 1, vec![DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure }], vec![]);
     };

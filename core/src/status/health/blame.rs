@@ -56,9 +56,9 @@ impl Conclusion {
         match self {
             Self::Outage => {
                 let message = format!(
-                    "At least {FAILURES_MIN} sequences have failed, and no call has succeeded since, so the cause is \
-                     probably something that all of them need. Fix it. Retries back off, and no sequence dies until \
-                     a call succeeds."
+                    "At least {FAILURES_MIN} sequences have failed, and hardly any have succeeded since, so the cause \
+                     is probably something that all of them need. Fix it. Retries back off, and use no attempts until \
+                     other sequences succeed."
                 );
                 finding(Code::Outage, message, format!("evener processor show {name}"))
             }

@@ -4,7 +4,10 @@ use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{Code, Conclusion, Finding, Thresholds, quoted, some, span};
-use crate::processor::{blame::Blame, capacity::EXACT_SEGMENTS_MAX};
+use crate::processor::{
+    blame::{Blame, Limiter},
+    capacity::EXACT_SEGMENTS_MAX,
+};
 
 /// A lagging segment is hot if it has this many waiting events, and [`HOT_FACTOR`] times as many as all others.
 const HOT_EVENTS_MIN: u64 = 100;
@@ -15,7 +18,7 @@ const CONTENTION_LAG: Duration = Duration::from_secs(10);
 const COMMITS_LAG: Duration = Duration::from_secs(1);
 
 /// The most events that block segments of one processor and get a finding of their own.
-const EVENTS_NAMED_MAX: usize = 16;
+pub const EVENTS_NAMED_MAX: usize = 16;
 
 /// What is known of a processor.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +35,8 @@ pub struct ProcessorFacts {
     pub retrying_time: Duration,
     /// Whether an operator has limited its rate.
     pub is_throttled: bool,
+    /// What has lately made its calls wait.
+    pub limiter: Option<Limiter>,
     /// Whether its segments follow its processes.
     pub is_automatic: bool,
     /// Whether it is an exact projection.
@@ -154,6 +159,14 @@ impl ProcessorFacts {
             Wait::Handler if self.is_throttled => {
                 ("the rate limit that an operator has set", run("processor throttle", " --unlimited"))
             }
+            Wait::Handler | Wait::Replay if self.limiter == Some(Limiter::Service) => (
+                "the handler's service, which is overloaded and limits the processor. The calls are paced to what it \
+                 takes, so further nodes or workers do not help",
+                run("wait caught-up", ""),
+            ),
+            Wait::Handler | Wait::Replay if self.limiter == Some(Limiter::Program) => {
+                ("the rate limit that its program declares", run("wait caught-up", ""))
+            }
             Wait::Handler | Wait::Replay
                 if self.is_commit_bound && !self.is_throttled && segment.lag >= COMMITS_LAG =>
             {
@@ -229,7 +242,7 @@ impl ProcessorFacts {
     fn is_at_transaction_limit(&self, segment: &SegmentFacts) -> bool {
         let is_behind = matches!(segment.wait, Wait::Handler | Wait::Replay) && segment.lag >= COMMITS_LAG;
         let is_limited = self.is_automatic && self.is_exact && self.segments.len() == EXACT_SEGMENTS_MAX as usize;
-        is_behind && is_limited && !self.is_throttled
+        is_behind && is_limited && !self.is_throttled && self.limiter.is_none()
     }
 
     /// Explains a segment that has `set_aside` sequences, of which `dead` wait for an operator. If the verdict

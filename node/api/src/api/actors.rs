@@ -65,7 +65,8 @@ pub struct CoordinatorStatus {
     /// The name that commands take.
     pub processor: String,
     /// `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again),
-    /// `outage` (no call succeeds on any node), `no-segments`, or the most urgent state of its segment workers.
+    /// `outage` (hardly any call succeeds on any node), `limited` (its calls are paced), `no-segments`, or the most
+    /// urgent state of its segment workers.
     pub state: String,
     /// `ok`, `warning` or `critical`.
     pub severity: String,

@@ -92,6 +92,7 @@ impl Work {
             lacks_before_replay: self.runner.clears_tables() == Some(false),
             concurrency: capacity.concurrency.unwrap_or(0),
             slots: Some(capacity.slots.unwrap_or(0)),
+            rate_limit: capacity.rate_limit.unwrap_or(0),
             runs: true,
             functions: self.functions.clone(),
             batches: self.batches.clone(),

@@ -6,7 +6,7 @@ use evener_core::{
     command::SequenceLease,
     common::{NodeId, Position},
     processor::{Processor, dead_letter::SequenceKey},
-    segment_worker::{Fault, FaultKind, TRY_DEAD_LETTERS_MAX},
+    segment_worker::{Fault, FaultKind},
 };
 use tokio::time::Instant;
 
@@ -80,6 +80,8 @@ pub struct DeadLetterRun<H, D> {
     pub processor: Arc<str>,
     /// The lease under which the dead letters are tried.
     pub lease: SequenceLease,
+    /// The most dead letters that are tried.
+    pub calls_max: usize,
     /// The time limit of the deliveries.
     pub timing: Timing,
     /// Makes the delivery of an event from its attempt and whether it is a replay.
@@ -103,7 +105,7 @@ impl<H: DeadLetterHost, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delive
             let ends = fault.is_some()
                 || self.timing.is_abandoned()
                 || !emitted.is_empty()
-                || positions.len() >= TRY_DEAD_LETTERS_MAX
+                || positions.len() >= self.calls_max
                 || begun.elapsed() > TRY_TIME_MAX;
             next = if ends { None } else { self.host.next_dead_letter(self.lease, sequence, dead_letter.position) };
         }

@@ -43,6 +43,9 @@ pub enum Incomplete {
     /// Its slots are out of bounds.
     #[error("the processor {0:?} cannot have `.slots({1})`: a node or worker has 1 to 1,024 slots for a processor")]
     Slots(String, u32),
+    /// Its rate limit is zero.
+    #[error("the processor {0:?} cannot have `.rate_limit(0)`: allow at least one call a second, or pause it")]
+    RateLimit(String),
     /// Its start time is malformed.
     #[error("the processor {0:?} cannot start there: {1}")]
     Start(String, String),

@@ -1,6 +1,7 @@
 //! The builder of a processor: its name, its handlers, and its settings.
 
 pub(crate) mod assembly;
+mod capacity;
 mod component;
 mod raw_batch;
 mod state;
@@ -101,6 +102,7 @@ struct Options {
     is_never_automatic: bool,
     concurrency: Option<usize>,
     slots: Option<u32>,
+    rate_limit: Option<u32>,
     deadline: Option<Duration>,
     emit_to: Option<String>,
     /// The outermost comes first.
@@ -358,34 +360,6 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
         H: Handler<Shape, On = Reset, Args: FromState<S>, Handling: Handling>,
     {
         self.hooks.after = Some(hook_call(hook));
-        self
-    }
-
-    /// Fixes the number of segments at creation, at most the cluster's limit `segments_max` (16,384). Each segment then
-    /// handles one event at a time, unless it has a [`concurrency`](Self::concurrency). By default the cluster chooses
-    /// the segments. An existing processor keeps its segments; if the number differs, the node logs a warning at start
-    /// and `evener processor show` reports it.
-    pub fn segments(mut self, count: u32) -> Self {
-        (self.definition.segments, self.options.has_segments) = (count, true);
-        self
-    }
-
-    /// Sets how many calls of its handlers run at the same time in each node or worker, from 1 to 1,024: by default 16,
-    /// or 16 times its [`concurrency`](Self::concurrency). Events of one sequence are still handled one after the
-    /// other. Raise it for handlers that wait, and lower it to spare a database.
-    pub fn slots(mut self, calls: u32) -> Self {
-        self.options.slots = Some(calls);
-        self
-    }
-
-    /// Sets how many events of each segment are handled at the same time: by default as many as there are free
-    /// [`slots`](Self::slots), or one if the processor has fixed [`segments`](Self::segments). With 1, each segment
-    /// handles its events in the order of the log.
-    ///
-    /// More than 1 is refused if handlers take a `Checkpoint` or batches, or if the segment stops at a failure
-    /// ([`OnError::Stop`]).
-    pub fn concurrency(mut self, events: usize) -> Self {
-        self.options.concurrency = Some(events);
         self
     }
 

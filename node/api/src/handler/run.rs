@@ -68,6 +68,11 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// Returns its part of the rate limit that the program declares.
+    fn part_of_limit(&self) -> f64 {
+        1.0
+    }
+
     /// Returns where the timers of its handlers go.
     fn timers(&self) -> super::TimerSink {
         super::TimerSink::default()
@@ -124,6 +129,8 @@ pub struct Run<H, D> {
     pub on_error: OnError,
     /// Whether it returns its other events if a call is slow.
     pub returns_rest: bool,
+    /// Whether it ends after one batch, even one that is to be halved.
+    pub is_one_call: bool,
     /// See [`Sizing::kept`].
     pub group_size: Arc<AtomicUsize>,
     /// Cancelled to end the run after the event that is being handled.
@@ -209,6 +216,10 @@ impl<H: Host, D: Fn(Arc<LogEvent>, u32, bool, SequenceGuard) -> Delivery + Sync>
                         sizing.handled((answered, sent), took, self.timing.allowed);
                     }
                 }
+            }
+            if self.is_one_call {
+                sizing.interrupt();
+                break;
             }
             attempt = if ran.handled > handled { 1 } else { attempt };
             // Handlers that never wait would keep the thread from other tasks.

@@ -17,7 +17,7 @@ pub struct Suspicion {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum SuspicionKind {
-    /// Several sequences fail, and nothing has succeeded on this node since.
+    /// Several sequences fail, and hardly any have succeeded on this node since.
     Outage,
     /// Several sequences fail, but not all calls on this node do.
     NoOutage,
@@ -27,6 +27,11 @@ pub enum SuspicionKind {
         worker: Option<String>,
         /// Whether it has its segments back for a trial.
         is_on_trial: bool,
+    },
+    /// Calls on this node wait for the handler's service, or for the rate limit of its program.
+    Limited {
+        /// Whether the program's limit is the lower one.
+        is_declared: bool,
     },
     /// A call has not returned.
     Hung {

@@ -7,10 +7,11 @@ use std::{
 
 use evener_api::internal::{MissingComponent, NextDeadLetter, SegmentCheckpoint};
 use evener_core::{
-    command::SequenceLease,
-    common::{ComponentId, ContextId, Epoch, LogIndex, Moment, Position, ProcessorId, SegmentId},
+    command::{DeadLetterMove, SequenceLease},
+    common::{ComponentId, ContextId, Epoch, FeatureLevel, LogIndex, Moment, Position, ProcessorId, SegmentId},
     coordinator::{self, WorkerId},
-    processor::{Processor, Sequencing, dead_letter::SequenceKey},
+    delivery::quarantine::Next,
+    processor::{Sequencing, dead_letter::SequenceKey},
     segment::Segment,
     segment_worker::{Effect, FLOODED, Input, Overlap, Ran, RunId, Settings, Work},
 };
@@ -30,7 +31,7 @@ use crate::{
         emitter::HandlingNode,
         handling::{Handling, LatestReset},
         logging::failures,
-        precautions::{self, FIRST_NOTED_MAX, Next, Plan},
+        precautions::{self, FIRST_NOTED_MAX, Plan},
         reading,
     },
     event::LogEvent,
@@ -202,7 +203,14 @@ impl State {
                     answer(Input::Listed { sequence, to, found });
                 });
             }
-            Effect::Report(report) => self.notify_coordinator(coordinator::Input::Report(self.arguments.id, report)),
+            Effect::Report(mut report) => {
+                if report.dead_letters.iter().any(DeadLetterMove::has_excuse)
+                    && self.arguments.services.look(|state, _| state.level) < FeatureLevel::SAFE_DEFAULTS
+                {
+                    report.dead_letters.iter_mut().for_each(DeadLetterMove::remove_excuse);
+                }
+                self.notify_coordinator(coordinator::Input::Report(self.arguments.id, report));
+            }
             Effect::ReportPaused => {
                 // A paused program is ended: the operator may install another version before resuming.
                 self.close();
@@ -223,9 +231,9 @@ impl State {
         let next = Next {
             first: (works[0].position, attempt),
             part: settings.segment(),
-            events: &|_| works.iter().map(|work| (work.hash, work.position)).collect(),
+            sequence: None,
+            events: &|| works.iter().map(|work| (work.hash, work.position)).collect(),
             noted_max: std::mem::replace(&mut self.noted_max, usize::MAX),
-            is_try: false,
         };
         let (count, admission) = match precautions::plan(services, *processor_id, &next) {
             Plan::Call(count, _, admission) => (count, admission),
@@ -252,9 +260,9 @@ impl State {
         let next = Next {
             first: (first.position, first.attempt),
             part: Segment::of_hash(sequence.hash()),
-            events: &|processor: &Processor| precautions::dead_letters(processor, &sequence, first.position),
+            sequence: Some(&sequence),
+            events: &Vec::new,
             noted_max: usize::MAX,
-            is_try: true,
         };
         let (last, admission) = match precautions::plan(&self.arguments.services, self.arguments.processor_id, &next) {
             Plan::Call(_, last, admission) => (last, admission),

@@ -6,11 +6,11 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
     command::{Change, Command, DeadLetterChange, Operate, Selection, WorkerChange},
-    common::{ProcessorId, SessionId},
-    delivery::evidence::Ejection,
+    common::{ProcessorId, SessionId, Timestamp},
+    delivery::{circuit_breaker::Circuit, evidence::InLog},
     processor::{
         Processor,
-        blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, PlaceId, Trouble, is_crashing_place},
+        blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, Limiter, PlaceId, Trouble, is_crashing_place},
         dead_letter::SequenceKey,
     },
     segment_worker::EventNames,
@@ -35,6 +35,8 @@ const SEARCH_EVERY: Duration = Duration::from_secs(1);
 /// What follows from one review of all processors.
 #[derive(Default)]
 struct Review {
+    /// The log's time.
+    time: Timestamp,
     announcements: Vec<Command>,
     revived: Vec<(ProcessorId, String, SequenceKey)>,
     suspicions: Vec<(Suspicion, Option<LogEvent>)>,
@@ -52,7 +54,7 @@ pub(crate) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
     let (mut outages, mut workers) = (BTreeSet::new(), runners.settings.remote.changes());
     loop {
         let (present, calls) = (*session.borrow_and_update(), services.handlers.watch().long_calls(HUNG_AFTER));
-        let mut review = Review::default();
+        let mut review = Review { time: services.log_time(), ..Review::default() };
         services.look(|state, _| {
             services.retain_evidence(|id| state.processors.contains_key(id));
             for processor in state.processors.values() {
@@ -113,11 +115,11 @@ async fn revive(services: &NodeServices, id: ProcessorId, processor: String, seq
     let operate = Operate {
         operation: services.random_id(),
         principal: None,
-        reason: Some("retried automatically: it died while no call succeeded".into()),
+        reason: Some("retried automatically: it died while other calls failed too".into()),
         change: Change::DeadLetters(processor, selection, DeadLetterChange::Retry),
     };
     if services.propose(Command::Operate(operate)).await.is_ok() {
-        services.evidence(id).lock().revived(services.now(), &sequence);
+        services.evidence(id).lock().revived(&sequence);
     }
 }
 
@@ -136,7 +138,7 @@ fn log_ejections(before: &BTreeSet<(String, Option<String>)>, now: &BTreeSet<(St
 
 fn log_outages(before: &BTreeSet<String>, now: &BTreeSet<String>) {
     for processor in now.difference(before) {
-        tracing::warn!(processor, "an outage: no call succeeds on this node, so no sequence stays dead");
+        tracing::warn!(processor, "an outage: hardly any call succeeds on this node, so no attempt counts");
     }
     for processor in before.difference(now) {
         tracing::info!(processor, "the outage has ended on this node");
@@ -173,7 +175,7 @@ impl Review {
     /// Reviews the evidence of a processor, and returns its conclusions.
     fn weigh(&mut self, services: &NodeServices, runners: &Runners, state: &State, processor: &Processor) -> Trouble {
         let (id, me, now, name) = (processor.id, services.me(), services.now(), &processor.definition.name);
-        let (shared, remote) = (services.evidence(id), &runners.settings.remote);
+        let (shared, remote, time) = (services.evidence(id), &runners.settings.remote, self.time);
         let mut evidence = shared.lock();
         let (addresses, workers) = remote.places(name);
         evidence.set_workers(now, &addresses);
@@ -183,19 +185,21 @@ impl Review {
             worker => {
                 let others = state.sessions.keys().filter(|node| **node != me);
                 let mut elsewhere = others.flat_map(|node| state.instances_at(*node, id));
-                workers.len() > 1 || elsewhere.any(|instance| Some(*instance) != worker.instance())
+                workers.keys().any(|other| *other != worker)
+                    || elsewhere.any(|instance| Some(*instance) != worker.instance())
             }
         };
-        let revived = evidence.review(now, (state, id, me), has_other);
+        let revived = evidence.review(now, InLog { state, processor, me, time }, has_other);
         // The review has added the workers that other nodes have ejected.
         evidence.set_workers(now, &addresses);
-        shared.retain_errors(|place| !evidence.is_clear() && (place == PlaceId::NODE || workers.contains_key(&place)));
+        shared
+            .retain_errors(|place| !evidence.is_clear(now) && (place == PlaceId::NODE || workers.contains_key(&place)));
         self.revived.extend(revived.into_iter().map(|sequence| (id, state.address(processor), sequence)));
         self.is_unsettled |= evidence.is_unsettled(now);
 
         let mut excluded = BTreeSet::new();
-        for (place, ejection) in evidence.ejections() {
-            let (worker, is_on_trial) = (workers.get(&place).cloned(), matches!(ejection, Ejection::OnTrial(_)));
+        for (place, circuit) in evidence.ejections(now) {
+            let (worker, is_on_trial) = (workers.get(&place).cloned(), matches!(circuit, Circuit::HalfOpen(_)));
             excluded.extend((!is_on_trial).then_some(place));
             self.ejected.insert((name.clone(), worker.clone()));
             let kind = SuspicionKind::Place { worker, is_on_trial };
@@ -206,12 +210,15 @@ impl Review {
                 self.suspect(id, kind, shared.error(Some(place)));
             }
         }
-        let reviewed = evidence.suspects_next_worker().then(|| workers.keys().copied().collect());
+        let reviewed = evidence.suspects_next_worker(now).then(|| workers.keys().copied().collect());
         remote.eject(name, Ejected { places: excluded, reviewed });
         if let Some(is_outage) = evidence.sees_outage(now) {
             let kind = if is_outage { SuspicionKind::Outage } else { SuspicionKind::NoOutage };
             self.outages.extend(is_outage.then(|| name.clone()));
             self.suspect(id, kind, shared.error(None));
+        }
+        if let Some(limiter) = evidence.pressure.limiter(now) {
+            self.suspect(id, SuspicionKind::Limited { is_declared: limiter == Limiter::Program }, None);
         }
         let mut trouble = evidence.trouble(now);
         let named = workers.into_iter().filter_map(|(place, name)| Some((place.instance()?, name)));

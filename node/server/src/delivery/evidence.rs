@@ -9,7 +9,10 @@ use evener_core::{
     segment_worker::{Input, Worker},
 };
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use crate::event::LogEvent;
 
@@ -19,6 +22,8 @@ pub struct SharedEvidence {
     evidence: Mutex<Evidence>,
     /// The latest error of each place, with the event that it may quote.
     errors: Mutex<BTreeMap<PlaceId, (String, LogEvent)>>,
+    /// Held by the paced call that begins next. It is fair, so calls begin in the order of their arrival.
+    pacing: tokio::sync::Mutex<()>,
     /// Notified when a result may have changed what was concluded.
     changed: Arc<Notify>,
 }
@@ -44,10 +49,20 @@ impl SharedEvidence {
         if let (Some(place), Some((work, fault))) = (call.place, Evidence::first_failure(worker, result)) {
             self.errors.lock().insert(place, (fault.cause.clone(), LogEvent::clone(&work.event)));
         }
-        let was_clear = evidence.is_clear();
+        let was_clear = evidence.is_clear(now);
         evidence.weigh(now, worker, call, result);
-        if !was_clear || !evidence.is_clear() {
+        if !was_clear || !evidence.is_clear(now) {
             self.changed.notify_one();
+        }
+    }
+
+    /// Waits until so many paced calls may begin. `origin` is a moment with its instant.
+    pub(crate) async fn admit(&self, origin: (Moment, Instant), calls: usize) {
+        let _next = self.pacing.lock().await;
+        loop {
+            let now = origin.0.after(origin.1.elapsed());
+            let Err(due) = self.lock().pressure.admit(now, calls) else { return };
+            sleep(due.since(now)).await;
         }
     }
 

@@ -6,6 +6,7 @@ use std::{
     collections::BTreeMap,
     panic::{AssertUnwindSafe, resume_unwind},
     sync::{Arc, atomic::AtomicUsize},
+    time::Duration,
 };
 
 use evener_api::internal::{
@@ -16,15 +17,16 @@ use evener_core::{
     command::SequenceLease,
     common::{Generation, Moment, Position, SegmentId},
     coordinator::ProcessorView,
-    delivery::slots::Rank,
+    delivery::{grouping::Grouping, slots::Rank},
     processor::{Sequencing, blame::Attempted, capacity::Capacity, dead_letter::SequenceKey},
-    segment_worker::{Effect, FaultKind, Input, Overlap, Ran, RunId, Settings, Work, Worker},
+    segment_worker::{Effect, FaultKind, Input, Overlap, Ran, RunId, Settings, TRY_DEAD_LETTERS_MAX, Work, Worker},
 };
 use futures::{
     FutureExt,
     future::{BoxFuture, OptionFuture},
 };
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
@@ -35,6 +37,9 @@ use crate::{
     event::LogEvent,
     handler::{Delivery, Runner},
 };
+
+/// How often a node's part of a rate limit is computed.
+const PART_TIME: Duration = Duration::from_millis(100);
 
 /// See the [module](self).
 pub struct Handling {
@@ -56,6 +61,8 @@ pub struct Handling {
     slots: Option<Slots>,
     /// Cancelled to end the runs after their current events, and to call off the calls that wait for a slot.
     stop: CancellationToken,
+    /// Cancelled to call off the tries that wait for their turn under a rate limit, before a hand-over.
+    drain: CancellationToken,
     /// The latest run with each id. Dropping it cancels its handler.
     runs: BTreeMap<RunId, AbortOnDropHandle<()>>,
     /// A panic in the task of a run, outside the handler. The next step resumes it.
@@ -67,6 +74,8 @@ pub struct Handling {
     evidence: Arc<SharedEvidence>,
     /// The runs and tries whose results are to be weighed.
     calls: BTreeMap<Call, (Timing, Attempted)>,
+    /// This node's part of the declared rate limit, and since when it is known.
+    part: Option<(Moment, f64)>,
     /// The time of the latest input.
     now: Moment,
 }
@@ -84,6 +93,8 @@ pub struct Admission {
     pub wait: Option<BoxFuture<'static, Box<dyn Send>>>,
     /// Whether no other suspect is in flight then.
     pub is_alone: bool,
+    /// Whether that can be arranged for a later attempt.
+    pub can_isolate: bool,
 }
 
 /// The latest reset of a processor. A reset starts all segment workers again.
@@ -126,6 +137,7 @@ impl Handling {
             runner,
             slots,
             stop: CancellationToken::new(),
+            drain: CancellationToken::new(),
             runs: BTreeMap::new(),
             panic: Arc::default(),
             // The stall may be that of a batch with an event that hangs or ends its handler.
@@ -134,6 +146,7 @@ impl Handling {
             failures: Failures::new(&settings),
             evidence,
             calls: BTreeMap::new(),
+            part: None,
             now: Moment(0),
         }
     }
@@ -157,6 +170,10 @@ impl Handling {
             }
             Input::SetPaused(true) => {
                 self.stop_runs();
+                None
+            }
+            Input::Drain => {
+                self.drain.cancel();
                 None
             }
             _ => None,
@@ -204,7 +221,7 @@ impl Handling {
         &mut self,
         (runner, host): (Arc<dyn Runner>, impl Host),
         (id, overlap): (RunId, Overlap),
-        (works, attempt): (Vec<Work<Arc<LogEvent>>>, u32),
+        (mut works, attempt): (Vec<Work<Arc<LogEvent>>>, u32),
         admission: Admission,
         answer: impl Fn(Input<Arc<LogEvent>>) + Send + Sync + 'static,
     ) {
@@ -212,7 +229,12 @@ impl Handling {
         // An event that has blocked the segment is alone in its run.
         let repeated = if let [only] = &works[..] { Some((only.hash, only.position, attempt > 1)) } else { None };
         let slot = self.slot(&runner, segment, Rank { calls: self.calls.len(), position: works[0].position });
-        let timing = self.begin_call(Call::Run(id), repeated, &host, &admission);
+        let batch = if let Grouping::Batch(events_max) = runner.grouping() { events_max } else { 1 };
+        let burst = self.burst(&host);
+        let calls = burst.map(|burst| if batch > 1 { 1 } else { burst.min(works.len()) });
+        works.truncate(calls.filter(|_| batch == 1).unwrap_or(usize::MAX));
+        let paced = self.pace(calls);
+        let timing = self.begin_call(Call::Run(id), (repeated, batch), &host, &admission);
         let deliver =
             self.delivery(&host, SequenceLease::Claim(segment, epoch), self.settings.mask, None, timing.clone());
         // An event without a handler fails at once, and blocks the segment unless a later one is handled meanwhile.
@@ -224,6 +246,7 @@ impl Handling {
             processor: SequenceLocks::of_processor(&self.processor),
             on_error: self.settings.on_error,
             returns_rest: self.machine.returns_rest(id),
+            is_one_call: burst.is_some() && batch > 1,
             group_size: self.group_size.clone(),
             stop: self.stop.clone(),
             checkpoint: self.checkpoint.clone(),
@@ -234,7 +257,7 @@ impl Handling {
         let task = self.handlers.spawn(self.processor.clone(), segment, |timer| async move {
             let running = async {
                 let (_admitted, slot) = (OptionFuture::from(admission.wait).await, slot.await);
-                if slot.is_none() {
+                if slot.is_none() || paced.await == Some(None) {
                     return Ran::default();
                 }
                 if lets_others_begin {
@@ -282,13 +305,17 @@ impl Handling {
         let rank = Rank { calls: 0, position: first.position };
         let is_parked = self.machine.is_first_try(&sequence);
         let slot = is_parked.then(|| self.slot(&runner, lease.claim().0, rank));
-        let timing = self.begin_call(Call::Try(sequence.clone()), repeated, &host, &admission);
+        let calls = self.burst(&host).map(|_| 1);
+        let (paced, calls_max) = (self.pace(calls), calls.unwrap_or(TRY_DEAD_LETTERS_MAX));
+        let paced = self.drain.clone().run_until_cancelled_owned(paced).map(|it| it.flatten().flatten());
+        let timing = self.begin_call(Call::Try(sequence.clone()), (repeated, 1), &host, &admission);
         let deliver = self.delivery(&host, lease, mask, Some((checkpoint, is_parked)), timing.clone());
-        let run = DeadLetterRun { host, handlers, runner, processor, lease, timing, deliver };
+        let run = DeadLetterRun { host, handlers, runner, processor, lease, calls_max, timing, deliver };
         async move {
             let (_admitted, mut emitted) = (OptionFuture::from(admission.wait).await, Vec::new());
             let (positions, fault) = match OptionFuture::from(slot).await {
                 Some(None) => (Vec::new(), None),
+                _ if calls.is_some() && paced.await.is_none() => (Vec::new(), None),
                 _slot => run.handle(&sequence, first, &mut emitted).await,
             };
             marked(Input::Tried { sequence, positions, fault, emitted }, &run.timing)
@@ -312,19 +339,42 @@ impl Handling {
         })
     }
 
+    /// Returns how many calls may begin together; `None` if calls are not paced.
+    fn burst(&mut self, host: &impl Host) -> Option<usize> {
+        let (now, rate_limit) = (self.now, self.capacity().rate_limit);
+        self.part.take_if(|(since, _)| now.since(*since) > PART_TIME);
+        let declared =
+            rate_limit.map(|rate| f64::from(rate) * self.part.get_or_insert_with(|| (now, host.part_of_limit())).1);
+        // The limit of a worker holds while it restarts.
+        let is_known = rate_limit.is_some() || self.runner.is_reachable();
+        let pressure = &mut self.evidence.lock().pressure;
+        pressure.declared = if is_known { declared } else { pressure.declared };
+        pressure.burst(self.now)
+    }
+
+    /// Waits until so many calls may begin, if they are paced. Returns none if the segment is to stop meanwhile.
+    fn pace(&self, calls: Option<usize>) -> OptionFuture<BoxFuture<'static, Option<()>>> {
+        let wait = |calls| {
+            let (evidence, origin) = (self.evidence.clone(), (self.now, Instant::now()));
+            self.stop.clone().run_until_cancelled_owned(async move { evidence.admit(origin, calls).await }).boxed()
+        };
+        calls.map(wait).into()
+    }
+
     /// Records that a run begins, or a try of a sequence. `repeated` is its first event, if that may have failed
-    /// before, with whether it is known to have.
+    /// before, with whether it is known to have; `batch` is the most events of a call.
     fn begin_call(
         &mut self,
         key: Call,
-        repeated: Option<(u64, Position, bool)>,
+        (repeated, batch): (Option<(u64, Position, bool)>, usize),
         host: &impl Host,
         admission: &Admission,
     ) -> Timing {
         self.has_processes |= host.own_streams().is_some();
         let avoided = repeated.map(|(hash, position, is_retry)| self.evidence.lock().avoided(hash, position, is_retry));
         let timing = Timing::avoiding(host.deadline(), avoided.unwrap_or_default());
-        let call = Attempted { began: self.now, is_alone: admission.is_alone, ..Attempted::default() };
+        let Admission { is_alone, can_isolate, .. } = *admission;
+        let call = Attempted { began: self.now, batch, is_alone, can_isolate, ..Attempted::default() };
         self.calls.insert(key, (timing.clone(), call));
         timing
     }

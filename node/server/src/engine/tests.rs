@@ -24,7 +24,7 @@ use evener_core::{
     membership::session::{RUNS_PROGRAMS, SENDS_WEBHOOKS, TAKES_SEGMENTS},
     processor::{
         DefinitionEdit, Handler,
-        dead_letter::{Failure, SequenceKey},
+        dead_letter::{Failure, SequenceKey, Weight},
     },
 };
 use evener_store::disk::MemoryDisk;
@@ -436,7 +436,7 @@ async fn set_aside_events_are_listed_retried_and_dropped() {
     own_all(&engine).await;
     let (segment, epoch) = (SegmentId(0), Epoch(processor(&engine, "p").await.segments[0].epoch));
     let sequence = SequenceKey { component: ComponentId(0), name: "case-3".into() };
-    let failure = Failure { attempt: 1, cause: "boom".into(), wait_ms: 60_000, random: 0, last: false };
+    let failure = Failure { attempt: 1, cause: "boom".into(), wait_ms: 60_000, random: 0, weight: Weight::Counts };
     let dead_letters = vec![
         DeadLetterMove::SetAside {
             segment,
@@ -499,7 +499,7 @@ async fn a_stalled_segment_shows_the_reason_and_a_remedy() {
     // The replicated state takes precedence.
     fill(&engine, 0..1).await;
     let (segment, epoch) = (SegmentId(1), Epoch(segment.epoch));
-    let failure = Failure { attempt: 4, cause: "boom".into(), wait_ms: 60_000, random: 0, last: false };
+    let failure = Failure { attempt: 4, cause: "boom".into(), wait_ms: 60_000, random: 0, weight: Weight::Counts };
     progress(
         &engine,
         vec![],

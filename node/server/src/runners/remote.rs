@@ -10,7 +10,6 @@
 //! A worker may write the progress to its own database, in the transactions of its handlers. Then this node decides
 //! what is written, as for its own handlers, and the worker only does it: see `checkpoint`.
 
-mod aftermath;
 mod answers;
 mod batch;
 mod checkpoint;
@@ -181,7 +180,8 @@ impl Remote {
         let is_running = (asked > 1 && waiting.answers.is_single_slow().await) || waiting.answers.run_ended().await;
         let (took, replies) = (waiting.answers.took(), waiting.answers.take(0));
         let mut verdicts: Vec<_> = replies.into_iter().map(|reply| verdict(Ok(reply))).collect();
-        self.pool.aftermath.count(segment, &verdicts);
+        let ran = verdicts.iter().filter(|it| !matches!(it, Verdict::Unable { .. } | Verdict::NoHandler { .. }));
+        self.pool.isolation.lock().count(segment, ran.count());
         let next = verdicts.len();
         if !waiting.answers.is_kept(next) {
             return Ahead { verdicts, took, running: None };
@@ -280,7 +280,7 @@ impl Remote {
             let mut credits = None;
             if tasks[0].delivery().is_some() {
                 // Another worker may take fewer than the one that was connected before.
-                let is_suspect = tasks[0].waiting_segment().is_some_and(|it| self.pool.aftermath.has_suspects(it));
+                let is_suspect = tasks[0].waiting_segment().is_some_and(|it| self.pool.isolation.lock().applies(it));
                 if !(worker.abilities.hides_failures || (worker.answers_ahead() && !is_suspect)) {
                     tasks.truncate(1);
                 }
@@ -377,7 +377,8 @@ impl Runner for RemoteRunner {
     fn capacity(&self) -> Capacity {
         let (workers, is_automatic) = (self.remote.pool.workers.borrow(), self.remote.pool.is_automatic());
         let all = workers.iter().map(|worker| worker.abilities.capacity(&self.component));
-        all.min_by_key(|capacity| capacity.overlap(is_automatic)).unwrap_or(Capacity::SERIAL)
+        let rate_limit = all.clone().filter_map(|capacity| capacity.rate_limit).min();
+        Capacity { rate_limit, ..all.min_by_key(|it| it.overlap(is_automatic)).unwrap_or(Capacity::SERIAL) }
     }
 
     fn slot(&self, segment: SegmentId, rank: Rank) -> Option<BoxFuture<'static, Slot>> {

@@ -47,7 +47,11 @@ use evener_api::internal::Timing;
 use evener_core::{
     common::{ClusterId, Position, ProcessorId, SegmentId},
     delivery::grouping::Grouping,
-    processor::{CONCURRENCY_MAX, blame::Refusal, capacity::Capacity},
+    processor::{
+        CONCURRENCY_MAX,
+        blame::{Refusal, Sign},
+        capacity::Capacity,
+    },
 };
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
@@ -153,6 +157,9 @@ impl Shared {
         let _permit = self.free.acquire().await;
         let sent = Instant::now();
         if let Some((until, cause)) = self.held.lock().get(&first.segment).filter(|(until, _)| sent < *until) {
+            // No request is made, so this is no further evidence.
+            first.timing.set_place(None);
+            first.timing.set_sign(first.stored.position, Sign::Overloaded);
             return Verdict::Unable { cause: cause.clone(), after: Some(RETRY_AFTER_MIN.max(*until - sent)) };
         }
         let (is_batch, secrets) = (self.batch.is_some(), &self.settings.secrets);

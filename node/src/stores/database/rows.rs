@@ -8,7 +8,9 @@ use evener_core::{
     membership::session::Session,
     processor::{
         Reshape, SegmentRecord, Stall,
-        dead_letter::{Attempt, DeadLetter, DeadLetterQueue, Loan, SequenceKey, SetAside, WaitsFor},
+        dead_letter::{
+            Attempt, DeadLetter, DeadLetterQueue, Excuse, Failure, Loan, SequenceKey, SetAside, WaitsFor, Weight,
+        },
         replay::{Committed, Replay, ReplayPhase},
     },
     segment::{Segment, token::Token},
@@ -48,7 +50,7 @@ pub struct SegmentRow {
     #[serde(deserialize_with = "or_default")]
     barred: Vec<Cooldown>,
     #[serde(deserialize_with = "or_default")]
-    stalled: Option<Box<Stall>>,
+    stalled: Option<StallRow>,
     /// The token, if the other columns do not have all of it.
     token: Option<Token>,
     reshape: Option<Reshape>,
@@ -72,7 +74,66 @@ pub struct SetAsideRow {
     loan_epoch: Option<Epoch>,
     revision: u32,
     #[serde(deserialize_with = "or_default")]
-    tried: Vec<Attempt>,
+    tried: Vec<AttemptRow>,
+}
+
+/// The event that blocks a segment.
+#[derive(Serialize, Deserialize)]
+struct StallRow {
+    position: Position,
+    failure: FailureRow,
+    recorded: Timestamp,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FailureRow {
+    attempt: u32,
+    cause: String,
+    wait_ms: u32,
+    random: u16,
+    last: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    excuse: Option<Excuse>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct AttemptRow {
+    number: u32,
+    recorded: Timestamp,
+    node: NodeId,
+    cause: Option<String>,
+    #[serde(default)]
+    excuse: Option<Excuse>,
+    #[serde(default)]
+    excused: u32,
+}
+
+impl From<&Stall> for StallRow {
+    fn from(Stall { position, failure, recorded }: &Stall) -> Self {
+        let Failure { attempt, cause, wait_ms, random, weight } = failure.clone();
+        let failure = FailureRow { attempt, cause, wait_ms, random, last: failure.is_last(), excuse: weight.excuse() };
+        Self { position: *position, failure, recorded: *recorded }
+    }
+}
+
+impl From<StallRow> for Stall {
+    fn from(StallRow { position, failure, recorded }: StallRow) -> Self {
+        let FailureRow { attempt, cause, wait_ms, random, last, excuse } = failure;
+        let weight = excuse.map_or(Weight::of(last), Weight::Excused);
+        Self { position, failure: Failure { attempt, cause, wait_ms, random, weight }, recorded }
+    }
+}
+
+impl From<Attempt> for AttemptRow {
+    fn from(Attempt { number, recorded, node, cause, excuse, excused }: Attempt) -> Self {
+        Self { number, recorded, node, cause, excuse, excused }
+    }
+}
+
+impl From<AttemptRow> for Attempt {
+    fn from(AttemptRow { number, recorded, node, cause, excuse, excused }: AttemptRow) -> Self {
+        Self { number, recorded, node, cause, excuse, excused }
+    }
 }
 
 /// Ignores what another release wrote and this one cannot read. That only shortens a wait or a history.
@@ -86,6 +147,7 @@ pub(super) fn segment_record(row: SegmentRow) -> (SegmentId, SegmentRecord) {
     let claim =
         Claim { epoch, owner, since, motion: row.moves_to.map_or(Motion::Stay, Motion::To), cooldowns, pin: None };
     let token = row.token.unwrap_or_else(|| token_at(segment, row.next, row.replay_until));
+    let stalled = stalled.map(|stall| Box::new(stall.into()));
     (segment.name(), SegmentRecord { segment, token, claim, stalled, reshape })
 }
 
@@ -113,7 +175,7 @@ pub(super) fn sequence(row: SetAsideRow) -> Option<(SequenceKey, SetAside)> {
     let set_aside = SetAside {
         dead_letters,
         cause: row.cause,
-        attempts: row.tried,
+        attempts: row.tried.into_iter().map(Into::into).collect(),
         recorded: row.failed_at,
         wait_ms: row.wait,
         random: row.random,
@@ -138,7 +200,7 @@ pub(super) fn segment_row(record: &SegmentRecord) -> SegmentRow {
         since: claim.since,
         moves_to: if let Motion::To(node) = claim.motion { Some(node) } else { None },
         barred: claim.cooldowns.clone(),
-        stalled: stalled.clone(),
+        stalled: stalled.as_deref().map(Into::into),
         token: Some(token).filter(|token| **token != token_at(*segment, next, replay_until)).cloned(),
         reshape: *reshape,
     }
@@ -165,7 +227,7 @@ pub(super) fn set_aside_row(key: &SequenceKey, aside: &SetAside) -> SetAsideRow 
         lent_to: aside.loan.map(|loan| loan.node),
         loan_epoch: aside.loan.map(|loan| loan.epoch),
         revision: aside.revision,
-        tried: aside.attempts.clone(),
+        tried: aside.attempts.iter().cloned().map(Into::into).collect(),
     }
 }
 

@@ -43,8 +43,8 @@
 //!   and `OfType` in version 6; `List` of dead letters in version 7; `ResetAsNew` in version 9; the changes of storage
 //!   and access of level 17 in version 10; `Renew` of dead letters in version 11; the changes of workers of level 20 in
 //!   version 13; `Drain` and the changes of workers of level 22 in version 15; `EditKeeping`, `SetLimit`, the scale
-//!   `AUTOMATIC` and the changes of workers `Automatic`, `Reshape` and `AnnounceAfter` in version 16.) Otherwise the
-//!   older build would skip the command as unreadable, and its state would diverge.
+//!   `AUTOMATIC` and the changes of workers `Automatic`, `Reshape` and `AnnounceAfter`, and excused failures, in
+//!   version 16.) Otherwise the older build would skip the command as unreadable, and its state would diverge.
 //! - *The meaning of a field or the order changes*: a new kind.
 //! - *A feature level changes what existing commands do*: the commands that set it get the next version, and so do
 //!   checkpoints, so that an older build stops before it applies them in its own way. (Level 12 came in version 8,
@@ -209,6 +209,7 @@ const fn version_of_workers(change: &WorkerChange) -> u16 {
 
 fn version_of_dead_letter(dead_letter: &DeadLetterMove) -> u16 {
     match dead_letter {
+        _ if dead_letter.has_excuse() => 16,
         DeadLetterMove::Tried { .. } => 1,
         DeadLetterMove::List { .. } => 7,
         DeadLetterMove::Renew { .. } => 11,

@@ -17,7 +17,7 @@ use evener_core::{
     events::{Criteria, Criterion, DataKind, append::Expected, tracking::Tracking},
     processor::{
         Component, Definition, DefinitionEdit, Handler, OnError, SequencedBy, Sequencing, Start,
-        dead_letter::{self, DeadLetterEdit, Failure, SequenceKey},
+        dead_letter::{self, DeadLetterEdit, Failure, SequenceKey, Weight},
         replay::{HookDone, ReplayPhase, ResetTo},
         scale::Scale,
         version::Promote,

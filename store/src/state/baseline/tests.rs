@@ -134,3 +134,22 @@ fn p11_the_quotes_of_a_baseline_can_be_blanked() {
     }
     assert!(is_same_entry(&entry, &blanked));
 }
+
+/// If this fails, the attempts in existing baselines can no longer be read.
+#[test]
+fn golden_bytes_of_attempts() {
+    use evener_core::{
+        common::{NodeId, Timestamp},
+        processor::dead_letter::{Attempt, Excuse},
+    };
+    let plain = Attempt { number: 3, recorded: Timestamp(4), node: NodeId(5), cause: None, excuse: None, excused: 0 };
+    let with_cause = Attempt { cause: Some("c".into()), ..plain.clone() };
+    let excused = Attempt { excuse: Some(Excuse::Overload), excused: 2, ..with_cause.clone() };
+    let all: [(_, &[u8]); 3] =
+        [(plain, &[3, 4, 5, 0]), (with_cause, &[3, 4, 5, 1, 1, b'c']), (excused, &[3, 4, 5, 2, 1, 1, b'c', 1, 2, 2])];
+    for (attempt, golden) in all {
+        let mut bytes = Vec::new();
+        crate::encoding::codec::put(&mut bytes, &attempt);
+        assert_eq!((&bytes[..], crate::encoding::codec::take_body("an attempt", golden)), (golden, Ok(attempt)));
+    }
+}

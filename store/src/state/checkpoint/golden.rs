@@ -21,7 +21,7 @@ use evener_core::{
     events::{Criteria, Criterion, DataKind, Event, append::Append, tracking::Tracking},
     processor::{
         Definition, Handler, OnError, Sequencing, Start,
-        dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Failure, Loan, Payload, SequenceKey},
+        dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Failure, Loan, Payload, SequenceKey, Weight},
         incident::Incident,
         replay::{Committed, PendingResets, Reset, ResetTo, Span},
         scale::Scale,
@@ -165,7 +165,7 @@ fn definition(name: &str, handler: Handler, sequencing: Sequencing, on_error: On
 }
 
 fn failure(attempt: u32, last: bool) -> Failure {
-    Failure { attempt, cause: "it fails".into(), wait_ms: 1_000, random: 7, last }
+    Failure { attempt, cause: "it fails".into(), wait_ms: 1_000, random: 7, weight: Weight::of(last) }
 }
 
 /// Members, sessions, events and processors.

@@ -1,8 +1,10 @@
 //! What feature level 23 adds to commands and to the state.
 
 use evener_core::{
-    command::{Announcement, Change, Command, Mark, Operate, Preview, WorkerChange},
-    common::{ContextId, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SessionId, Timestamp},
+    command::{Advance, Announcement, Change, Command, DeadLetterMove, Mark, Operate, Preview, Progress, WorkerChange},
+    common::{
+        ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Timestamp,
+    },
     events::{
         Criteria,
         append::Append,
@@ -11,7 +13,11 @@ use evener_core::{
             renames::{Rename, Renames},
         },
     },
-    processor::{DefinitionEdit, Kept, Reshape, scale::Scale},
+    processor::{
+        DefinitionEdit, Kept, Reshape,
+        dead_letter::{Excuse, Failure, Weight},
+        scale::Scale,
+    },
     state::State,
 };
 
@@ -29,6 +35,7 @@ pub(crate) fn commands() -> Vec<Command> {
         .chain(edits())
         .chain([previewed()])
         .chain(of_workers().map(Command::Workers))
+        .chain([excused()])
         .collect()
 }
 
@@ -41,6 +48,17 @@ fn of_workers() -> [WorkerChange; 4] {
         WorkerChange::Reshape(id, Reshape::Merge, 16),
         WorkerChange::AnnounceAfter(NodeId(1), SessionId(2), id, announced, vec![0, 5], quotas),
     ]
+}
+
+fn excused() -> Command {
+    let stall = |excuse| {
+        let failure = Failure { attempt: 2, cause: "c".into(), wait_ms: 3, random: 4, weight: Weight::Excused(excuse) };
+        DeadLetterMove::Stall { segment: SegmentId(1), epoch: Epoch(2), position: Position(3), failure, unable: false }
+    };
+    let excuses = [Excuse::Outage, Excuse::Place, Excuse::Overload, Excuse::Lost, Excuse::Suspected, Excuse::Probe];
+    let item =
+        Progress { processor: ProcessorId(3), scanned: None, tokens: vec![], dead_letters: excuses.map(stall).into() };
+    Command::Advance(Advance { node: NodeId(1), session: SessionId(2), as_of: LogIndex(3), items: vec![item] })
 }
 
 fn previewed() -> Command {

@@ -88,7 +88,7 @@ fn agrees(script: &Script, undisturbed: &Outcome, case: &[Disturbance], operatio
     problems.is_empty()
 }
 
-fn seeds(default: &str) -> RangeInclusive<u64> {
+pub(crate) fn seeds(default: &str) -> RangeInclusive<u64> {
     let text = env::var("EVENER_SEEDS").unwrap_or_else(|_| default.into());
     let (first, last) = text.split_once('-').unwrap_or((&text, &text));
     let seeds = first.parse().ok().zip(last.parse().ok()).map(|(first, last)| first..=last);

@@ -38,7 +38,7 @@ const APPEND_EVENTS_MAX: usize = 500;
 const STACK_BYTES: usize = 16 << 20;
 
 /// Runs a test in virtual time.
-pub(super) fn simulate<T: Send, F: Future<Output = T>>(test: impl FnOnce() -> F + Send) -> T {
+pub(crate) fn simulate<T: Send, F: Future<Output = T>>(test: impl FnOnce() -> F + Send) -> T {
     let run = || evener_sim::run::runtime(SEED).block_on(Box::pin(test()));
     let ended =
         thread::scope(|scope| thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, run).unwrap().join());
@@ -163,7 +163,8 @@ impl Bench {
         };
         if let Some(handler) = embedded {
             let runner: Arc<dyn Runner> = Arc::new(Recorded { handler, worker: 0, trace, calls: calls.clone() });
-            cluster.handler_context.custom = Some((definition.clone(), runner));
+            let embedded = (definition.clone(), runner);
+            cluster.handler_context.custom = Some(Arc::new(move |_| embedded.clone()));
             cluster.config.capabilities.insert(NAME.into(), vec![1]);
         }
         // A run with faults has short deadlines, many small files and checks of the log, which would only cost time.

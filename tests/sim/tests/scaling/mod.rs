@@ -2,7 +2,7 @@
 //!
 //! Whole nodes run in virtual time. Calls are slow, so that some thousands of events are a backlog of a minute.
 
-mod bench;
+pub(crate) mod bench;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

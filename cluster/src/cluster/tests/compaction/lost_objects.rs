@@ -5,7 +5,10 @@ use evener_core::{
     command::{Advance, DeadLetterMove, Progress},
     common::{Epoch, SegmentId},
     erasure::loss::LossChange,
-    processor::{Definition, Handler, OnError, Sequencing, Start, dead_letter::Failure},
+    processor::{
+        Definition, Handler, OnError, Sequencing, Start,
+        dead_letter::{Failure, Weight},
+    },
 };
 use evener_store::archive::BucketFault;
 
@@ -96,7 +99,7 @@ impl TestCluster {
         let create = Operate { operation: Uuid::from_u128(8), principal: None, reason: None, change };
         node.propose(Command::Operate(create)).await.unwrap();
         self.until("it has a session", |_| !node.state().sessions.is_empty()).await;
-        let failure = Failure { attempt: 1, cause: "planned".into(), wait_ms: 1, random: 0, last: false };
+        let failure = Failure { attempt: 1, cause: "planned".into(), wait_ms: 1, random: 0, weight: Weight::Counts };
         let dead_letters =
             vec![DeadLetterMove::Stall { segment: SegmentId(0), epoch: Epoch(0), position, failure, unable: false }];
         let advance = node.with_state(|state, as_of| {

@@ -66,6 +66,9 @@ pub struct Attempt {
     pub node: String,
     /// Why it failed.
     pub cause: String,
+    /// Why it does not count against the event, if it does not: `outage`, `place`, `overload`, `lost` or `probe`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excuse: Option<String>,
 }
 
 /// A component of a processor.

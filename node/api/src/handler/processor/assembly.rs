@@ -74,9 +74,10 @@ impl Processor {
         let request = start.create(definition).map_err(|error| Incomplete::Start(name, error.message))?;
         let Options { promotes: promote, emits_in_replay, stubs, deadline, .. } = self.options;
         let shares = components.iter().chain([&self]).filter_map(|part| part.options.shares_transactions).min();
-        let Options { has_segments, concurrency, slots, .. } = self.options;
+        let Options { has_segments, concurrency, slots, rate_limit, .. } = self.options;
         let concurrency = concurrency.map(|it| u32::try_from(it).unwrap_or(u32::MAX)).or(has_segments.then_some(1));
-        let (decide, capacity) = (self.options.decide.clone(), Capacity { slots, concurrency, is_exact: false });
+        let (decide, capacity) =
+            (self.options.decide.clone(), Capacity { slots, concurrency, is_exact: false, rate_limit });
         let (emit_to, wrappers) = (self.options.emit_to.take(), take(&mut self.options.wrappers));
         let runner = |part: Self| {
             let mut runner = part.runner(store.clone(), emits_in_replay).deciding(decide.clone());
@@ -127,6 +128,9 @@ impl Processor {
     fn check_concurrency(&self, has_store: bool, has_batches: bool) -> Result<(), Incomplete> {
         if let Some(slots) = self.options.slots.filter(|slots| !(1..=SLOTS_MAX).contains(slots)) {
             return Err(Incomplete::Slots(self.definition.name.clone(), slots));
+        }
+        if self.options.rate_limit == Some(0) {
+            return Err(Incomplete::RateLimit(self.definition.name.clone()));
         }
         let concurrency = self.options.concurrency.unwrap_or(1);
         let why = match concurrency {

@@ -80,6 +80,7 @@ async fn results(overlap: Overlap, group_size: Arc<AtomicUsize>, runner: Arc<dyn
         processor: 0,
         on_error: OnError::SetAside,
         returns_rest: overlap != Overlap::Never,
+        is_one_call: false,
         group_size,
         stop: CancellationToken::new(),
         timing: timing.clone(),

@@ -157,7 +157,8 @@ fn edited(dead_letter: &Letter) -> Option<String> {
 fn attempts(attempts: &[Attempt]) -> String {
     let rows = attempts.iter().map(|attempt| {
         let cause = attempt.cause.trim().lines().next().unwrap_or_default();
-        [attempt.number.to_string(), attempt.failed_at.clone(), attempt.node.clone(), cause.to_owned()]
+        let excuse = attempt.excuse.as_ref().map(|why| format!(" (not counted: {why})")).unwrap_or_default();
+        [format!("{}{excuse}", attempt.number), attempt.failed_at.clone(), attempt.node.clone(), cause.to_owned()]
     });
     format!("\nlatest attempts:\n{}", table(["attempt", "failed at", "node", "cause"], rows))
 }
@@ -186,7 +187,7 @@ mod tests {
 
     fn attempt(number: u32, node: &str) -> Attempt {
         let (failed_at, cause) = (format!("2026-01-31T08:00:0{number}Z"), format!("KeyError: 'total'\n{number}"));
-        Attempt { number, failed_at, node: node.into(), cause }
+        Attempt { number, failed_at, node: node.into(), cause, excuse: None }
     }
 
     fn aside(positions: std::ops::Range<u64>) -> DeadLetter {

@@ -16,6 +16,7 @@ use evener_api::internal::{DeadLetterHost, Emitted, Host, NextDeadLetter, OwnStr
 use evener_core::{
     command::{Output, SequenceLease},
     common::{ContextId, Limits, Position, ProcessorId, SessionId},
+    delivery::back_pressure::part_of_limit,
     delivery::unstored,
     events::{
         Event,
@@ -108,6 +109,11 @@ impl Host for HandlingNode {
 
     fn deadline(&self) -> Option<Duration> {
         self.services.look(|state, _| self.services.deadline(state, self.processor_id, &*self.runner))
+    }
+
+    fn part_of_limit(&self) -> f64 {
+        let (id, me) = (self.processor_id, self.services.me());
+        self.services.look(|state, _| state.processors.get(&id).map_or(1.0, |it| part_of_limit(state, it, me)))
     }
 
     fn timers(&self) -> TimerSink {

@@ -97,13 +97,13 @@ impl Failures {
             failure: failure.map(|failure| (failure.attempt, failure.cause.clone())),
         };
         // Events that `on_error: skip` skips are logged as skipped.
-        let skips = |failure: &Failure| on_error == OnError::Skip && failure.last;
+        let skips = |failure: &Failure| on_error == OnError::Skip && failure.is_last();
         Some(match dead_letter {
             DeadLetterMove::SetAside { position, failure, .. } if !skips(failure) => {
-                let kind = if failure.last { Kind::Dead } else { Kind::SetAside };
+                let kind = if failure.is_last() { Kind::Dead } else { Kind::SetAside };
                 (kind, occurrence(position, Some(failure)))
             }
-            DeadLetterMove::Tried { position, failure, .. } if failure.last && !skips(failure) => {
+            DeadLetterMove::Tried { position, failure, .. } if failure.is_last() && !skips(failure) => {
                 (Kind::Dead, occurrence(position, Some(failure)))
             }
             DeadLetterMove::Done { position, skipped: false, .. } => (Kind::Recovered, occurrence(position, None)),
@@ -161,6 +161,8 @@ mod tests {
         processor::dead_letter::SequenceKey,
     };
 
+    use evener_core::processor::dead_letter::Weight;
+
     use super::*;
 
     const SEGMENT: SegmentId = SegmentId(0);
@@ -191,7 +193,7 @@ mod tests {
     }
 
     fn failure(attempt: u32, last: bool) -> Failure {
-        Failure { attempt, cause: "boom".into(), wait_ms: 0, random: 0, last }
+        Failure { attempt, cause: "boom".into(), wait_ms: 0, random: 0, weight: Weight::of(last) }
     }
 
     fn aside(position: u64, last: bool) -> DeadLetterMove {

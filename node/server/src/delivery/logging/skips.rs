@@ -80,7 +80,7 @@ fn skipped(on_error: OnError, dead_letter: &DeadLetterMove, handler_cause: &str)
         DeadLetterMove::SetAside { position, failure, .. }
         | DeadLetterMove::Failed { position, failure, .. }
         | DeadLetterMove::Tried { position, failure, unable: false, .. }
-            if on_error == OnError::Skip && failure.last =>
+            if on_error == OnError::Skip && failure.is_last() =>
         {
             Some((position.0, format!("on_error: skip, after attempt {}: {}", failure.attempt, failure.cause)))
         }
@@ -96,12 +96,14 @@ mod tests {
         processor::dead_letter::{Failure, SequenceKey},
     };
 
+    use evener_core::processor::dead_letter::Weight;
+
     use super::*;
 
     fn report(position: u64, last: bool) -> Report {
         let (segment, epoch, position) = (SegmentId(0), Epoch(1), Position(position));
         let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
-        let failure = Failure { attempt: 3, cause: "boom".into(), wait_ms: 0, random: 0, last };
+        let failure = Failure { attempt: 3, cause: "boom".into(), wait_ms: 0, random: 0, weight: Weight::of(last) };
         let dead_letters =
             vec![DeadLetterMove::SetAside { segment, epoch, sequence, position, kind: "k".into(), failure }];
         Report { number: 1, done: 1, dead_letters, emitted: Vec::new(), drained: false }

@@ -31,7 +31,7 @@ fn damage(chunks: usize) -> Option<String> {
 fn stall_note(state: &State, own: &[LocalStall]) -> Option<String> {
     let stalled = state.processors.values().flat_map(|processor| {
         let records = processor.segments.iter().filter(|_| !processor.role.is_released());
-        let stalled = records.filter_map(|(segment, record)| Some((segment, record.stalled.as_ref()?)));
+        let stalled = records.filter_map(|(segment, record)| Some((segment, record.incident()?)));
         stalled.map(|(segment, stall)| {
             let cause = stall.failure.cause.lines().next().unwrap_or_default();
             format!("{}/{segment} is stalled: {cause}", state.address(processor))

@@ -78,7 +78,10 @@ fn processor(shown: &mut Processor) {
     shown.history.iter_mut().for_each(operation);
     for segment in &mut shown.segments {
         let has_failed = segment.set_aside.sequences > 0 || segment.waits_with.is_some() || segment.attempt.is_some();
-        if has_failed || matches!(segment.state.as_str(), "stalled" | "flooded" | "preparing") {
+        if has_failed
+            || segment.retry_at.is_some()
+            || matches!(segment.state.as_str(), "stalled" | "flooded" | "preparing")
+        {
             text(&mut segment.reason);
         }
     }

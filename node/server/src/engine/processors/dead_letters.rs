@@ -91,6 +91,7 @@ fn attempts(aside: &SetAside, name_of: impl Fn(NodeId) -> String) -> Vec<Attempt
         failed_at: time_text(attempt.recorded),
         node: name_of(attempt.node),
         cause: cause.to_owned(),
+        excuse: attempt.excuse.map(|excuse| excuse.name().to_owned()),
     });
     attempts.collect()
 }

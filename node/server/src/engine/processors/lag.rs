@@ -352,10 +352,10 @@ fn segment(
     };
     show_pin(&mut segment, state, processor, record);
     show_set_aside(&mut segment, state, processor, set_aside, now);
-    if let Some(stall) = &record.stalled {
+    if let Some(stall) = record.incident() {
         segment.state = "stalled".to_owned();
         segment.attempt = Some(stall.failure.attempt);
-        segment.retry_at = (!stall.failure.last).then(|| now.due_text(stall.recorded.after(stall.failure.wait())));
+        segment.retry_at = (!stall.failure.is_last()).then(|| now.due_text(stall.recorded.after(stall.failure.wait())));
         segment.waits_with = Some(stall.position.0);
         let position = stall.position;
         let cause = stall.failure.cause.lines().next().unwrap_or_default();
@@ -368,6 +368,10 @@ fn segment(
                 format!("it is waiting at the event at position {position} until its handler can be called: {cause}")
             }
         });
+    } else if let Some(stall) = &record.stalled {
+        segment.retry_at = Some(now.due_text(stall.recorded.after(stall.failure.wait())));
+        let cause = stall.failure.cause.lines().next().unwrap_or_default();
+        segment.reason = Some(format!("it is limited by the handler's service: {cause}"));
     }
     let mut hung = state.troubles.get(&processor.id).into_iter().flat_map(|troubles| troubles.hung());
     if let Some((node, call)) = hung.find(|(_, call)| call.segment == record.segment.name() && record.stalled.is_none())

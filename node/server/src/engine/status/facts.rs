@@ -61,7 +61,7 @@ pub(in crate::engine) fn of_processor(engine: &Engine, shown: &Processor, report
             && record.stalled.as_ref().is_some_and(|stall| stall.failure.attempt > 0)
             && record.claim.cooldowns.iter().all(|cooldown| cooldown.cause != CooldownCause::Unable)
     };
-    let stalls = known.segments.values().filter(|record| record.stalled.is_some()).count();
+    let stalls = known.segments.values().filter(|record| record.incident().is_some()).count();
     let blames_events = Blame::of_stalls(stalls, known.segments.len(), facts.is_outage()) == Blame::Event;
     let blames_event = |id| blames_events && known.segments.get(&SegmentId(id)).is_some_and(has_failed);
     let is_replay_stuck = shown.replay.as_ref().is_some_and(|replay| replay.events_per_second == Some(0.0));
@@ -121,6 +121,7 @@ pub(in crate::engine) fn of_processor(engine: &Engine, shown: &Processor, report
         is_automatic: known.is_automatic(),
         is_exact: state.databases.contains_key(&known.id),
         is_throttled: known.rate.is_some(),
+        limiter: conclusions::limiter(known, &reported.suspicions),
         has_hung_worker: state.sessions.values().any(|session| !session.announced(known.id).overdue.is_empty()),
         dead,
         ..facts

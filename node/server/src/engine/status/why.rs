@@ -1,7 +1,7 @@
 //! Explains who owns the segments of a processor, what they wait for, and what to do.
 
 use evener_api::internal::Answer;
-use evener_core::status::health::{Explained, SegmentFacts, Wait};
+use evener_core::status::health::{EVENTS_NAMED_MAX, Explained, SegmentFacts, Wait};
 
 use super::facts;
 use crate::{
@@ -11,9 +11,6 @@ use crate::{
     error::ApiError,
 };
 
-/// The most segments that get an explanation of their own for their last resort. A request for one segment has it.
-const LAST_RESORTS_MAX: usize = 16;
-
 impl Answer<Explain> for Engine {
     async fn answer(&self, Explain { name, segment: only, .. }: &Explain) -> Result<Vec<Explanation>, ApiError> {
         let (mut all, segments) = (Vec::<Explanation>::new(), waits(self, name).await?.into_iter());
@@ -22,7 +19,7 @@ impl Answer<Explain> for Engine {
         {
             let (state, detail) = (segment.state, segment.reason);
             let named = || all.iter().filter(|it| it.last_resort.is_some()).count();
-            let last_resort = last_resort.filter(|_| named() < LAST_RESORTS_MAX);
+            let last_resort = last_resort.filter(|_| named() < EVENTS_NAMED_MAX);
             // A command may name its segment, and then helps no other.
             let is_alike = |it: &Explanation| {
                 (&it.state, &it.waits_for, it.detail.is_some()) == (&state, &waits_for, detail.is_some())

@@ -223,7 +223,7 @@ async fn the_log_line_of_a_skipped_event_has_its_position() {
     own_all(&engine).await;
     let (segment, epoch) = (SegmentId(0), processor(&engine, "p").await.segments[0].epoch);
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
-    let failure = Failure { attempt: 1, cause: "boom".into(), wait_ms: 1_000, random: 0, last: false };
+    let failure = Failure { attempt: 1, cause: "boom".into(), wait_ms: 1_000, random: 0, weight: Weight::Counts };
     let (epoch, position, kind) = (Epoch(epoch), Position(3), "k".to_owned());
     let aside = DeadLetterMove::SetAside { segment, epoch, sequence, position, kind, failure };
     progress(&engine, vec![TokenMove { segment, epoch, next: Position(10) }], vec![aside]).await;

@@ -19,7 +19,7 @@ async fn stalled(cause: String) -> (Engine, Epoch) {
     own_all(&engine).await;
     fill(&engine, 0..1).await;
     let (segment, epoch) = (SegmentId(0), Epoch(processor(&engine, "p").await.segments[0].epoch));
-    let failure = Failure { attempt: 1, cause, wait_ms: 60_000, random: 0, last: false };
+    let failure = Failure { attempt: 1, cause, wait_ms: 60_000, random: 0, weight: Weight::Counts };
     let stall = DeadLetterMove::Stall { segment, epoch, position: Position(0), failure, unable: false };
     progress(&engine, vec![], vec![stall]).await;
     (engine, epoch)
@@ -75,7 +75,7 @@ async fn a_parked_event_keeps_its_age_when_it_fails() {
     let long_ago = Instant::now().checked_sub(engine.monitor().settings.lag_max * 10);
     engine.monitor().stall_timer.measure(long_ago.unwrap(), &engine.cluster().state());
 
-    let failure = Failure { attempt: 1, cause: "no".into(), wait_ms: 60_000, random: 0, last: false };
+    let failure = Failure { attempt: 1, cause: "no".into(), wait_ms: 60_000, random: 0, weight: Weight::Counts };
     let lease = SequenceLease::Claim(segment, epoch);
     progress(&engine, vec![], vec![DeadLetterMove::Failed { lease, sequence, position, failure }]).await;
     engine.monitor().stall_timer.measure(Instant::now(), &engine.cluster().state());
@@ -94,7 +94,7 @@ async fn p10_why_names_the_events_of_up_to_sixteen_stopped_segments() {
         segment: SegmentId(segment.id),
         epoch: Epoch(segment.epoch),
         position: Position(position),
-        failure: Failure { attempt: 1, cause: "no".into(), wait_ms: 60_000, random: 0, last: false },
+        failure: Failure { attempt: 1, cause: "no".into(), wait_ms: 60_000, random: 0, weight: Weight::Counts },
         unable: false,
     });
     progress(&engine, vec![], stalls.collect()).await;

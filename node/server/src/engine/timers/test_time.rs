@@ -147,7 +147,7 @@ fn activity(
     let is_idle = |token| token >= head || quiet.is_some_and(|it| it.start <= token && it.end >= head);
     for record in processor.segments.values().filter(|record| !is_idle(record.token.low())) {
         match record.stalled.as_deref() {
-            Some(it) if it.failure.attempt > 0 && (it.failure.last || it.failure.wait_ms > RETRY_WAIT_MAX_MS) => {
+            Some(it) if it.failure.attempt > 0 && (it.failure.is_last() || it.failure.wait_ms > RETRY_WAIT_MAX_MS) => {
                 fails(it.position, &it.failure.cause)?;
             }
             Some(it) => activity = Some(format!("is stalled at event {}: {}", it.position, it.failure.cause)),

@@ -18,7 +18,7 @@ use evener_core::{
     balance::{Placed, Quotas, deal},
     command::Announcement,
     common::SegmentId,
-    delivery::{responsiveness::WorkerStatus, slots::Rank},
+    delivery::{quarantine::Isolation, responsiveness::WorkerStatus, slots::Rank},
     processor::{blame::PlaceId, capacity::SlotShare},
 };
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ use tokio::{
 
 use super::{
     Abilities, CONNECT_WAIT, Connection, Needed, NeededTypes, NoAnswer, Remote, RemoteWorker, RemoteWorkers,
-    SEGMENT_PERMITS, Task, WORKERS_MAX, aftermath::Aftermath, places::Ejected, slots::Division,
+    SEGMENT_PERMITS, Task, WORKERS_MAX, places::Ejected, slots::Division, task::ROW_MAX,
 };
 use crate::{api::Worker, handler::Verdict};
 
@@ -80,7 +80,7 @@ pub(super) struct Pool {
     pub sequences: SequenceLocks,
     /// Has one permit, for a hook of a replay.
     pub hook: Arc<Semaphore>,
-    pub aftermath: Aftermath,
+    pub isolation: Mutex<Isolation>,
     placement: Mutex<Placement>,
     /// That of the placement, which is locked while the workers change.
     is_automatic: AtomicBool,
@@ -112,7 +112,7 @@ impl RemoteWorkers {
             let mut known = pool.placement.lock();
             if placement.has_peers && placement.owned != known.owned {
                 let arrived = placement.owned.iter().filter(|it| known.owned.binary_search(it).is_err());
-                arrived.for_each(|segment| pool.aftermath.arrive(*segment));
+                arrived.for_each(|segment| pool.isolation.lock().add_segment(*segment, ROW_MAX));
             }
             std::mem::replace(&mut *known, placement) != *known
         };
@@ -202,7 +202,7 @@ impl Pool {
             segments,
             sequences,
             hook,
-            aftermath: Aftermath::default(),
+            isolation: Mutex::default(),
             placement,
             is_automatic: AtomicBool::new(false),
             dealt_to: Mutex::default(),

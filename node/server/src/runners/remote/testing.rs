@@ -22,8 +22,8 @@ const MINIMAL_CREDITS: u32 = 16;
 
 /// What a worker sends to its node.
 enum Message {
-    /// The task of this number is handled.
-    Handled(u64),
+    /// The verdict on the task of this number.
+    Answer(u64, Verdict),
     /// The answers with which a run ends, and its time.
     RunEnded(Vec<(u64, Reply)>, Duration),
 }
@@ -32,7 +32,12 @@ impl RemoteWorkers {
     /// Connects a worker that passes each event to `handle`, until this future is dropped. With an instance number, it
     /// has the default capacity and takes runs, like the clients. Without one, it gets single deliveries, and one of
     /// each segment at a time.
-    pub async fn work<F: Future>(&self, processor: &str, instance: Option<u32>, handle: impl FnMut(Delivery) -> F) {
+    pub async fn work<F: Future<Output = Verdict>>(
+        &self,
+        processor: &str,
+        instance: Option<u32>,
+        handle: impl FnMut(Delivery) -> F,
+    ) {
         let (credits, abilities) = match instance {
             Some(instance) => (CREDITS_MAX, Abilities { instance, takes_runs: true, ..Abilities::default() }),
             None => (MINIMAL_CREDITS, Abilities { capacity: Capacity::SERIAL, ..Abilities::default() }),
@@ -44,7 +49,7 @@ impl RemoteWorkers {
             tokio::select! {
                 biased;
                 Some(message) = messages.recv() => match message {
-                    Message::Handled(number) => _ = connection.answer(number, Reply::Verdict(Verdict::Handled)),
+                    Message::Answer(number, verdict) => _ = connection.answer(number, Reply::Verdict(verdict)),
                     Message::RunEnded(replies, took) => connection.end_run(replies, took).expect("they are unanswered"),
                 },
                 Some(()) = running.next() => {}
@@ -64,8 +69,8 @@ impl RemoteWorkers {
     }
 }
 
-/// Does a task. Of a run, it returns the events that have not begun in time.
-async fn answer<F: Future, H: FnMut(Delivery) -> F>(
+/// Does a task. Of a run, it returns the events that have not begun in time, or that follow a failure.
+async fn answer<F: Future<Output = Verdict>, H: FnMut(Delivery) -> F>(
     number: u64,
     task: Task,
     handle: &Mutex<H>,
@@ -74,28 +79,31 @@ async fn answer<F: Future, H: FnMut(Delivery) -> F>(
     let (mut waiting, within): (VecDeque<_>, _) = match task {
         Task::Run(tasks, within) => ((number..).zip(tasks).collect(), within),
         task => {
-            call(handle, task).await;
-            let _ = sender.send(Message::Handled(number));
+            let _ = sender.send(Message::Answer(number, call(handle, task).await.unwrap_or(Verdict::Handled)));
             return;
         }
     };
     let (begun, mut replies) = (Instant::now(), Vec::new());
     while let Some((number, task)) = waiting.pop_front() {
         let mut called = pin!(call(handle, task));
-        let is_slow = timeout_at(begun + within, &mut called).await.is_err();
-        if is_slow {
-            end_run(take(&mut replies), take(&mut waiting), begun, sender);
-            called.await;
-        }
-        replies.push((number, Reply::Verdict(Verdict::Handled)));
-        if begun.elapsed() >= within {
+        let verdict = match timeout_at(begun + within, &mut called).await {
+            Ok(verdict) => verdict,
+            Err(_) => {
+                end_run(take(&mut replies), take(&mut waiting), begun, sender);
+                called.await
+            }
+        };
+        let verdict = verdict.unwrap_or(Verdict::Handled);
+        let has_failed = !matches!(verdict, Verdict::Handled | Verdict::Emitted { .. });
+        replies.push((number, Reply::Verdict(verdict)));
+        if has_failed || begun.elapsed() >= within {
             break;
         }
     }
     end_run(replies, waiting, begun, sender);
 }
 
-fn call<F: Future, H: FnMut(Delivery) -> F>(handle: &Mutex<H>, task: Task) -> OptionFuture<F> {
+fn call<F: Future<Output = Verdict>, H: FnMut(Delivery) -> F>(handle: &Mutex<H>, task: Task) -> OptionFuture<F> {
     task.delivery().cloned().map(&mut *handle.lock()).into()
 }
 

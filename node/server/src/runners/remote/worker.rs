@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     Abilities, CheckpointTables, Guard, Pool, Reply, SEGMENT_PERMITS, Task,
     answers::{AnswerSlot, Answers},
-    task::TABLE_ROWS_MAX,
+    task::{ROW_MAX, TABLE_ROWS_MAX},
 };
 use crate::handler::Verdict;
 
@@ -395,7 +395,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let has_stopped = self.worker.ledger.lock().is_stopped;
         if self.worker.answers_ahead() && !(has_stopped && self.is_idle()) {
-            self.pool.aftermath.begin();
+            self.pool.isolation.lock().lose_worker(ROW_MAX);
         }
         self.stop();
         self.tasks.close();

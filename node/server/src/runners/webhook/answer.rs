@@ -27,6 +27,8 @@ pub(super) enum Answer {
     Decided(Verdict),
     /// The endpoint takes no events now.
     Unavailable { cause: String, after: Option<Duration> },
+    /// The same, but it may take fewer.
+    Overloaded { cause: String, after: Option<Duration> },
     /// Either the event or the endpoint is at fault.
     Failed { refusal: Refusal, cause: String, after: Option<Duration> },
 }
@@ -42,6 +44,10 @@ impl Answer {
                 verdict
             }
             Self::Unavailable { cause: why, after } => Verdict::Unable { cause: cause(why), after },
+            Self::Overloaded { cause: why, after } => {
+                note(Sign::Overloaded);
+                Verdict::Unable { cause: cause(why), after }
+            }
             Self::Failed { refusal, cause: why, after } => {
                 note(Sign::Refused(refusal));
                 // A batch whose content is refused is halved at once.
@@ -81,8 +87,9 @@ pub(super) fn read(target: &Target, status: StatusCode, headers: &HeaderMap, bod
     let refusal = match status.as_u16() {
         // The address, the credentials, the method or the protocol is wrong.
         300..=399 | 401 | 405 | 407 | 410 | 414 | 415 | 421 | 426 | 431 | 505 | 511
-        // The receiver is overloaded, or a proxy cannot reach it.
-        | 408 | 425 | 429 | 502..=504 | 507 | 520..=530 => return Answer::Unavailable { cause, after },
+        // The receiver cannot take the event now, or a proxy cannot reach it.
+        | 408 | 425 | 502 | 504 | 507 | 520..=530 => return Answer::Unavailable { cause, after },
+        429 | 503 => return Answer::Overloaded { cause, after },
         400 | 413 | 422 => Refusal::Invalid,
         404 => Refusal::NotFound,
         _ => Refusal::Other,
@@ -129,7 +136,7 @@ mod tests {
     fn the_error_of_a_framework_does_not_change_what_a_status_means() {
         for body in ["", "<html>", r#"{"error":"Too Many Requests"}"#, r#"{"error":{"code":1}}"#] {
             let failure = |status| match of(status, "", body) {
-                Answer::Unavailable { .. } => None,
+                Answer::Unavailable { .. } | Answer::Overloaded { .. } => None,
                 Answer::Failed { refusal, .. } => Some(refusal),
                 other => panic!("{other:?}"),
             };
@@ -139,7 +146,7 @@ mod tests {
             assert_eq!(failure(404), Some(Refusal::NotFound));
         }
         let cause = r#"http://r/ answered 503 Service Unavailable: "try\nlater""#.into();
-        assert_eq!(of(503, "", "try\nlater"), Answer::Unavailable { cause, after: None });
+        assert_eq!(of(503, "", "try\nlater"), Answer::Overloaded { cause, after: None });
     }
 
     #[test]
@@ -183,7 +190,7 @@ mod tests {
     #[test]
     fn the_wait_that_a_receiver_asks_for_is_bounded() {
         let after = |text: &str| match of(429, text, r#"{"error":"Too Many Requests"}"#) {
-            Answer::Unavailable { after, .. } => after.map(|after| after.as_secs()),
+            Answer::Overloaded { after, .. } => after.map(|after| after.as_secs()),
             other => panic!("{other:?}"),
         };
         assert_eq!(["7", "0", "2.5", "soon", "NaN"].map(after), [Some(7), Some(1), Some(2), None, None]);

@@ -142,6 +142,7 @@ async fn connect(
         // A worker that knows no slots expects one call of a segment at a time.
         concurrency: (concurrency > 0 || offer.slots.is_none()).then_some(concurrency.max(1)),
         is_exact: checkpoint,
+        rate_limit: Some(offer.rate_limit).filter(|rate| *rate > 0),
     };
     let name = remote::worker_name(&offer.worker);
     let abilities = Abilities {

@@ -30,6 +30,7 @@ export const STATES = {
   preparing: 'The segment waits for the hook of a replay, or for its database.',
   paused: 'An operator has paused the processor.',
   ejected: 'Calls fail on this node and succeed on others, so it gets no segments until it passes a trial.',
+  limited: 'The calls are paced, for the service of the handler or by the rate limit of its program.',
   'on-trial': 'This node was ejected, and has segments again to show that it works.',
   outage: 'No call succeeds on any node. Check what all handlers depend on.',
   'no-segments': 'The node could run the processor, but owns none of its segments.',

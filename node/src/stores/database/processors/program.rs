@@ -6,6 +6,7 @@ use evener_api::internal::{DeadLetterHost, Emitted, Handlers, Host, NextDeadLett
 use evener_core::{
     command::{DEFAULT_DEADLINE, SequenceLease},
     common::{Epoch, Moment, NodeId, Position, ProcessorId},
+    delivery::back_pressure::part_of_limit,
     effects::feedback::{Chain, Repetition},
     events::{Criteria, Event},
     processor::{
@@ -74,6 +75,11 @@ impl Host for ProgramHost {
 
     fn wants(&self, event: &LogEvent) -> bool {
         self.0.wanted.lock().matches_event(&event.event)
+    }
+
+    fn part_of_limit(&self) -> f64 {
+        let state = &self.0.known.borrow().state;
+        state.processors.get(&self.0.id).map_or(1.0, |processor| part_of_limit(state, processor, self.0.me))
     }
 
     fn deadline(&self) -> Option<Duration> {

@@ -175,7 +175,7 @@ pub(super) fn definition(handler: Handler, sequencing: Sequencing, on_error: OnE
 pub(super) fn dead_letters() -> Vec<DeadLetterMove> {
     let (segment, epoch, position) = (SegmentId(5), Epoch(6), Position(7));
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
-    let failure = Failure { attempt: 1, cause: "c".into(), wait_ms: 1_000, random: 3, last: false };
+    let failure = Failure { attempt: 1, cause: "c".into(), wait_ms: 1_000, random: 3, weight: Weight::Counts };
     let kind = "k".to_owned();
     let lent = SequenceLease::Loan { epoch, segment, claim: Epoch(2) };
     vec![
@@ -205,7 +205,7 @@ pub(super) fn dead_letters() -> Vec<DeadLetterMove> {
 fn tried() -> DeadLetterMove {
     let (segment, epoch, position) = (SegmentId(5), Epoch(6), Position(7));
     let sequence = SequenceKey { component: ComponentId(0), name: "s".into() };
-    let failure = Failure { attempt: 1, cause: "c".into(), wait_ms: 1_000, random: 3, last: false };
+    let failure = Failure { attempt: 1, cause: "c".into(), wait_ms: 1_000, random: 3, weight: Weight::Counts };
     let lease = SequenceLease::Loan { epoch, segment, claim: Epoch(2) };
     DeadLetterMove::Tried { lease, sequence, position, revision: 9, failure, unable: true }
 }

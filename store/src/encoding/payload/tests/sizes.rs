@@ -21,7 +21,7 @@ proptest! {
                 cause: "c".repeat(cause),
                 wait_ms: u32::MAX,
                 random: u16::MAX,
-                last: true,
+                weight: Weight::Last,
             };
             let lease = SequenceLease::Loan { epoch, segment, claim: Epoch(u64::MAX) };
             let kind = "k".repeat(name);

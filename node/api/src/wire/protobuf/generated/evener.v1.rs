@@ -943,6 +943,10 @@ pub struct Offer {
     /// The worker takes `Run`.
     #[prost(bool, tag = "25")]
     pub runs: bool,
+    /// The most calls per second of all workers of the processor together, with retries; a batch is one call. 0 means no
+    /// limit. If the workers of a node differ, the lowest limit applies.
+    #[prost(uint32, tag = "26")]
+    pub rate_limit: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {

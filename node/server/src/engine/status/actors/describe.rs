@@ -150,11 +150,13 @@ impl ProcessorOnNode<'_> {
         let suspects = |kind: SuspicionKind| suspicions.clone().any(|it| it.kind == kind);
         let refutes =
             self.state.troubles.get(&self.processor.id).is_some_and(|it| it.nodes.values().any(|it| it.succeeds));
+        let is_limited = suspicions.clone().any(|it| matches!(it.kind, SuspicionKind::Limited { .. }));
         let worst = workers.iter().map(|(state, _)| *state).min_by_key(|state| (Reverse(state.severity()), *state));
         let (state, severity) = match worst {
             _ if self.state.is_ejected(self.node, self.processor) => ("ejected", Severity::Critical),
             _ if suspects(SuspicionKind::Place { worker: None, is_on_trial: true }) => ("on-trial", Severity::Warning),
             _ if suspects(SuspicionKind::Outage) && !refutes => ("outage", Severity::Critical),
+            Some(worst) if is_limited && worst >= WorkerState::Handling => ("limited", Severity::Ok),
             Some(worst) => (worst.name(), worst.severity()),
             None => ("no-segments", Severity::Ok),
         };
@@ -196,7 +198,7 @@ impl ProcessorOnNode<'_> {
             (WorkerState::Hung, troubles.is_some_and(|it| it.hung().any(|(_, call)| call.segment == id))),
             (WorkerState::Hung, self.failing.iter().any(|it| it.hung && Some(&it.name) == holder)),
             (WorkerState::Paused, self.processor.paused),
-            (WorkerState::Stalled, record.stalled.is_some() || has_stall("stalled")),
+            (WorkerState::Stalled, record.incident().is_some() || has_stall("stalled")),
             (WorkerState::Flooded, has_stall("flooded")),
             (WorkerState::Dead, dead > 0),
             (WorkerState::Retrying, !sequences.is_empty()),
@@ -245,10 +247,17 @@ impl ProcessorOnNode<'_> {
             let retry_in_ms = backoff_ms.map(|ms| ms.saturating_sub(millis(self.now.since(recorded))));
             FailingEvent { position, key, attempts, backoff_ms, retry_in_ms, lent_to }
         };
-        if let Some(stall) = &record.stalled {
-            let dead_letter::Failure { attempt, wait_ms, last, ref cause, .. } = stall.failure;
+        if let Some(stall) = record.incident() {
+            let dead_letter::Failure { attempt, wait_ms, ref cause, .. } = stall.failure;
             let key = latest.filter(|it| it.position == stall.position).and_then(|it| it.key.clone());
-            let event = shown(stall.position.0, key, attempt, stall.recorded, (!last).then_some(wait_ms), None);
+            let event = shown(
+                stall.position.0,
+                key,
+                attempt,
+                stall.recorded,
+                (!stall.failure.is_last()).then_some(wait_ms),
+                None,
+            );
             return Some((event, last_error(cause, Some(self.now.since(stall.recorded)))));
         }
         let (name, aside) =
