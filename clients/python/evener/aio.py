@@ -207,6 +207,7 @@ class AsyncClient(Reader[AsyncReading]):
         slots: int | None = None,
         credits: int | None = None,
         concurrency: int | None = None,
+        rate_limit: int | None = None,
         worker: str | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
         after_replay: Callable[[Reset], Any] | None = None,
@@ -221,7 +222,7 @@ class AsyncClient(Reader[AsyncReading]):
             handlers = Handlers(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
             handlers.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
             declaration = Declaration(self._blocking.admin, processor, create, handlers)
-            capacity = Capacity(slots, credits, concurrency)
+            capacity = Capacity(slots, credits, concurrency, rate_limit)
             working = Worker(self._servers, declaration, handlers, Loop(), self._load, database, worker, capacity)
             await working.run_async(self._running)
         except Exception as error:

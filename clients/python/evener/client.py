@@ -237,6 +237,7 @@ class Client(Reader[Reading]):
         slots: int | None = None,
         credits: int | None = None,
         concurrency: int | None = None,
+        rate_limit: int | None = None,
         worker: str | None = None,
         stop: threading.Event | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
@@ -261,6 +262,7 @@ class Client(Reader[Reading]):
         The worker is connected to all servers, and makes up to `slots` calls at a time: by default 16, or 16 times
         `concurrency`. `credits` limits the calls for each server, and `concurrency` those of one segment. Calls of
         different sequences overlap, but with `credits` or declared `segments`, `concurrency` is 1 by default.
+        `rate_limit` is the most calls a second of all workers together, with retries.
 
         Each call has a thread, and each call of an `async` function also has an event loop. The status shows the worker
         under the name `worker`: by default EVENER_WORKER, else HOST:PID.
@@ -274,7 +276,7 @@ class Client(Reader[Reading]):
         handlers = Handlers(handler, types, batch, sequencing, aggregate, before_replay, after_replay, wrap)
         handlers.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
         declaration = Declaration(self.admin, processor, create, handlers)
-        capacity = Capacity(slots, credits, concurrency)
+        capacity = Capacity(slots, credits, concurrency, rate_limit)
         working = Worker(self._servers, declaration, handlers, Threads(), self._load, database, worker, capacity, stop)
         working.run(self._running)
 

@@ -92,6 +92,8 @@ export interface WorkerOptions<Db = any, Stored = StoredEvent> {
    * no event is sent ahead.
    */
   credits?: number;
+  /** The most calls a second of all workers of the processor together. Retries count, and a batch is one call. */
+  rateLimit?: number;
   /** Ends the work once it is aborted and everything is answered. By default Ctrl-C and SIGTERM do. */
   signal?: AbortSignal;
   /** The name of this worker in the status: by default EVENER_WORKER, or else `HOST:PID`. */

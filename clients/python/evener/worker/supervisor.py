@@ -64,6 +64,7 @@ class Worker:
             processor=declaration.name,
             types=declaration.types,
             slots=capacity.slots or 0,
+            rate_limit=capacity.rate_limit or 0,
             credits=capacity.offered_credits(),
             concurrency=capacity.offered_concurrency(has_segments=declaration.has_segments),
             runs=handlers.takes_runs and database is None and capacity.offered_credits() >= CREDITS,

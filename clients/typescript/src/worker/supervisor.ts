@@ -57,7 +57,10 @@ export async function work(
 }
 
 /** Returns the limits of an offer. With 0, the nodes choose the slots or the concurrency. */
-function limitsOf({ slots, concurrency, credits, create }: WorkerOptions) {
+function limitsOf({ slots, concurrency, credits, rateLimit, create }: WorkerOptions) {
+  if (rateLimit != null && !(Number.isInteger(rateLimit) && rateLimit >= 1 && rateLimit < 2 ** 32)) {
+    throw new TypeError(`\`rateLimit\` is ${shown(rateLimit)}: it must be a whole number of calls a second, from 1`);
+  }
   if (slots != null && !(Number.isInteger(slots) && slots >= 1 && slots <= CALLS_MAX)) {
     throw new TypeError(`\`slots\` is ${shown(slots)}: it must be an integer from 1 to ${CALLS_MAX}`);
   }
@@ -65,6 +68,7 @@ function limitsOf({ slots, concurrency, credits, create }: WorkerOptions) {
   const isSerial = credits != null || (typeof create === "object" && create?.segments != null);
   return {
     slots: slots ?? 0,
+    rateLimit: rateLimit ?? 0,
     concurrency: concurrency ?? (isSerial ? 1 : 0),
     // Enough for the slots, and no more, because only credits limit retries.
     credits: credits ?? Math.min(Math.max(slots ?? CREDITS * (concurrency ?? 1), CREDITS), CALLS_MAX),
