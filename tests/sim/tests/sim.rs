@@ -2,6 +2,7 @@
 //! (`seeds/`), must keep every promise. Three seeds are run twice, and must give the same trace.
 #![allow(clippy::unwrap_used, reason = "the panic of a test is its report")]
 
+mod mishaps;
 mod pairs;
 mod scaling;
 

@@ -145,6 +145,7 @@ pub(crate) const BANS: &[Ban] = &[
         except: &[
             "tests/src/",
             "tests/sim/src/",
+            "tests/sim/tests/mishaps/",
             "tests/sim/tests/scaling/",
             "cluster/src/cluster/tests/loopback.rs",
             "cluster/src/cluster/tests/sim_cluster.rs",
