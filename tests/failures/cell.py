@@ -16,7 +16,7 @@ from journal import Journal, violations
 from suite import processes
 
 PROCESSOR = "/processors/steps"
-#: With eight segments, each has some keys, and fewer than the 20 failing sequences that would pause it.
+#: With eight segments, each has some keys, and fewer than the 20 or more failing sequences that would pause it.
 KEYS = [f"key-{number:02}" for number in range(32)]
 #: The time for which a finding may trail the behaviour that it describes, in seconds.
 FINDING_DELAY = 10

@@ -25,13 +25,13 @@ class Deployment(Cluster):
     def __init__(self, kind, folder, cleanup):
         self.kind, self._folder, self._cleanup = kind, folder, cleanup
         self.nodes, self.workers, self.receiver = [], [], None
-        self._variables = {"FAILURES_FOLDER": str(folder)}
+        self.variables = {"FAILURES_FOLDER": str(folder)}
 
     def deploy(self, declaration, concurrency, workers, settings):
-        self._variables["FAILURES_CREATE"] = json.dumps(declaration)
+        self.variables["FAILURES_CREATE"] = json.dumps(declaration)
         create = {"name": "steps", **declaration}
         if concurrency is not None:
-            self._variables["FAILURES_CONCURRENCY"], create["concurrency"] = str(concurrency), concurrency
+            self.variables["FAILURES_CONCURRENCY"], create["concurrency"] = str(concurrency), concurrency
         hook = reserve_address(self._cleanup)
         self._start_nodes([*SETTINGS, "--allow-exec", "--webhook-hosts", hook, *settings])
         if self.kind == "exec":
@@ -46,7 +46,7 @@ class Deployment(Cluster):
         wait("the processor exists", lambda: self.get("/processors"))
 
     def _start(self, name, command, **variables):
-        service = Service(self._folder, name, command, {**self._variables, "FAILURES_PLACE": name, **variables})
+        service = Service(self._folder, name, command, {**self.variables, "FAILURES_PLACE": name, **variables})
         self._cleanup.callback(service.kill)
         service.start()
         return service

@@ -2,12 +2,14 @@
 
 import json
 import os
+import socket
 import sys
 import threading
 import time
 
 FOLDER = os.environ["FAILURES_FOLDER"]
 CONCURRENCY = int(os.environ.get("FAILURES_CONCURRENCY") or 0) or None
+RATE_LIMIT = int(os.environ.get("FAILURES_RATE_LIMIT") or 0) or None
 CAUSE = "planned failure"
 #: How often a waiting handler looks for a repair, in seconds.
 POLL_INTERVAL = 0.2
@@ -18,9 +20,21 @@ def journal(what, call):
         file.write(json.dumps({"what": what, **call}) + "\n")
 
 
-def rule_for(call):
+def read_rules():
     with open(f"{FOLDER}/control.json") as file:
-        rules = json.load(file)
+        return json.load(file)
+
+
+def is_above_limit():
+    port = read_rules().get("limit")
+    if port is None:
+        return False
+    with socket.create_connection(("127.0.0.1", port)) as service:
+        return service.recv(1) != b"y"
+
+
+def rule_for(call):
+    rules = read_rules()
     return rules.get(call["key"]) or rules.get(call["place"]) or rules.get("*") or ["ok", 0]
 
 
@@ -36,6 +50,8 @@ def act(place, key, position, segment, wait_cancelled=time.sleep):
         elif wait_cancelled(POLL_INTERVAL):
             journal("cancelled", call)
             return "error"
+    if action.endswith("-above-limit"):
+        action = action.removesuffix("-above-limit") if is_above_limit() else "ok"
     if action == "crash":
         os.abort()
     if action == "panic":
@@ -71,7 +87,8 @@ def run_worker():
             raise (Unavailable if outcome == "unavailable" else Retry)(CAUSE)
 
     with Client() as client:
-        client.work("steps", handle, create=json.loads(os.environ["FAILURES_CREATE"]), concurrency=CONCURRENCY)
+        create = json.loads(os.environ["FAILURES_CREATE"])
+        client.work("steps", handle, create=create, concurrency=CONCURRENCY, rate_limit=RATE_LIMIT)
 
 
 def run_receiver(port):
@@ -84,7 +101,7 @@ def run_receiver(port):
             # After an exception, the server closes the connection without a response.
             outcome = act(place, event["subject"], event["position"], segment)
             body = b"" if outcome == "ok" else CAUSE.encode()
-            self.send_response(200 if outcome == "ok" else 500)
+            self.send_response({"ok": 200, "unavailable": 429}.get(outcome, 500))
             self.send_header("content-length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)

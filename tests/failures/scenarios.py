@@ -4,6 +4,7 @@ import time
 
 from cell import EVENT_CODES, KEYS
 from deployment import WORKERS
+from limit import limited_service
 
 CAUSE = "planned failure"
 FEW_ATTEMPTS = {"first": "200ms", "max": "400ms", "attempts": 3}
@@ -18,6 +19,8 @@ CRASHES_MAX = 6
 QUIET_TIME = 10
 #: The longest time from an event's first crash to its finding: two quiet times, and the restarts.
 CRASH_FOUND_WITHIN = 90
+#: The calls that a limited service takes in a second.
+LIMIT = 30
 #: If an event is at fault, neither a place nor an outage is blamed.
 NOT_THE_EVENT = ["place-failing", "outage"]
 
@@ -257,6 +260,62 @@ def bad_place(cell, is_late=False, **declaration):
         cell.expect_actors(f"{place} fails", lambda of, _: failing_places(of) == {place}, within=EJECTED_WITHIN)
         cell.wait_handled()
         check_return(cell, place)
+    cell.check_recovery()
+
+
+def two_bad_places(cell):
+    cell.start()
+    places = [it.name for it in cell.cluster.places()[1:]]
+    cell.set({place: [plain_error(cell), 0] for place in places})
+    with cell.load():
+        for place in places:
+            wait_ejected(cell, place)
+            cell.expect(["place-failing"], "place", message=[place])
+        cell.wait_handled()
+    cell.repair()
+    cell.check_recovery()
+
+
+def count_calls(cell, seconds):
+    """Returns the calls per second that begin in this time, and those that succeed."""
+
+    def counts():
+        lines = cell.journal.lines()
+        return time.monotonic(), [sum(line["what"] == what for line in lines) for what in ("begin", "end")]
+
+    began, before = counts()
+    cell.observe(seconds)
+    ended, after = counts()
+    return [(last - first) / (ended - began) for first, last in zip(before, after, strict=True)]
+
+
+def overload(cell, is_explicit):
+    """The handler's service takes `LIMIT` calls a second, and the processor has a backlog."""
+    cell.start(segments=None, concurrency=None, retry=FEW_ATTEMPTS)
+    cell.forbidden = ["place-failing", "dead-sequences", *(["segments-stalled", "outage"] if is_explicit else [])]
+    with limited_service(LIMIT) as port:
+        cell.set({"*": [f"{'unavailable' if is_explicit else 'error'}-above-limit", 0], "limit": port})
+        cell.append(*(f"backlog-{number}" for number in range(LIMIT * 50)))
+        cell.observe(15)
+        calls, successes = count_calls(cell, 20)
+        print(f"{cell.kind}: {successes:.1f} of {calls:.1f} calls a second succeed")
+        if is_explicit:
+            assert successes >= 0.85 * LIMIT and successes >= 0.8 * calls, f"{successes} of {calls} succeed"
+            cell.expect_actors("it is limited", lambda of, _: any(it["state"] == "limited" for it in of))
+        cell.repair()
+        cell.check_recovery()
+
+
+def rate_limit(cell):
+    """The program declares a limit, and some of the calls are retries."""
+    cell.cluster.variables["FAILURES_RATE_LIMIT"] = str(LIMIT)
+    cell.start(segments=None, concurrency=None, retry={"first": "1000ms", "max": "1000ms", "attempts": 1000})
+    cell.set({key: [plain_error(cell), 0] for key in KEYS[:4]})
+    cell.append(*KEYS[:4], *(f"backlog-{number}" for number in range(LIMIT * 20)))
+    cell.observe(3)
+    calls, successes = count_calls(cell, 15)
+    assert 0.85 * LIMIT <= calls <= 1.05 * LIMIT and successes < calls, f"{successes} of {calls} succeed"
+    cell.repair()
     cell.check_recovery()
 
 

@@ -37,6 +37,10 @@ MATRIX = {
         **row(KINDS, scenarios.outage, is_explicit=True),
         "exec": "a program has no verdict that means unavailable",
     },
+    "overload": {
+        **row(KINDS, scenarios.overload, is_explicit=True),
+        **row(["exec"], scenarios.overload, is_explicit=False),
+    },
 }
 
 #: A processor that states no options: its segments follow its processes, and their calls may overlap.
@@ -65,6 +69,9 @@ EXTRAS = {
     "crash_automatic": row(KINDS, scenarios.crashing_event, **AUTOMATIC),
     "bad_place_automatic": row(KINDS, scenarios.bad_place, **AUTOMATIC),
     "outage_automatic": row(KINDS, scenarios.outage, **AUTOMATIC),
+    "overload_plain": row(["python"], scenarios.overload, is_explicit=False),
+    "rate_limit": row(["embedded", *WORKERS], scenarios.rate_limit),
+    "two_bad_places": row(["embedded", "python"], scenarios.two_bad_places),
     "outage_slow_retries": row(["embedded"], scenarios.outage_with_slow_retries),
 }
 

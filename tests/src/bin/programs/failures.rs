@@ -12,7 +12,7 @@ use std::{
 
 use evener::prelude::*;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::{io::AsyncReadExt, net::TcpStream, time::sleep};
 
 use super::worker::declared;
 
@@ -25,6 +25,16 @@ fn variable(name: &str) -> String {
 
 fn path(name: &str) -> PathBuf {
     PathBuf::from(variable("FAILURES_FOLDER")).join(name)
+}
+
+fn rules() -> Value {
+    let text = fs::read(path("control.json")).expect("the control file can be read");
+    serde_json::from_slice(&text).expect("the control file is JSON")
+}
+
+async fn is_above_limit() -> io::Result<bool> {
+    let Some(port) = rules()["limit"].as_u64() else { return Ok(false) };
+    Ok(TcpStream::connect(format!("127.0.0.1:{port}")).await?.read_u8().await? != b'y')
 }
 
 /// One call of the handler. If it is dropped before its end, the journal says that it was cancelled.
@@ -46,8 +56,7 @@ impl Call {
 
     /// Returns the action and the time that the control file has for this call.
     fn rule(&self) -> (String, Duration) {
-        let text = fs::read(path("control.json")).expect("the control file can be read");
-        let rules: Value = serde_json::from_slice(&text).expect("the control file is JSON");
+        let rules = rules();
         let rule = [&self.key, &self.place, "*"].into_iter().find_map(|name| rules.get(name));
         let (action, ms) = rule.and_then(|rule| Deserialize::deserialize(rule).ok()).unwrap_or(("ok".to_owned(), 0));
         (action, Duration::from_millis(ms))
@@ -62,7 +71,12 @@ impl Call {
                 sleep(POLL_INTERVAL).await;
             }
         }
-        match rule.0.as_str() {
+        let action = match rule.0.strip_suffix("-above-limit") {
+            Some(action) if is_above_limit().await? => action,
+            Some(_) => "ok",
+            None => &rule.0,
+        };
+        match action {
             "ok" => Ok(()),
             "panic" => panic!("planned failure"),
             "crash" => process::abort(),
@@ -99,6 +113,9 @@ pub(crate) async fn main() -> Result {
     let mut processor = declared(Processor::new("steps").on_any(handle), &create);
     if let Ok(concurrency) = std::env::var("FAILURES_CONCURRENCY") {
         processor = processor.concurrency(concurrency.parse()?);
+    }
+    if let Ok(rate) = env::var("FAILURES_RATE_LIMIT") {
+        processor = processor.rate_limit(rate.parse()?);
     }
     if let Ok(servers) = env::var("EVENER_SERVER") {
         return Node::connect(&servers)?.work(processor).await;
