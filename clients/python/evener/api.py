@@ -655,6 +655,8 @@ class Attempt(TypedDict):
 
     #: Why it failed.
     cause: str
+    #: Why it does not count against the event, if it does not: `outage`, `place`, `overload`, `lost` or `probe`.
+    excuse: NotRequired[str | None]
     #: When it failed.
     failed_at: str
     #: The node that made it.
@@ -898,7 +900,7 @@ class CoordinatorStatus(TypedDict):
     severity: str
     #: Whether its calls take at least 100 ms, and ten times as long as those on another node.
     slow: bool
-    #: `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again), `outage` (no call succeeds on any node), `no-segments`, or the most urgent state of its segment workers.
+    #: `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again), `outage` (hardly any call succeeds on any node), `limited` (its calls are paced), `no-segments`, or the most urgent state of its segment workers.
     state: str
 
 

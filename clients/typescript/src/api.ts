@@ -435,6 +435,8 @@ export interface AdvancedTime {
 export interface Attempt {
   /** Why it failed. */
   cause: string;
+  /** Why it does not count against the event, if it does not: `outage`, `place`, `overload`, `lost` or `probe`. */
+  excuse?: string | null;
   /** When it failed. */
   failed_at: string;
   /** The node that made it. */
@@ -865,7 +867,7 @@ export interface CoordinatorStatus {
   severity: string;
   /** Whether its calls take at least 100 ms, and ten times as long as those on another node. */
   slow: boolean;
-  /** `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again), `outage` (no call succeeds on any node), `no-segments`, or the most urgent state of its segment workers. */
+  /** `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again), `outage` (hardly any call succeeds on any node), `limited` (its calls are paced), `no-segments`, or the most urgent state of its segment workers. */
   state: string;
 }
 
