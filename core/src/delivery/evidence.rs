@@ -290,7 +290,8 @@ impl Evidence {
     /// Takes an event that has been handled after it failed, on any node.
     fn handled(&mut self, now: Moment, entry: &Entry) {
         self.outage.recovered();
-        match entry.place.and_then(|id| self.places.get_mut(&id)) {
+        let exited = self.exited.iter_mut().find(|it| Some(it.id) == entry.place).map(|it| &mut it.place);
+        match exited.or_else(|| self.places.get_mut(&entry.place?)) {
             Some(place) if place.has_in_streak(entry) => place.acquit(now, entry),
             Some(_) if entry.is_plain => self.pressure.recovered(now),
             _ => {}

@@ -73,7 +73,9 @@ async fn p6_a_failing_case_delays_only_itself() {
 
     let deliveries: Vec<_> = all.iter().filter(|seen| seen.stream == ALWAYS).collect();
     assert!(deliveries.iter().map(|seen| seen.attempt).eq(1..=attempts()), "{deliveries:?}");
-    assert_lent_after_own_attempts(&cluster, &deliveries).await;
+    let (last, earlier) = deliveries.split_last().unwrap();
+    assert_lent_after_own_attempts(&cluster, earlier).await;
+    assert_eq!(last.node, earlier[0].node, "the last attempt returns to the owner");
     assert_attempts_are_on_time(&deliveries, &due);
 
     std::fs::write(folder.join("fail-always"), "").unwrap();
@@ -141,8 +143,7 @@ async fn assert_lent_after_own_attempts(cluster: &TestCluster, deliveries: &[&Ha
     let segment = processor.segments.iter().find(|segment| segment.id == deliveries[0].segment);
     let owner = cluster.process_id(segment.and_then(|segment| segment.owner.as_deref()).expect("it has an owner"));
     let (own, lent) = deliveries.split_at(Limits::DEFAULT.own_attempts as usize);
-    let (last, lent) = lent.split_last().expect("it has more attempts");
-    assert!(own.iter().chain([last]).all(|seen| seen.node == owner), "attempts of {owner}: {own:#?}, {last:#?}");
+    assert!(own.iter().all(|seen| seen.node == owner), "attempts of {owner}: {own:#?}");
     assert!(lent.iter().all(|seen| seen.node != owner), "attempts of others than {owner}: {lent:#?}");
     assert!(lent.windows(2).all(|pair| pair[0].node != pair[1].node), "one after the other: {lent:#?}");
 }

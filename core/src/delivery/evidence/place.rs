@@ -21,6 +21,8 @@ use crate::{
 
 /// For how long after a successful probe the place can still clear itself.
 const APPEAL_TIME: Duration = Duration::from_secs(2);
+/// For how long a node tells the others that it suspects a worker, unless the worker fails again.
+const SUSPICION_TIME: Duration = Duration::from_secs(30);
 /// The failures in a row from which a place is ejected while its service is overloaded.
 const OVERLOAD_FAILURES_MIN: u32 = 16;
 /// The probes of a streak, and the time after which it gets one more. A probe may meet a bad event or a broken place.
@@ -49,6 +51,8 @@ pub(super) struct PlaceEvidence {
     pub sequences: u32,
     pub since: Moment,
     pub suspicion: Suspicion,
+    /// When a call last failed there.
+    failed: Moment,
     probes: u32,
     pub breaker: CircuitBreaker,
     /// Whether another node has ejected the worker.
@@ -71,7 +75,7 @@ impl PlaceEvidence {
     /// Takes a failed call, and whether its event is new.
     pub(super) fn failed(&mut self, now: Moment, call: &Attempted, is_new: bool) {
         self.since = if self.failures == 0 { now } else { self.since };
-        self.failures = self.failures.saturating_add(1);
+        (self.failures, self.failed) = (self.failures.saturating_add(1), now);
         if call.is_lost {
             (self.lost, self.loss) = (Some(now), Some(is_new || self.loss == Some(true)));
         } else if self.exits > 0 {
@@ -103,6 +107,12 @@ impl PlaceEvidence {
         if self.suspicion == Suspicion::None && !self.is_ejected(now) {
             (self.suspicion, self.probes) = (Suspicion::Suspected(now), 0);
         }
+    }
+
+    /// Returns whether the other nodes should suspect it too.
+    pub(super) fn is_freshly_suspected(&self, now: Moment) -> bool {
+        let (Suspicion::Suspected(since) | Suspicion::Proven(since)) = self.suspicion else { return false };
+        !self.has_few_exits() && now.since(since.max(self.failed)) < SUSPICION_TIME
     }
 
     /// Returns whether the next attempt at an event that has failed here is to be a probe. `is_failing` if that
@@ -184,7 +194,7 @@ impl PlaceEvidence {
     }
 
     /// Returns whether its streak may be the bystanders of a kill, or of one event that ends the worker.
-    pub(super) const fn has_few_exits(&self) -> bool {
+    const fn has_few_exits(&self) -> bool {
         self.exits > 0 && self.exits < EXITS_MIN
     }
 }

@@ -102,9 +102,8 @@ impl Evidence {
         // Each change is an entry in the log.
         let failing = if failing > 8 { failing.next_power_of_two().min(FAILING_MAX) } else { failing };
         let failing_workers = self.places.iter().filter(|(_, place)| place.failures > 0 && is_old(place.since));
-        let failing_workers = failing_workers.filter_map(|(id, place)| {
-            Some((id.instance()?, place.suspicion != Suspicion::None && !place.has_few_exits()))
-        });
+        let failing_workers =
+            failing_workers.filter_map(|(id, place)| Some((id.instance()?, place.is_freshly_suspected(now))));
         let ejected = || self.places.iter().filter(|(_, it)| it.breaker.open_until(now).is_some()).map(|(id, _)| *id);
         // What another node says makes a worker a suspect here too, until it succeeds.
         let is_sound = |id: &PlaceId| {
@@ -137,7 +136,7 @@ impl Evidence {
         self.outage.doubted_since().is_some()
             || self.pressure.limiter(now).is_some()
             || self.outage.entries.values().any(|entry| is_open(entry) || now.since(entry.since) <= ANNOUNCE_AFTER)
-            || self.places.values().any(|it| it.is_ejected(now) || matches!(it.suspicion, Suspicion::Proven(_)))
+            || self.places.values().any(|it| it.is_ejected(now) || it.is_freshly_suspected(now))
     }
 
     /// Takes what the other nodes say of workers, whose calls are spread over all of them.

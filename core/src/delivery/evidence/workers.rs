@@ -26,7 +26,7 @@ pub(super) struct Exited {
     pub id: PlaceId,
     address: Option<IpAddr>,
     since: Moment,
-    place: PlaceEvidence,
+    pub place: PlaceEvidence,
 }
 
 impl Exited {

@@ -152,9 +152,13 @@ impl Owner {
         self.evidence.set_workers(self.now, &[].into());
         self.is_lost = true;
         lost.into_iter().for_each(|nth| _ = self.fail(nth));
+        // A probe is over before the successor has started.
+        lost.into_iter().for_each(|nth| {
+            self.evidence.set_workers(self.now, &[].into());
+            self.retry(nth, None);
+        });
         (self.place, self.is_lost) = (PlaceId(self.place.0 + 1), false);
         self.evidence.set_workers(self.now, &[(self.place, Some([10, 0, 0, host].into()))].into());
-        lost.into_iter().for_each(|nth| self.retry(nth, None));
     }
 
     /// Has a worker that has exited so often at events that were then handled elsewhere.
@@ -248,7 +252,8 @@ fn with_slow_retries_a_few_events_are_probed() {
 #[test]
 fn p7_a_worker_that_another_node_suspects_gets_no_retries_and_is_ejected_when_it_fails_here_too() {
     let suspecting = Owner::of_worker().suspected();
-    assert_eq!(suspecting.evidence.trouble(suspecting.now).failing_workers, [(8, true)]);
+    let announced = |seconds| suspecting.evidence.trouble(suspecting.now.after(Duration::from_secs(seconds)));
+    assert_eq!([0, 30].map(|seconds| announced(seconds).failing_workers), [[(8, true)], [(8, false)]]);
     for (is_suspected, succeeds, is_ejected) in [(true, false, true), (true, true, false), (false, false, false)] {
         let mut owner = Owner::of_worker();
         announce(&mut owner.log, 2, Trouble { failing_workers: vec![(8, is_suspected)], ..Trouble::default() });

@@ -301,7 +301,10 @@ impl World {
         let lost = Vec::from_iter(book.open.range(..head).filter(|(_, key)| !key.starts_with(BAD)));
         match (&book.wrongly_dead, &lost) {
             (dead, lost) if dead.is_empty() && lost.is_empty() => Ok(()),
-            (dead, lost) => Err(format!("good keys were dead: {dead:?}; good events are not handled: {lost:?}")),
+            (dead, lost) => {
+                let (count, first) = (lost.len(), &lost[..lost.len().min(5)]);
+                Err(format!("good keys were dead: {dead:?}; {count} good events are not handled: {first:?}"))
+            }
         }
     }
 
