@@ -139,7 +139,7 @@ def test_what_one_event_can_cause_stays_its_failure(database, evener_client):
     }
 
     def handle(delivery):
-        if (subject := delivery.event.subject) == "good":
+        if (subject := delivery.event.subject).startswith("good"):
             return
         if statement := statements.get(subject):
             delivery.transaction.execute(statement)
@@ -154,8 +154,8 @@ def test_what_one_event_can_cause_stays_its_failure(database, evener_client):
             raise (Retry if subject == "Retry" else SetAside)("decided") from error
 
     subjects = [*statements, "recovered", "Retry", "SetAside"]
-    # Without successes between them, these failures would look like an outage.
-    evener_client.append([Event("t", subject=it) for subject in subjects for it in (subject, "good")])
+    # Without successes of as many other sequences, these failures would look like an outage.
+    evener_client.append([Event("t", subject=it) for subject in subjects for it in (subject, f"good-{subject}")])
     with database.working(handle, create=STRICT):
         passed(evener_client)
     assert causes(evener_client).keys() == set(subjects)

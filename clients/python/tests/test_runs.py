@@ -116,6 +116,13 @@ def test_slots_outside_their_range_are_refused(slots):
     node = Node()
     with Client(node.url) as client, pytest.raises(ValueError, match=r"`slots` is .*from 1 to 1,024"):
         client.work("p", id, slots=slots)
+
+
+@pytest.mark.parametrize("rate", [0, -1, 2**32, 0.5, True, "8"])
+def test_a_rate_limit_that_is_no_positive_integer_is_refused(rate):
+    node = Node()
+    with Client(node.url) as client, pytest.raises(ValueError, match=r"`rate_limit` is .*calls a second"):
+        client.work("p", id, rate_limit=rate)
     node.close()
 
 

@@ -122,8 +122,9 @@ test("what one event can cause stays its failure", async ({ t, name }) => {
     RetryAfter: decide((cause) => new RetryAfter(1, "decided", { cause })),
     SetAside: decide((cause) => new SetAside("decided", { cause })),
   };
-  // Without successes between them, these failures would look like an outage.
-  await client.append(Object.keys(failures).flatMap((key) => [key, "good"].map((subject) => ({ type: name, subject }))));
+  // Without successes of as many other sequences, these failures would look like an outage.
+  const subjects = Object.keys(failures).flatMap((key) => [key, `good-${key}`]);
+  await client.append(subjects.map((subject) => ({ type: name, subject })));
   const handler = ({ event, transaction }) => failures[event.subject]?.((...args) => transaction.query(...args));
   work(t, client, name, handler, { create: { ...create, segments: 1 }, database: db.database });
   await caughtUp(client, name);

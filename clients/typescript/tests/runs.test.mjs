@@ -84,6 +84,12 @@ test("`slots` must be an integer from 1 to 1,024", async () => {
   }
 });
 
+test("`rateLimit` must be a positive integer", async () => {
+  for (const rateLimit of [0, -1, 2 ** 32, 0.5, "8"]) {
+    await assert.rejects(client.work("p", () => {}, { rateLimit }), /^TypeError: `rateLimit` is .* calls a second/);
+  }
+});
+
 test("single deliveries of one segment do not wait for each other", async ({ t }) => {
   const held = gate(t);
   const { deliver, verdicts } = await mockWorker(t, ({ event }) => (event.data ? held : undefined));

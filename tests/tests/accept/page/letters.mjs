@@ -80,9 +80,10 @@ async function editAndSkip() {
 }
 
 async function bulk() {
-  // Failures without any success count as an outage, in which every sequence is still retried.
+  // Failures count as an outage, in which every sequence is still retried, until half as many others have succeeded.
+  let fine = 0;
   await until(() => {
-    evener('append fine --type mail --data 1');
+    for (const _ of Array(4)) evener(`append fine-${fine++} --type mail --data 1`);
     return letters().every((letter) => letter.state === 'dead');
   });
   await open('letters');
