@@ -161,7 +161,7 @@ impl Evidence {
             };
             place.sequences += u32::from(standing == Standing::Counted);
             let event = Routed::delivered(position, failed.sequence.component, Some(failed.sequence.clone()));
-            Entry::new(event, (now, stamp), Some(id).filter(|_| !failed.is_borrowed || failed.attempt == 1), standing)
+            Entry::new(event, (now, stamp), (!failed.is_borrowed || failed.attempt == 1).then_some(id), standing)
         });
         entry.add_failure(id, stamp, failed, call.is_lost);
         // The events of a broken place, and those that always fail, say nothing about the load.

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Processor;
+use super::{Processor, blame::BACK_PRESSURE_WAIT_MAX};
 use crate::{
     common::{ComponentId, Epoch, NodeId, Position, Timestamp},
     events::DataKind,
@@ -119,6 +119,12 @@ impl Failure {
     #[must_use]
     pub const fn is_last(&self) -> bool {
         matches!(self.weight, Weight::Last)
+    }
+
+    /// Returns whether the stall that it causes is only a brief wait for an overloaded service.
+    #[must_use]
+    pub fn is_back_pressure(&self) -> bool {
+        self.weight == Weight::Excused(Excuse::Overload) && self.attempt == 0 && self.wait() <= BACK_PRESSURE_WAIT_MAX
     }
 
     /// Returns the wait before the next attempt.

@@ -106,12 +106,7 @@ impl SegmentRecord {
     /// Returns its stall, unless that is only a brief wait for an overloaded service.
     #[must_use]
     pub fn incident(&self) -> Option<&Stall> {
-        let is_back_pressure = |failure: &Failure| {
-            failure.weight.excuse() == Some(dead_letter::Excuse::Overload)
-                && failure.attempt == 0
-                && failure.wait() <= blame::BACK_PRESSURE_WAIT_MAX
-        };
-        self.stalled.as_deref().filter(|stall| !is_back_pressure(&stall.failure))
+        self.stalled.as_deref().filter(|stall| !stall.failure.is_back_pressure())
     }
 }
 

@@ -122,3 +122,32 @@ async fn a_handle_switches_a_processor_between_automatic_and_bounds() {
     assert_eq!(handle.scale_automatically().await.unwrap().changed, Some(1));
     assert!(handle.status().await.unwrap().automatic);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_limit_covers_retries_and_halved_batches() {
+    async fn one(Paid { order, .. }: Paid, Attempt(attempt): Attempt, State(calls): State<Shared>) -> Result {
+        calls.send_modify(|calls| calls.ended.push((order, 0)));
+        if order % 8 == 0 && attempt == 1 { Err(Error::retry("not yet")) } else { Ok(()) }
+    }
+    async fn many(batch: Batch<Paid>, State(calls): State<Shared>) -> Result {
+        calls.send_modify(|calls| calls.ended.push((0, 0)));
+        if batch.len() > 1 { Err(Error::retry("too many")) } else { Ok(()) }
+    }
+    for processor in [Processor::new("p").on(one), Processor::new("p").on_batch(many)] {
+        let calls = Shared::new(Calls::default());
+        let processor = processor.rate_limit(10).with_state(calls.clone());
+        let node = Node::ephemeral().processor(processor).start().await.unwrap();
+        node.append("orders", (0..KEYS).map(|order| Paid { order, nth: 0 })).await.unwrap();
+        let began = tokio::time::Instant::now();
+        node.caught_up("p").await.unwrap();
+        let (count, allowed) = (calls.borrow().ended.len() as f64, 10.0 * began.elapsed().as_secs_f64());
+        assert!(count > KEYS as f64 && (0.75 * allowed..=allowed + 2.0).contains(&count), "{count} of {allowed} calls");
+    }
+}
+
+#[tokio::test]
+async fn a_rate_limit_of_zero_is_refused() {
+    let processor = Processor::new("p").on(wait).rate_limit(0).with_state(Shared::new(Calls::default()));
+    let error = Node::ephemeral().processor(processor).start().await.map(drop).unwrap_err();
+    assert!(error.to_string().contains("cannot have `.rate_limit(0)`"), "{error}");
+}

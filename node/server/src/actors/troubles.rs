@@ -44,6 +44,8 @@ struct Review {
     ejected: BTreeSet<(String, Option<String>)>,
     /// The processors that have an outage.
     outages: BTreeSet<String>,
+    /// Those whose services limit them.
+    overloaded: BTreeSet<String>,
     is_unsettled: bool,
 }
 
@@ -51,7 +53,8 @@ struct Review {
 pub(crate) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
     report_crash(&services).await;
     let (mut changes, mut session, mut ejected) = (services.changes(), services.session(), BTreeSet::new());
-    let (mut outages, mut workers) = (BTreeSet::new(), runners.settings.remote.changes());
+    let (mut outages, mut overloaded) = (BTreeSet::new(), BTreeSet::new());
+    let mut workers = runners.settings.remote.changes();
     loop {
         let (present, calls) = (*session.borrow_and_update(), services.handlers.watch().long_calls(HUNG_AFTER));
         let mut review = Review { time: services.log_time(), ..Review::default() };
@@ -64,6 +67,9 @@ pub(crate) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
         review.is_unsettled |= services.notes.retain_crashes(|id| !services.evidence(id).lock().has_succeeded());
         log_ejections(&std::mem::replace(&mut ejected, review.ejected.clone()), &review.ejected);
         log_outages(&std::mem::replace(&mut outages, review.outages.clone()), &review.outages);
+        for processor in review.overloaded.difference(&std::mem::replace(&mut overloaded, review.overloaded.clone())) {
+            tracing::info!(processor, "the handler's service is overloaded; pacing the calls");
+        }
         services.board.set_suspicions(review.suspicions);
         // A command that fails is found missing by the next review.
         let has_proposed = !review.announcements.is_empty() || !review.revived.is_empty();
@@ -218,6 +224,7 @@ impl Review {
             self.suspect(id, kind, shared.error(None));
         }
         if let Some(limiter) = evidence.pressure.limiter(now) {
+            self.overloaded.extend((limiter == Limiter::Service).then(|| name.clone()));
             self.suspect(id, SuspicionKind::Limited { is_declared: limiter == Limiter::Program }, None);
         }
         let mut trouble = evidence.trouble(now);

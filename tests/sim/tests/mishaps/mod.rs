@@ -17,6 +17,7 @@ use world::{Disturbance, Setup, World};
 use crate::{pairs::seeds, scaling::bench::simulate};
 
 const QUICK: Backoff = Backoff { first_ms: 200, max_ms: 1_000, attempts: 3 };
+const MODERATE: Backoff = Backoff { first_ms: 500, max_ms: 2_000, attempts: 5 };
 const SLOW: Backoff = Backoff { first_ms: 60_000, max_ms: 60_000, attempts: 10 };
 /// The time within which a broken place is ejected, from its second failed call.
 const EJECTION_TIME: Duration = Duration::from_secs(30);
@@ -34,17 +35,21 @@ fn p6_no_good_event_dies_of_several_failures_and_every_bad_one_does() {
 
 async fn run(seed: u64) -> Result<(), String> {
     let rng = &mut SimRng::new(seed).derive("mishaps");
-    let setup = Setup {
+    let mut setup = Setup {
         seed,
         workers: rng.pick(&[0, 0, 3]),
         on_error: rng.pick(&[OnError::SetAside, OnError::Skip]),
-        backoff: rng.pick(&[QUICK, Backoff { first_ms: 500, max_ms: 2_000, attempts: 5 }]),
+        backoff: rng.pick(&[QUICK, MODERATE]),
         keys: rng.pick(&[40, u64::MAX]),
         events_per_second: 20,
         ..Setup::default()
     };
     let mut kinds = vec!["outage", "broken places", "bad events", "overload"];
     (0..rng.between(1, 2)).for_each(|_| _ = kinds.remove(rng.between(0, kinds.len() as u64 - 1) as usize));
+    if kinds.contains(&"overload") {
+        // Its first victims look like bad events until others recover, which takes longer than quick retries.
+        setup.backoff = MODERATE;
+    }
     let mut world = World::start(setup).await;
     let mut service = Service::default();
     if kinds.contains(&"outage") {

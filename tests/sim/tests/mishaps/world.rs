@@ -260,7 +260,8 @@ impl World {
         let is_bad = is_due || self.rng.between(1, 100) <= self.setup.bad_percent;
         (self.appended, self.bad_events) = (position + 1, self.bad_events - u64::from(is_due));
         // Every eighth event has the key that an outage may spare.
-        let number = if position % 8 == 0 && self.setup.keys < u64::MAX { 0 } else { position % self.setup.keys };
+        let number =
+            if position.is_multiple_of(8) && self.setup.keys < u64::MAX { 0 } else { position % self.setup.keys };
         let key = if is_bad { format!("{BAD}{position}") } else { format!("key-{number}") };
         self.book.lock().open.insert(position, key.clone());
         Event { id: self.rng.uuid(), kind: "t".into(), key: Some(key), ..Event::default() }

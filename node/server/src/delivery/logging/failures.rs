@@ -107,12 +107,12 @@ impl Failures {
                 (Kind::Dead, occurrence(position, Some(failure)))
             }
             DeadLetterMove::Done { position, skipped: false, .. } => (Kind::Recovered, occurrence(position, None)),
+            DeadLetterMove::Stall { failure, .. } if failure.is_back_pressure() => return None,
             DeadLetterMove::Stall { position, failure, .. } if self.stalled != Some(*position) => {
                 self.stalled = Some(*position);
                 (Kind::Stalled, occurrence(position, Some(failure)))
             }
-            DeadLetterMove::Resume { position, .. } => {
-                self.stalled = None;
+            DeadLetterMove::Resume { position, .. } if self.stalled.take().is_some() => {
                 (Kind::Resumed, occurrence(position, None))
             }
             _ => return None,
