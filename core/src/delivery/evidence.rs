@@ -163,7 +163,7 @@ impl Evidence {
             let event = Routed::delivered(position, failed.sequence.component, Some(failed.sequence.clone()));
             Entry::new(event, (now, stamp), (!failed.is_borrowed || failed.attempt == 1).then_some(id), standing)
         });
-        entry.add_failure(id, stamp, failed, call.is_lost);
+        entry.add_failure(id, stamp, failed, call);
         // The events of a broken place, and those that always fail, say nothing about the load.
         let is_news = !failed.is_unable || entry.calls <= OWN_ATTEMPTS;
         if is_news && !call.is_lost && place.succeeded.is_some_and(|at| now.since(at) < RECENT) {
@@ -208,10 +208,11 @@ impl Evidence {
         let is_found = entry.as_ref().is_some_and(|entry| has_succeeded_since(entry.first));
         let is_down = place.sequences >= FAILURES_MIN as u32
             || doubt.is_some_and(|since| place.succeeded.is_none_or(|at| at < since));
-        // A worker that has missed a deadline is hung, and gets no events anyway.
-        let is_hung = call.is_late && id != PlaceId::NODE;
         let is_failing = place.failures > 1 || self.failing_elsewhere.contains_key(&id);
-        if can_probe && !is_hung && entry.is_some_and(|entry| place.wants_probe(now, is_failing, entry, failed)) {
+        if can_probe
+            && !call.has_hung_worker()
+            && entry.is_some_and(|entry| place.wants_probe(now, is_failing, entry, failed))
+        {
             return FaultKind::Excused(Excuse::Suspected);
         }
         if matches!(sign, Sign::Refused(_)) && is_down && !place.may_pass(now, failed) {

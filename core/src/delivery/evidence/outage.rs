@@ -15,7 +15,7 @@ use core::time::Duration;
 use super::{Failed, RECENT};
 use crate::{
     common::{Moment, Position},
-    processor::blame::{FAILURES_MIN, OWN_ATTEMPTS, PlaceId},
+    processor::blame::{Attempted, FAILURES_MIN, OWN_ATTEMPTS, PlaceId},
     state::Routed,
 };
 
@@ -112,15 +112,16 @@ impl Entry {
         }
     }
 
-    pub(super) fn add_failure(&mut self, id: PlaceId, stamp: Stamp, failed: &Failed, is_lost: bool) {
-        (self.calls, self.is_plain) = (self.calls.saturating_add(1), !is_lost && !failed.is_unable);
+    pub(super) fn add_failure(&mut self, id: PlaceId, stamp: Stamp, failed: &Failed, call: &Attempted) {
+        (self.calls, self.is_plain) = (self.calls.saturating_add(1), !call.is_lost && !failed.is_unable);
         if self.place != Some(id) {
             self.has_failed_elsewhere = true;
             return;
         }
         (self.failures, self.latest) = (self.failures.saturating_add(1), (stamp, failed.attempt));
         self.leaves = failed.is_unable || self.failures >= OWN_ATTEMPTS || failed.left <= 2;
-        self.probed = if failed.is_unable { Some(failed.attempt) } else { self.probed };
+        // Such an event goes elsewhere at once by itself.
+        self.probed = if failed.is_unable && !call.has_hung_worker() { Some(failed.attempt) } else { self.probed };
     }
 }
 

@@ -67,6 +67,12 @@ pub struct Attempted {
 }
 
 impl Attempted {
+    /// Returns whether a worker has missed the deadline. One event that blocks a worker makes its other calls late too,
+    /// so that ejects no worker. A hung one gets no events anyway.
+    pub(crate) fn has_hung_worker(&self) -> bool {
+        self.is_late && self.place != Some(PlaceId::NODE)
+    }
+
     pub(crate) fn sign(&self, position: Position) -> Sign {
         self.signs.get(&position).copied().unwrap_or(Sign::Error)
     }

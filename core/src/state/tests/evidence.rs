@@ -278,6 +278,18 @@ fn p6_a_worker_that_succeeds_for_another_node_is_not_ejected() {
 }
 
 #[test]
+fn p6_a_worker_that_another_event_blocks_is_not_ejected() {
+    for is_late in [true, false] {
+        let mut owner = Owner::of_worker().suspected();
+        let call = Attempted { is_late, ..owner.call() };
+        owner.evidence.failed(owner.now, &call, &Failed { is_unable: true, ..Failed::at(1, 1) });
+        let elsewhere = Attempted { place: Some(PlaceId(99)), ..owner.call() };
+        owner.evidence.succeeded(owner.now, &elsewhere, [(sequence(1).hash(), Position(1))].into_iter(), false);
+        assert_eq!(owner.lasting_ejection().is_none(), is_late);
+    }
+}
+
+#[test]
 fn p6_old_dead_sequences_add_up_to_no_outage_while_a_key_works() {
     let mut owner = Owner::new();
     for nth in 0..8 {
