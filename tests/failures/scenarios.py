@@ -319,6 +319,27 @@ def rate_limit(cell):
     cell.check_recovery()
 
 
+def rate_limit_after_restart(cell):
+    """Every segment has an event that waits for the only worker, which declares a limit."""
+    rate = 4
+    cell.cluster.variables["FAILURES_RATE_LIMIT"] = str(rate)
+    cell.start(segments=None, concurrency=None, workers=1)
+    [worker] = cell.cluster.workers
+    worker.kill()
+    first = cell.append(*KEYS)
+    cell.observe(1)
+    started = time.monotonic()
+    worker.start()
+
+    def calls():
+        count = sum(line["position"] >= first for line in cell.journal.lines(what="begin"))
+        assert count <= rate * (time.monotonic() - started) + len(cell.cluster.nodes), f"{count} calls at once"
+        return count
+
+    cell.wait("the events are handled", lambda: calls() >= len(KEYS))
+    cell.check_recovery()
+
+
 def exiting_place(cell):
     """One worker or node exits at every call, and its supervisor restarts it."""
     cell.start()

@@ -71,6 +71,7 @@ EXTRAS = {
     "outage_automatic": row(KINDS, scenarios.outage, **AUTOMATIC),
     "overload_plain": row(["python"], scenarios.overload, is_explicit=False),
     "rate_limit": row(["embedded", *WORKERS], scenarios.rate_limit),
+    "rate_limit_restart": row(["rust"], scenarios.rate_limit_after_restart),
     "two_bad_places": row(["embedded", "python"], scenarios.two_bad_places),
     "outage_slow_retries": row(["embedded"], scenarios.outage_with_slow_retries),
 }

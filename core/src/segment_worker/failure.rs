@@ -39,6 +39,8 @@ impl<T: EventNames + Clone> Worker<T> {
         let Some((segment, epoch)) = self.settings.claim else { return };
         if self.blocks(&fault) {
             // A later event is handled already, so this one becomes a dead letter that has used no attempt.
+            let sequence = self.sequence_of(&work);
+            self.postponed.extend(fault.after.map(|after| (sequence, now.after(after))));
             return self.report_queued(&work);
         }
         self.done += 1;

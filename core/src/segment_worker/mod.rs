@@ -88,6 +88,8 @@ pub struct Worker<T> {
     /// Sequences reported as set aside, or as queued behind, in a report that the log has not processed yet.
     unprocessed: BTreeMap<SequenceKey, u64>,
     tries: BTreeMap<SequenceKey, Try>,
+    /// Until when the handler has asked to wait with each sequence that was parked instead of blocking the segment.
+    postponed: BTreeMap<SequenceKey, Moment>,
     /// The report of a stall that the log has not processed yet. It may move the claim, and the next owner would then
     /// repeat what was handled meanwhile.
     unprocessed_stall: Option<u64>,
@@ -150,6 +152,7 @@ impl<T: EventNames + Clone> Worker<T> {
             set_aside: SetAsideSequences::default(),
             unprocessed: BTreeMap::new(),
             tries: BTreeMap::new(),
+            postponed: BTreeMap::new(),
             unprocessed_stall: None,
             held_stall: None,
             is_abandoned: false,

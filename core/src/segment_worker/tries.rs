@@ -56,6 +56,8 @@ impl<T: EventNames + Clone> Worker<T> {
         if self.draining != Draining::No || self.paused || may_move {
             return;
         }
+        self.postponed.retain(|_, until| now < *until);
+        effects.extend(self.postponed.values().min().map(|until| Effect::WakeAt(*until)));
         let mut running = self.tries.values().filter(|tried| tried.runs()).count();
         for (due, (sequence, waits)) in self.set_aside.schedule() {
             let is_taken = self.tries.contains_key(sequence) || self.parked.contains_key(sequence);
@@ -66,6 +68,9 @@ impl<T: EventNames + Clone> Worker<T> {
             if waits.is_recalled {
                 self.tries.insert(sequence.clone(), Try::Reported(self.reports + 1));
                 self.dead_letters.push(DeadLetterMove::Return { lease, sequence: sequence.clone() });
+                continue;
+            }
+            if self.postponed.contains_key(sequence) {
                 continue;
             }
             if running >= TRIES_MAX.max(self.overlap) {

@@ -21,7 +21,7 @@ class Capacity:
         if self.slots is not None and (type(self.slots) is not int or not 1 <= self.slots <= CALLS_MAX):
             raise ValueError(f"`slots` is {self.slots!r}: it must be a number from 1 to {CALLS_MAX:,}")
         if self.rate_limit is not None and (type(self.rate_limit) is not int or not 1 <= self.rate_limit < 2**32):
-            raise ValueError(f"`rate_limit` is {self.rate_limit!r}: it must be 1 or more whole calls a second")
+            raise ValueError(f"`rate_limit` is {self.rate_limit!r}: it must be from 1 to 2**32 - 1 calls a second")
         for name, value in ("credits", self.credits), ("concurrency", self.concurrency):
             if value is not None and value < 1:
                 raise ValueError(f"`{name}` is {value}: it must be at least 1")

@@ -59,7 +59,7 @@ export async function work(
 /** Returns the limits of an offer. With 0, the nodes choose the slots or the concurrency. */
 function limitsOf({ slots, concurrency, credits, rateLimit, create }: WorkerOptions) {
   if (rateLimit != null && !(Number.isInteger(rateLimit) && rateLimit >= 1 && rateLimit < 2 ** 32)) {
-    throw new TypeError(`\`rateLimit\` is ${shown(rateLimit)}: it must be a whole number of calls a second, from 1`);
+    throw new TypeError(`\`rateLimit\` is ${shown(rateLimit)}: it must be from 1 to 2**32 - 1 whole calls a second`);
   }
   if (slots != null && !(Number.isInteger(slots) && slots >= 1 && slots <= CALLS_MAX)) {
     throw new TypeError(`\`slots\` is ${shown(slots)}: it must be an integer from 1 to ${CALLS_MAX}`);

@@ -183,3 +183,16 @@ fn the_renewal_after_a_missed_deadline_waits_for_a_slow_call_beside_it() {
     segment.end(0, None);
     segment.assert_reports(2, &["renew 7", "aside 1 false"]);
 }
+
+#[test]
+fn an_unavailable_event_that_another_has_overtaken_still_waits_as_long_as_the_handler_has_asked() {
+    let mut segment = Scheduled::new(4);
+    segment.feed("ab");
+    segment.end(1, None);
+    segment.end(0, unable().map(|fault| Fault { after: Some(WAIT), ..fault }));
+    segment.assert_reports(2, &["queue 0"]);
+    segment.settle(stored(0));
+    assert_eq!(segment.effects, [Effect::WakeAt(T0.after(WAIT))]);
+    segment.pass(WAIT);
+    segment.assert_tries(0);
+}

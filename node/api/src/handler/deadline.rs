@@ -18,6 +18,7 @@ use evener_core::{
     common::Position,
     processor::blame::{Attempted, PlaceId, Sign},
 };
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -187,6 +188,16 @@ struct Observed {
     place: AtomicU64,
     signs: Mutex<BTreeMap<Position, Sign>>,
     avoided: Vec<PlaceId>,
+    pacer: Mutex<Option<Pacer>>,
+}
+
+/// Waits until a call may begin under this rate limit.
+struct Pacer(Box<dyn FnOnce(u32) -> BoxFuture<'static, ()> + Send>);
+
+impl fmt::Debug for Pacer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Pacer")
+    }
 }
 
 /// The place of events that no worker has taken.
@@ -210,6 +221,21 @@ impl Timing {
     #[must_use]
     pub fn avoided(&self) -> &[PlaceId] {
         self.observed.as_ref().map_or(&[], |observed| &observed.avoided)
+    }
+
+    /// Sets how a call is paced that begins before a worker has stated its rate limit.
+    pub fn set_pacer(&self, pacer: impl FnOnce(u32) -> BoxFuture<'static, ()> + Send + 'static) {
+        if let Some(observed) = &self.observed {
+            *observed.pacer.lock() = Some(Pacer(Box::new(pacer)));
+        }
+    }
+
+    /// Waits until such a call may begin under the rate limit of the worker that has connected.
+    pub async fn pace(&self, rate_limit: u32) {
+        let pacer = self.observed.as_ref().and_then(|observed| observed.pacer.lock().take());
+        if let Some(Pacer(pacer)) = pacer {
+            pacer(rate_limit).await;
+        }
     }
 
     /// Notes that the node no longer waits for a handler that may still run.

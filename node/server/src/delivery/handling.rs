@@ -343,12 +343,14 @@ impl Handling {
     fn burst(&mut self, host: &impl Host) -> Option<usize> {
         let (now, rate_limit) = (self.now, self.capacity().rate_limit);
         self.part.take_if(|(since, _)| now.since(*since) > PART_TIME);
-        let declared =
-            rate_limit.map(|rate| f64::from(rate) * self.part.get_or_insert_with(|| (now, host.part_of_limit())).1);
-        // The limit of a worker holds while it restarts.
-        let is_known = rate_limit.is_some() || self.runner.is_reachable();
+        // A call that has to wait for a worker is paced once that has connected: see `begin_call`.
+        if !self.runner.is_reachable() {
+            return None;
+        }
+        let part = || (now, host.part_of_limit());
+        let declared = rate_limit.map(|rate| f64::from(rate) * self.part.get_or_insert_with(part).1);
         let pressure = &mut self.evidence.lock().pressure;
-        pressure.declared = if is_known { declared } else { pressure.declared };
+        pressure.declared = declared;
         pressure.burst(self.now)
     }
 
@@ -373,6 +375,13 @@ impl Handling {
         self.has_processes |= host.own_streams().is_some();
         let avoided = repeated.map(|(hash, position, is_retry)| self.evidence.lock().avoided(hash, position, is_retry));
         let timing = Timing::avoiding(host.deadline(), avoided.unwrap_or_default());
+        if !self.runner.is_reachable() {
+            let (evidence, origin, part) = (self.evidence.clone(), (self.now, Instant::now()), host.part_of_limit());
+            timing.set_pacer(move |rate| {
+                evidence.lock().pressure.declared = Some(f64::from(rate) * part);
+                async move { evidence.admit(origin, 1).await }.boxed()
+            });
+        }
         let Admission { is_alone, can_isolate, .. } = *admission;
         let call = Attempted { began: self.now, batch, is_alone, can_isolate, ..Attempted::default() };
         self.calls.insert(key, (timing.clone(), call));

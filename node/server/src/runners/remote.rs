@@ -252,6 +252,10 @@ impl Remote {
             _ => needed,
         };
         let worker = self.connected(needed, tasks).await;
+        let rate_limit = worker.as_ref().ok().and_then(|worker| worker.abilities.capacity.rate_limit);
+        if let Some((timing, rate_limit)) = timing.zip(rate_limit) {
+            timing.pace(rate_limit).await;
+        }
         timing.into_iter().for_each(|timing| timing.set_place(worker.as_ref().ok().map(|it| it.place)));
         worker
     }
