@@ -333,7 +333,9 @@ def rate_limit_after_restart(cell):
 
     def calls():
         count = sum(line["position"] >= first for line in cell.journal.lines(what="begin"))
-        assert count <= rate * (time.monotonic() - started) + len(cell.cluster.nodes), f"{count} calls at once"
+        # Each node may begin with a call, and again when a segment's move changes its part of the limit.
+        margin = 2 * len(cell.cluster.nodes)
+        assert count <= rate * (time.monotonic() - started) + margin, f"{count} calls at once"
         return count
 
     cell.wait("the events are handled", lambda: calls() >= len(KEYS))

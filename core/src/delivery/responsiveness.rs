@@ -8,6 +8,7 @@
 //! every call of it hangs. So unless the worker has handled another event meanwhile, its [`CircuitBreaker`] opens, and
 //! it stays hung for that *rest*.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::circuit_breaker::CircuitBreaker;
@@ -27,6 +28,24 @@ pub enum WorkerStatus {
     Hung,
     /// It gets nothing.
     Silent,
+}
+
+/// Returns the workers of a node that get events, given each with its status and whether it is ejected. If no node has
+/// a sound worker, the ejected ones stand in, and the hung ones only after those.
+pub fn usable<W>(workers: impl IntoIterator<Item = (W, WorkerStatus, bool)>, is_sound_elsewhere: bool) -> Vec<W> {
+    let (mut sound, mut ejected, mut hung) = (Vec::new(), Vec::new(), Vec::new());
+    for (worker, status, is_ejected) in workers {
+        match status {
+            WorkerStatus::Responsive if is_ejected => ejected.push(worker),
+            WorkerStatus::Responsive => sound.push(worker),
+            WorkerStatus::Hung => hung.push(worker),
+            WorkerStatus::Silent => {}
+        }
+    }
+    if is_sound_elsewhere {
+        return sound;
+    }
+    [sound, ejected, hung].into_iter().find(|workers| !workers.is_empty()).unwrap_or_default()
 }
 
 /// See the [module](self).
@@ -105,6 +124,20 @@ mod tests {
 
     const NOW: Moment = Moment(0);
     const ALLOWED: Duration = Duration::from_secs(30);
+
+    #[test]
+    fn failing_workers_stand_in_only_if_no_node_has_a_sound_one() {
+        let all = [
+            ("sound", WorkerStatus::Responsive, false),
+            ("ejected", WorkerStatus::Responsive, true),
+            ("hung", WorkerStatus::Hung, false),
+            ("silent", WorkerStatus::Silent, false),
+        ];
+        let from = |first: usize, is_sound_elsewhere| usable(all[first..].iter().copied(), is_sound_elsewhere);
+        assert_eq!([0, 1, 2].map(|first| from(first, false)), [["sound"], ["ejected"], ["hung"]]);
+        assert_eq!(from(0, true), ["sound"]);
+        assert!(from(1, true).is_empty() && from(3, false).is_empty());
+    }
 
     #[test]
     fn a_worker_is_hung_until_it_answers_and_silent_if_it_misses_a_probe() {

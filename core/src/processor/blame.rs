@@ -127,6 +127,32 @@ pub struct Hung {
     pub is_overdue: bool,
 }
 
+/// The times of a call of an embedded handler that has run for [`HUNG_AFTER`].
+#[derive(Clone, Copy, Debug)]
+pub struct LongRunning {
+    /// For how long it has run.
+    pub elapsed: Duration,
+    /// For how long it has blocked its thread.
+    pub blocked: Duration,
+    /// The processor's present deadline.
+    pub deadline: Option<Duration>,
+    /// Whether an operator has changed that since the call began.
+    pub is_deadline_new: bool,
+}
+
+impl LongRunning {
+    /// Returns whether the call is [overdue](Hung::is_overdue); `None` if it is not hung, because its deadline ends it.
+    #[must_use]
+    pub fn is_overdue(self) -> Option<bool> {
+        match self.deadline {
+            Some(deadline) if self.is_deadline_new => Some(self.elapsed > deadline),
+            // The result of a blocked thread counts when it returns, so only an operator may discard it.
+            Some(deadline) => (self.blocked > deadline.max(HUNG_AFTER)).then_some(false),
+            None => Some(false),
+        }
+    }
+}
+
 /// What the log knows about the failures of a processor, apart from dead letters and stalls.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Troubles {

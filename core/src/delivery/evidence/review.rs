@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{
-    Evidence,
+    Evidence, Workers,
     outage::{ENTRIES_MAX, Entry, Stamp, Standing},
     place::Suspicion,
 };
@@ -44,6 +44,17 @@ pub struct InLog<'s> {
 }
 
 impl InLog<'_> {
+    /// Returns whether the processor has another place than this one. `workers` are those of this node.
+    #[must_use]
+    pub fn has_other_place(&self, place: PlaceId, workers: &Workers) -> bool {
+        let mut others = self.state.sessions.keys().filter(|node| **node != self.me);
+        if place == PlaceId::NODE {
+            return others.any(|node| self.state.can_run(*node, self.processor));
+        }
+        let mut elsewhere = others.flat_map(|node| self.state.instances_at(*node, self.processor.id));
+        workers.keys().any(|other| *other != place) || elsewhere.any(|instance| Some(*instance) != place.instance())
+    }
+
     fn owns(&self, hash: u64) -> bool {
         self.processor.segment_of(hash).is_some_and(|(_, record)| record.claim.owner == Some(self.me))
     }

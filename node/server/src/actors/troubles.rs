@@ -10,7 +10,7 @@ use evener_core::{
     delivery::{circuit_breaker::Circuit, evidence::InLog},
     processor::{
         Processor,
-        blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, Limiter, PlaceId, Trouble, is_crashing_place},
+        blame::{ANNOUNCED_MAX, HUNG_AFTER, Hung, Limiter, LongRunning, PlaceId, Trouble, is_crashing_place},
         dead_letter::SequenceKey,
     },
     segment_worker::EventNames,
@@ -185,17 +185,8 @@ impl Review {
         let mut evidence = shared.lock();
         let (addresses, workers) = remote.places(name);
         evidence.set_workers(now, &addresses);
-        // The log has to know of an ejection, so that other nodes take the segments.
-        let has_other = |place: PlaceId| match place {
-            PlaceId::NODE => state.sessions.keys().any(|node| *node != me && state.can_run(*node, processor)),
-            worker => {
-                let others = state.sessions.keys().filter(|node| **node != me);
-                let mut elsewhere = others.flat_map(|node| state.instances_at(*node, id));
-                workers.keys().any(|other| *other != worker)
-                    || elsewhere.any(|instance| Some(*instance) != worker.instance())
-            }
-        };
-        let revived = evidence.review(now, InLog { state, processor, me, time }, has_other);
+        let log = InLog { state, processor, me, time };
+        let revived = evidence.review(now, log, |place| log.has_other_place(place, &addresses));
         // The review has added the workers that other nodes have ejected.
         evidence.set_workers(now, &addresses);
         shared
@@ -251,13 +242,9 @@ impl Review {
             // A handler that blocks its thread goes on after it was cancelled.
             let is_current = if is_lent { epoch >= loans_from } else { record.claim.admits(services.me(), epoch) };
             let (edited, position) = (services.deadline(state, id, &**runner), call.event.position);
-            let is_overdue = match edited.or(runner.deadline()) {
-                Some(deadline) if call.allowed != edited => call.elapsed > deadline,
-                // Its result counts when it returns, so only an operator may discard it.
-                Some(deadline) if call.blocked > deadline.max(HUNG_AFTER) => false,
-                Some(_) => continue,
-                None => false,
-            };
+            let (deadline, is_deadline_new) = (edited.or(runner.deadline()), call.allowed != edited);
+            let times = LongRunning { elapsed: call.elapsed, blocked: call.blocked, deadline, is_deadline_new };
+            let Some(is_overdue) = times.is_overdue() else { continue };
             if !is_current || found.len() == ANNOUNCED_MAX {
                 continue;
             }

@@ -18,7 +18,11 @@ use evener_core::{
     balance::{Placed, Quotas, deal},
     command::Announcement,
     common::SegmentId,
-    delivery::{quarantine::Isolation, responsiveness::WorkerStatus, slots::Rank},
+    delivery::{
+        quarantine::Isolation,
+        responsiveness::{self, WorkerStatus},
+        slots::Rank,
+    },
     processor::{blame::PlaceId, capacity::SlotShare},
 };
 use parking_lot::Mutex;
@@ -260,12 +264,8 @@ impl Pool {
                 _ => {}
             }
         }
-        let of = |wanted| connected.iter().filter(move |(_, status)| *status == wanted).map(|(it, _)| it.clone());
-        let (mut usable, ejected): (Vec<_>, _) =
-            of(WorkerStatus::Responsive).partition(|it| !self.ejected.lock().contains(it.place));
-        if usable.is_empty() && !placement.is_responsive_elsewhere {
-            usable = if ejected.is_empty() { of(WorkerStatus::Hung).collect() } else { ejected };
-        }
+        let all = connected.iter().map(|(it, status)| (it.clone(), *status, self.ejected.lock().contains(it.place)));
+        let usable = responsiveness::usable(all, placement.is_responsive_elsewhere);
         self.deal(&placement, &usable);
         let count = usable.len();
         if self.workers.send_replace(usable).len() < count {
