@@ -84,12 +84,24 @@ struct Inner {
     inline: InlineProcessors,
     /// The node, if it runs in this process.
     running: Option<Embedded>,
+    /// The workers that it runs.
+    workers: parking_lot::Mutex<Vec<std::sync::Weak<crate::client::worker::Identity>>>,
 }
 
 impl Inner {
     fn new(service: Arc<dyn Service>, source: String, retry_time: Duration) -> Self {
         let (turns, inline) = (Turns::default(), InlineProcessors::default());
-        Self { service, source, retry_time, client: None, store: None, turns, inline, running: None }
+        Self {
+            service,
+            source,
+            retry_time,
+            client: None,
+            store: None,
+            turns,
+            inline,
+            running: None,
+            workers: Vec::new().into(),
+        }
     }
 }
 

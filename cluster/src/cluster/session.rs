@@ -23,6 +23,12 @@ use crate::{
 };
 
 impl Cluster {
+    /// Returns the length of a session's lease.
+    #[must_use]
+    pub fn lease(&self) -> Duration {
+        self.config.lease
+    }
+
     /// Returns whether this node has this session and its lease is not over. Call it before each event is handled:
     /// after a suspend of the machine it returns false before the session is reported as lost.
     #[must_use]

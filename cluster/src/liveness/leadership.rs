@@ -92,6 +92,12 @@ pub struct NoDecision {
 }
 
 impl NoDecision {
+    /// Returns whether too few voters answer.
+    #[must_use]
+    pub fn lacks_majority(&self) -> bool {
+        self.reason == NoDecisionReason::NoMajority
+    }
+
     /// Describes what is missing.
     pub fn describe(&self) -> String {
         let Self { reason, answering, voters, since, .. } = self;

@@ -82,6 +82,7 @@ fn repeatable(command: &Command) -> bool {
         | Command::Announce(..)
         | Command::Workers(_)
         | Command::Elected(..)
+        | Command::Observed(..)
         | Command::Storage(_)
         | Command::RaiseLevel(_) => true,
         // The second one would be rejected as stale, although the first one succeeded.

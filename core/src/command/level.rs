@@ -35,6 +35,7 @@ impl Command {
             None => matches!(
                 self,
                 Self::Previewed(..)
+                    | Self::Observed(..)
                     | Self::Operate(Operate {
                         change: Change::EditKeeping(..)
                             | Change::SetLimit(..)

@@ -28,6 +28,7 @@ mod databases;
 mod dead_letter_move;
 mod emission;
 mod level;
+mod observation;
 mod preview;
 mod reason;
 mod size;
@@ -38,6 +39,7 @@ pub use self::reason::{Existing, Invalid, LimitReached, NotFound, RefusalReason}
 pub use change::{Change, DeadLetterChange, Operate, Selection};
 pub use databases::{Receipts, Repair};
 pub use emission::{Emission, Emit, Handled, Output};
+pub use observation::{Observation, Silence, WorkerIdentity};
 pub use preview::{Mark, Preview};
 pub use size::{DEAD_LETTER_BYTES_MAX, PROGRESS_HEAD_BYTES, TOKEN_BYTES_MAX, commands_of};
 pub use workers::{Announcement, DEADLINES, DEFAULT_DEADLINE, Quotas, WorkerChange};
@@ -110,6 +112,8 @@ pub enum Command<E = Event> {
     Elected(NodeId, Term),
     /// An operator makes a change that was previewed.
     Previewed(Operate, Preview),
+    /// A node has seen something in its session. It only adds to the timeline.
+    Observed(NodeId, SessionId, Observation),
 }
 
 impl Command {

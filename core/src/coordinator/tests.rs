@@ -391,7 +391,8 @@ fn p6_a_failing_sequence_delays_itself_only() {
     let attempts: Vec<u32> = cluster.calls.iter().filter(|call| !call.ok).map(|call| call.attempt).collect();
     assert_eq!(attempts, (1..=test_cluster::BACKOFF.attempts).collect::<Vec<_>>());
     let at: Vec<NodeId> = cluster.calls.iter().filter(|call| !call.ok).map(|call| call.node).collect();
-    assert!(at[..3].iter().all(|node| *node == at[0]) && at[3..].iter().all(|node| *node != at[0]), "{at:?}");
+    let is_owner = Vec::from_iter(at.iter().map(|node| *node == at[0]));
+    assert_eq!(is_owner, [true, true, true, false, false, true], "the last attempt returns to the owner: {at:?}");
 }
 
 #[test]

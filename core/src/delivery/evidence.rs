@@ -249,6 +249,12 @@ impl Evidence {
         self.outage.is_clear() && self.places.values().all(|place| place.failures == 0 && !place.is_ejected(now))
     }
 
+    /// Returns whether calls have just succeeded, and no outage is suspected.
+    #[must_use]
+    pub fn is_well(&self, now: Moment) -> bool {
+        self.has_progress(now) && self.outage.doubted_since().is_none()
+    }
+
     /// Returns whether a call has succeeded since this node has started.
     #[must_use]
     pub const fn has_succeeded(&self) -> bool {

@@ -199,11 +199,26 @@ impl SetAside {
         matches!(self.waits_for, WaitsFor::Turn)
     }
 
+    /// Returns whether its failed event has been handled, and the events that queued behind that one are left.
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        self.waits_for == WaitsFor::NextTry && self.cause.is_empty() && self.first().attempts == 0
+    }
+
     /// Returns the dead letter that is tried next. If it is not [listed](DeadLetterQueue::to_list), it has no type yet.
     #[must_use]
     pub fn first(&self) -> DeadLetter {
         self.dead_letters.first().expect("a sequence set aside has at least one dead letter")
     }
+}
+
+/// Events that a processor has passed and not handled, with the cause of the first failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unfinished<'p> {
+    /// So many of their sequences wait for an operator.
+    Dead(usize, &'p str),
+    /// All are retried.
+    Retried(&'p str),
 }
 
 impl Processor {
@@ -221,6 +236,20 @@ impl Processor {
     #[must_use]
     pub fn failed_events(&self) -> u64 {
         self.failed().map(|(_, it)| it.dead_letters.len() as u64).sum()
+    }
+
+    /// Returns what is left of the events before a position that failures have set aside, if anything.
+    #[must_use]
+    pub fn unfinished_before(&self, position: Position) -> Option<Unfinished<'_>> {
+        let mut awaited = self.failed().map(|(_, it)| it).filter(|it| it.first().position < position);
+        // A replaced version retries nothing.
+        let mut dead = awaited
+            .clone()
+            .filter(|it| self.role == super::version::Role::Previous || it.waits_for == WaitsFor::Operator);
+        match dead.next() {
+            Some(first) => Some(Unfinished::Dead(1 + dead.count(), &first.cause)),
+            None => awaited.next().map(|first| Unfinished::Retried(&first.cause)),
+        }
     }
 
     /// Returns the position of its oldest parked event.

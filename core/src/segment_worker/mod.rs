@@ -12,6 +12,7 @@
 //! After an attempt under its claim was [abandoned](Input::Abandoned), a segment worker calls no handler any more. It
 //! reports the failure together with a renewal of the claim, and a new segment worker continues under the new epoch.
 
+mod demand;
 mod failure;
 mod message;
 mod parking;
@@ -31,6 +32,7 @@ use alloc::{
 use core::mem::take;
 
 pub use self::{
+    demand::Demand,
     failure::{FLOOD_REST, FLOOD_SEQUENCES},
     message::{
         Effect, Emitted, EmittedFor, EventNames, FLOODED, Fault, FaultKind, Input, Overlap, Ran, Report, RunId,

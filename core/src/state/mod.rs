@@ -50,6 +50,7 @@ mod bounds;
 mod contexts;
 mod forget;
 mod membership;
+mod observations;
 mod operations;
 mod processors;
 mod read_version;
@@ -278,6 +279,7 @@ impl State {
             Command::Emit(emit) => self.emit(index, context, emit),
             Command::Restore(cluster) => self.restore(index, *cluster),
             Command::Elected(node, term) => self.elected(index, *node, *term),
+            Command::Observed(node, session, what) => self.observe(index, *node, *session, what),
         }
     }
 

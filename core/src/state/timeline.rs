@@ -19,7 +19,7 @@ impl State {
         (self.level >= FeatureLevel::BLAME).then_some((index, self.recorded))
     }
 
-    fn full_name(&self, id: ProcessorId) -> Option<String> {
+    pub(super) fn full_name(&self, id: ProcessorId) -> Option<String> {
         self.processors.get(&id).map(|processor| processor.definition.name.clone())
     }
 
@@ -47,6 +47,19 @@ impl State {
 
     pub(super) fn note_member(&mut self, index: LogIndex, node: NodeId, change: MemberChange) {
         self.note(index, None, Happening::Member(self.name_of(node), change));
+        if change == MemberChange::Lost {
+            self.timeline.backdate_losses(self.recorded);
+        }
+    }
+
+    /// Records splits and merges. Those of a few seconds share a record.
+    pub(super) fn note_reshape(&mut self, index: LogIndex, id: ProcessorId, what: Happening) {
+        match (self.at(index), self.full_name(id)) {
+            (Some(at), Some(name)) if self.level >= FeatureLevel::SAFE_DEFAULTS => {
+                self.timeline.add_reshape(at, &name, what)
+            }
+            _ => self.note(index, Some(id), what),
+        }
     }
 
     /// Records that a segment has left its owner, for another one or for none.

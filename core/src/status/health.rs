@@ -13,7 +13,6 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod time;
-mod workers;
 
 use alloc::{format, string::String, vec::Vec};
 use core::{cmp::Reverse, time::Duration};
@@ -22,9 +21,8 @@ pub use blame::Conclusion;
 pub use bridges::{BRIDGE_GRACE, BridgeFacts, BridgeState};
 pub use members::MemberFacts;
 pub use nodes::NodeFacts;
-pub use processors::{EVENTS_NAMED_MAX, Explained, ProcessorFacts, SegmentFacts, Wait};
+pub use processors::{EVENTS_NAMED_MAX, Explained, FAILING_TIME_MIN, ProcessorFacts, SegmentFacts, Wait};
 pub use storage::StorageFacts;
-pub use workers::{WorkerState, is_slow};
 
 use crate::{
     common::{plural::some, shell::quoted},

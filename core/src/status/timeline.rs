@@ -2,7 +2,7 @@
 //! so every node has the same one. No decision depends on it, and it quotes no event.
 
 use alloc::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     string::String,
     vec,
     vec::Vec,
@@ -13,9 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::principal::Principal,
-    command::subject::{ChangeKind, Subject},
-    common::{LogIndex, NodeId, ProcessorId, SegmentId, Term, Timestamp},
-    processor::blame::TRIAL_TIME,
+    command::{
+        WorkerIdentity,
+        subject::{ChangeKind, Subject},
+    },
+    common::{LogIndex, NodeId, ProcessorId, SegmentId, SessionId, Term, Timestamp},
+    processor::{Reshape, blame::TRIAL_TIME},
 };
 
 /// The most records of the timeline: `timeline_max`.
@@ -29,6 +32,9 @@ const MOVED_MAX: usize = 256;
 
 /// For how long a record takes up equal happenings.
 const GROUP_TIME: Duration = Duration::from_secs(3);
+
+/// For how long after a lost majority the end of a silent voter's session belongs to it.
+const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
 /// See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +87,27 @@ pub enum Happening {
     Merged(SegmentId, SegmentId),
     /// An operation has changed something, this many times.
     Changed(Changed, u32),
+    /// So many segments were split or merged. The list has the first ones that took part.
+    Reshaped(Reshape, u32, Vec<SegmentId>),
+    /// The second version has replaced the first.
+    Promoted(u32, u32),
+    /// A worker has come or gone.
+    Worker(WorkerIdentity, Presence),
+    /// An outage has begun, or ended.
+    Outage(bool),
+    /// The cluster had no majority for so many milliseconds, in which these voters did not answer.
+    NoMajority(u64, Vec<String>),
+}
+
+/// What has happened to a worker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Presence {
+    /// It has connected. The sessions are those of the nodes that still have a connection.
+    Connected(Vec<SessionId>),
+    /// It has asked to stop, and then disconnected.
+    Stopped,
+    /// It has disconnected without notice.
+    Lost,
 }
 
 /// What has happened to a member.
@@ -96,6 +123,8 @@ pub enum MemberChange {
     Lost,
     /// It was removed.
     Left,
+    /// Its session has ended without notice, but its process has not.
+    CutOff,
 }
 
 /// Where segments have moved, and why.
@@ -138,6 +167,8 @@ pub enum MoveCause {
     Failed,
     /// The handler could not be called on the owner.
     Unable,
+    /// The owner could not reach a majority.
+    CutOff,
 }
 
 /// Where handlers run.
@@ -200,6 +231,94 @@ impl Timeline {
             }
         }
         self.add(at, Some(processor), Happening::Moved(route, vec![segment]));
+    }
+
+    /// Records a split or a merge, together with the recent ones.
+    pub fn add_reshape(&mut self, at: At, processor: &str, what: Happening) {
+        let parts = |what: &Happening| match what {
+            Happening::Split(low, high) => Some((Reshape::Split, 1, vec![*low, *high])),
+            Happening::Merged(low, high) => Some((Reshape::Merge, 1, vec![*low, *high])),
+            Happening::Reshaped(reshape, count, all) => Some((*reshape, *count, all.clone())),
+            _ => None,
+        };
+        let latest = self.group(at.1, Some(processor)).find_map(|record| Some((parts(&record.what)?, record)));
+        match (latest, parts(&what)) {
+            (Some(((known, count, mut all), record)), Some((reshape, _, more))) if known == reshape => {
+                let new: Vec<_> = more.into_iter().filter(|segment| !all.contains(segment)).collect();
+                all.extend(new);
+                all.truncate(MOVED_MAX);
+                (record.index, record.what) = (at.0, Happening::Reshaped(reshape, count + 1, all));
+            }
+            _ => self.add(at, Some(processor), what),
+        }
+    }
+
+    /// Records a time without a majority from its beginning, unless another node has.
+    pub fn add_lost_majority(&mut self, (index, since): At, lasted: Duration, silent: Vec<String>) {
+        let overlaps = |it: &Record| matches!(it.what, Happening::NoMajority(ms, _) if since.0 < it.recorded.0 + ms);
+        if !self.records.iter().any(overlaps) {
+            self.add((index, since), None, Happening::NoMajority(lasted.as_millis() as u64, silent));
+            self.backdate(self.records.len() - 1, since);
+            self.backdate_losses(since.after(lasted));
+        }
+    }
+
+    /// Dates the losses of the voters that did not answer at the beginning of a recent time without a majority. The log
+    /// could record them only afterwards.
+    pub fn backdate_losses(&mut self, now: Timestamp) {
+        let latest = self.records.iter().enumerate().rev().find_map(|(nth, it)| match &it.what {
+            Happening::NoMajority(ms, silent) => Some((nth, it.recorded, Duration::from_millis(*ms), silent.clone())),
+            _ => None,
+        });
+        let Some((from, since, _, silent)) = latest.filter(|it| now.since(it.1) <= it.2 + RECOVERY_TIME) else {
+            return;
+        };
+        for name in silent {
+            let is_own = |it: &Record| matches!(&it.what, Happening::Member(member, _) if *member == name);
+            let first = self.records.iter().position(|it| it.recorded >= since && is_own(it)).filter(|nth| *nth > from);
+            if let Some(nth) =
+                first.filter(|nth| matches!(self.records[*nth].what, Happening::Member(_, MemberChange::Lost)))
+            {
+                self.backdate(nth, since);
+            }
+        }
+    }
+
+    /// Moves a record back to an earlier time. A member's record stays behind that member's previous one.
+    pub fn backdate(&mut self, nth: usize, to: Timestamp) {
+        let Some(mut record) = self.records.remove(nth) else { return };
+        let precedes = |it: &Record| match (&it.what, &record.what) {
+            (Happening::Member(other, _), Happening::Member(name, _)) if other == name => true,
+            _ => it.recorded <= to,
+        };
+        let before = self.records.range(..nth).rposition(precedes);
+        let previous = before.map(|at| &self.records[at]);
+        record.recorded = record.recorded.min(previous.map_or(to, |it| it.recorded.max(to)));
+        record.began = previous.map_or(LogIndex(0), |it| it.began);
+        self.records.insert(before.map_or(0, |at| at + 1), record);
+    }
+
+    /// Returns the processors whose latest outage has not ended.
+    #[must_use]
+    pub fn outages(&self) -> BTreeSet<String> {
+        let mut all = BTreeSet::new();
+        for Record { processor, what, .. } in &self.records {
+            match (processor, what) {
+                (Some(name), Happening::Outage(true)) => _ = all.insert(name.clone()),
+                (Some(name), Happening::Outage(false)) => _ = all.remove(name),
+                _ => {}
+            }
+        }
+        all
+    }
+
+    /// Returns the latest record about a worker of a processor.
+    pub fn presence(&mut self, processor: &str, instance: u32) -> Option<&mut Presence> {
+        let mut own = self.records.iter_mut().rev().filter(|it| it.processor.as_deref() == Some(processor));
+        own.find_map(|it| match &mut it.what {
+            Happening::Worker(worker, presence) if worker.instance == instance => Some(presence),
+            _ => None,
+        })
     }
 
     /// Records an operation, or counts it if it repeats the last one.

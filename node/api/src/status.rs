@@ -55,8 +55,9 @@ pub struct LocalStall {
     pub segment: u32,
     /// The epoch of the claim.
     pub epoch: u64,
-    /// `flooded` or `stalled`.
-    pub state: String,
+    /// `flooded`, `stalled` or `preparing`.
+    #[schemars(with = "String")]
+    pub state: evener_core::status::SegmentState,
     /// The reason.
     pub reason: String,
     /// When it is retried, in milliseconds since the Unix epoch.

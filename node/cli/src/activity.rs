@@ -5,7 +5,7 @@ pub(crate) mod words;
 
 use evener::{
     client::Client,
-    engine::{CoordinatorStatus, ListActors, NodeActors, SegmentWorker, ShowTimeline, TimelineEntry},
+    engine::{CoordinatorStatus, ListActors, NodeActors, SegmentWorker, ShowTimeline, TimelineEntry, WorkerState},
     error::ApiError,
     internal::printable::printable,
 };
@@ -80,7 +80,7 @@ impl Activity {
     }
 
     fn frame(&self, node: &NodeActors) -> Block<'static> {
-        let is_gone = matches!(node.state.as_str(), "down" | "unreachable");
+        let is_gone = matches!(node.state.as_str(), "down" | "unreachable" | "leaderless");
         let look = if is_gone { Style::new().red() } else { self.color(&node.node) };
         let role = match node.state.as_str() {
             "up" if node.leader => " leader".into(),
@@ -170,10 +170,10 @@ fn node_lines(node: &NodeActors, width: usize) -> Vec<Line<'static>> {
 }
 
 fn cell(worker: &SegmentWorker, digits: usize) -> Span<'static> {
-    let look = match worker.state.as_str() {
+    let look = match worker.state {
         _ if worker.severity != "ok" => style(&worker.severity).reversed().bold(),
-        "handling" => Style::new().green().reversed(),
-        "moving" => Style::new().blue().reversed(),
+        WorkerState::Handling | WorkerState::CatchingUp => Style::new().green().reversed(),
+        WorkerState::Moving => Style::new().blue().reversed(),
         _ => Style::new().dark_gray().reversed(),
     };
     Span::styled(format!("{:>digits$}", worker.segment), look)

@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 mod exposition;
+pub(crate) mod meter;
 mod overview;
 
 use std::{
@@ -35,6 +36,7 @@ pub type FloatGauge = Gauge<f64, AtomicU64>;
 /// A histogram for each set of labels.
 pub type Histograms<Labels> = Family<Labels, Histogram, fn() -> Histogram>;
 type ByName = Family<[(&'static str, String); 1], Gauge>;
+type ByWorker = Family<[(&'static str, String); 2], FloatGauge>;
 type ByBridge = Family<[(&'static str, String); 3], FloatGauge>;
 
 /// The route of a request and the status of its response.
@@ -133,6 +135,17 @@ metrics! {
     voter: ByName, "member_voter", "one if a member votes";
     tolerated: Gauge, "failures_tolerated", "further voters that may fail";
     workers: ByName, "workers", "workers that are connected to any node";
+    pub workers_wanted: Family<ProcessorLabels, Gauge>, "workers_wanted",
+        "workers that would keep up and clear the backlog within a minute; 0 if no event or retry waits";
+    pub limited_by: Family<[(&'static str, String); 2], Gauge>, "processor_limit",
+        "one for the kind of limit that holds a processor back while it is behind";
+    worker_slots: ByWorker, "worker_slots", "this node's part of the slots of a worker, if they are limited";
+    worker_slots_used: ByWorker, "worker_slots_used", "calls that a worker makes for this node";
+    worker_segments: ByWorker, "worker_segments", "segments of this node that a worker handles";
+    worker_handled: ByWorker, "worker_handled_rate", "events per second that a worker has just handled for this node";
+    worker_failed: ByWorker, "worker_failure_rate", "attempts per second that have just failed in a worker";
+    worker_call: ByWorker, "worker_call" in Seconds, "mean duration of a worker's latest calls for this node";
+    worker_open: ByWorker, "worker_circuit_open", "one if a worker is ejected or hung on this node";
     bridge_running: ByBridge, "bridge_running", "one unless a bridge waits or has stopped";
     bridge_lag_messages: ByBridge, "bridge_lag_messages",
         "messages that an inbound bridge has to store, if its broker tells";
@@ -271,7 +284,8 @@ impl Metrics {
     pub fn clear_processors(&self) {
         self.lag_events.clear();
         self.lag_time.clear();
-        let families = [&self.owned, &self.unowned, &self.stalled, &self.set_aside, &self.dead];
+        self.limited_by.clear();
+        let families = [&self.owned, &self.unowned, &self.stalled, &self.set_aside, &self.dead, &self.workers_wanted];
         for family in families.into_iter().chain([&self.skipped, &self.letters, &self.letters_fullest]) {
             family.clear();
         }

@@ -3,13 +3,9 @@
 use std::{ops::Deref, path::Path, sync::Arc};
 
 use evener_api::internal::{Pending, RETRY_TIME};
-use evener_core::{
-    common::Position,
-    delivery::interest::Interest,
-    events::{
-        ReadVersion,
-        append::{Appended, Request},
-    },
+use evener_core::events::{
+    ReadVersion,
+    append::{Appended, Request},
 };
 use evener_server::internal::{
     Applications,
@@ -17,7 +13,7 @@ use evener_server::internal::{
     node::running_node::RunningNode,
     process::logs::Log,
 };
-use tokio::{sync::Notify, time::Instant};
+use tokio::time::Instant;
 
 use super::{Inner, Node};
 use crate::{cloudevent::Identified, error::ApiError};
@@ -37,17 +33,6 @@ impl Deref for Embedded {
 }
 
 impl Embedded {
-    /// Notifies `waker` when a processor changes or has reached `goal`, until the result is dropped.
-    pub(super) fn watch_progress(
-        &self,
-        processor: &str,
-        goal: Position,
-        waker: Arc<Notify>,
-    ) -> Option<impl Sized + use<>> {
-        let id = self.cluster.state().id_of(processor)?;
-        Some(self.cluster.watch(Interest::in_progress(id, goal), waker))
-    }
-
     pub(super) async fn read_version(&self) -> Option<ReadVersion> {
         self.cluster.read_version().await
     }

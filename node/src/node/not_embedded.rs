@@ -1,16 +1,13 @@
 //! Replaces `embedded.rs` in a program without the server, in which no node can run.
 
-use std::{future::Ready, sync::Arc};
+use std::future::Ready;
 
 use evener_api::internal::Pending;
-use evener_core::{
-    common::Position,
-    events::{
-        ReadVersion,
-        append::{Appended, Request},
-    },
+use evener_core::events::{
+    ReadVersion,
+    append::{Appended, Request},
 };
-use tokio::{sync::Notify, time::Instant};
+use tokio::time::Instant;
 
 use crate::error::ApiError;
 
@@ -19,10 +16,6 @@ type Started = Ready<Result<Appended, Box<(Request, ApiError)>>>;
 pub(super) enum Embedded {}
 
 impl Embedded {
-    pub(super) fn watch_progress(&self, _: &str, _: Position, _: Arc<Notify>) -> Option<()> {
-        match *self {}
-    }
-
     pub(super) fn read_version(&self) -> Ready<Option<ReadVersion>> {
         match *self {}
     }

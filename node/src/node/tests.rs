@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::*;
 use crate::codes;
 use crate::{
-    api::{Change, Consistency, Operation, OperationState, Page, Processor, Read, Segment, SetAside, What},
+    api::{CatchUp, CaughtUpState, Change, Consistency, Operation, OperationState, Page, Read, What},
     event::Stored,
     prelude::{Criterion, Deserialize, NoStream, Revision, Serialize},
 };
@@ -193,34 +193,15 @@ async fn a_tail_continues_after_the_last_event_it_returned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn caught_up_waits_for_every_segment() {
-    let seen = |tokens: [u64; 2]| {
-        let segments = tokens.map(|token| Segment { token, ..Segment::default() }).to_vec();
-        Ok(AnyReply::Processor(Box::new(Processor {
-            name: "p".into(),
-            version: 1,
-            automatic: false,
-            state: "running".into(),
-            display_state: "running".into(),
-            head: 9,
-            segments,
-            set_aside: SetAside::default(),
-            definition: serde_json::Value::Null,
-            skipped: 0,
-            replay: None,
-            room: crate::api::Room::default(),
-            note: None,
-            segments_wanted: Vec::new(),
-            lag_is_estimated: false,
-            eta_seconds: None,
-            history: Vec::new(),
-        })))
-    };
-    let head = Ok(AnyReply::Read(page(7..8, 8, 8).pack()));
-    // The first answer names the context of the processor.
-    let (node, script) = node([seen([9, 9]), head, seen([8, 2]), seen([9, 7]), seen([8, 8])]);
+async fn caught_up_keeps_the_position_of_the_first_answer() {
+    let seen = |state, position| Ok(AnyReply::AwaitCaughtUp(CaughtUpState { state, position, ..Default::default() }));
+    let (node, script) = node([seen(CatchUp::Behind, 8), seen(CatchUp::Blocked, 8), seen(CatchUp::CaughtUp, 8)]);
     node.caught_up("p").await.unwrap();
-    assert_eq!(script.asked.lock().len(), 5);
+    let position = |request: &AnyRequest| match request {
+        AnyRequest::AwaitCaughtUp(request) => request.position,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(Vec::from_iter(script.asked.lock().iter().map(position)), [None, Some(8), Some(8)]);
 }
 
 #[tokio::test]

@@ -1,25 +1,16 @@
 //! Waiting for a processor.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use evener_api::internal::{RETRIES_POLL, retried};
 use evener_core::{common::Position, events::append::Appended};
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::Instant;
 
-use super::{ContextHandle, DEFAULT, Node, event_store::EventStore};
+use super::{ContextHandle, DEFAULT, Node};
 use crate::{
-    api::{AdvanceTime, AwaitHandled, ask},
+    api::{AdvanceTime, AwaitCaughtUp, AwaitHandled},
     codes,
     error::ApiError,
 };
-
-/// The delay between requests to remote servers.
-const POLL_DELAY: Duration = Duration::from_millis(50);
-/// The delay between requests to the node in this process. Each renews the notice that a client waits for progress.
-const NOTICE_DELAY: Duration = Duration::from_millis(500);
 
 /// How long [`Node::handled`] waits: `handled_timeout`.
 const HANDLED_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,31 +69,13 @@ impl ContextHandle {
 
 /// Waits until `processor` has handled or skipped every event before `to`, or that is acknowledged now.
 pub(super) async fn caught_up(node: &Node, processor: &str, to: Option<Position>) -> Result<(), ApiError> {
-    let head = match to {
-        Some(to) => to,
-        None => node.head(node.processor(processor).status().await?.context()).await?,
-    };
+    let mut request = AwaitCaughtUp::default();
+    (request.name, request.position) = (processor.into(), to.map(|position| position.0));
     loop {
-        // It watches before the request, so that no later change is missed.
-        let waker = Arc::new(Notify::new());
-        let watcher = node.0.running.as_ref().and_then(|it| it.watch_progress(processor, head, waker.clone()));
-        let seen = node.processor(processor).status().await?;
-        // The token of a segment that runs soon passes the events that it does not select, and callers may expect that.
-        let stands =
-            |state: &str| matches!(state, "paused" | "replaced" | "stalled" | "unowned") && seen.head >= head.0;
-        if seen.behind(head.0).next().is_none()
-            && seen.segments.iter().all(|it| it.token >= head.0 || stands(&it.state))
-        {
-            if seen.set_aside.sequences == 0 {
-                return Ok(());
-            }
-            let sequences = node.get(ask::DeadLetters(processor.into(), None)).await?;
-            if retried(&seen.name, seen.state == "replaced", &sequences, head)? == 0 {
-                return Ok(());
-            }
-            sleep(RETRIES_POLL).await;
-            continue;
+        let reply = node.get(request.clone()).await?;
+        if reply.is_done()? {
+            return Ok(());
         }
-        let _ = timeout(if watcher.is_some() { NOTICE_DELAY } else { POLL_DELAY }, waker.notified()).await;
+        request.position = Some(reply.position);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{mem, sync::Arc, time::Duration};
 
-use evener_api::internal::{named_contexts, own_deadline};
+use evener_api::internal::{named_contexts, own_deadline, own_release};
 use evener_core::processor::{Definition, Handler};
 use futures::future::{BoxFuture, try_join_all};
 use tokio::time::sleep;
@@ -76,6 +76,15 @@ impl Node {
         self.work_before(processor.ready(), futures::FutureExt::map(shutdown, Ok)).await
     }
 
+    /// Returns whether this handle runs [workers](Self::work), and each of them is connected to a node that has
+    /// accepted it. It makes no request, so a readiness probe can call it at any rate.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        let mut workers = self.0.workers.lock();
+        workers.retain(|worker| worker.strong_count() > 0);
+        !workers.is_empty() && workers.iter().all(|worker| worker.upgrade().is_some_and(|it| it.is_connected()))
+    }
+
     async fn work_before(
         &self,
         processor: Processor,
@@ -109,6 +118,7 @@ impl Node {
         let refused = |error: String| ApiError::new(&codes::INVALID_CHANGE, error);
         let mut contexts: Vec<_> = named_contexts(&processor).to_vec();
         let (emits, deadline) = (processor.emits(), own_deadline(&processor));
+        let release = own_release(&processor).unwrap_or_default();
         let is_never_automatic = processor.is_never_automatic();
         let (mut request, runner) = processor.into_parts().map_err(|error| refused(error.to_string()))?;
         runner.read_from(&self.0.service);
@@ -117,7 +127,10 @@ impl Node {
         let batches = batches(&*runner, &request.definition.sequencing);
         let emit_to = runner.emit_to();
         contexts.extend(emit_to.clone().map(|name| (name, Vec::new())));
-        let identity = Arc::new(Identity::new(&request, deadline, emit_to.as_deref()));
+        let mut identity = Identity::new(&request, deadline, emit_to.as_deref());
+        identity.release = release;
+        let identity = Arc::new(identity);
+        self.0.workers.lock().push(Arc::downgrade(&identity));
         let work = Work { processor: name.as_str().into(), runner, functions, batches, emits, identity };
         let Some(known) = stop.run_until_cancelled(self.known_processor(&name)).await else { return Ok(()) };
         let known = known?;

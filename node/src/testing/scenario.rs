@@ -210,7 +210,7 @@ async fn step(node: &Node, events: Vec<RawEvent>, mut time: Duration) -> Result<
             begun.elapsed() < STEP_WAIT,
             "{} does not finish: {}",
             processor.name,
-            reason.unwrap_or(&processor.state)
+            reason.unwrap_or(processor.state.as_str())
         );
         // Retries wait ever longer.
         tokio::time::sleep(POLL.max(begun.elapsed() / 10)).await;

@@ -206,7 +206,7 @@ async fn the_context_of_a_replay_survives_a_split_and_a_merge() {
     let mut replays_with = async |segments: usize| {
         tokio::time::sleep(1_000.millis()).await;
         let (status, new) = (totals.status().await.unwrap(), story.take());
-        assert_eq!((&*status.state, status.segments.len(), new.is_empty()), ("replaying", segments, false));
+        assert_eq!((status.state.as_str(), status.segments.len(), new.is_empty()), ("replaying", segments, false));
         lines.extend(new);
     };
     totals.reset(ResetRequest::to(ResetAt::Beginning).with_context(serde_json::json!({"why": "bug"}))).await.unwrap();

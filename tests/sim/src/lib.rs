@@ -42,6 +42,7 @@ mod workers;
 
 mod failovers;
 
+mod accounts;
 pub mod application;
 pub mod backups;
 pub mod database;

@@ -394,10 +394,10 @@ impl Machine {
         let engine = Engine::new(cluster.clone(), board.clone(), metrics.clone(), Permissions::default());
         let mut operating = OperatingSettings::default();
         operating.lag_max = verdicts::LAG_MAX;
-        engine.set_operating(&operating);
+        let handlers = Handlers::current();
+        engine.set_operating(&operating, settings.remote.clone(), handlers.watch().clone());
         engine.answer_members(Handle::current());
-        let services =
-            NodeServices::new(cluster.clone(), clock, Handlers::current(), board, metrics, seed).with_disk(disk);
+        let services = NodeServices::new(cluster.clone(), clock, handlers, board, metrics, seed).with_disk(disk);
         Ok((engine, Actors::start(services, embedded, settings.clone()).await?))
     }
 

@@ -119,7 +119,10 @@ impl Run {
             .plan
             .application
             .then(|| Application::new(&self.context, &self.cluster.handler_context, self.plan.seed));
-        let observer = tokio::spawn(verdicts::observe(self.cluster.clone()));
+        let observer = tokio::spawn(futures::future::join(
+            verdicts::observe(self.cluster.clone()),
+            crate::accounts::observe(self.cluster.clone()),
+        ));
         let _coverage = self
             .plan
             .is_automatic

@@ -5,6 +5,7 @@
 mod mishaps;
 mod pairs;
 mod scaling;
+mod status;
 
 use std::{fs, process::Command};
 

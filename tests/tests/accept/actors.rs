@@ -2,7 +2,7 @@
 
 use std::{fs, time::Instant};
 
-use evener::engine::{Explain, GetOverview, ListActors, NodeActors, ShowTimeline, TimelineEntry};
+use evener::engine::{Explain, GetOverview, ListActors, NodeActors, SegmentWorker, ShowTimeline, TimelineEntry};
 use evener_tests::test_cluster::{TIMEOUT, TestCluster, balanced_over, pause};
 
 use super::EVENER;
@@ -62,9 +62,10 @@ async fn a_failing_key_and_a_long_call_are_shown_first_and_only_to_those_who_may
     let nodes = actors_until(&cluster, |nodes| nodes.iter().any(|node| attempts(node) >= Some(3))).await;
     let node = nodes.iter().find(|node| attempts(node).is_some()).unwrap();
     let (worker, failing) = (&node.workers[0], node.workers[0].failing.as_ref().unwrap());
-    assert_eq!((&*worker.state, failing.key.as_deref(), failing.position), ("retrying", Some("bad"), 1));
+    assert_eq!((worker.state.as_str(), failing.key.as_deref(), failing.position), ("retrying", Some("bad"), 1));
     assert!(failing.backoff_ms > Some(700) && failing.retry_in_ms <= failing.backoff_ms, "{failing:?}");
     assert_eq!((&*worker.last_error.as_ref().unwrap().text, worker.set_aside.letters), ("no such account", 2));
+    assert_eq!(failing.queued, 1);
     let mut calls = nodes.iter().flat_map(|node| &node.workers).filter_map(|it| it.current.as_ref());
     let call = calls.find(|call| call.position == 0).unwrap();
     assert!(call.key.as_deref() == Some("stuck") && call.elapsed_ms >= 400 && call.attempt == 1, "{call:?}");
@@ -144,4 +145,77 @@ async fn p10_with_ten_thousand_segments_the_answer_is_bounded_and_begins_with_th
     assert!(cluster.get("n1", "/actors?samples=1000").await.len() < 200_000);
     assert!(run(&cluster, "actors").await.contains("and 9,744 more segments"));
     assert!(cluster.get("n1", "/timeline?limit=5000").await.len() < 100_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_stop_together_have_not_crashed() {
+    let mut cluster = TestCluster::three_nodes(EVENER, &[]).await;
+    run(&cluster, "wait voters 3").await;
+    // The last one has no majority that could record its stop.
+    let names = cluster.running();
+    for name in &names {
+        cluster.stop(name).await;
+    }
+    names.iter().for_each(|name| cluster.launch(name));
+    cluster.run_ok(&["wait", "alive", "--server", &cluster.all_urls()]).await;
+    let begun = Instant::now();
+    loop {
+        let entries = timeline(&cluster).await;
+        let count = |kind: &str| entries.iter().filter(|it| it.kind == kind).count();
+        if (count("stop"), count("crash")) == (names.len(), 0) {
+            break;
+        }
+        assert!(begun.elapsed() < TIMEOUT, "{entries:#?}");
+        pause().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_share_of_failing_keys_is_a_finding_long_before_the_threshold_for_lag() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &["--allow-exec"]).await;
+    let handler = HANDLER.replace(r#""bad"'*"#, r#""bad'*"#);
+    cluster.run_ok(&["processor", "create", "p", "--exec", &handler]).await;
+    let begun = Instant::now();
+    for nth in 0.. {
+        run(&cluster, &format!("append {}-{nth} --type t", if nth % 6 == 0 { "bad" } else { "good" })).await;
+        let findings = cluster.client().get(GetOverview::default()).await.unwrap().health.findings;
+        if let Some(finding) = findings.iter().find(|it| it.code == "sequences-failing") {
+            return assert!(finding.message.contains("% of its events fail"), "{finding:?}");
+        }
+        assert!(begun.elapsed() < TIMEOUT, "{findings:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_key_is_named_only_to_those_who_may_read_events_and_catches_up_after_a_failure() {
+    let mut cluster = super::secure_peers::one_node(&["--allow-exec"]).await;
+    let broken = cluster.folder().join("broken");
+    fs::write(&broken, "").unwrap();
+    let slow = r#"while read -r line; do id=${line#*:}; id=${id%%,*}; sleep 0.5; if [ -e BROKEN ]
+        then echo '{"delivery":'$id',"error":"down"}'; else echo '{"delivery":'$id',"ok":true}'; fi; done"#;
+    let slow = slow.replace("BROKEN", broken.to_str().unwrap());
+    cluster
+        .run_ok(&["processor", "create", "p", "--exec", &slow, "--retry-max", "1s", "--retry-attempts", "100"])
+        .await;
+    for _ in 0..30 {
+        run(&cluster, "append secret --type t").await;
+    }
+    actors_until(&cluster, |nodes| nodes[0].workers[0].failing.as_ref().is_some_and(|it| it.queued == 29)).await;
+    fs::remove_file(&broken).unwrap();
+    let is_catching_up = |it: &SegmentWorker| it.state == "catching-up" && it.failing.is_none() && it.severity == "ok";
+    actors_until(&cluster, |nodes| nodes[0].workers.iter().any(is_catching_up)).await;
+    assert!(run(&cluster, "dead-letter list p").await.contains("catching up"));
+
+    cluster.run_ok(&["processor", "create", "q", "--exec", &slow]).await;
+    cluster.wait_for("q", "limited by a key", |it| it.limit.as_ref().is_some_and(|it| it.key.is_some())).await;
+    let why = run(&cluster, "why q").await;
+    assert!(why.contains("\"secret\"") && why.contains("evener processor busiest q"), "{why}");
+    let token = cluster.folder().join("observer.token");
+    fs::write(&token, run(&cluster, "token create observer --role observe").await).unwrap();
+    cluster.log_in(&cluster.folder().join("n1/tls/ca.pem"), &token);
+    let overview = cluster.client().get(GetOverview::default()).await.unwrap();
+    let shown =
+        [format!("{overview:?}"), run(&cluster, "why q").await, run(&cluster, "processor show q -o json").await];
+    assert!(shown.iter().all(|text| text.contains("one busy key") && !text.contains("secret")), "{shown:?}");
 }

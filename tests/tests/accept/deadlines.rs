@@ -67,6 +67,7 @@ async fn a_program_has_the_deadline_of_its_processor_and_can_extend_it() {
     let edit = ["processor", "edit", "slow", "--deadline", "1m"];
     assert!(cluster.run_ok(&[&edit[..], &["--dry-run"]].concat()).await.contains("nothing was changed"));
     assert!(cluster.run_ok(&edit).await.contains("deadline changes to"));
+    assert!(!cluster.run_ok(&["operations", "--processor", "slow"]).await.contains("no change"));
     assert!(cluster.run_ok(&edit).await.contains("no change"));
     fs::write(edited, "").unwrap();
     cluster.run_ok(&["dead-letter", "retry", "slow", "--all"]).await;

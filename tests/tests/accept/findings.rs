@@ -284,10 +284,12 @@ async fn unowned_lagging_and_hot_segments_are_reported() {
     fs::write(cluster.folder().join("events"), (0..100).map(event).collect::<String>()).unwrap();
     run(&cluster, "evener import events").await;
     remedy(&cluster, "segments-lagging", "").await;
-    run(&cluster, &shared_remedy(&cluster, "segment-hot").await).await;
+    // A split would not help, because all events have one key.
+    let remedy = shared_remedy(&cluster, "segment-hot").await;
+    assert_eq!(remedy, "evener processor busiest p");
+    run(&cluster, &remedy).await;
     fs::write(folder.join("go"), "").unwrap();
     clears(&cluster, "segment-hot").await;
-    cluster.wait_for("p", "split", |processor| processor.segments.len() == 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

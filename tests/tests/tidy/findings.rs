@@ -51,7 +51,8 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
     (
         Code::Failing,
         "operate/runbook.md#events-are-set-aside",
-        "The retries of a sequence have failed for longer than {health.lag_max}.",
+        "The retries of a sequence have failed for longer than {health.lag_max}. Or five \
+         sequences have failed for 5 s, and hold up a twentieth of the traffic.",
     ),
     (
         Code::Lagging,
@@ -62,7 +63,7 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
     (
         Code::Hot,
         "operate/runbook.md#lag-grows",
-        "One lagging segment has two thirds of the backlog, and at least 100 events.",
+        "A lagging processor is limited by one key, or by one segment with two thirds of the backlog and 100 events.",
     ),
     (
         Code::Outage,

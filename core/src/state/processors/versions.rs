@@ -16,6 +16,7 @@ use crate::{
     },
     segment::Segment,
     state::{State, invalid, not_found, processor_not_found},
+    status::timeline::Happening,
 };
 
 /// How long ago the present version may have been where the next one is, for that to have caught up: while events are
@@ -280,6 +281,10 @@ impl State {
         let (items_max, now) = (self.limits.token_items_max, self.recorded);
         let Some(mut next) = self.processors.remove(&id) else { return };
         self.remember_replaced(present, &next);
+        if let Some(previous) = self.processors.get(&present).filter(|_| self.level >= FeatureLevel::SAFE_DEFAULTS) {
+            let what = Happening::Promoted(split(&previous.definition.name).1, split(&next.definition.name).1);
+            self.timeline.add((index, now), Some(&next.definition.name), what);
+        }
         if let Some(previous) = self.processors.get(&present).filter(|_| self.level >= FeatureLevel::RECEIPTS) {
             let added = self.added_to(previous, &next);
             self.databases.entry(id).and_modify(|expected| expected.replays = added.until.clone());

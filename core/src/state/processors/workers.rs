@@ -146,6 +146,10 @@ impl State {
                 let is_new = self.deadlines.insert(id, *deadline_ms) != Some(*deadline_ms);
                 if is_new && is_only_change {
                     self.note_operation(index);
+                    if let Some(last) = self.operations.back_mut().filter(|_| self.level >= FeatureLevel::SAFE_DEFAULTS)
+                    {
+                        last.outcome = Outcome::Changed(1);
+                    }
                 }
                 self.changed = index;
                 Outcome::Changed(is_new.into())

@@ -259,6 +259,8 @@ impl State {
             self.prefer_healthy(id, &mut others);
         }
         let name = self.processors.get(&id).map_or("", |processor| processor.definition.name.as_str());
+        let lacks_worker = self.level >= FeatureLevel::SAFE_DEFAULTS
+            && self.sessions.get(&node).zip(self.processors.get(&id)).is_some_and(|(live, it)| !self.capable(live, it));
         // The node has no handler for this event, and may take the following ones.
         let is_brief = failure.wait() <= NO_HANDLER_WAIT
             && self.level >= FeatureLevel::PROGRAMS
@@ -288,7 +290,11 @@ impl State {
             let until = now.after(core::time::Duration::from_millis(u64::from(cooldown_ms)));
             record.claim.start_cooldown(now, Cooldown { node, until, cause });
             record.claim.give(Some(to), self.issued.next_epoch(), index);
-            let cause = if *unable { MoveCause::Unable } else { MoveCause::Failed };
+            let cause = match unable {
+                true if lacks_worker => MoveCause::NoWorker,
+                true => MoveCause::Unable,
+                false => MoveCause::Failed,
+            };
             self.note_departure(index, (id, *segment), (node, Some(to)), cause);
             self.mark_changed(index);
         }

@@ -166,7 +166,7 @@ impl State {
                 |segment: &SegmentId| processor.segments.get(segment).is_some_and(|it| it.claim.owner.is_none());
             self.timeline.vacant.retain(|(other, segment), _| *other != id || is_vacant(segment));
         }
-        happened.into_iter().for_each(|what| self.note(index, Some(id), what));
+        happened.into_iter().for_each(|what| self.note_reshape(index, id, what));
     }
 }
 

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     balance::plan,
     claim::Motion,
-    command::{Assign, Change, Command, DeadLetterMove, HandOver, Outcome, WorkerChange},
+    command::{Assign, Change, Command, DeadLetterMove, HandOver, Observation, Outcome, WorkerChange, WorkerIdentity},
     common::{FeatureLevel, NodeId, Position, SegmentId, Term},
     processor::blame::Trouble,
     status::timeline::{Happening, Timeline},
@@ -154,6 +154,40 @@ fn what_has_changed_nothing_is_left_out() {
         log.apply(Command::Elected(NodeId(node), Term(term)));
     }
     assert_eq!(news(&mut log), ["Elected(n2, Term(3))"]);
+}
+
+fn observe(log: &mut Log, node: u64, what: Observation) {
+    let session = log.session(node as _).unwrap();
+    assert_eq!(log.apply(Command::Observed(NodeId(node as _), session, what)), Outcome::Done);
+}
+
+#[test]
+fn a_worker_comes_and_goes_once_however_many_nodes_report_it() {
+    let mut log = shared();
+    let (id, worker) = (log.processor().id, WorkerIdentity { instance: 7, name: "w".into(), release: None });
+    let count = |log: &Log| log.state.timeline.records.len();
+    [1, 2, 2].into_iter().for_each(|node| observe(&mut log, node, Observation::Connected(id, worker.clone())));
+    observe(&mut log, 1, Observation::Disconnected(id, worker.clone(), true));
+    assert_eq!(count(&log), 1, "it is still connected to the other node");
+    [2, 2, 1].into_iter().for_each(|node| observe(&mut log, node, Observation::Disconnected(id, worker.clone(), true)));
+    assert!(matches!(&news(&mut log)[..], [_, end] if end.ends_with("Stopped)")));
+}
+
+#[test]
+fn an_outage_is_recorded_once_and_splits_share_a_record() {
+    let mut log = shared();
+    let id = log.processor().id;
+    for (node, has_begun) in [(1, false), (1, true), (2, true), (2, false), (1, false)] {
+        observe(&mut log, node, Observation::Outage(id, has_begun));
+    }
+    assert_eq!(news(&mut log), ["Outage(true)", "Outage(false)"]);
+    for segment in 0..4 {
+        log.change(Change::Split("p".into(), Some(SegmentId(segment))));
+    }
+    settle(&mut log);
+    let splits =
+        Vec::from_iter(news(&mut log).into_iter().filter(|it| it.contains("Split(") || it.contains("Reshaped")));
+    assert!(matches!(&splits[..], [all] if all.starts_with("Reshaped(Split, 4,")), "{splits:?}");
 }
 
 #[test]

@@ -4,18 +4,17 @@ use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{Code, Conclusion, Finding, Thresholds, quoted, some, span};
-use crate::processor::{
-    blame::{Blame, Limiter},
-    capacity::EXACT_SEGMENTS_MAX,
+use crate::{
+    processor::blame::{Blame, FAILURES_MIN},
+    status::bottleneck::{Kind, LOCKS},
 };
 
-/// A lagging segment is hot if it has this many waiting events, and [`HOT_FACTOR`] times as many as all others.
-const HOT_EVENTS_MIN: u64 = 100;
-const HOT_FACTOR: u64 = 2;
 /// The lag from which lock conflicts are a finding, unless the threshold for any lag is lower.
 const CONTENTION_LAG: Duration = Duration::from_secs(10);
-/// The lag from which shared or more transactions are suggested.
-const COMMITS_LAG: Duration = Duration::from_secs(1);
+/// The time for which sequences must have failed to be a finding before the threshold for any lag.
+pub const FAILING_TIME_MIN: Duration = Duration::from_secs(5);
+/// The share of the traffic that they must hold up for that.
+const FAILING_SHARE_MIN: f64 = 0.05;
 
 /// The most events that block segments of one processor and get a finding of their own.
 pub const EVENTS_NAMED_MAX: usize = 16;
@@ -33,16 +32,14 @@ pub struct ProcessorFacts {
     pub retrying: (u64, u64),
     /// How long the oldest of those events has been set aside.
     pub retrying_time: Duration,
-    /// Whether an operator has limited its rate.
-    pub is_throttled: bool,
-    /// What has lately made its calls wait.
-    pub limiter: Option<Limiter>,
-    /// Whether its segments follow its processes.
-    pub is_automatic: bool,
-    /// Whether it is an exact projection.
-    pub is_exact: bool,
-    /// Whether each event has its own transaction, whose commit takes longer than the handler.
-    pub is_commit_bound: bool,
+    /// Those of them that have failed for [`FAILING_TIME_MIN`], and their events.
+    pub persistent: (u64, u64),
+    /// The events that it handles per second.
+    pub handled: f64,
+    /// Whether its calls are paced, because its service is overloaded.
+    pub is_overloaded: bool,
+    /// What limits it if it is behind, with the words for that and the command that helps.
+    pub bottleneck: Option<(Kind, String, String)>,
     /// Whether one of its workers has missed a deadline, and is not responsive since.
     pub has_hung_worker: bool,
     /// What the nodes have concluded about its failures, each with a text that may quote an event.
@@ -156,27 +153,8 @@ impl ProcessorFacts {
         let run = |words: &str, flags: &str| Some(format!("evener {words} {name}{flags}"));
         let (text, remedy) = match &segment.wait {
             Wait::Events => ("new events", None),
-            Wait::Handler if self.is_throttled => {
-                ("the rate limit that an operator has set", run("processor throttle", " --unlimited"))
-            }
-            Wait::Handler | Wait::Replay if self.limiter == Some(Limiter::Service) => (
-                "the handler's service, which is overloaded and limits the processor. The calls are paced to what it \
-                 takes, so further nodes or workers do not help",
-                run("wait caught-up", ""),
-            ),
-            Wait::Handler | Wait::Replay if self.limiter == Some(Limiter::Program) => {
-                ("the rate limit that its program declares", run("wait caught-up", ""))
-            }
-            Wait::Handler | Wait::Replay
-                if self.is_commit_bound && !self.is_throttled && segment.lag >= COMMITS_LAG =>
-            {
-                (
-                    "commits in the handler's database, one for each event. Let waiting events share a transaction: \
-                     set share_transactions (shareTransactions in TypeScript) in the program. That is safe unless the \
-                     handler relies on the end of its transaction, reads its rows through another connection, or has \
-                     effects outside the database",
-                    run("wait caught-up", ""),
-                )
+            Wait::Handler | Wait::Replay if let Some((_, text, remedy)) = &self.bottleneck => {
+                (text.as_str(), Some(remedy.clone()))
             }
             Wait::Handler => ("the handler to finish the waiting events", None),
             Wait::Replay => ("the replay to finish", None),
@@ -214,11 +192,7 @@ impl ProcessorFacts {
                  status says why, and how to rebuild or accept it",
                 run("processor show", ""),
             ),
-            Wait::Locks => (
-                "locks in the handler's database, where transactions keep conflicting. More segments make that \
-                 worse: sequence the events by the rows that they change, lock rows in one order, or merge segments",
-                run("processor merge", " --dry-run"),
-            ),
+            Wait::Locks => (LOCKS, run("processor merge", " --dry-run")),
             Wait::Flood => {
                 ("the end of a pause, because many sequences fail. Find the common cause", run("dead-letter why", ""))
             }
@@ -228,21 +202,7 @@ impl ProcessorFacts {
                 run("processor show", ""),
             ),
         };
-        if self.is_at_transaction_limit(segment) {
-            let waits_for = format!(
-                "{text}. An exact projection is limited to {EXACT_SEGMENTS_MAX} transactions at once, on all nodes and \
-                 workers together. If its database can take more, raise `slots` in the program"
-            );
-            return Explained { waits_for, remedy: run("wait caught-up", ""), last_resort };
-        }
         Explained { waits_for: text.into(), remedy, last_resort }
-    }
-
-    /// Returns whether a segment is behind, and further processes would not get more transactions.
-    fn is_at_transaction_limit(&self, segment: &SegmentFacts) -> bool {
-        let is_behind = matches!(segment.wait, Wait::Handler | Wait::Replay) && segment.lag >= COMMITS_LAG;
-        let is_limited = self.is_automatic && self.is_exact && self.segments.len() == EXACT_SEGMENTS_MAX as usize;
-        is_behind && is_limited && !self.is_throttled && self.limiter.is_none()
     }
 
     /// Explains a segment that has `set_aside` sequences, of which `dead` wait for an operator. If the verdict
@@ -358,55 +318,55 @@ impl ProcessorFacts {
 
     fn failing(&self, thresholds: &Thresholds) -> Option<(Code, String, String)> {
         let (sequences, events) = self.retrying;
-        (sequences > 0 && self.retrying_time > thresholds.lag_max).then(|| {
-            let message = format!(
+        let message = if sequences > 0 && self.retrying_time > thresholds.lag_max {
+            format!(
                 "Retries have not succeeded for {}, which holds up {} in {}. Fix the cause; retries continue.",
                 span(self.retrying_time),
                 some(events, "event"),
                 some(sequences, "sequence")
-            );
-            (Code::Failing, message, format!("evener dead-letter why {}", quoted(&self.name)))
-        })
+            )
+        } else {
+            let (share, sequences) = (self.failing_share()? * 100.0, some(self.persistent.0, "sequence"));
+            format!(
+                "About {share:.0}% of its events fail, in {sequences}. If a release has just begun, roll it back. \
+                 Otherwise fix the cause; retries continue."
+            )
+        };
+        Some((Code::Failing, message, format!("evener dead-letter why {}", quoted(&self.name))))
+    }
+
+    /// Returns the share of the traffic that keeps failing while the rest succeeds, if it is large and nothing else
+    /// explains it.
+    fn failing_share(&self) -> Option<f64> {
+        let (sequences, events) = (self.persistent.0, self.persistent.1 as f64);
+        let is_explained = self.is_overloaded || !self.conclusions.is_empty();
+        let share = |events: f64| events / (events + self.handled * self.retrying_time.as_secs_f64());
+        let is_large = sequences >= FAILURES_MIN as u64 && self.handled > 0.0 && share(events) >= FAILING_SHARE_MIN;
+        (is_large && !is_explained).then(|| share(self.retrying.1 as f64))
     }
 
     fn lag(&self, thresholds: &Thresholds) -> Option<(Code, String, String)> {
         let (late, name) = (self.segments.iter().filter(|it| it.is_late(thresholds)), quoted(&self.name));
         let (worst, oldest) = (late.clone().max_by_key(|it| it.lag_events)?, late.clone().map(|it| it.lag).max()?);
-        let (events, count): (u64, _) = (self.segments.iter().map(|it| it.lag_events).sum(), self.segments.len());
+        let events = self.segments.iter().map(|it| it.lag_events).sum();
         let state = format!(
             "{} behind by up to {}, with {} to handle",
             self.share(late.count()),
             span(oldest),
             some(events, "event")
         );
-        if let Explained { waits_for, remedy: Some(remedy), .. } = self.explain(worst) {
-            return Some((Code::Lagging, format!("{state}, and waiting for {waits_for}."), remedy));
-        }
-        let id = worst.id;
-        let is_hot = count > 1 && worst.lag_events >= HOT_EVENTS_MIN.max(HOT_FACTOR * (events - worst.lag_events));
-        Some(if events < HOT_EVENTS_MIN {
-            (Code::Lagging, format!("{state}. A handler is slow or hangs."), format!("evener processor show {name}"))
-        } else if self.is_automatic && is_hot {
-            let message = format!(
-                "{state}, {} of them in segment {id}. If they belong to one sequence, only a faster handler or finer \
-                 sequences help.",
-                worst.lag_events
-            );
-            (Code::Hot, message, format!("evener processor busiest {name}"))
-        } else if self.is_automatic {
-            let message = format!("{state}. Add nodes or workers, or raise `slots` in the program.");
-            (Code::Lagging, message, format!("evener wait caught-up {name}"))
-        } else if is_hot {
-            let message = format!(
-                "{state}, {} of them in segment {id}. Split it, unless `evener processor busiest` shows that they \
-                 belong to one sequence.",
-                worst.lag_events
-            );
-            (Code::Hot, message, format!("evener processor split {name} --segment {id}"))
-        } else {
-            let remedy =
-                format!("evener processor scale {name} --min {count} --max {}", (count * 4).min(256).max(count));
-            (Code::Lagging, format!("{state}. Add segments, or nodes or workers if theirs are busy."), remedy)
+        let is_hot = matches!((&worst.wait, &self.bottleneck), (Wait::Handler, Some((Kind::Key | Kind::Segment, ..))));
+        Some(match self.explain(worst) {
+            Explained { waits_for, remedy: Some(remedy), .. } => (
+                if is_hot { Code::Hot } else { Code::Lagging },
+                format!("{state}, and waiting for {waits_for}."),
+                remedy,
+            ),
+            _ => (
+                Code::Lagging,
+                format!("{state}. A handler is slow or hangs."),
+                format!("evener processor show {name}"),
+            ),
         })
     }
 

@@ -1,6 +1,7 @@
 //! The thresholds, the folding and the quoting of findings.
 
 use super::*;
+use crate::status::bottleneck::Kind;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -23,9 +24,12 @@ fn node(facts: &mut Facts) -> &mut NodeFacts {
     facts.members[0].node.as_mut().unwrap()
 }
 
-fn lagging(facts: &mut Facts, lag: Duration, events: [u64; 2]) {
-    let segments = events.map(|lag_events| SegmentFacts { id: 0, wait: Wait::Handler, lag_events, lag }).into();
-    facts.processors.push(ProcessorFacts { segments, ..ProcessorFacts::default() });
+fn limited(kind: Kind, processor: ProcessorFacts) -> ProcessorFacts {
+    ProcessorFacts { bottleneck: Some((kind, "a limit".into(), "evener wait caught-up p".into())), ..processor }
+}
+
+fn lagging(facts: &mut Facts, lag: Duration, kind: Kind) {
+    facts.processors.push(limited(kind, waiting_for(Wait::Handler, lag)));
 }
 
 #[test]
@@ -51,9 +55,9 @@ fn a_measurement_is_a_finding_only_beyond_its_threshold() {
     check(Code::Backup, 61, |facts, time| facts.log_age = Some(time));
     check(Code::Backup, 61, |facts, time| (facts.backup_age, facts.log_age) = (Some(time), Some(Duration::MAX)));
     check(Code::LogTime, 61, |facts, time| facts.log_ahead = time);
-    check(Code::Hot, 61, |facts, time| lagging(facts, time, [100, 50]));
-    check(Code::Lagging, 61, |facts, time| lagging(facts, time, [100, 51]));
-    check(Code::Lagging, 61, |facts, time| lagging(facts, time, [99, 0]));
+    check(Code::Hot, 61, |facts, time| lagging(facts, time, Kind::Key));
+    check(Code::Hot, 61, |facts, time| lagging(facts, time, Kind::Segment));
+    check(Code::Lagging, 61, |facts, time| lagging(facts, time, Kind::Slots));
 }
 
 #[test]
@@ -184,7 +188,7 @@ fn a_hung_worker_concerns_only_the_segments_that_have_events_for_it() {
 fn a_wait_keeps_its_own_command_unless_doctor_advises_only_others() {
     for wait in [Wait::Handler, Wait::Hook, Wait::Resume, Wait::Locks, Wait::Worker, Wait::Event(1), Wait::Flood] {
         for (lag, dead) in [(Duration::ZERO, 0), (Duration::ZERO, 1), (2 * LIMIT, 0), (2 * LIMIT, 1)] {
-            let processor = ProcessorFacts { dead, is_throttled: true, ..waiting_for(wait.clone(), lag) };
+            let processor = limited(Kind::Throttle, ProcessorFacts { dead, ..waiting_for(wait.clone(), lag) });
             let own = processor.explain(&processor.segments[0]).remedy.unwrap();
             for ignored in Code::ALL {
                 let (why, doctor) = remedies(&processor, &[*ignored]);
@@ -234,14 +238,16 @@ fn the_remedy_for_an_embedded_node_starts_its_program() {
 }
 
 #[test]
-fn an_automatic_processor_is_not_told_to_split_and_an_exact_one_names_its_limit() {
-    let behind = SegmentFacts { wait: Wait::Handler, lag: Duration::from_secs(86_400), lag_events: 100, id: 0 };
-    for (count, is_exact, advice) in [(32, false, "Add nodes"), (16, true, "Add nodes"), (32, true, "32 transactions")]
-    {
-        let segments = core::iter::repeat_n(behind.clone(), count).collect();
-        let facts = ProcessorFacts { segments, is_automatic: true, is_exact, ..waiting_for(Wait::Events, behind.lag) };
-        let why = facts.advise(&behind, 0, 0, &thresholds(&[]));
-        assert!(why.waits_for.contains(advice) && why.waits_for.contains("`slots`"), "{why:?}");
-        assert_eq!(why.remedy.as_deref(), Some("evener wait caught-up p"));
-    }
+fn a_large_share_of_failures_is_a_finding_within_seconds() {
+    let found = |persistent, handled, is_overloaded| {
+        let facts = ProcessorFacts { persistent, handled, is_overloaded, ..waiting_for(Wait::Events, Duration::ZERO) };
+        let facts = ProcessorFacts { retrying: (170, 170), retrying_time: Duration::from_secs(10), ..facts };
+        assessed(&[], |all| all.processors.push(facts)).findings.pop()
+    };
+    let finding = found((85, 85), 83.0, false).unwrap();
+    assert!(finding.code == Code::Failing && finding.message.contains("17%"), "{finding:?}");
+    assert_eq!(
+        [found((85, 85), 830.0, false), found((4, 85), 83.0, false), found((85, 85), 83.0, true)],
+        [None, None, None]
+    );
 }

@@ -139,7 +139,7 @@ impl Service {
             segment: it.id.cast_signed(),
             position: it.token.cast_signed() - 1,
             client_id: client(it.id).unwrap_or_default(),
-            error: it.reason.clone().filter(|_| it.state == "stalled").unwrap_or_default(),
+            error: it.reason.clone().filter(|_| it.state == evener::engine::SegmentState::Stalled).unwrap_or_default(),
         });
         positions.collect()
     }

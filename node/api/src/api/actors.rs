@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{SetAside, timers::named_number};
+use super::{SetAside, WorkerState, timers::named_number};
 use crate::status::ActorStatus;
 
 /// A request for the actors of all nodes.
@@ -33,7 +33,8 @@ pub struct NodeActors {
     pub actors: Option<Vec<ActorStatus>>,
     /// The number of actors that are left out; those without errors and queues go first.
     pub omitted: u64,
-    /// `up`, `drained`, `stopping`, `unreachable` (it has a session, but does not answer) or `down`.
+    /// `up`, `drained`, `stopping`, `leaderless` (it answers, but knows no leader), `unreachable` (it has a session,
+    /// but does not answer) or `down`.
     #[serde(default)]
     pub state: String,
     /// Whether it is the leader.
@@ -54,6 +55,9 @@ pub struct NodeActors {
     /// On the node that has answered: the number of segments that no node owns, by processor.
     #[serde(default)]
     pub unowned: BTreeMap<String, u64>,
+    /// On the node that has answered: the workers that are connected to any node, those that need attention first.
+    #[serde(default)]
+    pub remote_workers: Vec<RemoteWorker>,
     /// What its handlers have done during `health.window`, the oldest first, if that was requested.
     #[serde(default)]
     pub samples: Vec<ActivitySample>,
@@ -82,6 +86,43 @@ pub struct CoordinatorStatus {
     pub last_error: Option<LastError>,
     /// The names of the remote workers on this node that are hung or ejected.
     pub failing_workers: Vec<String>,
+    /// The calls that the node may make; absent if workers make them, or if only its segments limit them.
+    #[serde(default)]
+    pub slots: Option<u32>,
+    /// The calls that the node makes itself.
+    #[serde(default)]
+    pub slots_used: u32,
+}
+
+/// A worker of a processor, with all its connections.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
+pub struct RemoteWorker {
+    /// The name that commands take.
+    pub processor: String,
+    /// Its name. If another worker has that name too, `#` and its instance number in hex follow.
+    pub name: String,
+    /// The number by which nodes recognize it; 0 if it sends none.
+    pub instance: u32,
+    /// The label of its release, if its program has set one.
+    pub release: Option<String>,
+    /// `ejected`, `hung`, `on-trial`, `handling` or `idle`.
+    pub state: String,
+    /// `ok`, `warning` or `critical`.
+    pub severity: String,
+    /// `closed`, `open` (it gets events only if no other worker can) or `half-open` (it is on trial).
+    pub circuit_breaker: String,
+    /// The nodes that it is connected to.
+    pub nodes: Vec<String>,
+    /// The number of segments whose events it gets.
+    pub segments: u64,
+    /// The calls that it may make; absent if only its segments limit them.
+    pub slots: Option<u32>,
+    /// The calls that it makes now, without retries.
+    pub slots_used: u32,
+    /// What it has just done.
+    pub rates: Rates,
+    /// Whether its calls take at least 100 ms, and ten times as long as those of another worker.
+    pub slow: bool,
 }
 
 /// The actor that handles the events of one segment.
@@ -91,9 +132,10 @@ pub struct SegmentWorker {
     pub processor: String,
     /// The id of the segment.
     pub segment: u32,
-    /// The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`,
-    /// `preparing`, `handling` and `idle`.
-    pub state: String,
+    /// The first that applies of `unreachable`, `leaderless`, `hung`, `paused`, `stalled`, `flooded`, `dead`,
+    /// `retrying`, `moving`, `preparing`, `catching-up`, `handling` and `idle`.
+    #[schemars(with = "String")]
+    pub state: WorkerState,
     /// `critical` if the whole segment stands still, `warning` if some sequences do, else `ok`.
     pub severity: String,
     /// The call that has run the longest.
@@ -110,6 +152,9 @@ pub struct SegmentWorker {
     pub queue: u64,
     /// The name of the remote worker that gets its events now.
     pub remote_worker: Option<String>,
+    /// The instance number of that worker.
+    #[serde(default)]
+    pub remote_instance: Option<u32>,
     /// The node to which it hands its segment over.
     pub moving_to: Option<String>,
 }
@@ -139,6 +184,9 @@ pub struct FailingEvent {
     pub key: Option<String>,
     /// The number of its failed attempts.
     pub attempts: u32,
+    /// The later events of its sequence that are set aside behind it.
+    #[serde(default)]
+    pub queued: u64,
     /// The back-off after the last attempt; absent if it waits for an operator.
     pub backoff_ms: Option<u64>,
     /// What is left of that time.
@@ -154,6 +202,9 @@ pub struct LastError {
     pub text: String,
     /// The time since then, if it is known.
     pub age_ms: Option<u64>,
+    /// The position of the event that has failed, if it is known.
+    #[serde(default)]
+    pub position: Option<u64>,
 }
 
 /// What handlers have done in a few seconds.

@@ -7,6 +7,7 @@ pub mod ask;
 pub(crate) mod borrowed_event;
 mod bridge;
 mod caller;
+pub(crate) mod caught_up;
 mod change_report;
 mod drain;
 mod erased;
@@ -14,13 +15,13 @@ mod erasure;
 mod handling;
 pub(crate) mod history;
 pub(crate) mod idempotency;
+mod limit;
 mod listing;
 mod overview;
 pub(crate) mod read_events;
 pub(crate) mod reply;
 pub(crate) mod request;
 mod retention;
-pub(crate) mod retried;
 pub(crate) mod retry;
 pub(crate) mod service;
 mod test_time;
@@ -39,7 +40,7 @@ pub use access::{
 };
 pub use actors::{
     ActivitySample, CoordinatorStatus, CurrentCall, FailingEvent, LastError, ListActors, NodeActors, Rates,
-    SegmentWorker,
+    RemoteWorker, SegmentWorker,
 };
 pub use archive::{
     AbandonObject, AbandonedObject, AdoptArchive, AdoptedArchive, DamagedObject, LostEvents, RepairArchive,
@@ -48,13 +49,16 @@ pub use ask::Ask;
 pub(crate) use borrowed_event::BorrowedEvent;
 pub use bridge::{Bridge, BridgeReported, ForgetBridge, ListBridges, ReportBridge};
 pub use caller::{CallerRoles, WhoAmI};
+pub use caught_up::{AwaitCaughtUp, CatchUp, CaughtUpState};
 pub use change_report::ChangeReport;
 pub use drain::{DrainNode, UndrainNode};
 pub use erased::Erased;
 pub use erasure::{Erase, Erasure, Erasures, ListErasures};
 pub use evener_core::access::Role;
+pub use evener_core::status::{SegmentState, WorkerState, bottleneck::Kind as LimitKind};
 pub use handling::{AwaitHandled, HANDLED_WAIT_MAX, HandledState, Handling, ShowHandling};
 pub use idempotency::{FindDecision, FoundDecision, IDEMPOTENCY_KEY_BYTES_MAX};
+pub use limit::ProcessorLimit;
 pub use listing::{ListStreams, ListTypes, ListedStream, ListedType, NAMES_PAGE, NAMES_PAGE_MAX, StreamPage, TypePage};
 pub use overview::{
     Explain, Explanation, Finding, GetHealth, GetOverview, Health, ListSettings, NodeSettings, NodeStorage,

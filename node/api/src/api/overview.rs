@@ -188,7 +188,8 @@ pub struct ProcessorSummary {
     /// The severity of its worst finding, or `ok`.
     pub verdict: String,
     /// The most urgent state of its segments.
-    pub state: String,
+    #[schemars(with = "String")]
+    pub state: super::SegmentState,
     /// That state as tables show it.
     pub display_state: String,
     /// The number of its segments.
@@ -201,6 +202,9 @@ pub struct ProcessorSummary {
     pub lag_seconds: f64,
     /// The estimated time until it has caught up.
     pub eta_seconds: Option<f64>,
+    /// What limits it, if it is behind.
+    #[serde(default)]
+    pub limit: Option<super::ProcessorLimit>,
     /// What it has set aside.
     pub set_aside: SetAside,
     /// The events of its lag, and those that it has set aside.
@@ -238,7 +242,8 @@ pub struct Explanation {
     /// The nodes that own them.
     pub owners: Vec<String>,
     /// Their state.
-    pub state: String,
+    #[schemars(with = "String")]
+    pub state: super::SegmentState,
     /// That state as tables show it.
     #[serde(default)]
     pub display_state: String,

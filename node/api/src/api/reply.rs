@@ -3,6 +3,7 @@
 use evener_core::{
     common::{ComponentId, ContextId, Position},
     events::context,
+    status::SegmentState,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,7 +22,7 @@ mod sequences;
 mod status;
 
 pub use backup::{BackupPart, Cut, Rewrites, VerifiedChunk, VerifiedFiles};
-pub use cluster::{Cluster, Worker, count_workers};
+pub use cluster::{Cluster, Worker, count_workers, tell_apart, worker_label};
 pub use sequences::{Attempt, BusySequence, ComponentName, DeadLetter, EditedPayload, Letter};
 pub use status::{Security, Status, security_risks};
 
@@ -115,7 +116,8 @@ pub struct Processor {
     pub version: u32,
     /// The most urgent state of its segments: `running`, `replaying`, `preparing`, `caught-up`, `paused`, `stalled`,
     /// `flooded`, `unowned`, `replaced` or `leaderless`.
-    pub state: String,
+    #[schemars(with = "String")]
+    pub state: SegmentState,
     /// The state as tables and the page show it: like `state`, but `N set aside` instead of `running` or `caught-up` if
     /// sequences are set aside.
     #[serde(default)]
@@ -147,6 +149,12 @@ pub struct Processor {
     /// The estimated time until it has caught up, in seconds, if it is behind and is gaining on the head.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub eta_seconds: Option<f64>,
+    /// What limits it, if it is behind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<super::ProcessorLimit>,
+    /// If workers handle its events, how many it needs: 0 if nothing waits, not even a retry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workers_wanted: Option<u32>,
     /// How much of its limits on set-aside events is used.
     #[serde(default)]
     pub room: Room,
@@ -163,12 +171,6 @@ impl Processor {
     #[must_use]
     pub fn context(&self) -> ContextId {
         self.definition.get("context").and_then(Value::as_str).map_or(ContextId::DEFAULT, context::of)
-    }
-
-    /// Returns the segments that have events before a position left to handle, of those before its `head`.
-    #[doc(hidden)]
-    pub fn behind(&self, position: u64) -> impl Iterator<Item = &Segment> {
-        self.segments.iter().filter(move |it| it.token < position && it.lag_events > 0)
     }
 
     /// Returns the number of its component with this name.
@@ -261,7 +263,8 @@ pub struct Segment {
     /// event (`on_error: stop`), a handler program that can run, room under a limit, or a new worker. `flooded` means
     /// that it is paused because many of its sequences fail. `leaderless` means that there is no leader: then no
     /// segment makes progress, and its status may be out of date.
-    pub state: String,
+    #[schemars(with = "String")]
+    pub state: SegmentState,
     /// The state as tables and the page show it: like `state`, but `N set aside` instead of `running` or `caught-up` if
     /// sequences are set aside.
     #[serde(default)]

@@ -24,8 +24,9 @@ pub struct TimelineEntry {
     pub number: u64,
     /// When it began, by the log's clock, in RFC 3339.
     pub time: String,
-    /// `join`, `start`, `stop`, `crash`, `leave`, `election`, `restore`, `move`, `ejection`, `trial`, `split`, `merge`
-    /// or `change`.
+    /// `join`, `start`, `stop`, `crash`, `cut-off`, `leave`, `election`, `no-majority`, `restore`, `move`, `ejection`,
+    /// `trial`, `split`, `merge`, `promotion`, `worker-start`, `worker-stop`, `worker-crash`, `outage`, `recovery` or
+    /// `change`.
     pub kind: String,
     /// `warning` if it is a failure or follows from one, else `ok`.
     pub severity: String,
@@ -39,10 +40,13 @@ pub struct TimelineEntry {
     pub from: Option<String>,
     /// The instance number of the remote worker that it concerns.
     pub worker: Option<u32>,
+    /// The label of that worker's release.
+    #[serde(default)]
+    pub release: Option<String>,
     /// The ids of the segments that it concerns.
     pub segments: Vec<u32>,
-    /// Why segments have moved: `new`, `balance`, `newcomer`, `trial`, `lost`, `stopping`, `drained`, `ejected`,
-    /// `no-worker`, `pinned`, `released`, `failed` or `unable`. In a change, the kind of its operation.
+    /// Why segments have moved: `new`, `balance`, `newcomer`, `trial`, `lost`, `cut-off`, `stopping`, `drained`,
+    /// `ejected`, `no-worker`, `pinned`, `released`, `failed` or `unable`. In a change, the kind of its operation.
     pub cause: Option<String>,
     /// In a change, the reason that the operator has given.
     pub reason: Option<String>,

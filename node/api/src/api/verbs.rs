@@ -186,6 +186,9 @@ macro_rules! verbs {
             AwaitHandled: Reads(Read) GET "/processors/{name}/handled", "wait handled",
                 "wait until a processor has handled the events of an append",
                 api::AwaitHandled => api::HandledState;
+            AwaitCaughtUp: Reads(Observe) GET "/processors/{name}/caught-up", "wait caught-up",
+                "wait until a processor has handled every event before a position",
+                api::AwaitCaughtUp => api::CaughtUpState;
             FindDecision: Reads(Read) POST "/decisions/find", "read --idempotency-key",
                 "look up the decision with an idempotency key",
                 api::FindDecision => api::FoundDecision;

@@ -99,6 +99,7 @@ impl Work {
             heartbeats: true,
             worker: self.identity.name.clone(),
             instance: self.identity.instance,
+            release: self.identity.release.clone(),
             cancels: true,
             declaration: self.identity.declaration(),
             own_streams: self.runner.has_own_streams(),
@@ -241,10 +242,11 @@ impl Worker {
         // If the connection is lost, its events have failed: the handlers end when this is dropped.
         let mut running = JoinSet::new();
         let mut attempts = Attempts::new(requests.clone());
-        let (shared, mut is_stopping) = (Arc::new(self.clone()), false);
+        let (shared, mut is_stopping, mut connected) = (Arc::new(self.clone()), false, None);
         loop {
             if !is_stopping && self.should_stop() {
                 is_stopping = true;
+                drop(connected.take());
                 let _ = requests.send(request(Request::Stop(Stop {}))).await;
             }
             let response = tokio::select! {
@@ -255,7 +257,10 @@ impl Worker {
             };
             match response.map(|response| response.response) {
                 None => return Ok(()),
-                Some(Some(Response::Accepted(accepted))) => self.work.identity.accepted(&processor, accepted),
+                Some(Some(Response::Accepted(accepted))) => {
+                    let counted = self.work.identity.accepted(&processor, accepted);
+                    connected = (!is_stopping).then_some(counted);
+                }
                 Some(Some(Response::Cancel(evener::Cancel { delivery, reason }))) => {
                     if attempts.cancel(delivery) {
                         tracing::warn!(%processor, reason, "cancelling a handler");

@@ -70,6 +70,8 @@ pub struct Processor<S = ()> {
 /// The parts of a processor that do not depend on the type of its state.
 #[derive(Default)]
 struct Options {
+    /// The label of the worker's release.
+    release: Option<String>,
     start: Start,
     /// The contexts that must exist: the name of each, and the contexts that it merges.
     contexts: Vec<(String, Vec<String>)>,
@@ -471,6 +473,13 @@ impl<S: Clone + Send + Sync + 'static> Processor<S> {
     /// An operator can also switch back to the previous version, and starting a node does not undo that.
     pub fn promote_when_caught_up(mut self) -> Self {
         self.options.promotes = true;
+        self
+    }
+
+    /// Labels the release of a worker, such as with its version or commit, for the status and the timeline. The default
+    /// is the variable `EVENER_RELEASE`.
+    pub fn release(mut self, label: impl Into<String>) -> Self {
+        self.options.release = Some(label.into());
         self
     }
 

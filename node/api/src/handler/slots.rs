@@ -26,6 +26,12 @@ impl Slots {
         self.change(|queue| queue.limit = limit as usize);
     }
 
+    /// Returns their number.
+    #[must_use]
+    pub fn limit(&self) -> u32 {
+        u32::try_from(self.0.lock().limit).unwrap_or(u32::MAX)
+    }
+
     /// Returns the calls that have a slot, and those that wait.
     #[must_use]
     pub fn calls(&self) -> (u32, u32) {

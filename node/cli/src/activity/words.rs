@@ -1,7 +1,7 @@
 //! The words for what actors are doing, in tables and on screens.
 
 use evener::{
-    engine::{CoordinatorStatus, LastError, NodeActors, SegmentWorker, TimelineEntry},
+    engine::{CoordinatorStatus, LastError, NodeActors, SegmentWorker, TimelineEntry, WorkerState},
     internal::printable::printable,
 };
 
@@ -48,7 +48,7 @@ pub(crate) fn doing(worker: &SegmentWorker) -> String {
         let attempt = if call.attempt > 1 { format!(", attempt {}", call.attempt) } else { String::new() };
         format!("{} for {}{attempt}", event(call.position, &call.key), duration(call.elapsed_ms as f64))
     });
-    let failing = worker.failing.as_ref().filter(|_| worker.state != "hung").map(|it| {
+    let failing = worker.failing.as_ref().filter(|_| worker.state != WorkerState::Hung).map(|it| {
         let next = match (it.retry_in_ms, &it.lent_to) {
             (None, _) => "needs an operator".into(),
             (Some(0), None) => "next now".into(),
@@ -78,7 +78,14 @@ pub(crate) fn troubles(nodes: &[NodeActors]) -> Vec<Trouble> {
             all.push(Trouble { is_critical, what, error: error.as_ref().map(error_text) });
         }
     };
-    for NodeActors { node, state, coordinators, unowned, .. } in nodes {
+    for NodeActors { node, state, coordinators, unowned, remote_workers, .. } in nodes {
+        if WorkerState::Leaderless == state.as_str() {
+            add(true, "the cluster has no leader, so no handler runs: see `evener doctor`".into(), &None);
+        }
+        for (it, ms) in remote_workers.iter().filter(|it| it.slow).filter_map(|it| Some((it, it.rates.duration_ms?))) {
+            let (processor, worker) = (&it.processor, printable(&it.name));
+            add(false, format!("{processor}: worker {worker} is slow, a call takes {}", duration(ms)), &None);
+        }
         if matches!(state.as_str(), "down" | "unreachable") {
             add(true, format!("{node} is {state}"), &None);
         }
@@ -101,8 +108,10 @@ pub(crate) fn troubles(nodes: &[NodeActors]) -> Vec<Trouble> {
             }
         }
     }
-    let workers =
-        nodes.iter().filter(|it| it.state != "unreachable").flat_map(|of| of.workers.iter().map(move |it| (of, it)));
+    let workers = nodes
+        .iter()
+        .flat_map(|of| of.workers.iter().map(move |it| (of, it)))
+        .filter(|(_, it)| it.state > WorkerState::Leaderless);
     let mut workers =
         Vec::from_iter(workers.filter(|(_, it)| it.severity != "ok" && !outages.contains(&&it.processor)));
     workers.sort_by_key(|(_, it)| (&it.processor, &it.state));

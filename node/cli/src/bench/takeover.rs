@@ -10,7 +10,7 @@ use std::{
 use evener::{
     SegmentId,
     client::Client,
-    engine::{Segment, What, ask},
+    engine::{Segment, SegmentState, What, ask},
 };
 use rustix::process::Signal;
 use serde::Serialize;
@@ -284,13 +284,13 @@ async fn wait_even(client: &Client, nodes: usize) -> Result<Vec<Segment>, String
     loop {
         let mut counts = BTreeMap::<String, usize>::new();
         let segments = segments(client).await?;
-        let states: BTreeSet<&str> = segments.iter().map(|segment| segment.state.as_str()).collect();
+        let states: BTreeSet<_> = segments.iter().map(|segment| segment.state).collect();
         for owner in segments.iter().filter_map(|segment| segment.owner.clone()) {
             *counts.entry(owner).or_default() += 1;
         }
         let (most, fewest) = (counts.values().max().copied(), counts.values().min().copied());
         let even = counts.len() == nodes && most.zip(fewest).is_some_and(|(most, fewest)| most - fewest <= 1);
-        if even && !states.contains("moving") && !states.contains("unowned") {
+        if even && !states.contains(&SegmentState::Moving) && !states.contains(&SegmentState::Unowned) {
             return Ok(segments);
         }
         if begun.elapsed() > EVEN_MAX {

@@ -1,7 +1,7 @@
 //! `evener actors`
 
 use evener::{
-    engine::{ListActors, NodeActors, SegmentWorker},
+    engine::{ListActors, NodeActors, RemoteWorker, SegmentWorker},
     error::ApiError,
 };
 
@@ -52,7 +52,7 @@ fn tree(NodeActors { node, actors, omitted, .. }: &NodeActors) -> String {
 fn text(nodes: &[NodeActors]) -> String {
     let mut workers: Vec<_> = nodes.iter().flat_map(|node| node.workers.iter().map(move |it| (node, it))).collect();
     workers.sort_by_key(|(_, it)| (it.severity == "ok", it.severity != "critical", &it.processor, it.segment));
-    let mut parts = vec![attention(nodes), coordinators(nodes)];
+    let mut parts = vec![attention(nodes), coordinators(nodes), remote_workers(nodes)];
     if !workers.is_empty() {
         let heads = ["segment", "node", "state", "handled/s", "failed/s", "now"];
         parts.push(table(heads, workers.iter().map(|(node, worker)| worker_row(node, worker))));
@@ -79,17 +79,44 @@ fn coordinators(nodes: &[NodeActors]) -> String {
         rows.extend(node.coordinators.iter().map(|it| {
             let (segments, call) = (count(it.segments.values().sum()), maybe(it.rates.duration_ms.map(duration)));
             let (handled, failed) = (rate(it.rates.handled), rate(it.rates.failed));
-            [name.clone(), it.processor.clone(), it.state.clone(), segments, handled, failed, call]
+            [
+                name.clone(),
+                it.processor.clone(),
+                it.state.clone(),
+                segments,
+                slots(it.slots_used, it.slots),
+                handled,
+                failed,
+                call,
+            ]
         }));
         if node.coordinators.is_empty() {
-            rows.push([&name, "-", &node.state, "0", "-", "-", "-"].map(String::from));
+            rows.push([&name, "-", &node.state, "0", "-", "-", "-", "-"].map(String::from));
         }
     }
-    table(["node", "processor", "state", "segments", "handled/s", "failed/s", "call"], rows)
+    table(["node", "processor", "state", "segments", "slots", "handled/s", "failed/s", "call"], rows)
+}
+
+fn remote_workers(nodes: &[NodeActors]) -> String {
+    let row = |it: &RemoteWorker| {
+        let release = it.release.as_ref().map(|label| format!(" ({label})")).unwrap_or_default();
+        let (name, rates) = (format!("{}{release}", it.name), it.rates);
+        let (handled, failed, call) = (rate(rates.handled), rate(rates.failed), maybe(rates.duration_ms.map(duration)));
+        let (segments, slots) = (count(it.segments), slots(it.slots_used, it.slots));
+        [name, it.processor.clone(), it.state.clone(), segments, slots, handled, failed, call]
+    };
+    let rows: Vec<_> = nodes.iter().flat_map(|node| &node.remote_workers).map(row).collect();
+    let heads = ["worker", "processor", "state", "segments", "slots", "handled/s", "failed/s", "call"];
+    if rows.is_empty() { String::new() } else { table(heads, rows) }
+}
+
+/// Formats the slots that are in use, of all.
+fn slots(used: u32, all: Option<u32>) -> String {
+    maybe(all.map(|all| format!("{used}/{all}")))
 }
 
 fn worker_row(node: &NodeActors, worker: &SegmentWorker) -> [String; 6] {
     let SegmentWorker { processor, segment, state, rates, .. } = worker;
     let (name, now) = (format!("{processor}/{segment}"), Some(doing(worker)).filter(|it| !it.is_empty()));
-    [name, node.node.clone(), state.clone(), rate(rates.handled), rate(rates.failed), maybe(now)]
+    [name, node.node.clone(), state.to_string(), rate(rates.handled), rate(rates.failed), maybe(now)]
 }

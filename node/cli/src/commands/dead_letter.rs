@@ -252,7 +252,12 @@ fn text(name: &str, dead_letters: &[DeadLetter]) -> String {
         let first = aside.letters.first();
         [
             called(aside),
-            if aside.state == "dead" { "dead" } else { "retrying" }.into(),
+            match aside.state.as_str() {
+                "dead" => "dead",
+                _ if aside.cause.is_empty() && first.is_some_and(|it| it.attempts == 0) => "catching up",
+                _ => "retrying",
+            }
+            .into(),
             count(aside.count),
             maybe(first.map(|dead_letter| dead_letter.position)),
             maybe(first.map(|dead_letter| dead_letter.attempts)),

@@ -132,7 +132,7 @@ mod tests {
     }
 
     fn named(name: &str) -> Processor {
-        Processor { name: name.into(), state: "running".into(), ..Processor::default() }
+        Processor { name: name.into(), state: evener::engine::SegmentState::Running, ..Processor::default() }
     }
 
     async fn check(servers: &[String], expected: &str) {

@@ -339,9 +339,9 @@ fn listed(processors: &[Processor], leaderless: Option<&LeaderlessNode>) -> Stri
         let aside = processor.set_aside;
         let oldest = processor.segments.iter().map(|segment| segment.lag_seconds).fold(0.0, f64::max);
         let owned = processor.segments.iter().filter(|segment| segment.owner.is_some()).count();
-        let shown_lag = match processor.state.as_str() {
+        let shown_lag = match processor.state {
             // A list does not count the lag of such a version.
-            "replaced" => "-".to_owned(),
+            evener::engine::SegmentState::Replaced => "-".to_owned(),
             _ if processor.lag_is_estimated => format!("about {}", lag_text(lag, aside)),
             _ => lag_text(lag, aside),
         };
@@ -397,6 +397,10 @@ fn text(processor: &Processor) -> String {
         wrapped(&definition(&processor.definition)),
         table(heads, rows)
     );
+    if let Some(limit) = &processor.limit {
+        let key = limit.key.as_ref().map(|key| format!(" The key is {key:?}.")).unwrap_or_default();
+        text += &wrapped(&format!("\nits events wait for {}.{key}\n", limit.text));
+    }
     if processor.automatic {
         text += "\nit is automatic: its segments follow its nodes and workers\n";
     }
@@ -507,7 +511,7 @@ mod tests {
         let processor = Processor {
             name: "p".into(),
             version: 1,
-            state: "leaderless".into(),
+            state: evener::engine::SegmentState::Leaderless,
             display_state: "leaderless".into(),
             head: 0,
             segments: vec![segment(0, Some("n1")), segment(1, Some("n2")), segment(2, None)],
@@ -521,6 +525,8 @@ mod tests {
             segments_wanted: Vec::new(),
             lag_is_estimated: false,
             eta_seconds: None,
+            limit: None,
+            workers_wanted: None,
             history: Vec::new(),
         };
         let processors = [processor];
@@ -533,7 +539,7 @@ mod tests {
         let led = listed(&processors, None);
         assert!(led.contains(" 2/3 ") && !led.contains("majority"), "{led}");
         let [mut replaced] = processors;
-        replaced.state = "replaced".into();
+        replaced.state = evener::engine::SegmentState::Replaced;
         let shown = listed(&[replaced], None);
         assert!(led.contains(" none ") && !shown.contains(" none "), "{led}{shown}");
     }

@@ -20,7 +20,7 @@ use evener::{
     ContextId,
     client::Client,
     codes,
-    engine::{AwaitHandled, Cluster, Consistency, Member, Processor, Worker, ask},
+    engine::{AwaitHandled, Cluster, Consistency, Member, Processor, SegmentState, Worker, ask},
     error::ApiError,
     internal::printable::printable,
 };
@@ -252,13 +252,15 @@ async fn balanced(client: &Client, names: &[String]) -> Result<Condition, ApiErr
         return Err(ApiError::new(&codes::UNKNOWN_PROCESSOR, format!("there is no processor {missing}")));
     }
     let wanted = |processor: &&Processor| match names {
-        [] => processor.state != "replaced",
+        [] => processor.state != SegmentState::Replaced,
         names => names.contains(&processor.name),
     };
     for processor in processors.iter().filter(wanted) {
         // The owners are instances of an application, whose capacity only their host knows.
         if let Some(is_balanced) = processor.definition.get("balanced") {
-            if is_balanced == false || processor.segments.iter().any(|it| it.owner.is_none() && it.state != "paused") {
+            if is_balanced == false
+                || processor.segments.iter().any(|it| it.owner.is_none() && it.state != SegmentState::Paused)
+            {
                 return Ok(Condition::Unmet(format!("{} has segments to claim or to move", processor.name)));
             }
             continue;
@@ -299,7 +301,7 @@ fn unsettled(processor: &Processor, drained: &[String]) -> Option<String> {
             (None, Some(reason)) => format!("has no owner: {reason}"),
             (None, None) => "has no owner".to_owned(),
             (Some(owner), _) if drained.contains(owner) => format!("is still on {owner}, which is drained"),
-            _ if segment.state == "moving" => "is moving".to_owned(),
+            _ if segment.state == SegmentState::Moving => "is moving".to_owned(),
             _ => return None,
         };
         Some(format!("{}/{} {why}", processor.name, segment.id))
@@ -349,7 +351,7 @@ mod tests {
         Processor {
             name: "p".into(),
             version: 1,
-            state: "running".into(),
+            state: evener::engine::SegmentState::Running,
             display_state: "running".into(),
             head: 0,
             segments: owners.iter().enumerate().map(segment).collect(),

@@ -28,15 +28,19 @@ type KnownQuotas = BTreeMap<ProcessorId, (Layout, BTreeMap<NodeId, Quotas>)>;
 
 /// Keeps the log in step with the connected workers, until the node stops.
 pub(crate) async fn run(services: Arc<NodeServices>, remote: RemoteWorkers, embedded: BTreeMap<String, bool>) {
+    futures::future::join(announce(&services, &remote, embedded), super::observations::run(&services, &remote)).await;
+}
+
+async fn announce(services: &NodeServices, remote: &RemoteWorkers, embedded: BTreeMap<String, bool>) {
     let (mut changes, mut session, mut connections) = (services.changes(), services.session(), remote.changes());
     let (mut known, mut settling) = (KnownQuotas::new(), Settling::default());
     let mut pending = || {
         let (session, now) = (*services.session().borrow(), services.now());
         services.look(|state, _| {
             let waits = settling.observe(state, now);
-            let mut commands = reconcile(state, services.me(), session, &remote, &mut known, &waits);
+            let mut commands = reconcile(state, services.me(), session, remote, &mut known, &waits);
             if session.is_some() {
-                commands.extend(manager_news(state, &remote, &embedded));
+                commands.extend(manager_news(state, remote, &embedded));
             }
             (commands, waits.into_values().min())
         })

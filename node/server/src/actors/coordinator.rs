@@ -13,6 +13,7 @@ use evener_core::{
     segment::{Segment, SegmentSet},
     segment_worker,
     state::State as Replicated,
+    status::SegmentState,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::time::{Instant, sleep, timeout};
@@ -573,7 +574,7 @@ impl State {
             processor: self.arguments.name.to_string(),
             segment: segment.segment.0,
             epoch: segment.epoch.0,
-            state: if segment.phase == PREPARING { PREPARING } else { STALLED }.into(),
+            state: if segment.phase == PREPARING { SegmentState::Preparing } else { SegmentState::Stalled },
             reason,
             retry_at: until.map(|until| self.arguments.services.wall_at(until)),
         }

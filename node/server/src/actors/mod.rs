@@ -26,6 +26,7 @@ mod balancer;
 mod coordinator;
 mod database_check;
 mod loads;
+mod observations;
 mod progress_sender;
 mod root;
 mod scaler;
@@ -104,6 +105,10 @@ impl Actors {
     pub async fn stop(&self) {
         self.root_watch.abort();
         let _ = self.root.stop_and_wait(None, None).await;
+        let services = &self.services;
+        if services.look(|state, _| state.sessions.get(&services.me()).is_some_and(|live| !live.draining)) {
+            services.notes.note_stop(services.log_time());
+        }
     }
 
     /// Waits until all segments are closed: until handler programs have had the time to exit.

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use evener_api::internal::{MissingComponent, NextDeadLetter, SegmentCheckpoint};
@@ -14,6 +15,7 @@ use evener_core::{
     processor::{Sequencing, dead_letter::SequenceKey},
     segment::Segment,
     segment_worker::{Effect, FLOODED, Input, Overlap, Ran, RunId, Settings, Work},
+    status::SegmentState,
 };
 use futures::FutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -71,6 +73,9 @@ impl Arguments {
 /// The most sequences of which a segment worker keeps the checkpoint.
 const DEAD_LETTER_CHECKPOINTS_MAX: usize = 16;
 
+/// How often the unfinished events are counted by their sequences, unless their number doubles or halves.
+const DEMAND_EVERY: Duration = Duration::from_secs(1);
+
 /// The state of a running segment worker.
 pub(crate) struct State {
     handling: Handling,
@@ -89,6 +94,8 @@ pub(crate) struct State {
     /// When the next combined log line is due.
     log_at: Option<Moment>,
     row: StatusRow,
+    /// When the unfinished events were last counted, and their number.
+    counted: (Moment, usize),
     /// The most events of the next run, if it is noted.
     noted_max: usize,
     /// Ends the wait at a failed event once that is erased.
@@ -133,6 +140,7 @@ impl Actor for WorkerActor {
             timer: Timer::default(),
             log_at: None,
             row,
+            counted: (Moment(0), 0),
             noted_max: FIRST_NOTED_MAX,
             erasure_watch: None,
         })
@@ -151,6 +159,7 @@ impl Actor for WorkerActor {
         state.follow_erasures(&me, now);
         state.log_failures(&me, now);
         state.publish();
+        state.publish_demand(now);
         if let Some(failed) = state.handling.machine.quoted().filter(|event| has_ran && !event.is_erased()) {
             state.watch_for_erasure(me, vec![LogEvent::clone(failed)]);
         }
@@ -160,6 +169,7 @@ impl Actor for WorkerActor {
     async fn post_stop(&self, _: ActorRef<Self::Msg>, state: &mut State) -> Result<(), ActorProcessingErr> {
         state.handling.cancel_runs();
         state.tally.set_waiting(0, state.handling.capacity());
+        state.tally.set_demand(None);
         state.tasks.shutdown().await;
         state.handling.log(state.arguments.services.now(), true);
         state.close();
@@ -377,6 +387,14 @@ impl State {
         checkpoint
     }
 
+    fn publish_demand(&mut self, now: Moment) {
+        let ((at, known), events) = (self.counted, self.handling.machine.unfinished());
+        if now.since(at) >= DEMAND_EVERY || events > 2 * known || 2 * events < known {
+            self.counted = (now, events);
+            self.tally.set_demand(self.handling.machine.demand());
+        }
+    }
+
     fn publish(&mut self) {
         let status = self.handling.machine.status();
         self.tally.set_waiting(status.queue, self.handling.capacity());
@@ -386,7 +404,7 @@ impl State {
             processor: self.arguments.processor.to_string(),
             segment: segment.0,
             epoch: epoch.0,
-            state: FLOODED.into(),
+            state: SegmentState::Flooded,
             reason: status.reason.clone().unwrap_or_default(),
             retry_at: status.retry_at.map(|at| services.wall_at(at)),
         });

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
-    command::{Change, Command, DeadLetterChange, Operate, Selection, WorkerChange},
+    command::{Change, Command, DeadLetterChange, Observation, Operate, Selection, WorkerChange},
     common::{ProcessorId, SessionId, Timestamp},
     delivery::{circuit_breaker::Circuit, evidence::InLog},
     processor::{
@@ -44,6 +44,8 @@ struct Review {
     ejected: BTreeSet<(String, Option<String>)>,
     /// The processors that have an outage.
     outages: BTreeSet<String>,
+    /// Those that have one according to the timeline.
+    logged_outages: BTreeSet<String>,
     /// Those whose services limit them.
     overloaded: BTreeSet<String>,
     is_unsettled: bool,
@@ -59,6 +61,7 @@ pub(crate) async fn run(services: Arc<NodeServices>, runners: Arc<Runners>) {
         let (present, calls) = (*session.borrow_and_update(), services.handlers.watch().long_calls(HUNG_AFTER));
         let mut review = Review { time: services.log_time(), ..Review::default() };
         services.look(|state, _| {
+            review.logged_outages = state.timeline.outages();
             services.retain_evidence(|id| state.processors.contains_key(id));
             for processor in state.processors.values() {
                 review.add(&services, &runners, (state, processor), present, &calls);
@@ -172,6 +175,13 @@ impl Review {
                 std::mem::replace(is_given, has_turn && *calls > 0) != *is_given
             });
         }
+        let sees_outage = self.outages.contains(&processor.definition.name);
+        let is_well = || services.evidence(id).lock().is_well(services.now());
+        let outage_news =
+            state.outage_news(id, self.logged_outages.contains(&processor.definition.name), sees_outage, is_well);
+        if let Some((session, has_begun)) = session.zip(outage_news) {
+            self.announcements.push(Command::Observed(me, session, Observation::Outage(id, has_begun)));
+        }
         let known = troubles.and_then(|it| it.nodes.get(&me));
         if let Some(session) = session.filter(|_| *known.unwrap_or(&Trouble::default()) != trouble) {
             self.announcements.push(Command::Workers(WorkerChange::Trouble(me, session, id, trouble)));
@@ -194,10 +204,10 @@ impl Review {
         self.revived.extend(revived.into_iter().map(|sequence| (id, state.address(processor), sequence)));
         self.is_unsettled |= evidence.is_unsettled(now);
 
-        let mut excluded = BTreeSet::new();
+        let (mut excluded, mut on_trial) = (BTreeSet::new(), BTreeSet::new());
         for (place, circuit) in evidence.ejections(now) {
             let (worker, is_on_trial) = (workers.get(&place).cloned(), matches!(circuit, Circuit::HalfOpen(_)));
-            excluded.extend((!is_on_trial).then_some(place));
+            if is_on_trial { &mut on_trial } else { &mut excluded }.insert(place);
             self.ejected.insert((name.clone(), worker.clone()));
             let kind = SuspicionKind::Place { worker, is_on_trial };
             if evidence.follows_exit(place) {
@@ -208,7 +218,7 @@ impl Review {
             }
         }
         let reviewed = evidence.suspects_next_worker(now).then(|| workers.keys().copied().collect());
-        remote.eject(name, Ejected { places: excluded, reviewed });
+        remote.eject(name, Ejected { places: excluded, on_trial, reviewed });
         if let Some(is_outage) = evidence.sees_outage(now) {
             let kind = if is_outage { SuspicionKind::Outage } else { SuspicionKind::NoOutage };
             self.outages.extend(is_outage.then(|| name.clone()));

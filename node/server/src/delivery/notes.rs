@@ -8,6 +8,9 @@
 //! ```
 //!
 //! The file `crashes` has the same slots: the notes of earlier processes, until a call of their processor succeeds.
+//!
+//! The file `stopped` tells the next process that this one has not crashed, if the log could not be told. It has the
+//! version (2 bytes) and the log's time (8).
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +20,7 @@ use std::{
 
 use bytes::{Buf, BufMut};
 use evener_core::{
-    common::{Position, ProcessorId, SessionId, hash::xxh64},
+    common::{Position, ProcessorId, SessionId, Timestamp, hash::xxh64},
     processor::blame::{Call, Crash, NOTES_MAX, Precaution},
     segment::Segment,
 };
@@ -28,6 +31,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 const FILE: &str = "calls";
 const CRASHES_FILE: &str = "crashes";
+const STOPPED_FILE: &str = "stopped";
 const VERSION: u16 = 1;
 const SLOT_BYTES: usize = 48;
 /// How long a call keeps others from running beside it. One that hangs must not stop them.
@@ -114,6 +118,26 @@ impl Notes {
             self.store_crashes(&crashes);
         }
         !crashes.is_empty()
+    }
+
+    /// Notes that this process stops in order.
+    pub(crate) fn note_stop(&self, at: Timestamp) {
+        let bytes = [&VERSION.to_le_bytes()[..], &at.0.to_le_bytes()].concat().into();
+        let create = Op::Create { file: STOPPED_FILE.into(), preallocate: 0 };
+        // Without the note, the timeline shows a crash.
+        drop(
+            self.disk()
+                .map(|disk| disk.perform(vec![create, Op::Write { file: STOPPED_FILE.into(), offset: 0, bytes }])),
+        );
+    }
+
+    /// Returns when the previous process has noted its stop, and removes that note.
+    pub(crate) fn take_stop(&self) -> Option<Timestamp> {
+        let disk = self.disk()?;
+        let bytes = disk.read(STOPPED_FILE, 0, usize::try_from(disk.len(STOPPED_FILE).ok()??).ok()?.min(SLOT_BYTES));
+        disk.perform(vec![Op::Remove { file: STOPPED_FILE.into() }]).ok()?;
+        let time = bytes.ok()?.strip_prefix(&VERSION.to_le_bytes()[..])?.try_into().ok()?;
+        Some(Timestamp(u64::from_le_bytes(time)))
     }
 
     /// Returns whether a deciding call waits or runs.

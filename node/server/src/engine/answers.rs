@@ -5,13 +5,14 @@ use evener_api::internal::{Answer, AnyReply, AnyRequest, HISTORY_OPERATIONS_MAX,
 use evener_core::{
     common::Limits,
     events::append::{self, Appended},
+    state::State,
 };
 use futures::future::join_all;
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
     applications, change,
-    cluster::node_status,
+    cluster::{node_status, usage},
     events::read,
     local::{ANSWER_WAIT, Engine, OfProcessors, peers, quotes},
     processors::{busiest, database, dead_letters, lag},
@@ -85,7 +86,11 @@ impl Engine {
             .flat_map(|report| report.details.blockers.clone())
             .chain(self.board().blockers())
             .collect();
-        let mut of = OfProcessors { blockers, ..OfProcessors::default() };
+        let own = |state: &State, _| usage::own(self, state, of.map(|name| state.id_of(name).unwrap_or_default()));
+        let mut of = OfProcessors { blockers, usage: self.cluster().with_state(own), ..OfProcessors::default() };
+        for (id, places) in reported.values().flat_map(|report| &report.details.usage) {
+            of.usage.entry(*id).or_default().extend(places.iter().cloned());
+        }
         let details = reported.values().map(|it| (&it.status.node, it.details.suspicions.clone()));
         for (node, suspicions) in details.chain([(&here.0, self.board().suspicions())]) {
             of.suspicions.extend(suspicions.into_iter().map(|suspicion| (node.clone(), suspicion)));
@@ -202,7 +207,12 @@ impl Answer<ask::Processor> for Engine {
         };
         let mut found = lag::processor(self, name, &reported, true).await?;
         if let Some(from) = awaited {
-            lag::show_behind(&mut found, from, "running", Some("its added events are still to be delivered"));
+            lag::show_behind(
+                &mut found,
+                from,
+                api::SegmentState::Running,
+                Some("its added events are still to be delivered"),
+            );
         }
         database::show(&mut found, &database::confirm(self, id, fence).await);
         read::indexed(self).await?;

@@ -22,6 +22,7 @@ pub(crate) mod storage;
 mod timers;
 
 mod answers;
+mod caught_up;
 mod engine_cell;
 
 #[cfg(test)]

@@ -483,7 +483,7 @@ async fn a_stalled_segment_shows_the_reason_and_a_remedy() {
         processor: "p".into(),
         segment,
         epoch,
-        state: "flooded".into(),
+        state: crate::api::SegmentState::Flooded,
         reason: "so many fail".into(),
         retry_at: Some(evener_core::common::Timestamp(1_000)),
     };

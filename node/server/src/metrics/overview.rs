@@ -7,7 +7,12 @@ use evener_core::status::health::Code;
 use prometheus_client::metrics::family::Family;
 
 use super::{ByName, Metrics};
-use crate::api::{Bridge, Overview};
+use crate::api::{Bridge, Overview, Worker};
+
+/// Escapes a program's text for a label, which the encoder does not do. A worker's name has no control characters.
+fn label_text(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('"', "\\\"")
+}
 
 impl Metrics {
     fn measure_bridges(&self, bridges: &[Bridge]) {
@@ -22,6 +27,28 @@ impl Metrics {
                     family.get_or_create(&labels).set(value);
                 }
             }
+        }
+    }
+
+    /// Sets the metrics of the connections to this node. Those of one worker are added up.
+    fn measure_workers<'w>(&self, connections: impl Iterator<Item = &'w Worker>) {
+        let sums = [
+            &self.worker_slots,
+            &self.worker_slots_used,
+            &self.worker_segments,
+            &self.worker_handled,
+            &self.worker_failed,
+        ];
+        sums.into_iter().chain([&self.worker_call, &self.worker_open]).for_each(Family::clear);
+        for Worker { processor, name, slots, slots_used, segments, rates, hung, ejected, .. } in connections {
+            let labels = [("processor", processor.clone()), ("worker", label_text(name))];
+            let counts =
+                [Some(f64::from(*slots_used)), Some(*segments as f64), Some(rates.handled), Some(rates.failed)];
+            for (family, value) in sums.into_iter().zip([slots.map(f64::from)].into_iter().chain(counts)) {
+                value.into_iter().for_each(|value| _ = family.get_or_create(&labels).inc_by(value));
+            }
+            rates.duration_ms.into_iter().for_each(|ms| _ = self.worker_call.get_or_create(&labels).set(ms / 1_000.0));
+            self.worker_open.get_or_create(&labels).set(u8::from(*hung || *ejected).into());
         }
     }
 
@@ -46,6 +73,7 @@ impl Metrics {
             set(&self.workers, "processor", name, count_workers(&overview.workers, name) as i64);
         }
         self.measure_bridges(&overview.bridges);
+        self.measure_workers(overview.workers.iter().filter(|worker| worker.node == overview.node));
         self.timers.set(overview.timers.pending as i64);
         self.timers_overdue.set(overview.timers.overdue_seconds);
         self.tolerated.set(overview.may_lose as i64);

@@ -18,6 +18,7 @@ mod names;
 mod placement;
 mod places;
 mod slots;
+mod status;
 mod task;
 #[cfg(feature = "testing")]
 mod testing;

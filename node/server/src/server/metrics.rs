@@ -14,7 +14,7 @@ use super::{
     answer::{failed, typed},
 };
 use crate::{
-    api::{GetOverview, Processor, Room, Security, Status, ask},
+    api::{GetOverview, Processor, Room, Security, SegmentState, Status, ask},
     metrics::{Form, LimitLabels, Metrics, ProcessorLabels, RequestLabels, RouteLabels, SegmentLabels},
 };
 
@@ -89,11 +89,18 @@ fn measure_processor(metrics: &Metrics, processor: &Processor, me: &str) {
     }
     let owners = || processor.segments.iter().map(|segment| segment.owner.as_deref());
     metrics.owned.get_or_create(&name).set(count(owners().filter(|owner| *owner == Some(me)).count()));
-    let stalled = processor.segments.iter().filter(|segment| segment.state == "stalled").count();
+    let stalled = processor.segments.iter().filter(|segment| segment.state == SegmentState::Stalled).count();
     metrics.stalled.get_or_create(&name).set(count(stalled));
     // No node may own a version that was replaced.
-    let unowned = owners().filter(|owner| owner.is_none() && processor.state != "replaced");
+    let unowned = owners().filter(|owner| owner.is_none() && processor.state != SegmentState::Replaced);
     metrics.unowned.get_or_create(&name).set(count(unowned.count()));
+    if let Some(wanted) = processor.workers_wanted {
+        metrics.workers_wanted.get_or_create(&name).set(wanted.into());
+    }
+    if let Some(limit) = &processor.limit {
+        let labels = [("processor", processor.name.clone()), ("kind", limit.kind.as_str().to_owned())];
+        metrics.limited_by.get_or_create(&labels).set(1);
+    }
     metrics.set_aside.get_or_create(&name).set(number(processor.set_aside.sequences));
     metrics.dead.get_or_create(&name).set(number(processor.set_aside.dead));
     metrics.skipped.get_or_create(&name).set(number(processor.skipped));

@@ -23,6 +23,7 @@
 //! | 19 | `Storage` | the value |
 //! | 20 | `Workers` | the value |
 //! | 21 | `Elected` | the node and the term |
+//! | 22 | `Observed` | the node, its session and the observation |
 //!
 //! ```text
 //! version 0           [body]
@@ -73,9 +74,10 @@ use crate::encoding::{
     varint,
 };
 
-/// The kind number of a change of workers, the latest kind.
 const KIND_WORKERS: u16 = 20;
 const KIND_ELECTED: u16 = 21;
+/// The latest kind.
+const KIND_OBSERVED: u16 = 22;
 
 const EMIT_HEAD: &str = "the head of emitted events";
 
@@ -118,6 +120,7 @@ pub(super) fn put_command(out: &mut Vec<u8>, command: &Command) -> u16 {
         Command::Access(change) => put(out, change),
         Command::Workers(change) => put(out, change),
         Command::Elected(node, term) => put(out, &(node, term)),
+        Command::Observed(node, session, what) => put(out, &(node, session, what)),
         Command::Announce(node, session, processor, workers) => put(out, &(node, session, processor, workers)),
         Command::Unreadable { body, .. } => out.extend_from_slice(body),
     }
@@ -164,7 +167,7 @@ fn version_needed(command: &Command) -> u16 {
         Command::Elected(..) => 15,
         Command::Workers(change) => version_of_workers(change),
         Command::Operate(operate) => version_of_change(&operate.change),
-        Command::Previewed(..) => 16,
+        Command::Previewed(..) | Command::Observed(..) => 16,
         _ => 0,
     }
 }
@@ -277,6 +280,7 @@ const fn number_of(command: &Command) -> u16 {
         Command::Storage(_) => 19,
         Command::Workers(_) => KIND_WORKERS,
         Command::Elected(..) => KIND_ELECTED,
+        Command::Observed(..) => KIND_OBSERVED,
         Command::Unreadable { kind, .. } => *kind,
     }
 }
@@ -308,7 +312,7 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
     body: &'p [u8],
 ) -> Result<Command<E>, DecodeError> {
     let kind = kind_of(row);
-    if !(1..=KIND_ELECTED).contains(&kind) {
+    if !(1..=KIND_OBSERVED).contains(&kind) {
         return Err(DecodeError::UnknownKind { number, kind });
     }
     let (fields, body) = fields_and_body(row, body)?;
@@ -351,6 +355,10 @@ pub(super) fn take_command<'p, E: From<EncodedEvent<'p>>>(
         19 => Command::Storage(take_body("a change of storage", body)?),
         KIND_WORKERS => Command::Workers(take_body("a change of workers", body)?),
         KIND_ELECTED => take_body("an election", body).map(|(node, term)| Command::Elected(node, term))?,
+        KIND_OBSERVED => {
+            let (node, session, what) = take_body("an observation", body)?;
+            Command::Observed(node, session, what)
+        }
         17 => Command::Access(take_body("a change of access", body)?),
         _ => {
             let (node, session, processor, workers) = take_body("an announcement of workers", body)?;

@@ -1,7 +1,10 @@
 //! What feature level 23 adds to commands and to the state.
 
 use evener_core::{
-    command::{Advance, Announcement, Change, Command, DeadLetterMove, Mark, Operate, Preview, Progress, WorkerChange},
+    command::{
+        Advance, Announcement, Change, Command, DeadLetterMove, Mark, Observation, Operate, Preview, Progress, Silence,
+        WorkerChange, WorkerIdentity,
+    },
     common::{
         ContextId, Epoch, FeatureLevel, LogIndex, NodeId, Position, ProcessorId, SegmentId, SessionId, Timestamp,
     },
@@ -36,7 +39,19 @@ pub(crate) fn commands() -> Vec<Command> {
         .chain([previewed()])
         .chain(of_workers().map(Command::Workers))
         .chain([excused()])
+        .chain(observations().map(|what| Command::Observed(NodeId(1), SessionId(2), what)))
         .collect()
+}
+
+fn observations() -> [Observation; 5] {
+    let worker = WorkerIdentity { instance: 300, name: "w".into(), release: Some("r".into()) };
+    [
+        Observation::Connected(ProcessorId(3), worker.clone()),
+        Observation::Disconnected(ProcessorId(3), worker, true),
+        Observation::Outage(ProcessorId(3), true),
+        Observation::WasStopped(Timestamp(4)),
+        Observation::Resumed(Some(Silence { lasted_ms: 5, voters: vec![NodeId(6)] })),
+    ]
 }
 
 fn of_workers() -> [WorkerChange; 4] {

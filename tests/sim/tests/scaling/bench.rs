@@ -21,8 +21,9 @@ use evener_sim::{
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
-pub(super) const NAME: &str = "measured";
+pub(crate) const NAME: &str = "measured";
 /// The type of the events that are handled, and of those that are emitted for them.
 const TASK: &str = "task";
 const DONE: &str = "done";
@@ -47,7 +48,7 @@ pub(crate) fn simulate<T: Send, F: Future<Output = T>>(test: impl FnOnce() -> F 
 
 /// A call that has returned.
 #[derive(Clone, Debug)]
-pub(super) struct Call {
+pub(crate) struct Call {
     pub key: String,
     pub position: Position,
     pub segment: SegmentId,
@@ -58,7 +59,7 @@ pub(super) struct Call {
 
 /// A handler that waits.
 #[derive(Clone)]
-pub(super) struct Handler {
+pub(crate) struct Handler {
     time: Arc<dyn Fn(&Delivery) -> Duration + Send + Sync>,
     /// The resource that its calls use in turn, if its capacity is limited.
     resource: Option<Arc<tokio::sync::Mutex<()>>>,
@@ -67,16 +68,16 @@ pub(super) struct Handler {
 }
 
 impl Handler {
-    pub(super) fn new(time: impl Fn(&Delivery) -> Duration + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(time: impl Fn(&Delivery) -> Duration + Send + Sync + 'static) -> Self {
         Self { time: Arc::new(time), resource: None, capacity: Capacity::default(), emits: false }
     }
 
-    pub(super) fn waiting(millis: u64) -> Self {
+    pub(crate) fn waiting(millis: u64) -> Self {
         Self::new(move |_| Duration::from_millis(millis))
     }
 
     /// Returns a handler that takes so many events per second, however many calls it gets.
-    pub(super) fn limited(rate: u64) -> Self {
+    pub(crate) fn limited(rate: u64) -> Self {
         Self { resource: Some(Arc::default()), ..Self::waiting(1_000 / rate) }
     }
 }
@@ -114,7 +115,7 @@ impl Runner for Recorded {
 }
 
 /// The nodes of a test.
-pub(super) struct Bench {
+pub(crate) struct Bench {
     pub cluster: SimCluster,
     node: Cluster,
     calls: Arc<Mutex<Vec<Call>>>,
@@ -123,24 +124,30 @@ pub(super) struct Bench {
 
 impl Bench {
     /// Starts nodes that run a handler themselves. The processor is automatic unless it has `segments`.
-    pub(super) async fn embedded(nodes: usize, handler: Handler, segments: Option<u32>) -> Self {
+    pub(crate) async fn embedded(nodes: usize, handler: Handler, segments: Option<u32>) -> Self {
         let bench = Self::start(nodes, Some(handler), segments).await;
         sleep(PLACEMENT_TIME).await;
         bench
     }
 
     /// Starts nodes with an automatic processor, and a worker for each handler that connects to all of them.
-    pub(super) async fn with_workers(nodes: usize, handlers: Vec<Handler>) -> Self {
+    pub(crate) async fn with_workers(nodes: usize, handlers: Vec<Handler>) -> Self {
         let bench = Self::start(nodes, None, None).await;
-        for (worker, handler) in (1..).zip(handlers) {
-            let recorded = Recorded { handler, worker, trace: bench.cluster.trace.clone(), calls: bench.calls.clone() };
-            for (_, process) in bench.cluster.members() {
-                let (remote, recorded) = (process.settings.remote.clone(), recorded.clone());
-                tokio::spawn(async move { remote.work(NAME, Some(worker), move |it| recorded.run(it)).await });
-            }
-        }
+        (1..).zip(handlers).for_each(|(worker, handler)| drop(bench.add_worker(worker, handler)));
         sleep(PLACEMENT_TIME).await;
         bench
+    }
+
+    /// Connects a worker to all nodes, until the result is cancelled.
+    pub(crate) fn add_worker(&self, worker: u32, handler: Handler) -> CancellationToken {
+        let recorded = Recorded { handler, worker, trace: self.cluster.trace.clone(), calls: self.calls.clone() };
+        let killed = CancellationToken::new();
+        for (_, process) in self.cluster.members() {
+            let (remote, recorded) = (process.settings.remote.clone(), recorded.clone());
+            let working = async move { remote.work(NAME, Some(worker), move |it| recorded.run(it)).await };
+            tokio::spawn(killed.clone().run_until_cancelled_owned(working));
+        }
+        killed
     }
 
     async fn start(nodes: usize, embedded: Option<Handler>, segments: Option<u32>) -> Self {
@@ -177,28 +184,28 @@ impl Bench {
         bench
     }
 
-    pub(super) async fn operate(&mut self, change: Change, is_automatic: bool) {
+    pub(crate) async fn operate(&mut self, change: Change, is_automatic: bool) {
         let operate = Operate { operation: self.rng.uuid(), principal: None, reason: None, change };
         assert_eq!(operators::submit(&self.node, operate, is_automatic).await.unwrap(), Outcome::Changed(1));
     }
 
-    pub(super) fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.cluster.trace.now()
     }
 
-    pub(super) fn calls(&self) -> Vec<Call> {
+    pub(crate) fn calls(&self) -> Vec<Call> {
         self.calls.lock().clone()
     }
 
     /// Returns the epoch of each segment, which changes with its owner.
-    pub(super) fn epochs(&self) -> BTreeMap<SegmentId, Epoch> {
+    pub(crate) fn epochs(&self) -> BTreeMap<SegmentId, Epoch> {
         self.node.with_state(|state, _| {
             state.processor(NAME).unwrap().segments.iter().map(|(id, record)| (*id, record.claim.epoch)).collect()
         })
     }
 
     /// Appends an event for each key.
-    pub(super) async fn append(&mut self, keys: impl IntoIterator<Item = String>) {
+    pub(crate) async fn append(&mut self, keys: impl IntoIterator<Item = String>) {
         let event = |key| Event { id: self.rng.uuid(), kind: TASK.into(), key: Some(key), ..Event::default() };
         let events: Vec<_> = keys.into_iter().map(event).collect();
         for events in events.chunks(APPEND_EVENTS_MAX) {
@@ -208,7 +215,7 @@ impl Bench {
     }
 
     /// Appends the keys of a tick every 100 ms, and returns when the last append of each key began.
-    pub(super) async fn append_steadily(
+    pub(crate) async fn append_steadily(
         &mut self,
         ticks: Range<u32>,
         keys: impl Fn(u32) -> Vec<String>,
@@ -224,7 +231,7 @@ impl Bench {
     }
 
     /// Returns a map that gets the time at which the emitted event of each key can be read.
-    pub(super) fn watch_emits(&self) -> Arc<Mutex<BTreeMap<String, Duration>>> {
+    pub(crate) fn watch_emits(&self) -> Arc<Mutex<BTreeMap<String, Duration>>> {
         let seen = Arc::<Mutex<BTreeMap<String, Duration>>>::default();
         let (node, trace, shared) = (self.node.clone(), self.cluster.trace.clone(), seen.clone());
         tokio::spawn(async move {
@@ -240,7 +247,7 @@ impl Bench {
     }
 
     /// Waits until the log has recorded all events as handled.
-    pub(super) async fn drain(&self) {
+    pub(crate) async fn drain(&self) {
         let is_drained = || {
             let is_drained = self.node.with_state(|state, _| {
                 let processor = state.processor(NAME).unwrap();
@@ -254,7 +261,7 @@ impl Bench {
 
     /// Returns the events per second of a whole backlog, after one to which the cluster may adapt. Only the calls of
     /// the measured backlog are kept.
-    pub(super) async fn rate(&mut self, ideal: f64, key: impl Fn(usize) -> String) -> f64 {
+    pub(crate) async fn rate(&mut self, ideal: f64, key: impl Fn(usize) -> String) -> f64 {
         let [first, measured] = [ADAPTATION_SECONDS, MEASURED_SECONDS].map(|seconds| (ideal * seconds) as usize);
         self.append((0..first).map(&key)).await;
         self.drain().await;

@@ -66,7 +66,8 @@ pub struct Cluster {
 pub struct Worker {
     /// The processor.
     pub processor: String,
-    /// Its own name, the same on all nodes; without one, the address that it connects from and a number.
+    /// Its own name, the same on all nodes; without one, the address that it connects from and a number. If another
+    /// worker has that name too, `#` and its instance number in hex follow.
     pub name: String,
     /// The number by which nodes recognize it on all its connections; 0 if it sends none.
     #[serde(default)]
@@ -81,6 +82,39 @@ pub struct Worker {
     /// Whether every call fails in it, so that it gets events only if there is no other worker.
     #[serde(default)]
     pub ejected: bool,
+    /// Whether it gets events again after an ejection, and has not succeeded yet.
+    #[serde(default)]
+    pub on_trial: bool,
+    /// The label of its release, if its program has set one.
+    #[serde(default)]
+    pub release: Option<String>,
+    /// This node's part of its slots; absent if only its segments limit its calls.
+    #[serde(default)]
+    pub slots: Option<u32>,
+    /// The calls that it makes for this node now, without retries.
+    #[serde(default)]
+    pub slots_used: u32,
+    /// What it has just done for this node.
+    #[serde(default)]
+    pub rates: crate::api::Rates,
+}
+
+/// Returns what the status calls a worker, given the names and instance numbers of all workers of its processor.
+pub fn worker_label<'w>(name: &str, instance: u32, all: impl IntoIterator<Item = (&'w str, u32)>) -> String {
+    let is_shared = all.into_iter().any(|other| other.0 == name && other.1 != instance);
+    if is_shared { format!("{name}#{instance:x}") } else { name.to_owned() }
+}
+
+/// Gives different names to the different workers of each processor.
+pub fn tell_apart(all: &mut [Worker]) {
+    let mut instances = BTreeMap::<_, BTreeSet<_>>::new();
+    for it in &*all {
+        instances.entry((it.processor.clone(), it.name.clone())).or_default().insert(it.instance);
+    }
+    for it in all {
+        let namesakes = &instances[&(it.processor.clone(), it.name.clone())];
+        it.name = worker_label(&it.name, it.instance, namesakes.iter().map(|instance| (&*it.name, *instance)));
+    }
 }
 
 /// Returns the number of a processor's workers among these connections.

@@ -1,6 +1,6 @@
 //! What all connections of one worker share: its name, its declaration, and the sequences that it handles.
 
-use std::{collections::BTreeSet, fs, time::Duration};
+use std::{collections::BTreeSet, fs, sync::Arc, time::Duration};
 
 use evener_core::processor::declaration::types_of;
 use parking_lot::Mutex;
@@ -21,6 +21,10 @@ use crate::{
 pub struct Identity {
     pub(super) name: String,
     pub(super) instance: u32,
+    /// The label of its release; empty if it has none.
+    pub release: String,
+    /// Shared with each connection that a node has accepted.
+    connections: Arc<()>,
     /// The types that it handles; none if it handles all.
     pub(super) types: Vec<String>,
     pub(super) locks: SequenceLocks,
@@ -51,6 +55,8 @@ impl Identity {
         Self {
             name: name.unwrap_or_else(|| format!("{}:{}", host(), std::process::id())),
             instance: rand::random_range(1..=u32::MAX),
+            release: String::new(),
+            connections: Arc::default(),
             types: types_of(&request.definition.criteria).into_iter().collect(),
             locks: SequenceLocks::default(),
             declaration: Mutex::new(Value::from(declaration).to_string()),
@@ -62,8 +68,14 @@ impl Identity {
         self.declaration.lock().clone()
     }
 
-    /// Logs what a node says about the declaration, each note once.
-    pub(super) fn accepted(&self, processor: &str, accepted: Accepted) {
+    /// Returns whether a node has accepted the worker, and is still connected.
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        Arc::strong_count(&self.connections) > 1
+    }
+
+    /// Logs what a node says about the declaration, each note once. The connection counts until the result is dropped.
+    pub(super) fn accepted(&self, processor: &str, accepted: Accepted) -> Arc<()> {
         self.declaration.lock().clear();
         for note in accepted.notes.into_iter().filter(|note| self.logged.lock().insert(note.clone())) {
             if tracing::dispatcher::has_been_set() {
@@ -72,6 +84,7 @@ impl Identity {
                 eprintln!("{note}");
             }
         }
+        self.connections.clone()
     }
 }
 

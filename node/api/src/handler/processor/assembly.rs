@@ -192,6 +192,12 @@ pub fn own_deadline(processor: &Processor) -> Option<std::time::Duration> {
     processor.options.deadline.map(|deadline| deadline.min(*DEADLINES.end()))
 }
 
+/// Returns the label of a worker's release, if it is set.
+#[must_use]
+pub fn own_release(processor: &Processor) -> Option<String> {
+    processor.options.release.clone().or_else(|| std::env::var("EVENER_RELEASE").ok())
+}
+
 /// Returns whether a processor has components with sequencing policies of their own.
 #[must_use]
 pub fn has_components(processor: &Processor) -> bool {

@@ -132,7 +132,10 @@ pub(super) fn processor_rows(overview: &Overview) -> impl Iterator<Item = [Strin
         [
             processor.name.clone(),
             processor.verdict.clone(),
-            processor.display_state.clone(),
+            match &processor.limit {
+                Some(limit) => format!("{} (limit: {})", processor.display_state, limit.kind.as_str()),
+                None => processor.display_state.clone(),
+            },
             count(processor.segments),
             maybe((workers > 0).then_some(workers)),
             rate(processor.rates.handled),

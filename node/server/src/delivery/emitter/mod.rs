@@ -142,7 +142,7 @@ impl Host for HandlingNode {
 
     fn observe(&self, took: Duration) {
         self.metrics.observe(took);
-        self.tally.observe(took);
+        self.tally.meter.observe(took);
     }
 }
 
@@ -171,7 +171,7 @@ impl HandlingNode {
         let (label, cause) = match verdict {
             Verdict::Handled | Verdict::Emitted { .. } => {
                 self.metrics.handled();
-                return self.tally.handled();
+                return self.tally.meter.handled(1);
             }
             Verdict::Retry { cause, .. } => ("retry", cause),
             Verdict::SetAside { cause } => ("set-aside", cause),

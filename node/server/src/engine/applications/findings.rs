@@ -9,7 +9,7 @@ use evener_core::{
 };
 
 use crate::{
-    api::{Processor, Segment},
+    api::{Processor, Segment, SegmentState},
     engine::gateway::{RefusedCall, ReportedProcessor},
 };
 
@@ -28,28 +28,29 @@ pub(in crate::engine) fn explain(
             token.saturating_sub(1),
             i128::from(head) - 1
         );
-        let remedy = run(if segment.state == "paused" { "processor resume" } else { "processor pause" });
+        let remedy = run(if segment.state == SegmentState::Paused { "processor resume" } else { "processor pause" });
         return (Explained { waits_for: text, remedy, last_resort: None }, Some(Code::TokenBeyondHead));
     }
-    let last_resort = run("processor delete").filter(|_| segment.state == "unowned" && of.instances.is_empty());
-    let (text, remedy, code) = match segment.state.as_str() {
-        "caught-up" => ("new events", None, None),
-        "replaying" => ("the replay to finish", None, None),
-        "moving" => ("the next owner to take over", None, None),
-        "paused" => ("an operator to resume the processor", run("processor resume"), None),
-        "stalled" => (
+    let last_resort =
+        run("processor delete").filter(|_| segment.state == SegmentState::Unowned && of.instances.is_empty());
+    let (text, remedy, code) = match segment.state {
+        SegmentState::CaughtUp => ("new events", None, None),
+        SegmentState::Replaying => ("the replay to finish", None, None),
+        SegmentState::Moving => ("the next owner to take over", None, None),
+        SegmentState::Paused => ("an operator to resume the processor", run("processor resume"), None),
+        SegmentState::Stalled => (
             "the application to recover from an error. Fix the cause, which its log shows",
             run(if of.running == 0 && of.has_failed { "processor resume" } else { "processor show" }),
             Some(Code::Stalled),
         ),
-        "unowned" if of.instances.is_empty() => (
+        SegmentState::Unowned if of.instances.is_empty() => (
             "an instance of the application, and none is connected. Start one. Only if the processor is no longer \
              needed, remove it from the list",
             run("processor show"),
             // After a change of host, all are absent for a moment.
             (!of.is_absent).then_some(Code::Unowned),
         ),
-        "unowned" => (
+        SegmentState::Unowned => (
             "an owner. Check the application's log for a failing handler; if the instances have no \
              free threads, start another one or merge segments",
             run("processor show"),
@@ -59,7 +60,10 @@ pub(in crate::engine) fn explain(
     };
     let is_late = thresholds.reports(Code::Lagging)
         && segment.lag_seconds > thresholds.lag_max.as_secs_f64()
-        && matches!(segment.state.as_str(), "running" | "moving" | "paused" | "unowned");
+        && matches!(
+            segment.state,
+            SegmentState::Running | SegmentState::Moving | SegmentState::Paused | SegmentState::Unowned
+        );
     let code = code.or(is_late.then_some(Code::Lagging));
     let remedy = remedy.or_else(|| run("processor show").filter(|_| is_late));
     (Explained { waits_for: text.into(), remedy, last_resort }, code)

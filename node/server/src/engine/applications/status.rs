@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::readers::{absent, lowest};
 use crate::{
-    api::{Processor, Segment},
+    api::{Processor, Segment, SegmentState},
     engine::{
         gateway::{GatewayReport, ReportedProcessor, ReportedSegment, context_of},
         local::{ANSWER_WAIT, Engine},
@@ -106,8 +106,8 @@ async fn shown(engine: &Engine, host: NodeId, reported: &ReportedProcessor) -> P
             token: it.token,
             lag_events: share_before(it, head).saturating_sub(share_before(it, it.token)),
             lag_seconds: times.get(&it.token).map_or(0.0, |time| now.since(*time).as_secs_f64()),
-            state: state.into(),
-            display_state: state.into(),
+            state,
+            display_state: state.to_string(),
             reason,
             ..Segment::default()
         }
@@ -118,12 +118,12 @@ async fn shown(engine: &Engine, host: NodeId, reported: &ReportedProcessor) -> P
     {
         last.lag_events = last.lag_events.max(1);
     }
-    let state = lag::overall(&segments, is_paused(reported));
+    let state = SegmentState::overall(segments.iter().map(|it| it.state), is_paused(reported));
     Processor {
         name: name.clone(),
         version: 1,
-        state: state.into(),
-        display_state: state.into(),
+        state,
+        display_state: state.to_string(),
         head,
         definition: json!({
             "name": name, "context": context, "application": application, "mode": mode, "instances": instances,
@@ -146,19 +146,25 @@ const fn is_paused(processor: &ReportedProcessor) -> bool {
 }
 
 /// Returns the state of a segment, and the reason for it.
-fn state(of: &ReportedProcessor, segment: &ReportedSegment, head: u64) -> (&'static str, Option<String>) {
+fn state(of: &ReportedProcessor, segment: &ReportedSegment, head: u64) -> (SegmentState, Option<String>) {
     let (state, reason) = match (&segment.owner, &segment.error) {
-        _ if is_paused(of) => ("paused", None),
-        _ if of.beyond_head.is_some() => ("stalled", Some("a token was beyond the head: see `evener doctor`")),
-        (None, _) if of.is_absent => ("unowned", Some("no instance has connected to this host")),
-        (None, _) if segment.is_abandoned && of.instances.is_empty() => ("unowned", Some("no instance is connected")),
-        (_, Some(error)) => ("stalled", Some(error.as_str())),
-        (None, _) if of.has_failed => ("stalled", Some("the processor has failed: see the application's log")),
-        (None, _) if segment.is_abandoned => ("unowned", Some("no instance has claimed it")),
-        (None, _) => ("moving", Some("it waits for an instance to claim it")),
-        _ if segment.token >= head => ("caught-up", None),
-        _ if segment.is_replaying => ("replaying", None),
-        _ => ("running", None),
+        _ if is_paused(of) => (SegmentState::Paused, None),
+        _ if of.beyond_head.is_some() => {
+            (SegmentState::Stalled, Some("a token was beyond the head: see `evener doctor`"))
+        }
+        (None, _) if of.is_absent => (SegmentState::Unowned, Some("no instance has connected to this host")),
+        (None, _) if segment.is_abandoned && of.instances.is_empty() => {
+            (SegmentState::Unowned, Some("no instance is connected"))
+        }
+        (_, Some(error)) => (SegmentState::Stalled, Some(error.as_str())),
+        (None, _) if of.has_failed => {
+            (SegmentState::Stalled, Some("the processor has failed: see the application's log"))
+        }
+        (None, _) if segment.is_abandoned => (SegmentState::Unowned, Some("no instance has claimed it")),
+        (None, _) => (SegmentState::Moving, Some("it waits for an instance to claim it")),
+        _ if segment.token >= head => (SegmentState::CaughtUp, None),
+        _ if segment.is_replaying => (SegmentState::Replaying, None),
+        _ => (SegmentState::Running, None),
     };
     (state, reason.map(str::to_owned))
 }

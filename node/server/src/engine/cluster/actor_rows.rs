@@ -11,7 +11,7 @@ pub(in crate::engine) const ACTORS_MAX: usize = 256;
 /// Returns the rates of each processor that has had calls on this node lately, by its number.
 pub(in crate::engine) fn rates(engine: &Engine) -> Vec<(u32, Rates)> {
     let (activity, now) = (&engine.metrics().activity, Instant::now());
-    let of = |id| total(activity.of(id).values().map(|tally| tally.rates(now)));
+    let of = |id| total(activity.of(id).values().map(|tally| tally.meter.rates(now)));
     activity.totals().into_keys().map(|id| (id.0, of(id))).filter(|(_, it)| *it != Rates::default()).collect()
 }
 

@@ -3,5 +3,6 @@
 pub(super) mod actor_rows;
 mod health;
 pub(super) mod node_status;
+pub(super) mod usage;
 pub(super) mod votes;
 pub(super) mod worker_shares;

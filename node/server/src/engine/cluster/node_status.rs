@@ -17,7 +17,7 @@ use evener_core::{
 
 use super::{votes, worker_shares};
 use crate::{
-    api::{Cluster, Context, Disk, Member, NodeActors, NodeStorage, StateHash, Status, Unowned, Vitals},
+    api::{Cluster, Context, Disk, Member, NodeActors, NodeStorage, StateHash, Status, Unowned, Vitals, Worker},
     engine::local::{
         Engine, leader,
         peers::{Details, Report},
@@ -86,6 +86,7 @@ pub(in crate::engine) fn report(engine: &Engine) -> Report {
         gateway: engine.gateway().report(),
         actors: NodeActors { node: status.node.clone(), actors: Some(actors), omitted, ..NodeActors::default() },
         rates: super::actor_rows::rates(engine),
+        usage: engine.cluster().with_state(|state, _| Vec::from_iter(super::usage::own(engine, state, None))),
         blockers: engine.board().blockers(),
         suspicions: engine.board().suspicions(),
         settings: monitor.values.clone(),
@@ -204,7 +205,7 @@ pub(in crate::engine) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId,
     let versions = reported.values().map(|it| (it.status.node.clone(), it.status.version.clone())).collect();
     let zones =
         state.members.values().filter_map(|it| Some((it.name.clone(), state.zone_of(it.node)?.into()))).collect();
-    let workers = reported.values().flat_map(|it| it.details.workers.clone()).collect();
+    let workers = workers(reported);
     let directory = |it: &Arc<Report>| Some((it.status.node.clone(), format!("{:x}", it.details.directory?)));
     let (directories, site) = (reported.values().filter_map(directory).collect(), engine.monitor().site.clone());
     let disallowed = state.sessions.iter().map(|(node, it)| (state.name_of(*node), disallowed(&state, it))).collect();
@@ -229,6 +230,13 @@ pub(in crate::engine) fn cluster_of(engine: &Engine, reported: &BTreeMap<NodeId,
         directories,
         site,
     }
+}
+
+/// Returns the connections of workers to all nodes that have reported.
+pub(in crate::engine) fn workers(reported: &BTreeMap<NodeId, Arc<Report>>) -> Vec<Worker> {
+    let mut workers: Vec<_> = reported.values().flat_map(|it| it.details.workers.clone()).collect();
+    evener_api::internal::tell_apart(&mut workers);
+    workers
 }
 
 /// Returns the kinds of handlers that a node's settings do not allow.

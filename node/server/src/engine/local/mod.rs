@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use evener_api::internal::Blocker;
+use evener_api::internal::{Blocker, HandlerWatch};
 use evener_cluster::Cluster;
 use evener_core::{
     common::{NodeId, Timestamp},
@@ -36,6 +36,7 @@ use crate::{
     api::Security,
     error::ApiError,
     metrics::Metrics,
+    runners::remote::RemoteWorkers,
     security::OwnCa,
     settings::{OperatingSettings, SecuritySettings, Settings},
     status::{LocalStall, SegmentsWanted, StatusBoard},
@@ -108,6 +109,8 @@ pub(super) struct OfProcessors {
     pub(super) blockers: BTreeMap<u64, Blocker>,
     /// What the nodes suspect about failures, each with the name of its node.
     pub(super) suspicions: Vec<(String, evener_api::internal::Suspicion)>,
+    /// What the nodes and their workers do, by the number of the processor.
+    pub(super) usage: BTreeMap<u32, Vec<evener_core::status::bottleneck::Usage>>,
     /// Nodes by name, and the processors for which their programs request another number of segments.
     pub(super) segments_wanted: Vec<(String, SegmentsWanted)>,
 }
@@ -149,9 +152,9 @@ impl Engine {
     }
 
     /// Sets the settings of the verdict for an engine without a node, as in the simulator.
-    pub fn set_operating(&self, settings: &OperatingSettings) {
+    pub fn set_operating(&self, settings: &OperatingSettings, remote: RemoteWorkers, handlers: HandlerWatch) {
         let groups = (&Settings::default(), &SecuritySettings::default(), settings);
-        self.set_monitor(Monitor::new(groups, false, Default::default()));
+        self.set_monitor(Monitor::new(groups, false, remote).watching(handlers));
     }
 
     /// Sets the cluster's own CA, as far as this node has it.

@@ -17,7 +17,8 @@ use tokio::time::Instant;
 use super::{bridge_reports::Bridges, last_backup::LastBackup, stall_timer::StallTimer};
 use crate::{
     api::{ActivitySample, NodeStorage, Sample},
-    metrics::activity::Counts,
+    metrics::meter::Counts,
+    process::usage::cpu_seconds,
     runners::remote::RemoteWorkers,
     settings::{OperatingSettings, SecuritySettings, Settings, values},
 };
@@ -47,6 +48,8 @@ pub(crate) struct Monitor {
     /// When the first event was stored.
     pub(in crate::engine) first_event: OnceLock<Timestamp>,
     readings: Mutex<VecDeque<Reading>>,
+    /// When the CPU time of the process was last read, that time, and the share of its CPUs that it had used before.
+    cpu: Mutex<Option<(Instant, f64, f64)>>,
 }
 
 /// One measurement.
@@ -91,6 +94,23 @@ impl Monitor {
             self.settings;
         let ignored = self.settings.health_ignore.clone();
         Thresholds { lag_max, fsync_max, disk_time_min, certificate_time_min, backup_age_max, ignored }
+    }
+
+    /// Reads the CPU time of this process.
+    pub(in crate::engine) fn measure_cpu(&self, now: Instant) {
+        if !self.is_real {
+            return;
+        }
+        let available = || std::thread::available_parallelism().map_or(1.0, |cpus| cpus.get() as f64);
+        let (cpus, used) = (self.settings.cpus.map_or_else(available, |cpus| cpus.get().into()), cpu_seconds());
+        let mut cpu = self.cpu.lock();
+        let share = cpu.map_or(0.0, |(at, before, _)| (used - before) / (now - at).as_secs_f64().max(1e-3) / cpus);
+        *cpu = Some((now, used, share));
+    }
+
+    /// Returns the share of its CPUs that this process has just used.
+    pub(in crate::engine) fn cpu_share(&self) -> f64 {
+        self.cpu.lock().map_or(0.0, |(.., share)| share)
     }
 
     /// Returns the time between two measurements.

@@ -50,6 +50,8 @@ pub(crate) struct Details {
     pub actors: NodeActors,
     /// What its handlers have just done, by the number of their processor.
     pub rates: Vec<(u32, Rates)>,
+    /// What it and its workers do, by the number of their processor.
+    pub usage: Vec<(u32, Vec<evener_core::status::bottleneck::Usage>)>,
     /// What blocks its claims, by their epochs.
     pub blockers: Vec<(u64, Blocker)>,
     pub suspicions: Vec<Suspicion>,
@@ -132,12 +134,14 @@ pub(crate) fn write(mut report: Report) -> Bytes {
         if json.len() <= STATUS_BYTES_MAX {
             return json.into();
         }
+        // The processors that are behind are the last to lose their usage.
+        report.details.usage.sort_by_key(|(_, places)| places.iter().all(|place| place.backlog == 0));
         let mut dropped = halve(&mut report.status.standstills);
         if dropped == 0 {
-            let Details { workers, shares, actors, gateway, blockers, bridges, .. } = &mut report.details;
+            let Details { workers, shares, actors, gateway, blockers, bridges, usage, .. } = &mut report.details;
             dropped = actors.actors.as_mut().map_or(0, halve);
             actors.omitted += dropped;
-            dropped += halve(workers) + halve(blockers);
+            dropped += halve(workers) + halve(blockers) + halve(usage);
             if dropped == 0 {
                 dropped = halve(&mut gateway.processors) + halve(bridges) + halve(shares);
             }

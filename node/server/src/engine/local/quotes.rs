@@ -5,7 +5,7 @@ use evener_api::internal::{AnyReply, Verb};
 
 use super::Engine;
 use crate::{
-    api::{DeadLetter, Health, NodeActors, Operation, Processor, Role},
+    api::{DeadLetter, Health, NodeActors, Operation, Processor, Role, SegmentState},
     text::masking::MASK,
 };
 
@@ -34,6 +34,10 @@ pub(in crate::engine) fn hide(reply: &mut AnyReply) {
     match reply {
         AnyReply::Processors(all) => all.iter_mut().for_each(processor),
         AnyReply::Processor(shown) => processor(shown),
+        AnyReply::AwaitCaughtUp(reply) => {
+            processor(&mut reply.processor);
+            text(&mut reply.cause);
+        }
         AnyReply::Status(status) => {
             status.standstills.iter_mut().for_each(|it| it.reason = HIDDEN.into());
             status.actors.iter_mut().for_each(|it| actor(&it.kind, &mut it.last_error));
@@ -46,7 +50,10 @@ pub(in crate::engine) fn hide(reply: &mut AnyReply) {
         AnyReply::Operations(all) => all.iter_mut().for_each(operation),
         AnyReply::Operation(shown) => operation(shown),
         AnyReply::Health(shown) => health(shown),
-        AnyReply::Overview(overview) => health(&mut overview.health),
+        AnyReply::Overview(overview) => {
+            health(&mut overview.health);
+            overview.processors.iter_mut().flat_map(|it| &mut it.limit).for_each(|limit| limit.key = None);
+        }
         // `why` is made from the status of the processor.
         _ => {}
     }
@@ -76,11 +83,12 @@ pub(in crate::engine) fn dead_letter(shown: &mut DeadLetter) {
 
 fn processor(shown: &mut Processor) {
     shown.history.iter_mut().for_each(operation);
+    shown.limit.iter_mut().for_each(|limit| limit.key = None);
     for segment in &mut shown.segments {
         let has_failed = segment.set_aside.sequences > 0 || segment.waits_with.is_some() || segment.attempt.is_some();
         if has_failed
             || segment.retry_at.is_some()
-            || matches!(segment.state.as_str(), "stalled" | "flooded" | "preparing")
+            || matches!(segment.state, SegmentState::Stalled | SegmentState::Flooded | SegmentState::Preparing)
         {
             text(&mut segment.reason);
         }

@@ -9,6 +9,7 @@ use evener_core::{
     effects::checkpoint::ClaimError,
     processor::Handler,
     state::State,
+    status::SegmentState,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -110,7 +111,7 @@ pub(in crate::engine) fn show(shown: &mut Processor, confirmed: &Confirmed) {
         }
         Confirmed::Until(until, found) => {
             add_note(shown, "its tokens show only what its database has confirmed, and its lag is a minimum");
-            let state = if matches!(found, Found::Behind(..)) { "stalled" } else { "running" };
+            let state = if matches!(found, Found::Behind(..)) { SegmentState::Stalled } else { SegmentState::Running };
             lag::show_behind(shown, *until, state, reason(found).as_deref());
         }
     }

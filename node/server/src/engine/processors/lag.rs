@@ -18,6 +18,7 @@ use evener_core::{
         version,
     },
     state::State,
+    status::{Observed, SegmentState},
 };
 use evener_store::{
     EventReader,
@@ -26,7 +27,7 @@ use evener_store::{
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::{dead_letters, replay};
+use super::{dead_letters, limit, replay};
 use crate::{
     api::{Processor, Room, Segment, SetAside, Used, WantedBy},
     codes,
@@ -55,6 +56,8 @@ pub async fn measure_paces(engine: Engine) {
         engine.paces().measure(tokio::time::Instant::now(), &engine.cluster().state());
         engine.monitor().stall_timer.measure(tokio::time::Instant::now(), &engine.cluster().state());
         engine.metrics().activity.measure(tokio::time::Instant::now(), &engine.cluster().state());
+        engine.monitor().remote.measure(tokio::time::Instant::now());
+        engine.monitor().measure_cpu(tokio::time::Instant::now());
         engine.lag_counter().forget_unused();
         engine.cluster().with_state(|state, _| engine.board().retain_databases(|id| state.processors.contains_key(id)));
     }
@@ -130,34 +133,28 @@ pub(in crate::engine) async fn processor(
     let parked = segments.iter().filter(|segment| segment.lag_events > 0).map(|segment| Position(segment.token));
     let parked = parked.collect::<Vec<_>>();
     let parked = recorded_at(engine, known.definition.context, parked).await;
+    let has_leader = engine.cluster().leadership().borrow().deciding_leader().is_some();
     for (segment, record) in segments.iter_mut().zip(known.segments.values()) {
         let lag = lags.of(record);
         let oldest = parked.get(&Position(segment.token)).copied().filter(|_| segment.lag_events > 0).or(lag.oldest);
         segment.lag_events += lag.events;
         let oldest = oldest.map(|oldest| now.since(oldest).as_secs_f64());
         segment.lag_seconds = oldest.unwrap_or(0.0);
-        if let Some(stall) = reported.stalls.iter().find(|stall| is_of(stall, name, segment)) {
+        let stall = reported.stalls.iter().find(|stall| is_of(stall, name, segment));
+        if let Some(stall) = stall.filter(|_| SegmentState::in_log(&known, record).is_none()) {
             show_stall(segment, stall, reported.blockers.get(&stall.epoch));
         }
-        if segment.state.is_empty() {
-            let replays = segment.replay_until.is_some();
-            let states = ["caught-up", "running", "replaying"];
-            segment.state = states[if segment.lag_events == 0 { 0 } else { 1 + usize::from(replays) }].to_owned();
-        }
+        let observed = Observed { has_leader, stall: stall.map(|it| it.state), has_lag: segment.lag_events > 0 };
+        segment.state = SegmentState::of(&known, record, observed);
+        segment.display_state = display_state(segment.state, segment.set_aside.sequences);
     }
-    if engine.cluster().leadership().borrow().deciding_leader().is_none() {
-        segments.iter_mut().for_each(without_leader);
-    }
-    for segment in &mut segments {
-        segment.display_state = display_state(&segment.state, segment.set_aside.sequences);
-    }
-    let overall = overall(&segments, known.paused);
+    let overall = SegmentState::overall(segments.iter().map(|segment| segment.state), known.paused);
     // Under a steady load, the latest events are always on their way.
     let has_backlog = segments.iter().any(|segment| segment.lag_seconds >= pace::INTERVAL.as_secs_f64());
-    Ok(Box::new(Processor {
+    let mut shown = Box::new(Processor {
         name: address,
         version: version::split(name).1,
-        state: overall.to_owned(),
+        state: overall,
         display_state: display_state(overall, set_aside.sequences),
         head: head.0,
         segments,
@@ -168,11 +165,15 @@ pub(in crate::engine) async fn processor(
         skipped: known.skipped,
         replay: replay::status(&known, now, pace),
         lag_is_estimated: lags.is_estimated,
-        eta_seconds: pace.filter(|_| has_backlog && overall != "stalled").and_then(|pace| eta(&known, head, pace)),
+        eta_seconds: pace
+            .filter(|_| has_backlog && overall != SegmentState::Stalled)
+            .and_then(|pace| eta(&known, head, pace)),
         room,
         segments_wanted: wanted_by(name, reported),
-        history: Vec::new(),
-    }))
+        ..Processor::default()
+    });
+    limit::show(&mut shown, (&engine.cluster().state(), &known), reported, pace);
+    Ok(shown)
 }
 
 /// Shows parked events as lag, and the segment before the first of them. Clients of every release wait for tokens and
@@ -256,50 +257,26 @@ fn wanted_by(processor: &str, reported: &OfProcessors) -> Vec<WantedBy> {
     nodes
 }
 
-/// Returns the most urgent state of its segments.
-pub(in crate::engine) fn overall(segments: &[Segment], paused: bool) -> &'static str {
-    let any = |state: &str| segments.iter().any(|segment| segment.state == state);
-    match () {
-        () if any("leaderless") => "leaderless",
-        () if any("replaced") => "replaced",
-        () if paused => "paused",
-        () if any("stalled") => "stalled",
-        () if any("flooded") => "flooded",
-        () if any("unowned") => "unowned",
-        () if any("preparing") => "preparing",
-        () if any("replaying") => "replaying",
-        () if any("running") || any("moving") => "running",
-        () => "caught-up",
-    }
-}
-
 /// Returns the displayed state: events that are set aside were passed, but not handled.
-pub(in crate::engine) fn display_state(state: &str, sequences: u64) -> String {
+pub(in crate::engine) fn display_state(state: SegmentState, sequences: u64) -> String {
     match (state, sequences) {
-        ("caught-up" | "running", 1..) => format!("{sequences} set aside"),
-        _ => state.to_owned(),
+        (SegmentState::CaughtUp | SegmentState::Running, 1..) => format!("{sequences} set aside"),
+        _ => state.to_string(),
     }
 }
 
 /// Shows each segment before an event that is still to be handled, although its token has passed that. Clients of every
 /// release wait for tokens and lags.
-pub(in crate::engine) fn show_behind(shown: &mut Processor, from: Position, state: &str, reason: Option<&str>) {
+pub(in crate::engine) fn show_behind(shown: &mut Processor, from: Position, state: SegmentState, reason: Option<&str>) {
     for segment in shown.segments.iter_mut().filter(|segment| segment.token > from.0) {
         (segment.token, segment.lag_events, shown.lag_is_estimated) = (from.0, segment.lag_events.max(1), true);
-        if segment.state == "caught-up" {
-            (segment.state, segment.reason) = (state.into(), reason.map(str::to_owned).or(segment.reason.take()));
+        if segment.state == SegmentState::CaughtUp {
+            (segment.state, segment.reason) = (state, reason.map(str::to_owned).or(segment.reason.take()));
             segment.display_state = display_state(state, segment.set_aside.sequences);
         }
     }
-    shown.state = overall(&shown.segments, shown.state == "paused").into();
-    shown.display_state = display_state(&shown.state, shown.set_aside.sequences);
-}
-
-/// Marks a segment while there is no leader: it makes no progress, although the applied state shows no problem.
-fn without_leader(segment: &mut Segment) {
-    if matches!(segment.state.as_str(), "running" | "replaying" | "preparing" | "caught-up" | "moving") {
-        segment.state = "leaderless".to_owned();
-    }
+    shown.state = SegmentState::overall(shown.segments.iter().map(|it| it.state), shown.state == SegmentState::Paused);
+    shown.display_state = display_state(shown.state, shown.set_aside.sequences);
 }
 
 /// A sequence that is set aside.
@@ -330,7 +307,7 @@ pub(in crate::engine) const fn add_set_aside(sum: &mut SetAside, SetAside { sequ
     *sum = SetAside { sequences: sum.sequences + sequences, letters: sum.letters + letters, dead: sum.dead + dead };
 }
 
-/// Returns a segment without its lag; its state is left empty if the lag decides it.
+/// Returns a segment without its lag and its state.
 fn segment(
     state: &State,
     processor: &processor::Processor,
@@ -353,7 +330,6 @@ fn segment(
     show_pin(&mut segment, state, processor, record);
     show_set_aside(&mut segment, state, processor, set_aside, now);
     if let Some(stall) = record.incident() {
-        segment.state = "stalled".to_owned();
         segment.attempt = Some(stall.failure.attempt);
         segment.retry_at = (!stall.failure.is_last()).then(|| now.due_text(stall.recorded.after(stall.failure.wait())));
         segment.waits_with = Some(stall.position.0);
@@ -382,7 +358,6 @@ fn segment(
             Some(format!("the handler on node {node} has not returned from the event at position {position}"));
     }
     if processor.role.is_released() && record.claim.owner.is_none() {
-        segment.state = "replaced".to_owned();
         segment.reason.get_or_insert_with(|| "another version has replaced it".to_owned());
         return segment;
     }
@@ -392,19 +367,13 @@ fn segment(
             Some(Reshape::Split) => "split",
             _ => "merged with its sibling",
         };
-        segment.state = "moving".to_owned();
         segment.reason = Some(format!("it will be {what} once its running handlers end"));
     } else if record.claim.owner.is_none() {
-        segment.state = "unowned".to_owned();
         segment.reason = Some(why_unowned(state, processor, record, full));
     } else if let Some(reason) = moving(state, &record.claim.motion) {
-        segment.state = "moving".to_owned();
         segment.reason = Some(reason);
     } else if record.reshape.is_some() && segment.reason.is_none() {
         segment.reason = Some("it will be merged with its sibling once the sibling's running handler ends".to_owned());
-    }
-    if processor.paused {
-        segment.state = "paused".to_owned();
     }
     segment
 }
@@ -433,6 +402,8 @@ fn show_set_aside(
         segment.set_aside.letters += aside.dead_letters.len() as u64;
         segment.set_aside.dead += u64::from(aside.due().is_none());
         let due = aside.due().unwrap_or(Timestamp(u64::MAX));
+        // A failure is more important than a sequence that has recovered.
+        let due = (aside.is_catching_up(), due);
         if next.is_none_or(|(_, _, earliest)| due < earliest) {
             next = Some((key, aside, due));
         }
@@ -450,7 +421,10 @@ fn show_set_aside(
     };
     let limit = near_limit(state, processor).map(|near| format!("; {near}")).unwrap_or_default();
     let cause = aside.cause.lines().next().unwrap_or_default();
-    segment.reason = Some(format!("the sequence {name} is set aside{more}: {cause}{limit}"));
+    segment.reason = Some(match aside.is_catching_up() {
+        true => format!("the sequence {name} has recovered, and is catching up{more}{limit}"),
+        false => format!("the sequence {name} is set aside{more}: {cause}{limit}"),
+    });
 }
 
 /// Returns what a processor has set aside of what it may.
@@ -485,16 +459,12 @@ fn is_of(stall: &LocalStall, processor: &str, segment: &Segment) -> bool {
     (stall.processor.as_str(), stall.segment, stall.epoch) == (processor, segment.id, segment.epoch)
 }
 
-/// Shows the stall that its owner reports, unless the applied state has a reason (paused, moving or stalled).
+/// Shows the reason for a stall that its owner reports.
 fn show_stall(segment: &mut Segment, stall: &LocalStall, blocker: Option<&Blocker>) {
-    if !segment.state.is_empty() {
-        return;
-    }
-    segment.state = stall.state.clone();
     segment.attempt = None;
     segment.retry_at = stall.retry_at.map(time_text);
     let name = &stall.processor;
-    let see = match blocker == Some(&Blocker::Limit) || stall.state == "flooded" {
+    let see = match blocker == Some(&Blocker::Limit) || stall.state == SegmentState::Flooded {
         true => format!("; see the set-aside sequences: `evener dead-letter list {name}`"),
         false => String::new(),
     };
@@ -513,19 +483,8 @@ mod tests {
 
     #[test]
     fn a_processor_with_set_aside_sequences_is_not_shown_as_caught_up() {
-        assert_eq!([display_state("caught-up", 2), display_state("running", 2)], ["2 set aside", "2 set aside"]);
-        assert_eq!([display_state("caught-up", 0), display_state("stalled", 2)], ["caught-up", "stalled"]);
-    }
-
-    #[test]
-    fn without_a_leader_no_segment_is_shown_as_running() {
-        let states = ["running", "caught-up", "moving", "stalled", "paused", "unowned", "flooded"];
-        let segment = |state: &str| Segment { state: state.into(), ..Segment::default() };
-        let mut segments = states.map(segment);
-        segments.iter_mut().for_each(without_leader);
-        let leaderless = segments.iter().filter(|segment| segment.state == "leaderless");
-        assert_eq!(leaderless.count(), 3, "{segments:?}");
-        assert_eq!(segments[3], segment("stalled"), "what needs an operator is still shown");
-        assert_eq!(overall(&segments, false), "leaderless");
+        use SegmentState::{CaughtUp, Running, Stalled};
+        assert_eq!([display_state(CaughtUp, 2), display_state(Running, 2)], ["2 set aside", "2 set aside"]);
+        assert_eq!([display_state(CaughtUp, 0), display_state(Stalled, 2)], ["caught-up", "stalled"]);
     }
 }

@@ -6,5 +6,6 @@ pub(crate) mod dead_letters;
 pub(super) mod handled;
 mod handling;
 pub(crate) mod lag;
+pub(super) mod limit;
 mod replay;
 mod tree;

@@ -2,6 +2,7 @@
 //! the answer is current. Those of a node that does not answer are described from the replicated state alone.
 
 mod describe;
+mod workers;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,16 +12,19 @@ use evener_cluster::status::STATUS_BYTES_MAX;
 use evener_core::{
     common::NodeId,
     state::State,
-    status::health::{WorkerState, is_slow},
+    status::{WorkerState, is_slow},
 };
 use futures::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 
 use self::describe::Source;
 use crate::{
-    api::{ListActors, NodeActors},
+    api::{ListActors, NodeActors, SegmentWorker, Worker},
     engine::{
-        cluster::{actor_rows::ACTORS_MAX, node_status::reports},
+        cluster::{
+            actor_rows::ACTORS_MAX,
+            node_status::{self, reports},
+        },
         local::{
             Engine,
             quotes::{self, hide_quotes},
@@ -65,7 +69,9 @@ impl Answer<ListActors> for Engine {
         });
         let (told, reports) = join(join_all(asked), reports(self)).await;
         let (now, state) = (self.cluster().log_time(), self.cluster().state());
-        let mut all = Vec::new();
+        let (mut all, mut connections) = (Vec::new(), node_status::workers(&reports));
+        let only = request.processor.as_ref().map(|name| state.id_of(name));
+        connections.retain(|it| only.is_none_or(|id| id == state.id_of(&it.processor)));
         for (node, told) in told.into_iter().filter(|(node, _)| state.members.contains_key(node)) {
             let report = reports.get(&node);
             let answers = told.is_some() || report.is_some();
@@ -82,14 +88,25 @@ impl Answer<ListActors> for Engine {
                 (shown.actors, shown.omitted) = (details.actors.actors.clone(), details.actors.omitted);
             }
             (shown.node, shown.leader) = (state.name_of(node), leader == Some(node));
-            shown.state = node_state(&state, node, answers).into();
+            shown.state = node_state(&state, node, answers, leader.is_some()).into();
+            name_holders(&mut shown, &connections);
             if node == me {
-                shown.unowned = unowned(&state, request);
+                (shown.unowned, shown.remote_workers) = (unowned(&state, request), workers::summaries(&connections));
             }
             all.push(shown);
         }
         mark_slow(&mut all);
         Ok(all)
+    }
+}
+
+/// Gives the workers of a node's segments the names that tell them apart.
+fn name_holders(node: &mut NodeActors, connections: &[Worker]) {
+    let names: BTreeMap<_, _> = connections.iter().map(|it| ((&it.processor, it.instance), &it.name)).collect();
+    for SegmentWorker { processor, remote_instance, remote_worker, .. } in &mut node.workers {
+        if let Some(name) = remote_instance.and_then(|instance| names.get(&(&*processor, instance))) {
+            *remote_worker = Some(String::clone(name));
+        }
     }
 }
 
@@ -119,8 +136,9 @@ fn mark_slow(nodes: &mut [NodeActors]) {
     }
 }
 
-fn node_state(state: &State, node: NodeId, answers: bool) -> &'static str {
+fn node_state(state: &State, node: NodeId, answers: bool, has_leader: bool) -> &'static str {
     match state.sessions.get(&node) {
+        _ if answers && !has_leader => WorkerState::Leaderless.as_str(),
         None => "down",
         Some(_) if !answers => "unreachable",
         Some(session) if session.draining => "stopping",

@@ -3,11 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_api::internal::{Suspicion, SuspicionKind};
-use evener_core::{
-    processor::{Processor, blame::Limiter},
-    state::State,
-    status::health::Conclusion,
-};
+use evener_core::{processor::Processor, state::State, status::health::Conclusion};
 
 /// The most hung calls and crashing events of one processor that are reported.
 const EVENTS_MAX: usize = 16;
@@ -54,14 +50,4 @@ pub(in crate::engine) fn of(
         (Conclusion::Crashes { segment, position: position.0, count: count as u64 }, detail)
     }));
     all
-}
-
-/// Returns what paces the calls of a processor on any node.
-pub(super) fn limiter(processor: &Processor, suspicions: &[(String, Suspicion)]) -> Option<Limiter> {
-    let own = suspicions.iter().filter(|(_, it)| it.processor == processor.id.0);
-    let limiters = own.filter_map(|(_, it)| match it.kind {
-        SuspicionKind::Limited { is_declared } => Some(if is_declared { Limiter::Program } else { Limiter::Service }),
-        _ => None,
-    });
-    limiters.min()
 }

@@ -7,8 +7,16 @@ use evener_core::{
     claim::CooldownCause,
     common::{Position, SegmentId, Timestamp},
     effects::checkpoint::ClaimError,
-    processor::{self, Handler, OnError, SegmentRecord, blame::Blame, dead_letter::SetAside, version::Role},
-    status::health::{NodeFacts, ProcessorFacts, SegmentFacts, Wait},
+    processor::{
+        self, Handler, OnError, SegmentRecord,
+        blame::{Blame, Limiter},
+        dead_letter::SetAside,
+        version::Role,
+    },
+    status::SegmentState::{
+        CaughtUp, Flooded, Leaderless, Moving, Paused, Preparing, Replaced, Replaying, Running, Stalled, Unowned,
+    },
+    status::health::{FAILING_TIME_MIN, NodeFacts, ProcessorFacts, SegmentFacts, Wait},
 };
 
 use super::conclusions;
@@ -17,6 +25,7 @@ use crate::{
     engine::{
         cluster::node_status::why_unassignable,
         local::{Engine, OfProcessors, peers::Report, stall_timer::Front},
+        processors::limit,
     },
     model::reset::time,
 };
@@ -81,25 +90,25 @@ pub(in crate::engine) fn of_processor(engine: &Engine, shown: &Processor, report
         let blocker = reported.blockers.get(&segment.epoch);
         let stall = known.segments.get(&SegmentId(segment.id)).and_then(|record| record.stalled.as_ref());
         let is_tagged = stall.is_some_and(|stall| ClaimError::is_beyond_head(&stall.failure.cause));
-        match (segment.state.as_str(), segment.waits_with) {
-            ("caught-up", _) if is_resetting && stood(segment) > monitor.settings.lag_max => Wait::Handler,
-            ("caught-up", _) => Wait::Events,
-            ("paused", _) => Wait::Resume,
-            ("replaced", _) => Wait::Replaced,
-            ("leaderless", _) => Wait::Leader,
-            ("unowned", _) => unassignable(segment.id).map_or(Wait::Move, Wait::Owner),
-            ("moving", _) => Wait::Move,
-            ("flooded", _) => Wait::Flood,
-            ("stalled" | "preparing", _) if blocker == Some(&Blocker::DatabaseBehind) => Wait::Database,
-            ("stalled" | "preparing", _) if lacks_worker => Wait::Worker,
-            ("stalled", _) if is_tagged || blocker == Some(&Blocker::TokenBeyondHead) => Wait::Reset,
-            ("running" | "replaying", _) if blocker == Some(&Blocker::Locks) && known.rate.is_none() => Wait::Locks,
-            ("stalled", None) if blocker == Some(&Blocker::Limit) => Wait::Room,
-            ("stalled", Some(position)) if blames_event(segment.id) => Wait::Event(position),
-            ("stalled", _) => Wait::Callable,
-            ("running", _) if known.role == Role::Present => Wait::Handler,
-            ("preparing", _) => Wait::Hook,
-            ("replaying", _) if is_replay_stuck => Wait::Handler,
+        match (segment.state, segment.waits_with) {
+            (CaughtUp, _) if is_resetting && stood(segment) > monitor.settings.lag_max => Wait::Handler,
+            (CaughtUp, _) => Wait::Events,
+            (Paused, _) => Wait::Resume,
+            (Replaced, _) => Wait::Replaced,
+            (Leaderless, _) => Wait::Leader,
+            (Unowned, _) => unassignable(segment.id).map_or(Wait::Move, Wait::Owner),
+            (Moving, _) => Wait::Move,
+            (Flooded, _) => Wait::Flood,
+            (Stalled | Preparing, _) if blocker == Some(&Blocker::DatabaseBehind) => Wait::Database,
+            (Stalled | Preparing, _) if lacks_worker => Wait::Worker,
+            (Stalled, _) if is_tagged || blocker == Some(&Blocker::TokenBeyondHead) => Wait::Reset,
+            (Running | Replaying, _) if blocker == Some(&Blocker::Locks) && known.rate.is_none() => Wait::Locks,
+            (Stalled, None) if blocker == Some(&Blocker::Limit) => Wait::Room,
+            (Stalled, Some(position)) if blames_event(segment.id) => Wait::Event(position),
+            (Stalled, _) => Wait::Callable,
+            (Running, _) if known.role == Role::Present => Wait::Handler,
+            (Preparing, _) => Wait::Hook,
+            (Replaying, _) if is_replay_stuck => Wait::Handler,
             _ if stood(segment) > monitor.settings.lag_max => Wait::Handler,
             _ => Wait::Replay,
         }
@@ -113,15 +122,17 @@ pub(in crate::engine) fn of_processor(engine: &Engine, shown: &Processor, report
     let dead = if known.role.is_released() { 0 } else { facts.dead };
     let retried =
         || known.failed().map(|(_, aside)| aside).filter(|aside| aside.due().is_some() && !known.role.is_released());
+    let has_kept_failing =
+        |it: &&SetAside| it.attempts.first().is_some_and(|it| now.since(it.recorded) >= FAILING_TIME_MIN);
+    let persistent = || retried().filter(has_kept_failing);
     ProcessorFacts {
         retrying: (retried().count() as u64, retried().map(|aside| aside.dead_letters.len() as u64).sum()),
         retrying_time: retried().map(|aside| failing_time(engine, known, aside, now)).max().unwrap_or_default(),
         segments: shown.segments.iter().map(segment).collect(),
-        is_commit_bound: shown.segments.iter().any(|it| reported.blockers.get(&it.epoch) == Some(&Blocker::Commits)),
-        is_automatic: known.is_automatic(),
-        is_exact: state.databases.contains_key(&known.id),
-        is_throttled: known.rate.is_some(),
-        limiter: conclusions::limiter(known, &reported.suspicions),
+        persistent: (persistent().count() as u64, persistent().map(|aside| aside.dead_letters.len() as u64).sum()),
+        handled: limit::places(known, reported).iter().map(|place| place.handled).sum(),
+        is_overloaded: limit::limiter(known, reported) == Some(Limiter::Service),
+        bottleneck: shown.limit.clone().map(|limit| (limit.kind, limit.text, limit.remedy)),
         has_hung_worker: state.sessions.values().any(|session| !session.announced(known.id).overdue.is_empty()),
         dead,
         ..facts

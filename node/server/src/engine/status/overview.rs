@@ -232,6 +232,7 @@ fn summaries(
             state: processor.state,
             display_state: processor.display_state,
             eta_seconds: processor.eta_seconds,
+            limit: processor.limit,
             set_aside: processor.set_aside,
         }
     };

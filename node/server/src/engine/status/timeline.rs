@@ -4,9 +4,10 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use evener_api::internal::Answer;
 use evener_core::{
+    command::WorkerIdentity,
     common::SegmentId,
-    processor::version,
-    status::timeline::{Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Record, Route},
+    processor::{Reshape, version},
+    status::timeline::{Changed, Happening, MemberChange, MoveCause, NodeOrWorker, Presence, Record, Route},
 };
 
 use crate::{
@@ -80,8 +81,13 @@ fn entry(Record { number, recorded, processor, what, .. }: &Record) -> TimelineE
                 MemberChange::Stopped => ("stop", "was stopped"),
                 MemberChange::Lost => ("crash", "crashed or was cut off"),
                 MemberChange::Left => ("leave", "left the cluster"),
+                MemberChange::CutOff => ("cut-off", "was cut off or frozen"),
             };
-            (kind, *change == MemberChange::Lost, format!("{} {text}", shown.node.insert(name.clone())))
+            (
+                kind,
+                matches!(change, MemberChange::Lost | MemberChange::CutOff),
+                format!("{} {text}", shown.node.insert(name.clone())),
+            )
         }
         Happening::Elected(name, term) => {
             ("election", false, format!("{} is the leader (term {})", shown.node.insert(name.clone()), term.0))
@@ -101,6 +107,33 @@ fn entry(Record { number, recorded, processor, what, .. }: &Record) -> TimelineE
         Happening::Merged(low, high) => {
             shown.segments = vec![low.0, high.0];
             ("merge", false, format!("segment {high} was merged into {low}"))
+        }
+        Happening::Reshaped(reshape, count, segments) => {
+            shown.segments = segments.iter().map(|segment| segment.0).collect();
+            shown.segments.sort_unstable();
+            match reshape {
+                Reshape::Split => ("split", false, format!("{count} segments were split")),
+                _ => ("merge", false, format!("{count} pairs of segments were merged")),
+            }
+        }
+        Happening::Promoted(previous, next) => {
+            ("promotion", false, format!("version {next} replaced version {previous}"))
+        }
+        Happening::Worker(WorkerIdentity { instance, name, release }, presence) => {
+            let (kind, text) = match presence {
+                Presence::Connected(_) => ("worker-start", "connected"),
+                Presence::Stopped => ("worker-stop", "was stopped"),
+                Presence::Lost => ("worker-crash", "crashed or was cut off"),
+            };
+            (shown.worker, shown.release) = (Some(*instance), release.clone());
+            let release = release.as_ref().map(|label| format!(" (release {label})")).unwrap_or_default();
+            (kind, *presence == Presence::Lost, format!("worker {name}{release} {text}"))
+        }
+        Happening::Outage(true) => ("outage", true, "an outage began: hardly any call succeeds".into()),
+        Happening::Outage(false) => ("recovery", false, "the outage ended".into()),
+        Happening::NoMajority(ms, silent) => {
+            let (seconds, silent) = ((ms + 500) / 1_000, silent.join(", "));
+            ("no-majority", true, format!("the cluster had no majority for {seconds} s: {silent} did not answer"))
         }
         Happening::Moved(route, segments) => moved(&mut shown, route, segments),
         Happening::Changed(changed, times) => ("change", false, operation(&mut shown, changed, *times)),
@@ -125,7 +158,10 @@ fn moved(
     };
     let (word, why) = why(*cause, from.as_deref().unwrap_or_default(), to);
     (shown.from, shown.node, shown.cause) = (from.clone(), Some(to.clone()), Some(word.into()));
-    let is_bad = matches!(cause, MoveCause::Lost | MoveCause::Ejected | MoveCause::Failed | MoveCause::Unable);
+    let is_bad = matches!(
+        cause,
+        MoveCause::Lost | MoveCause::CutOff | MoveCause::Ejected | MoveCause::Failed | MoveCause::Unable
+    );
     let text = from.as_ref().map_or_else(
         || format!("{segments} assigned to {to}"),
         |from| format!("{segments} moved from {from} to {to}: {why}"),
@@ -141,6 +177,7 @@ fn why(cause: MoveCause, from: &str, to: &str) -> (&'static str, String) {
         MoveCause::Newcomer => ("newcomer", format!("{to} gets its share")),
         MoveCause::Trial => ("trial", format!("{to} is on trial")),
         MoveCause::Lost => ("lost", format!("{from} is down")),
+        MoveCause::CutOff => ("cut-off", format!("{from} could not reach a majority")),
         MoveCause::Stopping => ("stopping", format!("{from} is stopping")),
         MoveCause::Drained => ("drained", format!("{from} is drained")),
         MoveCause::Ejected => ("ejected", format!("calls fail on {from}")),

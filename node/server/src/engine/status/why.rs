@@ -31,7 +31,7 @@ impl Answer<Explain> for Engine {
             }
             let Explanation { segments, owners, lag_events, set_aside, state, display_state, .. } = &mut all[at];
             lag::add_set_aside(set_aside, segment.set_aside);
-            *display_state = lag::display_state(state, set_aside.sequences);
+            *display_state = lag::display_state(*state, set_aside.sequences);
             segments.push(segment.id);
             owners.extend(segment.owner.filter(|owner| !owners.contains(owner)));
             owners.sort();
@@ -57,10 +57,14 @@ async fn waits(engine: &Engine, name: &str) -> Result<Vec<(Segment, Explained)>,
     let facts = facts::of_processor(engine, &processor, &engine.reported_by_owners(Some(name)).await);
     let version = engine.cluster().state().processor(name).map(|it| it.definition.name.clone());
     let undecided = added::undecided(engine).await.into_iter().find(|it| Some(it) == version.as_ref());
+    let busy_key = processor.limit.as_ref().and_then(|limit| limit.key.clone());
     let explain = |(mut segment, known): (Segment, &SegmentFacts)| {
         let mut explained = facts.advise(known, segment.set_aside.sequences, segment.set_aside.dead, &thresholds);
         if let Some(version) = &undecided {
             explained.advise_on_added_events(version, &thresholds);
+        }
+        if let Some(key) = busy_key.as_ref().filter(|_| matches!(known.wait, Wait::Handler | Wait::Replay)) {
+            segment.reason = Some(format!("the busy key is {key:?}"));
         }
         segment.reason.take_if(|_| matches!(known.wait, Wait::Owner(_)));
         (segment, explained)

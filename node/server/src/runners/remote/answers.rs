@@ -164,6 +164,11 @@ impl AnswerSlot {
         self.answers.clone()
     }
 
+    /// Returns the time since the previous answer, or since the tasks were given.
+    pub(super) fn elapsed(&self) -> Duration {
+        self.answers.state.lock().answered.elapsed()
+    }
+
     /// Returns the deadline of this answer.
     pub(super) fn until(&self) -> Option<Instant> {
         self.answers.until()

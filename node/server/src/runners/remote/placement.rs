@@ -35,7 +35,7 @@ use super::{
     Abilities, CONNECT_WAIT, Connection, Needed, NeededTypes, NoAnswer, Remote, RemoteWorker, RemoteWorkers,
     SEGMENT_PERMITS, Task, WORKERS_MAX, places::Ejected, slots::Division, task::ROW_MAX,
 };
-use crate::{api::Worker, handler::Verdict};
+use crate::handler::Verdict;
 
 /// The back-off of a segment that is about to move to a node with a worker.
 const MOVE_WAIT: Duration = Duration::from_millis(100);
@@ -96,6 +96,8 @@ pub(super) struct Pool {
     /// The worker that has each segment, by its load or else as it is dealt.
     pub holders: Mutex<Holders>,
     pub division: Mutex<Division>,
+    /// The instance numbers of the workers that have asked to stop, until the timeline has them.
+    pub stopped: Mutex<BTreeSet<u32>>,
 }
 
 impl RemoteWorkers {
@@ -157,12 +159,6 @@ impl RemoteWorkers {
         }
     }
 
-    /// Returns the name of the worker that has each segment of a processor.
-    pub(crate) fn holders(&self, processor: &str) -> BTreeMap<SegmentId, String> {
-        let Some(pool) = self.pools.lock().get(processor).cloned() else { return BTreeMap::new() };
-        pool.holders.lock().iter().map(|(segment, worker)| (*segment, worker.name.clone())).collect()
-    }
-
     /// Returns whether all workers of a processor that have a database have a hook before a replay; `None` if none has
     /// a database.
     pub(crate) fn clears_tables(&self, processor: &str) -> Option<bool> {
@@ -170,23 +166,6 @@ impl RemoteWorkers {
         let connected = pool.connected.lock();
         let abilities = connected.iter().map(|(worker, _)| &worker.abilities);
         abilities.filter(|it| it.checkpoint).map(|it| it.before_replay).min()
-    }
-
-    /// Lists the workers of this node.
-    pub(crate) fn list(&self, node: &str) -> Vec<Worker> {
-        let mut workers = Vec::new();
-        for (processor, pool) in &*self.pools.lock() {
-            workers.extend(pool.connected.lock().iter().map(|(worker, status)| Worker {
-                processor: processor.clone(),
-                name: worker.name.clone(),
-                instance: worker.abilities.instance,
-                node: node.into(),
-                segments: count_of(pool.holders.lock().values(), worker),
-                hung: *status != WorkerStatus::Responsive,
-                ejected: pool.ejected.lock().places.contains(&worker.place),
-            }));
-        }
-        workers
     }
 }
 
@@ -213,6 +192,7 @@ impl Pool {
             placed: Mutex::default(),
             holders,
             division: Mutex::default(),
+            stopped: Mutex::default(),
         }
     }
 

@@ -16,9 +16,11 @@ pub(super) fn of_instance(instance: u32) -> PlaceId {
 }
 
 /// The workers of a processor that get events only if no node has another one.
-#[derive(Default, PartialEq)]
+#[derive(Clone, Default, PartialEq)]
 pub(crate) struct Ejected {
     pub places: BTreeSet<PlaceId>,
+    /// Those that get events again, for the status.
+    pub on_trial: BTreeSet<PlaceId>,
     /// If there is a list, all workers that are not on it too: they may be the successors of an ejected one.
     pub reviewed: Option<BTreeSet<PlaceId>>,
 }

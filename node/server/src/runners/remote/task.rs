@@ -71,6 +71,8 @@ pub(crate) struct Abilities {
     pub takes_other_types: bool,
     /// Its own name, if it has one.
     pub name: String,
+    /// The label of its release, if it has one.
+    pub release: Option<String>,
     /// The number by which all nodes know it; 0 if it has none.
     pub instance: u32,
     /// The address that it connects from.

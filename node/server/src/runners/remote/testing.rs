@@ -39,7 +39,10 @@ impl RemoteWorkers {
         handle: impl FnMut(Delivery) -> F,
     ) {
         let (credits, abilities) = match instance {
-            Some(instance) => (CREDITS_MAX, Abilities { instance, takes_runs: true, ..Abilities::default() }),
+            Some(instance) => {
+                let name = format!("worker-{instance}");
+                (CREDITS_MAX, Abilities { instance, name, takes_runs: true, ..Abilities::default() })
+            }
             None => (MINIMAL_CREDITS, Abilities { capacity: Capacity::SERIAL, ..Abilities::default() }),
         };
         let Some(mut connection) = self.connect(processor, credits, abilities) else { return };

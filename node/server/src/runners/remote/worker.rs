@@ -26,7 +26,7 @@ use super::{
     answers::{AnswerSlot, Answers},
     task::{ROW_MAX, TABLE_ROWS_MAX},
 };
-use crate::handler::Verdict;
+use crate::{handler::Verdict, metrics::meter::Meter};
 
 /// The time within which the events of a run begin, unless a quarter of their deadline is less.
 const BEGIN_WITHIN: Duration = Duration::from_millis(50);
@@ -44,6 +44,7 @@ pub(super) struct RemoteWorker {
     pub credits_max: u32,
     /// This node's part of its slots.
     pub slots: Slots,
+    pub meter: Meter,
     tasks: mpsc::UnboundedSender<Numbered>,
     connected: Instant,
     ledger: Mutex<Ledger>,
@@ -80,6 +81,8 @@ struct Unanswered {
     /// The parts of the answer that have arrived.
     tables: CheckpointTables,
     is_cancelled: bool,
+    /// The events that its handler gets.
+    events: u64,
     /// Where the timers of its event go.
     timers: (TimerSink, Position),
 }
@@ -168,7 +171,14 @@ impl RemoteWorker {
             let debt = Debt { _credit, given, segment: task.waiting_segment(), sequences: task.sequences().collect() };
             let (_guard, tables) = (guards.next().flatten(), CheckpointTables::default());
             let timers = task.delivery().map(|it| (it.emitted.timers.clone(), it.stored.position)).unwrap_or_default();
-            ledger.unanswered.insert(*number, Unanswered { slot, debt, _guard, tables, is_cancelled: false, timers });
+            let events = if let Task::Batch { following, .. } = task {
+                1 + following.len() as u64
+            } else {
+                task.delivery().is_some().into()
+            };
+            ledger
+                .unanswered
+                .insert(*number, Unanswered { slot, debt, _guard, tables, is_cancelled: false, events, timers });
         }
         self.wake_by(&mut ledger, answers.until());
         if is_row && self.answers_ahead() {
@@ -227,6 +237,7 @@ impl RemoteWorker {
         let mut guards = Vec::new();
         for (number, mut task) in ledger.unanswered.extract_if(.., is_due) {
             self.cancel(number, &mut task, "its deadline has passed");
+            self.count(&task, false);
             let allowed = task.slot.miss(ledger.responsiveness.missed(task.debt.given));
             ledger.overdue.insert(number, (task.debt, allowed));
             guards.push(task._guard);
@@ -234,6 +245,14 @@ impl RemoteWorker {
         let deadlines = ledger.unanswered.values().filter_map(|task| task.slot.until());
         ledger.wakes_at = deadlines.chain(self.rest_end(ledger)).min();
         guards
+    }
+
+    /// Counts the call of a task that has just ended.
+    fn count(&self, task: &Unanswered, is_success: bool) {
+        if task.events > 0 {
+            self.meter.observe(task.slot.elapsed());
+            if is_success { self.meter.handled(task.events) } else { self.meter.failed() }
+        }
     }
 
     fn rest_end(&self, ledger: &Ledger) -> Option<Instant> {
@@ -265,6 +284,7 @@ impl Connection {
             credits: Arc::new(Semaphore::new(credits_max as usize)),
             credits_max,
             slots: Slots::new(credits_max),
+            meter: Meter::default(),
             tasks: sender,
             connected: Instant::now(),
             ledger: Mutex::default(),
@@ -313,6 +333,9 @@ impl Connection {
             let is_verdict = matches!(reply, Reply::Verdict(_) | Reply::CommitBound);
             if is_verdict || (task.slot.until().is_some() && !matches!(reply, Reply::Returned)) {
                 ledger.responsiveness.answered(is_success);
+            }
+            if !matches!(reply, Reply::Returned) {
+                worker.count(&task, is_success);
             }
             let reply = match (reply, task.timers) {
                 (Reply::Emitted(output), (timers, position)) => Reply::Verdict(timers.verdict(position, output)),
@@ -370,8 +393,13 @@ impl Connection {
         }
     }
 
-    /// Gives the worker no more events.
+    /// Gives the worker no more events, because it has asked for that.
     pub(crate) fn stop(&self) {
+        self.pool.stopped.lock().insert(self.worker.abilities.instance);
+        self.close();
+    }
+
+    fn close(&self) {
         self.pool.remove(&self.worker);
         self.worker.ledger.lock().is_stopped = true;
         // Waiting deliveries use another worker.
@@ -397,7 +425,7 @@ impl Drop for Connection {
         if self.worker.answers_ahead() && !(has_stopped && self.is_idle()) {
             self.pool.isolation.lock().lose_worker(ROW_MAX);
         }
-        self.stop();
+        self.close();
         self.tasks.close();
         self.worker.ledger.lock().unanswered.clear();
     }

@@ -92,6 +92,7 @@ impl Rights<'_> {
             }
             // Readers wait for a processor to catch up, and its workers compare their definitions with it.
             AnyRequest::Processor(ask::Processor(name)) => self.processor(&[role, Role::Read, Role::Process], name),
+            AnyRequest::AwaitCaughtUp(it) => self.processor(&[role, Role::Read, Role::Process], &it.name),
             AnyRequest::DeadLetters(ask::DeadLetters(name, _)) | AnyRequest::Busiest(ask::Busiest(name)) => {
                 self.processor(&[role], name)
             }

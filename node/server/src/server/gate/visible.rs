@@ -5,7 +5,11 @@ use evener_core::{access::Role, common::ContextId, state::Scope};
 
 use super::needs::Rights;
 use crate::{
-    api::{EventTree, Health, Operation, Processor, Status},
+    api::{
+        EventTree, Health, Operation, Processor,
+        SegmentState::{CaughtUp, Moving, Replaced, Running, Unowned},
+        Status,
+    },
     codes,
     engine::{gateway::context_of, hide_quotes, roles_of},
     error::ApiError,
@@ -32,6 +36,12 @@ pub(super) fn filter(
             all.iter_mut().for_each(|processor| view.processor(processor));
         }
         AnyReply::Processor(processor) => view.processor(processor),
+        AnyReply::AwaitCaughtUp(reply) => {
+            view.processor(&mut reply.processor);
+            if !view.reads(&reply.processor.name) {
+                hide(&mut reply.cause);
+            }
+        }
         AnyReply::Contexts(all) => all.retain(|context| rights.has(Role::ALL, Scope::ContextName(&context.name))),
         AnyReply::Status(status) => view.status(status),
         AnyReply::ClusterStatus(cluster) => {
@@ -66,7 +76,11 @@ pub(super) fn filter(
         AnyReply::Handling(all) => all.retain(|it| view.reads(&it.processor)),
         AnyReply::Tree(tree) => view.tree(tree),
         AnyReply::Health(health) => view.health(health),
-        AnyReply::Overview(overview) => view.health(&mut overview.health),
+        AnyReply::Overview(overview) => {
+            view.health(&mut overview.health);
+            let hidden = overview.processors.iter_mut().filter(|it| !view.reads(&it.name));
+            hidden.flat_map(|it| &mut it.limit).for_each(|limit| limit.key = None);
+        }
         // The role that these need allows everything in them.
         AnyReply::Append(_)
         | AnyReply::AppendMany(_)
@@ -175,13 +189,12 @@ impl View<'_> {
         if self.reads(&processor.name) {
             return;
         }
+        processor.limit.iter_mut().for_each(|limit| limit.key = None);
         processor.replay.iter_mut().for_each(|replay| replay.context = None);
         for segment in &mut processor.segments {
             let has_failed =
                 segment.set_aside.sequences > 0 || segment.waits_with.is_some() || segment.attempt.is_some();
-            if has_failed
-                || !matches!(segment.state.as_str(), "unowned" | "moving" | "running" | "caught-up" | "replaced")
-            {
+            if has_failed || !matches!(segment.state, Unowned | Moving | Running | CaughtUp | Replaced) {
                 hide(&mut segment.reason);
             }
         }

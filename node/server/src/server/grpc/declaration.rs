@@ -116,7 +116,7 @@ fn compare(known: &api::Processor, mut declared: Map<String, Value>) -> Result<D
         Some(_) => matches!(is.definition.start, Start::At(_)),
         None => own.start == is.definition.start,
     };
-    let is_replaced = known.state == "replaced";
+    let is_replaced = known.state == crate::api::SegmentState::Replaced;
     let is_unpromoted = wanted.promote && name.contains('@') && !is_replaced;
     let notes = [
         (own.criteria.joined(criteria) != own.criteria).then(|| other_events("more events than this worker declares")),

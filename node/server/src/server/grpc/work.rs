@@ -161,6 +161,7 @@ async fn connect(
         types,
         takes_other_types: offer.takes_other_types,
         name,
+        release: Some(remote::worker_name(&offer.release)).filter(|release| !release.is_empty()),
         instance,
         address: None,
     };

@@ -2,13 +2,11 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use evener_api::internal::{
-    RETRIES_POLL, TimeRange, check_promotion, reset_change, reset_needs_hook, reset_target, retried,
-};
+use evener_api::internal::{RETRIES_POLL, TimeRange, check_promotion, reset_change, reset_needs_hook, reset_target};
 use evener_core::{
     command::{Change, DeadLetterChange, Selection},
     common::SegmentId,
-    processor::{replay::ResetTo, version::Role},
+    processor::{Processor, dead_letter::Unfinished, replay::ResetTo},
     state::State,
 };
 use evener_server::internal::dead_letters_of;
@@ -72,8 +70,13 @@ impl RunningProcessor {
             while database.passed(&definition.name, true).await?.ok_or_else(deleted)? < head {
                 sleep(POLL_DELAY).await;
             }
-            let (role, sequences) = self.set_aside().await?;
-            if retried(&definition.name, role == Role::Previous, &sequences, head)? == 0 {
+            let is_done = |processor: &Processor| match processor.unfinished_before(head) {
+                Some(Unfinished::Dead(count, cause)) => {
+                    crate::api::CaughtUpState::dead(&definition.name, count, cause).is_done()
+                }
+                unfinished => Ok(unfinished.is_none()),
+            };
+            if self.look(is_done).await?? {
                 return Ok(());
             }
             sleep(RETRIES_POLL).await;
@@ -171,15 +174,14 @@ impl RunningProcessor {
     /// # Errors
     /// If the database cannot be used.
     pub async fn dead_letters(&self) -> Result<Vec<DeadLetter>, ApiError> {
-        Ok(self.set_aside().await?.1)
+        self.look(|processor| dead_letters_of(processor, None, rfc3339, |node| format!("program {node}"))).await
     }
 
     /// Returns the role of this version, and the sequences that it has set aside.
-    async fn set_aside(&self) -> Result<(Role, Vec<DeadLetter>), ApiError> {
+    async fn look<T>(&self, at: impl FnOnce(&Processor) -> T) -> Result<T, ApiError> {
         let change = self.table.begin().await?;
         change.transaction.release().await?;
-        let processor = change.state.processors.get(&self.table.id).ok_or_else(deleted)?;
-        Ok((processor.role, dead_letters_of(processor, None, rfc3339, |node| format!("program {node}"))))
+        change.state.processors.get(&self.table.id).map(at).ok_or_else(deleted)
     }
 
     /// Retries set-aside sequences now, and counts their attempts from 1 again. Returns how many.

@@ -947,6 +947,9 @@ pub struct Offer {
     /// limit. If the workers of a node differ, the lowest limit applies.
     #[prost(uint32, tag = "26")]
     pub rate_limit: u32,
+    /// A label for the worker's release, such as its version or commit, which the status and the timeline show.
+    #[prost(string, tag = "27")]
+    pub release: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {

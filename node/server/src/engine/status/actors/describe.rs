@@ -5,11 +5,11 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
 use evener_api::internal::{LongCall, Suspicion, SuspicionKind};
 use evener_core::{
     claim::Motion,
-    common::{NodeId, SegmentId, Timestamp},
-    processor::{Processor, SegmentRecord, dead_letter},
+    common::{NodeId, Position, SegmentId, Timestamp},
+    processor::{Handler, Processor, SegmentRecord, dead_letter},
     segment_worker::EventNames,
     state::State,
-    status::health::{Severity, WorkerState},
+    status::{Activity, Observed, SegmentState, WorkerState, health::Severity},
 };
 use tokio::time::Instant;
 
@@ -20,6 +20,7 @@ use crate::{
         Worker,
     },
     engine::{
+        cluster::usage::{self, UsageByProcessor},
         local::Engine,
         processors::lag::{Sequence, set_aside_by_segment},
     },
@@ -47,6 +48,8 @@ pub(super) struct Local<'e> {
     queues: BTreeMap<String, u64>,
     suspicions: Vec<Suspicion>,
     remote: Vec<Worker>,
+    usage: UsageByProcessor,
+    has_leader: bool,
 }
 
 impl<'e> Source<'e> {
@@ -63,6 +66,8 @@ impl<'e> Source<'e> {
             queues: board.list().into_iter().map(|row| (row.name, row.queue)).collect(),
             suspicions: board.suspicions(),
             remote: monitor.remote.list(""),
+            usage: engine.cluster().with_state(|state, _| usage::own(engine, state, None)),
+            has_leader: engine.cluster().leadership().borrow().deciding_leader().is_some(),
         })
     }
 
@@ -79,7 +84,8 @@ struct ProcessorOnNode<'a> {
     now: Timestamp,
     source: &'a Source<'a>,
     tallies: BTreeMap<Option<SegmentId>, Arc<Tally>>,
-    holders: BTreeMap<SegmentId, String>,
+    /// The name and the instance number of each segment's worker.
+    holders: BTreeMap<SegmentId, (String, u32)>,
     /// The remote workers that are hung or ejected.
     failing: Vec<&'a Worker>,
 }
@@ -130,8 +136,8 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn last_error(text: &str, age: Option<Duration>) -> LastError {
-    LastError { text: quote(text), age_ms: age.map(millis) }
+fn last_error(text: &str, age: Option<Duration>, position: Option<Position>) -> LastError {
+    LastError { text: quote(text), age_ms: age.map(millis), position: position.map(|it| it.0) }
 }
 
 fn key(name: &str) -> Option<String> {
@@ -142,7 +148,7 @@ impl ProcessorOnNode<'_> {
     fn coordinator(&self, workers: &[(WorkerState, SegmentWorker)]) -> (Severity, CoordinatorStatus) {
         let (mut segments, mut set_aside) = (BTreeMap::new(), SetAside::default());
         for (_, worker) in workers {
-            *segments.entry(worker.state.clone()).or_default() += 1;
+            *segments.entry(worker.state.to_string()).or_default() += 1;
             crate::engine::processors::lag::add_set_aside(&mut set_aside, worker.set_aside);
         }
         let local = self.source.local();
@@ -153,11 +159,12 @@ impl ProcessorOnNode<'_> {
         let is_limited = suspicions.clone().any(|it| matches!(it.kind, SuspicionKind::Limited { .. }));
         let worst = workers.iter().map(|(state, _)| *state).min_by_key(|state| (Reverse(state.severity()), *state));
         let (state, severity) = match worst {
+            _ if local.is_some_and(|it| !it.has_leader) => (WorkerState::Leaderless.as_str(), Severity::Critical),
             _ if self.state.is_ejected(self.node, self.processor) => ("ejected", Severity::Critical),
             _ if suspects(SuspicionKind::Place { worker: None, is_on_trial: true }) => ("on-trial", Severity::Warning),
             _ if suspects(SuspicionKind::Outage) && !refutes => ("outage", Severity::Critical),
             Some(worst) if is_limited && worst >= WorkerState::Handling => ("limited", Severity::Ok),
-            Some(worst) => (worst.name(), worst.severity()),
+            Some(worst) => (worst.as_str(), worst.severity()),
             None => ("no-segments", Severity::Ok),
         };
         let severity = severity.max(if self.failing.is_empty() { Severity::Ok } else { Severity::Warning });
@@ -166,12 +173,16 @@ impl ProcessorOnNode<'_> {
         // The log knows of attempts on other nodes too.
         let troubled = workers.iter().filter(|(state, _)| state.severity() > Severity::Ok);
         let of_workers = troubled.min_by_key(|(state, _)| *state).and_then(|(_, it)| it.last_error.clone());
+        let usage = local.filter(|_| self.processor.definition.handler != Handler::Remote);
+        let usage = usage.and_then(|it| it.usage.get(&self.processor.id.0)?.first());
         let shown = CoordinatorStatus {
+            slots: usage.and_then(|it| it.slots),
+            slots_used: usage.map_or(0, |it| it.running.round() as u32),
             processor: self.state.address(self.processor),
             state: state.into(),
             severity: severity.name().into(),
             segments,
-            rates: total(local.iter().flat_map(|local| self.tallies.values().map(|it| it.rates(local.now)))),
+            rates: total(local.iter().flat_map(|local| self.tallies.values().map(|it| it.meter.rates(local.now)))),
             set_aside,
             last_error: of_workers.or_else(|| failure.as_ref().map(Self::error_of)),
             slow: false,
@@ -181,40 +192,40 @@ impl ProcessorOnNode<'_> {
     }
 
     fn error_of(failure: &Failure) -> LastError {
-        last_error(&failure.text, Some(failure.at.elapsed()))
+        last_error(&failure.text, Some(failure.at.elapsed()), Some(failure.position))
     }
 
     fn worker(&self, record: &SegmentRecord, sequences: &[Sequence<'_>]) -> (WorkerState, SegmentWorker) {
         let (id, name, local) = (record.segment.name(), &self.processor.definition.name, self.source.local());
         let tally = self.tallies.get(&Some(id));
         let failure = tally.and_then(|it| it.failure(self.state.storage.round));
-        let rates = tally.zip(local).map(|(it, local)| it.rates(local.now)).unwrap_or_default();
+        let rates = tally.zip(local).map(|(it, local)| it.meter.rates(local.now)).unwrap_or_default();
         let call = local.and_then(|it| it.calls.get(&(name.as_str().into(), id)));
         let stall = local.and_then(|it| it.stalls.get(&record.claim.epoch.0));
         let (holder, troubles) = (self.holders.get(&id), self.state.troubles.get(&self.processor.id));
         let dead = sequences.iter().filter(|(_, it)| it.due().is_none()).count() as u64;
-        let has_stall = |state: &str| stall.is_some_and(|stall| stall.state == state);
-        let applying = [
-            (WorkerState::Hung, troubles.is_some_and(|it| it.hung().any(|(_, call)| call.segment == id))),
-            (WorkerState::Hung, self.failing.iter().any(|it| it.hung && Some(&it.name) == holder)),
-            (WorkerState::Paused, self.processor.paused),
-            (WorkerState::Stalled, record.incident().is_some() || has_stall("stalled")),
-            (WorkerState::Flooded, has_stall("flooded")),
-            (WorkerState::Dead, dead > 0),
-            (WorkerState::Retrying, !sequences.is_empty()),
-            (WorkerState::Moving, record.claim.motion != Motion::Stay || self.processor.must_leave(record)),
-            (WorkerState::Preparing, has_stall("preparing")),
-            (WorkerState::Handling, call.is_some() || rates.handled + rates.failed > 0.0),
-        ];
+        let catching_up = sequences.iter().filter(|(_, it)| it.is_catching_up()).count() as u64;
+        let is_holder =
+            |it: &&Worker| holder.is_some_and(|(name, instance)| (name, *instance) == (&it.name, it.instance));
+        let activity = Activity {
+            is_hung: troubles.is_some_and(|it| it.hung().any(|(_, call)| call.segment == id))
+                || self.failing.iter().any(|it| it.hung && is_holder(it)),
+            has_calls: call.is_some() || rates.handled + rates.failed > 0.0,
+            dead,
+            retrying: sequences.len() as u64 - dead - catching_up,
+            catching_up,
+        };
+        let has_leader = local.is_none_or(|it| it.has_leader);
+        let observed = Observed { has_leader, stall: stall.map(|it| it.state), has_lag: activity.has_calls };
         let least = if let Source::Log(state) = self.source { *state } else { WorkerState::Idle };
-        let state = applying.into_iter().filter(|(_, applies)| *applies).map(|(it, _)| it).fold(least, Ord::min);
+        let state = WorkerState::of(SegmentState::of(self.processor, record, observed), activity, least);
         let (failing, cause) = self.failing(record, sequences, failure.as_ref()).unzip();
-        let of_stall = stall.filter(|_| record.stalled.is_none()).map(|stall| last_error(&stall.reason, None));
+        let of_stall = stall.filter(|_| record.stalled.is_none()).map(|stall| last_error(&stall.reason, None, None));
         let letters = sequences.iter().map(|(_, it)| it.dead_letters.len() as u64).sum();
         let shown = SegmentWorker {
             processor: self.state.address(self.processor),
             segment: id.0,
-            state: state.name().into(),
+            state,
             severity: state.severity().name().into(),
             current: call.map(|call| self.current(record, call)),
             failing,
@@ -222,7 +233,8 @@ impl ProcessorOnNode<'_> {
             rates,
             set_aside: SetAside { sequences: sequences.len() as u64, letters, dead },
             queue: local.and_then(|it| it.queues.get(&format!("{name}/{id}")).copied()).unwrap_or_default(),
-            remote_worker: holder.map(|name| quote(name)),
+            remote_worker: holder.map(|(name, _)| quote(name)),
+            remote_instance: holder.map(|(_, instance)| *instance).filter(|instance| *instance != 0),
             moving_to: if let Motion::To(node) = record.claim.motion { Some(self.state.name_of(node)) } else { None },
         };
         (state, shown)
@@ -245,7 +257,7 @@ impl ProcessorOnNode<'_> {
         let shown = |position: u64, key, attempts, recorded: Timestamp, wait_ms: Option<u32>, lent_to| {
             let backoff_ms = wait_ms.map(u64::from);
             let retry_in_ms = backoff_ms.map(|ms| ms.saturating_sub(millis(self.now.since(recorded))));
-            FailingEvent { position, key, attempts, backoff_ms, retry_in_ms, lent_to }
+            FailingEvent { position, key, attempts, queued: 0, backoff_ms, retry_in_ms, lent_to }
         };
         if let Some(stall) = record.incident() {
             let dead_letter::Failure { attempt, wait_ms, ref cause, .. } = stall.failure;
@@ -258,14 +270,15 @@ impl ProcessorOnNode<'_> {
                 (!stall.failure.is_last()).then_some(wait_ms),
                 None,
             );
-            return Some((event, last_error(cause, Some(self.now.since(stall.recorded)))));
+            return Some((event, last_error(cause, Some(self.now.since(stall.recorded)), Some(stall.position))));
         }
-        let (name, aside) =
-            sequences.iter().min_by_key(|(_, it)| (it.due().is_some(), Reverse(it.first().attempts)))?;
+        let failing = sequences.iter().filter(|(_, it)| !it.is_catching_up());
+        let (name, aside) = failing.min_by_key(|(_, it)| (it.due().is_some(), Reverse(it.first().attempts)))?;
         let (first, lent_to) = (aside.first(), aside.loan.map(|loan| self.state.name_of(loan.node)));
         let wait_ms = aside.due().map(|_| aside.wait_ms);
         let key = key(&name.name).filter(|_| self.state.may_show_sequence(self.processor, aside));
         let event = shown(first.position.0, key, first.attempts, aside.recorded, wait_ms, lent_to);
-        Some((event, last_error(&aside.cause, Some(self.now.since(aside.recorded)))))
+        let event = FailingEvent { queued: aside.dead_letters.len() as u64 - 1, ..event };
+        Some((event, last_error(&aside.cause, Some(self.now.since(aside.recorded)), Some(first.position))))
     }
 }

@@ -82,6 +82,7 @@ DELETE /timers/{key}                        | append
 GET /events/find                            | read            | "id":"a"
 GET /events/{position}/tree                 | read
 GET /processors/{name}/handled              | read            | "first":0,"next":0
+GET /processors/{name}/caught-up            | observe operate read process | "wait_ms":0
 POST /decisions/find                        | read            | "key":"k"
 POST /test/advance                          |
 GET /dropped-timers                         | read
