@@ -223,8 +223,9 @@ impl State {
 
     /// Ends all claims and loans of a node, in this one entry.
     pub(super) fn end_session(&mut self, index: LogIndex, node: NodeId) {
-        let Some(Session { draining, .. }) = self.sessions.remove(&node) else { return };
+        let Some(Session { draining, since, .. }) = self.sessions.remove(&node) else { return };
         self.note_member(index, node, if draining { MemberChange::Stopped } else { MemberChange::Lost });
+        self.timeline.backdate_loss(&self.name_of(node), since, self.recorded);
         self.instances.remove(&node);
         self.end_troubles(index, node);
         let (mut returned, mut reshaped, mut vacated) = (Vec::new(), Vec::new(), Vec::new());

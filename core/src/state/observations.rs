@@ -84,7 +84,10 @@ impl State {
             }
             Some(_) => false,
             // Later records have displaced its first one.
-            None => true,
+            None => {
+                let mut others = self.sessions.values().filter(|it| it.session != session);
+                !others.any(|it| self.instances_at(it.node, id).contains(&worker.instance))
+            }
         };
         if has_ended {
             self.note(index, Some(id), Happening::Worker(worker.clone(), end));
@@ -97,7 +100,7 @@ impl State {
         let Some(Silence { lasted_ms, voters }) = silence.filter(|_| self.timeline.records[nth].index == began) else {
             return;
         };
-        let (name, ended) = (self.name_of(node), self.timeline.records[nth].recorded);
+        let (name, ended) = (self.name_of(node), self.recorded);
         let since = Timestamp(ended.0.saturating_sub(*lasted_ms));
         // Leaders that follow each other quickly end no session, but leave records.
         let middle = since.0 + lasted_ms / 4..ended.0.saturating_sub(lasted_ms / 4);

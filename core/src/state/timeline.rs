@@ -47,9 +47,6 @@ impl State {
 
     pub(super) fn note_member(&mut self, index: LogIndex, node: NodeId, change: MemberChange) {
         self.note(index, None, Happening::Member(self.name_of(node), change));
-        if change == MemberChange::Lost {
-            self.timeline.backdate_losses(self.recorded);
-        }
     }
 
     /// Records splits and merges. Those of a few seconds share a record.

@@ -4,7 +4,7 @@
 //! shows the cause, by comparing three numbers:
 //!
 //! ```text
-//!   parallel   the calls that its waiting events allow: one for each sequence, and for each segment at most its overlap
+//!   parallel   the calls that its waiting events allow: one for each sequence, up to the overlap of each segment
 //!   slots      the calls that it may make
 //!   running    the calls that it makes
 //!
@@ -35,6 +35,8 @@ const DRAIN_TIME: Duration = Duration::from_secs(60);
 const UTILIZATION: f64 = 0.85;
 /// The share of a node's CPU time from which that is the limit.
 const CPU_SHARE_MIN: f64 = 0.85;
+/// The share of a throttle's rate from which that is the limit.
+const THROTTLE_SHARE_MIN: f64 = 0.9;
 /// A place is the limit if its calls take so many times as long as those of another, and at least so many milliseconds.
 const SLOW: (f64, f64) = (3.0, 20.0);
 /// A segment is hot if it has this many waiting events, and two thirds of all.
@@ -126,8 +128,10 @@ pub struct Busiest {
     pub segment: u32,
     /// Its unfinished events.
     pub backlog: u64,
-    /// Whether it has no more sequences than calls may overlap, or one of them has half of its events.
+    /// Whether it has no more sequences than calls may overlap.
     pub has_few_sequences: bool,
+    /// Whether one of them has half of its events.
+    pub has_busy_sequence: bool,
     /// The events of its busiest sequence, among the oldest ones.
     pub queued: u64,
     /// The name of that sequence, unless its events are erased.
@@ -223,6 +227,7 @@ enum Cause<'f> {
     Locks,
     Transactions,
     Key(&'f Busiest),
+    FewKeys,
     /// The place, with the milliseconds of its calls and of the fastest place's.
     Slow(&'f Usage, f64, f64),
     Segment(&'f Busiest),
@@ -257,7 +262,8 @@ impl Facts {
         if self.lag_events == 0 {
             return None;
         }
-        let is_at_throttle = self.throttle.is_some_and(|rate| self.sum(|it| it.handled) >= f64::from(rate) / 2.0);
+        let is_at_throttle =
+            self.throttle.is_some_and(|rate| self.sum(|it| it.handled) >= f64::from(rate) * THROTTLE_SHARE_MIN);
         Some(match self.limiter {
             _ if is_at_throttle => Cause::Throttle,
             Some(Limiter::Service) => Cause::Service,
@@ -281,39 +287,54 @@ impl Facts {
         let is_hot = self.segments > 1 && busiest.backlog >= HOT_EVENTS_MIN.max(2 * (backlog - busiest.backlog));
         let others = self.places.iter().filter(|it| !core::ptr::eq(*it, worst));
         let times = worst.call_ms.zip(others.filter_map(|it| it.call_ms).min_by(f64::total_cmp));
-        Some(match times {
+        let is_key_bound =
+            has_free_slots && (busiest.has_few_sequences || busiest.has_busy_sequence) && busiest.queued > 1;
+        let cause = match times {
             // A throttled processor reads no further, so its windows say nothing about its backlog.
             _ if self.throttle.is_some() && !is_busy => return None,
-            _ if has_free_slots && busiest.has_few_sequences && busiest.queued > 1 => Cause::Key(busiest),
-            _ if worst.cpu >= CPU_SHARE_MIN => Cause::Cpu,
+            _ if is_key_bound && busiest.has_busy_sequence && 2 * busiest.backlog > backlog => Cause::Key(busiest),
             Some((own, least)) if own >= SLOW.1.max(SLOW.0 * least) && 2 * worst.backlog >= backlog => {
                 Cause::Slow(worst, own, least)
             }
+            _ if is_key_bound => Cause::FewKeys,
+            _ if worst.cpu >= CPU_SHARE_MIN => Cause::Cpu,
             _ if !is_busy => (worst.handled > 0.0).then_some(Cause::Cpu)?,
             _ if !has_free_slots => Cause::Slots,
             _ if self.has_all_transactions => Cause::Transactions,
             _ if is_hot => Cause::Segment(busiest),
             _ => Cause::Segments,
-        })
+        };
+        // A further process would get no segment.
+        let lacks_segments =
+            !self.is_automatic && self.processes(cause).is_some_and(|(_, present)| present >= self.segments);
+        Some(if lacks_segments { Cause::Segments } else { cause })
+    }
+
+    /// Returns whether further workers or further nodes lift a limit, and how many of those the processor has.
+    fn processes(&self, cause: Cause<'_>) -> Option<(bool, u32)> {
+        let of_workers = match cause {
+            Cause::Cpu => false,
+            Cause::Slots => self.is_remote,
+            Cause::Segments if self.splits() => self.is_remote,
+            _ => return None,
+        };
+        Some((of_workers, if of_workers { self.places.len() as u32 } else { self.nodes }.max(1)))
+    }
+
+    const fn splits(&self) -> bool {
+        self.is_automatic && !self.has_all_transactions
     }
 
     /// Returns the processes that would keep up, if more of them help.
     fn growth(&self, cause: Cause<'_>) -> Option<Growth> {
-        let splits = self.is_automatic && !self.has_all_transactions;
-        let of_workers = match cause {
-            Cause::Cpu => false,
-            Cause::Slots => self.is_remote,
-            Cause::Segments if splits => self.is_remote,
-            _ => return None,
-        };
-        let present = if of_workers { self.places.len() as u32 } else { self.nodes }.max(1);
-        let (handled, needed) = (self.sum(|it| it.handled), self.lag_events as f64 / DRAIN_TIME.as_secs_f64());
-        let each = handled / f64::from(present);
-        // Without a rate, the calls take longer than the measurement.
-        let wanted = if each > 0.0 { ceil((self.arriving / UTILIZATION + needed) / each) } else { present + 1 };
-        let calls = self.sum(|it| f64::from(if splits { it.sequences } else { it.parallel }));
-        let useful = self.slots_each().filter(|_| matches!(cause, Cause::Slots)).map(|slots| ceil(calls / slots));
-        Some(Growth { of_workers, present, wanted: wanted.min(useful.unwrap_or(u32::MAX)).max(present) })
+        let (of_workers, present) = self.processes(cause)?;
+        // Without any success, the handler may hang, and then no number of processes is enough.
+        let each = Some(self.sum(|it| it.handled) / f64::from(present)).filter(|each| *each > 0.0)?;
+        let wanted = ceil((self.arriving / UTILIZATION + self.lag_events as f64 / DRAIN_TIME.as_secs_f64()) / each);
+        let calls = self.sum(|it| f64::from(if self.splits() { it.sequences } else { it.parallel }));
+        let by_calls = self.slots_each().filter(|_| matches!(cause, Cause::Slots)).map(|slots| ceil(calls / slots));
+        let useful = by_calls.into_iter().chain((!self.splits()).then_some(self.segments));
+        Some(Growth { of_workers, present, wanted: useful.fold(wanted, u32::min).max(present) })
     }
 
     /// Returns the slots of one process, if they are limited.

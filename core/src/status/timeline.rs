@@ -257,30 +257,32 @@ impl Timeline {
     pub fn add_lost_majority(&mut self, (index, since): At, lasted: Duration, silent: Vec<String>) {
         let overlaps = |it: &Record| matches!(it.what, Happening::NoMajority(ms, _) if since.0 < it.recorded.0 + ms);
         if !self.records.iter().any(overlaps) {
-            self.add((index, since), None, Happening::NoMajority(lasted.as_millis() as u64, silent));
+            self.add((index, since), None, Happening::NoMajority(lasted.as_millis() as u64, silent.clone()));
             self.backdate(self.records.len() - 1, since);
-            self.backdate_losses(since.after(lasted));
+            silent.iter().for_each(|name| self.backdate_loss(name, LogIndex(0), since.after(lasted)));
         }
     }
 
-    /// Dates the losses of the voters that did not answer at the beginning of a recent time without a majority. The log
-    /// could record them only afterwards.
-    pub fn backdate_losses(&mut self, now: Timestamp) {
-        let latest = self.records.iter().enumerate().rev().find_map(|(nth, it)| match &it.what {
-            Happening::NoMajority(ms, silent) => Some((nth, it.recorded, Duration::from_millis(*ms), silent.clone())),
-            _ => None,
-        });
-        let Some((from, since, _, silent)) = latest.filter(|it| now.since(it.1) <= it.2 + RECOVERY_TIME) else {
+    /// Dates the loss of a session at the beginning of a recent time without a majority, if its voter did not answer
+    /// then. The log could record the loss only afterwards. The session `began` at that entry, or earlier.
+    pub fn backdate_loss(&mut self, name: &str, began: LogIndex, now: Timestamp) {
+        let Some(from) = self.records.iter().rposition(|it| matches!(it.what, Happening::NoMajority(..))) else {
             return;
         };
-        for name in silent {
-            let is_own = |it: &Record| matches!(&it.what, Happening::Member(member, _) if *member == name);
-            let first = self.records.iter().position(|it| it.recorded >= since && is_own(it)).filter(|nth| *nth > from);
-            if let Some(nth) =
-                first.filter(|nth| matches!(self.records[*nth].what, Happening::Member(_, MemberChange::Lost)))
-            {
-                self.backdate(nth, since);
-            }
+        let Record { began: before, recorded: since, what: Happening::NoMajority(ms, silent), .. } =
+            &self.records[from]
+        else {
+            return;
+        };
+        let is_recent = now.since(*since) <= Duration::from_millis(*ms) + RECOVERY_TIME;
+        let first = self.records.range(from..).enumerate().find_map(|(nth, it)| match &it.what {
+            Happening::Member(member, change) if member == name => Some((from + nth, *change)),
+            _ => None,
+        });
+        if let Some((nth, MemberChange::Lost)) =
+            first.filter(|_| is_recent && began <= *before && silent.iter().any(|it| it == name))
+        {
+            self.backdate(nth, *since);
         }
     }
 

@@ -136,7 +136,7 @@ metrics! {
     tolerated: Gauge, "failures_tolerated", "further voters that may fail";
     workers: ByName, "workers", "workers that are connected to any node";
     pub workers_wanted: Family<ProcessorLabels, Gauge>, "workers_wanted",
-        "workers that would keep up and clear the backlog within a minute; 0 if no event or retry waits";
+        "workers that would keep up and clear the backlog within a minute; 0 if paused, or if nothing waits";
     pub limited_by: Family<[(&'static str, String); 2], Gauge>, "processor_limit",
         "one for the kind of limit that holds a processor back while it is behind";
     worker_slots: ByWorker, "worker_slots", "this node's part of the slots of a worker, if they are limited";

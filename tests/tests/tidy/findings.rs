@@ -63,7 +63,7 @@ const CONDITIONS: &[(Code, &str, &str)] = &[
     (
         Code::Hot,
         "operate/runbook.md#lag-grows",
-        "A lagging processor is limited by one key, or by one segment with two thirds of the backlog and 100 events.",
+        "A lagging processor is limited by a few keys, or by one segment with two thirds of the backlog.",
     ),
     (
         Code::Outage,

@@ -17,6 +17,7 @@ const COMMITS: &str = "commits in the handler's database, one for each event. Le
      on the end of its transaction, reads its rows through another connection, or has effects outside the database";
 const SERVICE: &str = "the handler's service, which is overloaded and limits the processor. The calls are paced to \
      what it takes, so further nodes or workers do not help";
+const NO_SUCCESS: &str = "No call has succeeded lately, so the handler is slow or hangs";
 const NO_HELP: &str = "Further nodes or workers do not help";
 /// The most segments that the advice for fixed segments names.
 const SCALED_MAX: u32 = 256;
@@ -25,7 +26,7 @@ impl Facts {
     pub(super) fn advise(&self, cause: Cause<'_>) -> Bottleneck {
         let (name, growth) = (quoted(&self.name), self.growth(cause));
         let run = |words: &str, flags: &str| format!("evener {words} {name}{flags}");
-        let (wait, more) = (run("wait caught-up", ""), growth.map(advice).unwrap_or_default());
+        let (wait, more) = (run("wait caught-up", ""), growth.map_or_else(|| NO_SUCCESS.into(), advice));
         let (mut place, mut key) = (None, None);
         let (kind, text, remedy) = match cause {
             Cause::Throttle => {
@@ -52,6 +53,14 @@ impl Facts {
                 );
                 (Kind::Key, text, run("processor busiest", ""))
             }
+            Cause::FewKeys => {
+                let keys = some(self.places.iter().map(|it| u64::from(it.sequences)).sum(), "busy key");
+                let text = format!(
+                    "{keys}, whose events are handled one after the other. {NO_HELP}; a faster handler or finer \
+                     sequences do"
+                );
+                (Kind::Key, text, run("processor busiest", ""))
+            }
             Cause::Slow(slow, own, least) => {
                 place = Some(slow.name.clone());
                 self.slow(slow, own, least, wait)
@@ -68,16 +77,18 @@ impl Facts {
                 let text =
                     format!("its {}, which make all the calls that they may", some(self.segments.into(), "segment"));
                 let (min, max) = (self.segments, (self.segments * 4).min(SCALED_MAX).max(self.segments));
-                match growth {
-                    Some(_) => (Kind::Segments, format!("{text}. They are split for further processes. {more}"), wait),
-                    None => {
+                match self.is_automatic {
+                    true => (Kind::Segments, format!("{text}. They are split for further processes. {more}"), wait),
+                    false => {
                         let remedy = run("processor scale", &format!(" --min {min} --max {max}"));
                         (Kind::Segments, format!("{text}. Add segments before you add nodes or workers"), remedy)
                     }
                 }
             }
             Cause::Slots => (Kind::Slots, self.slots(&more), wait),
-            Cause::Cpu => (Kind::Cpu, format!("the CPUs of the nodes. {more}, on machines of their own"), wait),
+            Cause::Cpu => {
+                (Kind::Cpu, format!("the CPUs of the nodes, so a new node needs its own machine. {more}"), wait)
+            }
         };
         Bottleneck { kind, place, key, growth, text, remedy }
     }
@@ -85,7 +96,7 @@ impl Facts {
     fn slots(&self, more: &str) -> String {
         let slots = some(self.places.iter().filter_map(|it| it.slots).map(u64::from).sum(), "slot");
         if self.sum(|it| it.handled) == 0.0 {
-            return format!("one of its {slots}, in which no call has succeeded lately. The handler is slow or hangs");
+            return format!("one of its {slots}, which are all busy. {more}");
         }
         let option = if self.has_no_program { "--concurrency" } else { "`slots` in the program" };
         format!(

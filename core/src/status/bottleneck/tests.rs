@@ -6,7 +6,7 @@ use super::*;
 
 /// Returns a place whose 16 slots are busy with calls of 100 ms, and whose backlog has many keys.
 fn busy(name: &str) -> Usage {
-    let busiest = Busiest { segment: 3, backlog: 700, has_few_sequences: false, queued: 1, key: Some("k".into()) };
+    let busiest = Busiest { segment: 3, backlog: 700, queued: 1, key: Some("k".into()), ..Busiest::default() };
     Usage {
         name: name.into(),
         slots: Some(16),
@@ -44,12 +44,22 @@ fn busy_slots_want_the_workers_that_keep_up_and_clear_the_backlog() {
 
 #[test]
 fn one_key_is_named_and_wants_no_more_workers() {
-    let busiest = Busiest { has_few_sequences: true, queued: 256, backlog: 9_600, ..busy("w").busiest.unwrap() };
+    let busiest = Busiest { has_busy_sequence: true, queued: 256, backlog: 9_600, ..busy("w").busiest.unwrap() };
     let place = Usage { running: 1.0, handled: 10.0, sequences: 1, parallel: 1, busiest: Some(busiest), ..busy("w") };
     let facts = Facts { arriving: 400.0, ..behind(vec![place, Usage::default()]) };
     let found = facts.bottleneck().unwrap();
     assert_eq!((found.kind, found.key.as_deref(), found.growth), (Kind::Key, Some("k"), None));
     assert_eq!(facts.workers_wanted(), 1);
+    let even = behind(vec![facts.places[0].clone(); 3]).bottleneck().unwrap();
+    assert!(even.key.is_none() && even.text.starts_with("3 busy keys"), "{even:?}");
+}
+
+#[test]
+fn no_process_is_wanted_that_would_get_no_segment_or_hang_too() {
+    let fixed = |segments| Facts { is_automatic: false, segments, arriving: 4_000.0, ..behind(vec![busy("w")]) };
+    assert_eq!((kind(&fixed(1)), fixed(1).workers_wanted(), fixed(2).workers_wanted()), (Some(Kind::Segments), 1, 2));
+    let hung = behind(vec![Usage { handled: 0.0, ..busy("w") }]);
+    assert_eq!((hung.bottleneck().unwrap().growth, hung.workers_wanted()), (None, 1));
 }
 
 #[test]
@@ -90,7 +100,7 @@ fn short_calls_and_a_full_cpu_want_nodes() {
 #[test]
 fn a_throttle_is_the_limit_only_if_the_processor_reaches_it() {
     let throttled = |rate| Facts { throttle: Some(rate), ..behind(vec![busy("w")]) };
-    assert_eq!([200, 10_000].map(|rate| kind(&throttled(rate))), [Some(Kind::Throttle), Some(Kind::Slots)]);
+    assert_eq!([170, 300].map(|rate| kind(&throttled(rate))), [Some(Kind::Throttle), Some(Kind::Slots)]);
     let paced = Facts { limiter: Some(Limiter::Service), arriving: 4_000.0, ..behind(vec![busy("w")]) };
     assert_eq!((kind(&paced), paced.workers_wanted()), (Some(Kind::Service), 1));
 }

@@ -152,7 +152,8 @@ pub struct Processor {
     /// What limits it, if it is behind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<super::ProcessorLimit>,
-    /// If workers handle its events, how many it needs: 0 if nothing waits, not even a retry.
+    /// If workers handle its events, how many it needs: 0 if it is paused or nothing waits, not even a retry. It is
+    /// absent while an owner of its segments does not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workers_wanted: Option<u32>,
     /// How much of its limits on set-aside events is used.

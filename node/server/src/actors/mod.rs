@@ -106,7 +106,10 @@ impl Actors {
         self.root_watch.abort();
         let _ = self.root.stop_and_wait(None, None).await;
         let services = &self.services;
-        if services.look(|state, _| state.sessions.get(&services.me()).is_some_and(|live| !live.draining)) {
+        let live =
+            services.look(|state, _| state.sessions.get(&services.me()).map(|it| (Some(it.session), it.draining)));
+        // The log may still have the session of an earlier process, which has crashed.
+        if live == Some((*services.notes.session.lock(), false)) {
             services.notes.note_stop(services.log_time());
         }
     }

@@ -35,6 +35,7 @@ async fn report_sessions(services: &NodeServices) {
             (since, voters) = (None, BTreeSet::new());
         }
         if let Some(session) = session.filter(|session| known != Some(*session)) {
+            *services.notes.session.lock() = Some(session);
             let lasted = since.take().map(|since: Instant| since.elapsed());
             // A leader that is elected meanwhile grants one more lease.
             let lasted = lasted.filter(|lasted| *lasted > 2 * services.cluster().lease());
@@ -55,6 +56,12 @@ async fn report_sessions(services: &NodeServices) {
 }
 
 async fn report_workers(services: &NodeServices, remote: &RemoteWorkers) {
+    let mut changes = services.changes();
+    while !has_level(services) {
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
     let (mut sessions, mut connections) = (services.session(), remote.changes());
     let (mut told, mut told_in) = (BTreeMap::<(ProcessorId, u32), WorkerIdentity>::new(), None);
     loop {
@@ -92,9 +99,13 @@ async fn report_workers(services: &NodeServices, remote: &RemoteWorkers) {
 
 /// Proposes observations. A proposal fails only if the session is about to end, and the timeline then lacks a record.
 async fn report(services: &NodeServices, session: SessionId, all: impl IntoIterator<Item = Observation>) {
-    if services.look(|state, _| state.level) >= FeatureLevel::SAFE_DEFAULTS {
+    if has_level(services) {
         let proposals: Vec<_> =
             all.into_iter().map(|what| services.propose(Command::Observed(services.me(), session, what))).collect();
         join_all(proposals).await;
     }
+}
+
+fn has_level(services: &NodeServices) -> bool {
+    services.look(|state, _| state.level) >= FeatureLevel::SAFE_DEFAULTS
 }

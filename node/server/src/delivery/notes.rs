@@ -53,6 +53,8 @@ pub(crate) struct Notes {
     deciding: Arc<()>,
     /// What the file of crashes has.
     crashes: Mutex<Vec<Decoded>>,
+    /// The latest session of this process.
+    pub session: Mutex<Option<SessionId>>,
 }
 
 /// A note, with whether its call is deciding.

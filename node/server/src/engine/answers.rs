@@ -5,7 +5,6 @@ use evener_api::internal::{Answer, AnyReply, AnyRequest, HISTORY_OPERATIONS_MAX,
 use evener_core::{
     common::Limits,
     events::append::{self, Appended},
-    state::State,
 };
 use futures::future::join_all;
 use tokio::{runtime::Handle, time::timeout};
@@ -86,10 +85,10 @@ impl Engine {
             .flat_map(|report| report.details.blockers.clone())
             .chain(self.board().blockers())
             .collect();
-        let own = |state: &State, _| usage::own(self, state, of.map(|name| state.id_of(name).unwrap_or_default()));
-        let mut of = OfProcessors { blockers, usage: self.cluster().with_state(own), ..OfProcessors::default() };
-        for (id, places) in reported.values().flat_map(|report| &report.details.usage) {
-            of.usage.entry(*id).or_default().extend(places.iter().cloned());
+        let own = usage::own(self, of);
+        let mut of = OfProcessors { blockers, ..OfProcessors::default() };
+        for (id, places) in reported.values().flat_map(|report| report.details.usage.clone()).chain(own) {
+            of.usage.entry(id).or_default().push(places);
         }
         let details = reported.values().map(|it| (&it.status.node, it.details.suspicions.clone()));
         for (node, suspicions) in details.chain([(&here.0, self.board().suspicions())]) {

@@ -5,14 +5,14 @@ use std::{sync::Arc, time::Duration};
 
 use evener_api::internal::{Answer, RETRIES_POLL};
 use evener_core::{
-    common::{Position, plural::some},
+    common::{Generation, Position, ProcessorId, plural::some},
     delivery::interest::Interest,
     processor::dead_letter::Unfinished,
     status::SegmentState,
 };
 use tokio::{
     sync::Notify,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep_until, timeout_at},
 };
 
 use crate::{
@@ -21,8 +21,8 @@ use crate::{
     error::ApiError,
 };
 
-/// The time between two looks at a processor whose progress the log does not announce: that of an application, or one
-/// that waits for its database.
+/// The time between two looks at an application's processor, whose progress the log does not announce. Each look at
+/// another processor asks its owners to report their progress without delay.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl Answer<AwaitCaughtUp> for Engine {
@@ -34,36 +34,46 @@ impl Answer<AwaitCaughtUp> for Engine {
         if position.is_none() {
             self.cluster().barrier().await.map_err(|error| self.api_error(error))?;
         }
-        let mut position = *position;
+        let (mut position, waker) = (*position, Arc::new(Notify::new()));
         loop {
+            let (premises, head) = self.cluster().with_state(|state, _| {
+                let known = state.id_of(name).and_then(|id| state.after_resets(id));
+                known.map(|it| ((it.id, it.generation), state.head(it.definition.context))).unzip()
+            });
+            // The watch begins before the look, so that no later change is missed.
+            let interest =
+                premises.zip(position.map(Position).or(head)).map(|((id, _), goal)| Interest::in_progress(id, goal));
+            let _watcher = interest.map(|interest| self.cluster().watch(interest, waker.clone()));
             let processor = self.answer(&ask::Processor(name.clone())).await?;
             let goal = *position.get_or_insert(processor.head);
-            let found = behind(&processor, goal).unwrap_or_else(|| self.retries(&processor, Position(goal)));
+            let lacks = behind(&processor, goal);
+            let has_passed = lacks.is_none();
+            let found = lacks.unwrap_or_else(|| self.retries(&processor, premises, Position(goal)));
             if matches!(found.state, CatchUp::CaughtUp | CatchUp::Dead) || Instant::now() >= until {
                 return Ok(CaughtUpState { position: goal, processor, ..found });
             }
-            self.wait_for_progress(name, Position(goal), until).await;
+            let next = until.min(Instant::now() + if premises.is_some() { RETRIES_POLL } else { LOOK_EVERY });
+            // Once the tokens have passed the goal, any progress would wake this task.
+            if has_passed { sleep_until(next).await } else { drop(timeout_at(next, waker.notified()).await) }
         }
     }
 }
 
 impl Engine {
-    /// Waits until a processor's tokens reach a goal, or until another look is due. Each look also asks the owners to
-    /// report their progress without delay.
-    async fn wait_for_progress(&self, name: &str, goal: Position, until: Instant) {
-        let (waker, id) = (Arc::new(Notify::new()), self.cluster().state().id_of(name));
-        let _watcher = id.map(|id| self.cluster().watch(Interest::in_progress(id, goal), waker.clone()));
-        // Read after the watch has begun, so that no change is missed.
-        let is_before = self.cluster().state().processor(name).is_some_and(|it| it.low().is_some_and(|low| low < goal));
-        let pause = if is_before { RETRIES_POLL } else { LOOK_EVERY };
-        let _ = timeout_at(until.min(Instant::now() + pause), waker.notified()).await;
-    }
-
-    /// Returns the state of the events that a processor has passed, and set aside.
-    fn retries(&self, Processor { name, state, .. }: &Processor, goal: Position) -> CaughtUpState {
+    /// Returns the state of the events that a processor has passed, and set aside. `premises` are its
+    /// id and its generation before its tokens were read.
+    fn retries(
+        &self,
+        Processor { name, state, .. }: &Processor,
+        premises: Option<(ProcessorId, Generation)>,
+        goal: Position,
+    ) -> CaughtUpState {
         let applied = self.cluster().state();
         // A reset that is pending drops the dead letters.
         let known = applied.id_of(name).and_then(|id| applied.after_resets(id));
+        if known.as_ref().map(|it| (it.id, it.generation)) != premises {
+            return missing(CatchUp::Behind, format!("{name} has just changed"));
+        }
         match known.as_ref().and_then(|known| known.unfinished_before(goal)) {
             None => CaughtUpState { state: CatchUp::CaughtUp, ..CaughtUpState::default() },
             Some(Unfinished::Dead(count, cause)) => CaughtUpState::dead(name, count, cause),
@@ -109,6 +119,9 @@ fn behind(processor: &Processor, goal: u64) -> Option<CaughtUpState> {
                 hint,
                 ..missing(CatchUp::Blocked, format!("{name}/{id} is {state}"))
             }
+        }
+        (_, None) if behind.iter().all(|segment| segment.lag_events == 0) => {
+            missing(CatchUp::Behind, format!("{name} has yet to record that it has passed the latest events"))
         }
         (_, None) => {
             let lag = some(behind.iter().map(|segment| segment.lag_events).sum(), "event");

@@ -9,11 +9,6 @@ use prometheus_client::metrics::family::Family;
 use super::{ByName, Metrics};
 use crate::api::{Bridge, Overview, Worker};
 
-/// Escapes a program's text for a label, which the encoder does not do. A worker's name has no control characters.
-fn label_text(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"")
-}
-
 impl Metrics {
     fn measure_bridges(&self, bridges: &[Bridge]) {
         let families = [&self.bridge_running, &self.bridge_lag_messages, &self.bridge_lag];
@@ -41,7 +36,7 @@ impl Metrics {
         ];
         sums.into_iter().chain([&self.worker_call, &self.worker_open]).for_each(Family::clear);
         for Worker { processor, name, slots, slots_used, segments, rates, hung, ejected, .. } in connections {
-            let labels = [("processor", processor.clone()), ("worker", label_text(name))];
+            let labels = [("processor", processor.clone()), ("worker", name.clone())];
             let counts =
                 [Some(f64::from(*slots_used)), Some(*segments as f64), Some(rates.handled), Some(rates.failed)];
             for (family, value) in sums.into_iter().zip([slots.map(f64::from)].into_iter().chain(counts)) {

@@ -153,3 +153,32 @@ fn golden_bytes_of_attempts() {
         assert_eq!((&bytes[..], crate::encoding::codec::take_body("an attempt", golden)), (golden, Ok(attempt)));
     }
 }
+
+/// If this fails, the timelines in existing baselines can no longer be read.
+#[test]
+fn golden_bytes_of_happenings() {
+    use evener_core::{
+        command::WorkerIdentity,
+        common::{SegmentId, SessionId},
+        processor::Reshape,
+        status::timeline::{Happening, MemberChange, MoveCause, Presence, Route},
+    };
+    let worker = |presence| Happening::Worker(WorkerIdentity { instance: 3, ..WorkerIdentity::default() }, presence);
+    let route = Route { from: None, to: "n".into(), cause: MoveCause::CutOff };
+    let all: [(_, &[u8]); 9] = [
+        (Happening::Member("m".into(), MemberChange::CutOff), &[0, 1, b'm', 5]),
+        (Happening::Moved(route, vec![]), &[3, 0, 1, b'n', 13, 0]),
+        (Happening::Reshaped(Reshape::Merge, 2, vec![SegmentId(3)]), &[9, 1, 2, 1, 3]),
+        (Happening::Promoted(1, 2), &[10, 1, 2]),
+        (worker(Presence::Connected(vec![SessionId(4)])), &[11, 3, 0, 0, 0, 1, 4]),
+        (worker(Presence::Stopped), &[11, 3, 0, 0, 1]),
+        (worker(Presence::Lost), &[11, 3, 0, 0, 2]),
+        (Happening::Outage(true), &[12, 1]),
+        (Happening::NoMajority(5, vec!["m".into()]), &[13, 5, 1, 1, b'm']),
+    ];
+    for (what, golden) in all {
+        let mut bytes = Vec::new();
+        crate::encoding::codec::put(&mut bytes, &what);
+        assert_eq!((&bytes[..], crate::encoding::codec::take_body("a happening", golden)), (golden, Ok(what)));
+    }
+}

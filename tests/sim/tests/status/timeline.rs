@@ -67,6 +67,22 @@ fn a_partitioned_node_has_not_crashed_and_the_majority_was_never_lost() {
 }
 
 #[test]
+fn a_crash_soon_after_all_nodes_were_cut_off_keeps_its_time() {
+    simulate(|| async {
+        let bench = Bench::embedded(3, Handler::waiting(10), None).await;
+        let alone = || bench.cluster.machines[..3].chunks(1);
+        alone().for_each(|one| bench.cluster.partition(one, &bench.cluster.except(one)));
+        sleep(OUTAGE).await;
+        alone().for_each(|one| bench.cluster.heal(one, &bench.cluster.except(one)));
+        sleep(RECOVERY).await;
+        bench.cluster.machines[2].kill();
+        sleep(RECOVERY).await;
+        let all = entries(&bench, &["crash", "no-majority"]).await;
+        assert!(matches!(&all[..], [lost, crash] if lost.kind == "no-majority" && lost.time < crash.time), "{all:#?}");
+    });
+}
+
+#[test]
 fn a_worker_has_one_entry_for_all_its_connections() {
     simulate(|| async {
         let bench = Bench::with_workers(3, vec![Handler::waiting(10)]).await;

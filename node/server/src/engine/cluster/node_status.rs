@@ -86,7 +86,7 @@ pub(in crate::engine) fn report(engine: &Engine) -> Report {
         gateway: engine.gateway().report(),
         actors: NodeActors { node: status.node.clone(), actors: Some(actors), omitted, ..NodeActors::default() },
         rates: super::actor_rows::rates(engine),
-        usage: engine.cluster().with_state(|state, _| Vec::from_iter(super::usage::own(engine, state, None))),
+        usage: Vec::from_iter(super::usage::own(engine, None)),
         blockers: engine.board().blockers(),
         suspicions: engine.board().suspicions(),
         settings: monitor.values.clone(),

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use evener_core::{
-    common::{ProcessorId, SegmentId},
+    common::SegmentId,
     processor::{Handler, Processor, SegmentRecord},
     segment_worker::EventNames,
     state::State,
@@ -21,16 +21,18 @@ use crate::{
 pub(in crate::engine) type UsageByProcessor = BTreeMap<u32, Vec<Usage>>;
 
 /// Returns the usage of one processor, or of all.
-pub(in crate::engine) fn own(engine: &Engine, state: &State, only: Option<ProcessorId>) -> UsageByProcessor {
+pub(in crate::engine) fn own(engine: &Engine, only: Option<&str>) -> UsageByProcessor {
     let mut calls = BTreeMap::<_, u32>::new();
     for call in engine.monitor().handlers.long_calls(Duration::ZERO) {
         *calls.entry(call.processor).or_default() += 1;
     }
+    let state = &engine.cluster().state();
+    let only = only.map(|name| state.id_of(name));
     let of = |processor: &Processor| {
         let calls = calls.get(processor.definition.name.as_str()).copied().unwrap_or_default();
         Some((processor.id.0, places(engine, state, processor, calls))).filter(|(_, places)| !places.is_empty())
     };
-    state.processors.values().filter(|it| only.is_none_or(|id| id == it.id)).filter_map(of).collect()
+    state.processors.values().filter(|it| only.is_none_or(|id| id == Some(it.id))).filter_map(of).collect()
 }
 
 /// Returns the workers of a processor on this node, or else the node itself, which makes so many calls now.
@@ -41,7 +43,8 @@ fn places(engine: &Engine, state: &State, processor: &Processor, calls: u32) -> 
     let mut parked = BTreeMap::<SegmentId, Vec<(u64, Option<&str>)>>::new();
     for (key, aside) in processor.parked() {
         let name = state.may_show_sequence(processor, aside).then_some(key.name.as_str());
-        let segment = processor.segment_of(key.hash()).map(|(id, _)| *id);
+        let hash = key.hash();
+        let segment = owned.iter().find(|(_, record, _)| record.segment.holds(hash)).map(|(id, ..)| *id);
         segment.into_iter().for_each(|id| parked.entry(id).or_default().push((aside.dead_letters.len() as u64, name)));
     }
     let demand = |(id, record, tally): &(SegmentId, &SegmentRecord, &Tally)| {
@@ -83,8 +86,8 @@ fn demand(processor: &Processor, record: &SegmentRecord, tally: &Tally, parked: 
         (parked.iter().map(|(count, _)| count).sum::<u64>(), window.as_ref().map_or((0, 0), |it| it.sampled));
     let backlog = window.map_or(0, |it| it.events as u64 + tally.unread()) + parked_events;
     let (sequences, overlap) = ((sequences + parked.len()) as u32, tally.capacity().overlap(processor.is_automatic()));
-    let has_few_sequences = sequences <= overlap || 2 * queued >= sampled as u64 + parked_events;
+    let (has_few_sequences, has_busy_sequence) = (sequences <= overlap, 2 * queued > sampled as u64 + parked_events);
     let key = key.filter(|key| !key.is_empty());
-    let busiest = Busiest { segment: record.segment.id, backlog, has_few_sequences, queued, key };
+    let busiest = Busiest { segment: record.segment.id, backlog, has_few_sequences, has_busy_sequence, queued, key };
     Usage { backlog, sequences, parallel: sequences.min(overlap), busiest: Some(busiest), ..Usage::default() }
 }

@@ -109,8 +109,8 @@ pub(super) struct OfProcessors {
     pub(super) blockers: BTreeMap<u64, Blocker>,
     /// What the nodes suspect about failures, each with the name of its node.
     pub(super) suspicions: Vec<(String, evener_api::internal::Suspicion)>,
-    /// What the nodes and their workers do, by the number of the processor.
-    pub(super) usage: BTreeMap<u32, Vec<evener_core::status::bottleneck::Usage>>,
+    /// What each node that has answered and its workers do, by the number of the processor.
+    pub(super) usage: BTreeMap<u32, Vec<Vec<evener_core::status::bottleneck::Usage>>>,
     /// Nodes by name, and the processors for which their programs request another number of segments.
     pub(super) segments_wanted: Vec<(String, SegmentsWanted)>,
 }

@@ -32,6 +32,7 @@ pub(super) fn show(
     let waits = |it: &Segment| it.lag_events > 0 || matches!(it.state, SegmentState::Preparing | SegmentState::Stalled);
     // The events that wait have arrived since the oldest of them did.
     let arriving: f64 = moving().map(|it| it.lag_events as f64 / it.lag_seconds.max(1.0)).sum();
+    let places = places(known, reported);
     let facts = Facts {
         name: shown.name.clone(),
         is_remote: *handler == Handler::Remote,
@@ -51,10 +52,11 @@ pub(super) fn show(
         limiter: limiter(known, reported),
         is_commit_bound: is_blocked_by(Blocker::Commits),
         is_lock_bound: is_blocked_by(Blocker::Locks),
-        places: places(known, reported),
+        places: places.clone().unwrap_or_default(),
     };
     shown.limit = facts.bottleneck().map(Into::into);
-    shown.workers_wanted = facts.is_remote.then(|| facts.workers_wanted());
+    let is_known = places.is_some() || state.workers(known.id).next().is_none();
+    shown.workers_wanted = (facts.is_remote && is_known).then(|| facts.workers_wanted());
 }
 
 /// Returns what paces the calls of a processor on any node.
@@ -67,10 +69,12 @@ pub(in crate::engine) fn limiter(processor: &processor::Processor, reported: &Of
     limiters.min()
 }
 
-/// Returns the nodes or the workers of a processor. The parts of a worker on several nodes are added up.
-pub(in crate::engine) fn places(processor: &processor::Processor, reported: &OfProcessors) -> Vec<Usage> {
+/// Returns the nodes or the workers of a processor. The parts of a worker on several nodes are added up. Returns
+/// `None` unless all owners have reported, because a part of the rate would mislead.
+pub(in crate::engine) fn places(processor: &processor::Processor, reported: &OfProcessors) -> Option<Vec<Usage>> {
+    let owners = BTreeSet::from_iter(processor.segments.values().filter_map(|record| record.claim.owner));
     let mut places = Vec::<Usage>::new();
-    for part in reported.usage.get(&processor.id.0).into_iter().flatten() {
+    for part in reported.usage.get(&processor.id.0).filter(|nodes| nodes.len() >= owners.len())?.iter().flatten() {
         match places.iter_mut().find(|it| (it.instance, &it.name) == (part.instance, &part.name)) {
             Some(place) => place.add(part.clone()),
             None => places.push(part.clone()),
@@ -80,5 +84,5 @@ pub(in crate::engine) fn places(processor: &processor::Processor, reported: &OfP
     for place in &mut places {
         place.name = worker_label(&place.name, place.instance, all.iter().map(|(name, instance)| (&**name, *instance)));
     }
-    places
+    Some(places)
 }

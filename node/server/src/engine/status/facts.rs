@@ -130,7 +130,7 @@ pub(in crate::engine) fn of_processor(engine: &Engine, shown: &Processor, report
         retrying_time: retried().map(|aside| failing_time(engine, known, aside, now)).max().unwrap_or_default(),
         segments: shown.segments.iter().map(segment).collect(),
         persistent: (persistent().count() as u64, persistent().map(|aside| aside.dead_letters.len() as u64).sum()),
-        handled: limit::places(known, reported).iter().map(|place| place.handled).sum(),
+        handled: limit::places(known, reported).iter().flatten().map(|place| place.handled).sum(),
         is_overloaded: limit::limiter(known, reported) == Some(Limiter::Service),
         bottleneck: shown.limit.clone().map(|limit| (limit.kind, limit.text, limit.remedy)),
         has_hung_worker: state.sessions.values().any(|session| !session.announced(known.id).overdue.is_empty()),

@@ -64,7 +64,7 @@ async fn waits(engine: &Engine, name: &str) -> Result<Vec<(Segment, Explained)>,
             explained.advise_on_added_events(version, &thresholds);
         }
         if let Some(key) = busy_key.as_ref().filter(|_| matches!(known.wait, Wait::Handler | Wait::Replay)) {
-            segment.reason = Some(format!("the busy key is {key:?}"));
+            segment.reason.get_or_insert_with(|| format!("the busy key is {key:?}"));
         }
         segment.reason.take_if(|_| matches!(known.wait, Wait::Owner(_)));
         (segment, explained)

@@ -177,7 +177,7 @@ impl RunningProcessor {
         self.look(|processor| dead_letters_of(processor, None, rfc3339, |node| format!("program {node}"))).await
     }
 
-    /// Returns the role of this version, and the sequences that it has set aside.
+    /// Reads the processor as the database has it now.
     async fn look<T>(&self, at: impl FnOnce(&Processor) -> T) -> Result<T, ApiError> {
         let change = self.table.begin().await?;
         change.transaction.release().await?;

@@ -164,7 +164,7 @@ fn additions_of_a_newer_build_are_reported_and_not_guessed() {
         let read = read_entry::<Event>(&entry_of(&broken)).unwrap();
         assert_eq!(read.commands, [Command::Unreadable { kind: broken.kind, body: broken.body.to_vec() }]);
     }
-    assert_eq!(seen, (1..=21).collect(), "the golden file has every kind of command");
+    assert_eq!(seen, (1..=22).collect(), "the golden file has every kind of command");
 }
 
 #[test]

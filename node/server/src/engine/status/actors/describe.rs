@@ -66,7 +66,7 @@ impl<'e> Source<'e> {
             queues: board.list().into_iter().map(|row| (row.name, row.queue)).collect(),
             suspicions: board.suspicions(),
             remote: monitor.remote.list(""),
-            usage: engine.cluster().with_state(|state, _| usage::own(engine, state, None)),
+            usage: usage::own(engine, None),
             has_leader: engine.cluster().leadership().borrow().deciding_leader().is_some(),
         })
     }
