@@ -173,7 +173,7 @@ async fn nodes_that_stop_together_have_not_crashed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_share_of_failing_keys_is_a_finding_long_before_the_threshold_for_lag() {
     let mut cluster = TestCluster::new(EVENER);
-    cluster.add_node("n1", &["--allow-exec"]).await;
+    cluster.add_node("n1", &[]).await;
     let handler = HANDLER.replace(r#""bad"'*"#, r#""bad'*"#);
     cluster.run_ok(&["processor", "create", "p", "--exec", &handler]).await;
     let begun = Instant::now();
@@ -189,7 +189,7 @@ async fn a_share_of_failing_keys_is_a_finding_long_before_the_threshold_for_lag(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_key_is_named_only_to_those_who_may_read_events_and_catches_up_after_a_failure() {
-    let mut cluster = super::secure_peers::one_node(&["--allow-exec"]).await;
+    let mut cluster = super::secure_peers::one_node(&[]).await;
     let broken = cluster.folder().join("broken");
     fs::write(&broken, "").unwrap();
     let slow = r#"while read -r line; do id=${line#*:}; id=${id%%,*}; sleep 0.5; if [ -e BROKEN ]

@@ -36,7 +36,7 @@ pub(crate) fn exposition() -> String {
     drop(metrics.requests.get_or_create(&RequestLabels { route: route.clone(), status: 200 }));
     drop(metrics.request_time.get_or_create(&RouteLabels { route }));
     let of = ProcessorLabels { processor: processor.clone() };
-    let families = [&metrics.owned, &metrics.unowned, &metrics.set_aside, &metrics.dead];
+    let families = [&metrics.owned, &metrics.unowned, &metrics.set_aside, &metrics.dead, &metrics.workers_wanted];
     for family in
         families.into_iter().chain([&metrics.skipped, &metrics.letters, &metrics.letters_fullest, &metrics.stalled])
     {
@@ -45,12 +45,15 @@ pub(crate) fn exposition() -> String {
     drop(metrics.handled.get_or_create(&of));
     drop(metrics.limits.get_or_create(&LimitLabels { limit: "letters_max" }));
     drop(metrics.insecure.get_or_create(&[("reason", "migrating")]));
+    drop(metrics.limited_by.get_or_create(&[("processor", processor.clone()), ("kind", "slots".into())]));
     metrics.handler_metrics(&processor).failed("retry");
     let of = SegmentLabels { processor, segment: 0 };
     drop(metrics.lag_events.get_or_create(&of));
     drop(metrics.lag_time.get_or_create(&of));
     let mut overview = evener::engine::Overview::default();
     (overview.nodes, overview.processors) = (vec![Default::default()], vec![Default::default()]);
+    let rates = evener::engine::Rates { duration_ms: Some(1.0), ..Default::default() };
+    overview.workers.push(evener::engine::Worker { slots: Some(1), rates, ..Default::default() });
     metrics.measure_overview(&overview);
     metrics.text()
 }

@@ -147,6 +147,7 @@ pub(crate) const BANS: &[Ban] = &[
             "tests/sim/src/",
             "tests/sim/tests/mishaps/",
             "tests/sim/tests/scaling/",
+            "tests/sim/tests/status/",
             "cluster/src/cluster/tests/loopback.rs",
             "cluster/src/cluster/tests/sim_cluster.rs",
             "node/api/src/handler/tests.rs",

@@ -5,7 +5,7 @@ mod timeline;
 use std::time::Duration;
 
 use evener::engine::{Ask, Explain, LimitKind, ListActors, Processor, ProcessorLimit, ask};
-use evener_core::{command::Change, processor::capacity::SLOTS};
+use evener_core::{command::Change, common::NodeId, processor::capacity::SLOTS};
 use tokio::time::sleep;
 
 use crate::scaling::bench::{Bench, Handler, NAME, simulate};
@@ -26,6 +26,13 @@ async fn load(bench: &mut Bench, seconds: std::ops::Range<u32>, rate: u32) -> Pr
     let keys = |tick: u32| (tick * rate / 10..(tick + 1) * rate / 10).map(|nth| format!("key-{nth}")).collect();
     bench.append_steadily(seconds.start * 10..seconds.end * 10, keys).await;
     status(bench).await
+}
+
+/// Takes the work from all nodes but one, or gives it back.
+async fn set_drained(bench: &mut Bench, is_drained: bool) {
+    for node in [2, 3] {
+        bench.operate(Change::Drain(NodeId(node), is_drained), false).await;
+    }
 }
 
 fn limit(processor: &Processor) -> &ProcessorLimit {
@@ -73,11 +80,12 @@ fn busy_slots_ask_for_the_workers_with_which_the_processor_catches_up() {
 #[test]
 fn busy_slots_of_an_embedded_handler_ask_for_nodes() {
     simulate(|| async {
-        let mut bench = Bench::embedded(1, Handler::waiting(CALL_MILLIS), None).await;
+        let mut bench = Bench::embedded(3, Handler::waiting(CALL_MILLIS), None).await;
+        set_drained(&mut bench, true).await;
         let behind = load(&mut bench, 0..20, 30).await;
         let found = limit(&behind).clone();
         assert_eq!((found.kind, found.add.as_deref(), found.wanted), (LimitKind::Slots, Some("node"), Some(3)));
-        bench.cluster.machines[1..3].iter().for_each(|machine| bench.cluster.start(machine));
+        set_drained(&mut bench, false).await;
         let after = load(&mut bench, 20..85, 30).await;
         assert!(lag(&after) < 100, "{} of {} events are left: {:?}", lag(&after), lag(&behind), after.limit);
     });

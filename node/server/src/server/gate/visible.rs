@@ -6,7 +6,7 @@ use evener_core::{access::Role, common::ContextId, state::Scope};
 use super::needs::Rights;
 use crate::{
     api::{
-        EventTree, Health, Operation, Processor,
+        CaughtUpState, EventTree, Health, Operation, Overview, Processor,
         SegmentState::{CaughtUp, Moving, Replaced, Running, Unowned},
         Status,
     },
@@ -36,12 +36,7 @@ pub(super) fn filter(
             all.iter_mut().for_each(|processor| view.processor(processor));
         }
         AnyReply::Processor(processor) => view.processor(processor),
-        AnyReply::AwaitCaughtUp(reply) => {
-            view.processor(&mut reply.processor);
-            if !view.reads(&reply.processor.name) {
-                hide(&mut reply.cause);
-            }
-        }
+        AnyReply::AwaitCaughtUp(reply) => view.caught_up(reply),
         AnyReply::Contexts(all) => all.retain(|context| rights.has(Role::ALL, Scope::ContextName(&context.name))),
         AnyReply::Status(status) => view.status(status),
         AnyReply::ClusterStatus(cluster) => {
@@ -76,11 +71,7 @@ pub(super) fn filter(
         AnyReply::Handling(all) => all.retain(|it| view.reads(&it.processor)),
         AnyReply::Tree(tree) => view.tree(tree),
         AnyReply::Health(health) => view.health(health),
-        AnyReply::Overview(overview) => {
-            view.health(&mut overview.health);
-            let hidden = overview.processors.iter_mut().filter(|it| !view.reads(&it.name));
-            hidden.flat_map(|it| &mut it.limit).for_each(|limit| limit.key = None);
-        }
+        AnyReply::Overview(overview) => view.overview(overview),
         // The role that these need allows everything in them.
         AnyReply::Append(_)
         | AnyReply::AppendMany(_)
@@ -163,6 +154,19 @@ impl View<'_> {
     fn health(&self, health: &mut Health) {
         let reads = |subject: &str| subject.strip_prefix("processor/").is_some_and(|processor| self.reads(processor));
         health.findings.iter_mut().filter(|it| !reads(&it.subject)).for_each(|it| hide(&mut it.detail));
+    }
+
+    fn overview(&self, overview: &mut Overview) {
+        self.health(&mut overview.health);
+        let hidden = overview.processors.iter_mut().filter(|it| !self.reads(&it.name));
+        hidden.flat_map(|it| &mut it.limit).for_each(|limit| limit.key = None);
+    }
+
+    fn caught_up(&self, reply: &mut CaughtUpState) {
+        self.processor(&mut reply.processor);
+        if !self.reads(&reply.processor.name) {
+            hide(&mut reply.cause);
+        }
     }
 
     fn sees(&self, processor: &str) -> bool {
