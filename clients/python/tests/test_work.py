@@ -30,10 +30,45 @@ def test_a_cause_has_the_message_and_the_innermost_frames(evener_node, evener_cl
     with Working(kind, evener_node.url, handle, create={"retry": {"attempts": 1}}):
         until(lambda: len(causes(evener_client)) == 2)
     for cause in causes(evener_client).values():
-        assert cause.startswith("ValueError('üü") and len(cause.encode()) <= 1024
+        assert cause.startswith("üü") and "ü (ValueError)\n" in cause and len(cause.encode()) <= 1024
         assert cause.endswith('in descend\n    raise ValueError("ü" * 2000 + "\\n")')
     frames = [line.rpartition(" ")[2] for line in causes(evener_client)["shallow"].splitlines()[1::2]]
     assert frames == ["handle", "descend"]
+
+
+def test_a_cause_begins_with_the_message_and_then_names_the_type(evener_node, evener_client):
+    class Unprintable(Exception):
+        def __str__(self) -> str:
+            raise TypeError
+
+    def chained(message: str) -> Exception:
+        error = RuntimeError(message)
+        error.__cause__ = OSError("no route")
+        return error
+
+    errors = {
+        "the card's limit is 5 (ValueError)": ValueError("the card's limit is 5"),
+        "'cents' (KeyError)": KeyError("cents"),
+        "first second (ValueError)": ValueError("first\n\n  second\n"),
+        "TimeoutError": TimeoutError(),
+        "ValueError": ValueError(" \n"),
+        "Unprintable": Unprintable("hidden"),
+        "not sent (RuntimeError), caused by no route (OSError)": chained("not sent"),
+        f"{'x' * 467} (RuntimeError), caused by no route (OSError)": chained("x" * 2000),
+        "tasks (1 sub-exception) (ExceptionGroup), caused by late (OSError)": ExceptionGroup(
+            "tasks", [ExceptionGroup("inner", [OSError("late")])]
+        ),
+    }
+
+    def handle(delivery: evener.Delivery) -> None:
+        raise errors[delivery.event.data]
+
+    evener_client.append([Event("t", line, f"s{nth}") for nth, line in enumerate(errors)])
+    with Working("sync", evener_node.url, handle, create={"retry": {"attempts": 1}}):
+        until(lambda: len(causes(evener_client)) == len(errors))
+    found = causes(evener_client)
+    assert [found[f"s{nth}"].splitlines()[0] for nth in range(len(errors))] == list(errors)
+    assert all("in handle\n" in cause for cause in found.values())
 
 
 def test_a_cause_keeps_the_programs_frames_if_a_library_fails(evener_node, evener_client, kind):

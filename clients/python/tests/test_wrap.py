@@ -1,5 +1,6 @@
 """The context manager around all handlers of a worker."""
 
+import re
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 
@@ -54,7 +55,7 @@ def test_a_wrapper_cannot_make_an_event_handled_by_accident(kind, evener_node, e
     evener_client.append([Event("t", subject=it) for it in ("swallows", "never yields", "no manager", "skips")])
     with Working(kind, evener_node.url, lambda _: 1 / 0, wrap=wrap, create=ONE_ATTEMPT):
         passed(evener_client)
-    found = {name: cause.partition("(")[0] for name, cause in causes(evener_client).items()}
+    found = {name: re.findall(r"\((\w+Error)\)", cause)[0] for name, cause in causes(evener_client).items()}
     assert found == {"swallows": "ZeroDivisionError", "never yields": "RuntimeError", "no manager": "TypeError"}
 
 

@@ -1,4 +1,4 @@
-"""The cause of a failure, as a node keeps it: a line with the message, and then the stack trace."""
+"""The cause of a failure, as a node keeps it: a line with the message and the type, and then the stack trace."""
 
 import os
 import re
@@ -18,10 +18,9 @@ _INSTALLED = re.compile(r".*[/\\](?:site|dist)-packages[/\\][^/\\]+")
 
 def with_trace(error: BaseException, message: str | None = None) -> str:
     """Describes an exception with as many frames as fit. Those of the program have priority over those of libraries."""
-    if message is None:
-        message = _describe(error) + ("" if error.__cause__ is None else f", caused by {_describe(error.__cause__)}")
     frames = _frames(error)
-    message = cut(message, MESSAGE_BYTES_MAX if frames else CAUSE_BYTES_MAX)
+    bytes_max = MESSAGE_BYTES_MAX if frames else CAUSE_BYTES_MAX
+    message = cut(_summary(error, bytes_max) if message is None else message, bytes_max)
     # The program may be installed too: its package is that of the handler.
     handlers = next((package for frame in frames if (package := _package(frame)) != _STANDARD_FOLDER), None)
     inward = range(len(frames))
@@ -76,8 +75,22 @@ def _encoded(text: str) -> bytes:
     return text.encode("utf-8", "replace")
 
 
-def _describe(error: BaseException) -> str:
+def _summary(error: BaseException, bytes_max: int) -> str:
+    """Describes an exception and its cause in one line."""
+    inner = _inner(error)
+    # The message of a group only counts its members.
+    while isinstance(inner, BaseExceptionGroup):
+        inner = inner.exceptions[0]
+    cause = "" if inner is None else f", caused by {_describe(inner, bytes_max // 2)}"
+    return _describe(error, bytes_max - len(_encoded(cause))) + cause
+
+
+def _describe(error: BaseException, bytes_max: int) -> str:
+    """Returns `message (Type)`, or the type if there is no message. A long message is cut, so that the type fits."""
+    kind = type(error).__name__
     try:
-        return " ".join(line.strip() for line in repr(error).splitlines())
+        message = " ".join(filter(None, map(str.strip, str(error).splitlines())))
     except Exception:
-        return type(error).__name__
+        return kind
+    suffix = f" ({kind})"
+    return cut(message, max(bytes_max - len(_encoded(suffix)), 0)) + suffix if message else kind
