@@ -209,6 +209,7 @@ class AsyncClient(Reader[AsyncReading]):
         concurrency: int | None = None,
         rate_limit: int | None = None,
         worker: str | None = None,
+        release: str | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
         after_replay: Callable[[Reset], Any] | None = None,
         wrap: Wrap | None = None,
@@ -223,7 +224,9 @@ class AsyncClient(Reader[AsyncReading]):
             handlers.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
             declaration = Declaration(self._blocking.admin, processor, create, handlers)
             capacity = Capacity(slots, credits, concurrency, rate_limit)
-            working = Worker(self._servers, declaration, handlers, Loop(), self._load, database, worker, capacity)
+            working = Worker(
+                self._servers, declaration, handlers, Loop(), self._load, database, worker, release, capacity
+            )
             await working.run_async(self._running)
         except Exception as error:
             log.error("the worker of %s has ended: %s", processor, error)

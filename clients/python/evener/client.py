@@ -239,6 +239,7 @@ class Client(Reader[Reading]):
         concurrency: int | None = None,
         rate_limit: int | None = None,
         worker: str | None = None,
+        release: str | None = None,
         stop: threading.Event | None = None,
         before_replay: Callable[[Reset], Any] | None = None,
         after_replay: Callable[[Reset], Any] | None = None,
@@ -265,7 +266,8 @@ class Client(Reader[Reading]):
         `rate_limit` is the most calls a second of all workers together, with retries.
 
         Each call has a thread, and each call of an `async` function also has an event loop. The status shows the worker
-        under the name `worker`: by default EVENER_WORKER, else HOST:PID.
+        under the name `worker`: by default EVENER_WORKER, else HOST:PID. The status and the timeline also show
+        `release`, a label such as the program's version or commit: by default EVENER_RELEASE.
 
         After a reset, `before_replay` runs before any event is handled, and `after_replay` when the replay has ended.
         Each runs at least once, in one of the connected workers, and is retried if it raises an exception.
@@ -277,7 +279,9 @@ class Client(Reader[Reading]):
         handlers.choose_transactions(shared=share_transactions, per_event=transaction_per_event)
         declaration = Declaration(self.admin, processor, create, handlers)
         capacity = Capacity(slots, credits, concurrency, rate_limit)
-        working = Worker(self._servers, declaration, handlers, Threads(), self._load, database, worker, capacity, stop)
+        working = Worker(
+            self._servers, declaration, handlers, Threads(), self._load, database, worker, release, capacity, stop
+        )
         working.run(self._running)
 
     def close(self) -> None:

@@ -240,6 +240,17 @@ def test_creation_is_logged_and_the_worker_has_a_name(evener_node, caplog, monke
         assert [it["name"] for it in working.listed()] == ["option"]
 
 
+@pytest.mark.parametrize(
+    ("variable", "option", "shown"), [(None, None, None), ("v1", None, "v1"), ("v1", "v2", "v2"), ("v1", "", None)]
+)
+def test_the_status_shows_the_release(evener_node, kind, monkeypatch, variable, option, shown):
+    monkeypatch.delenv("EVENER_RELEASE", raising=False)
+    if variable:
+        monkeypatch.setenv("EVENER_RELEASE", variable)
+    with Working(kind, evener_node.url, id, release=option) as working:
+        assert [it.get("release") for it in working.listed()] == [shown]
+
+
 def test_a_difference_from_the_declaration_is_logged_once(evener_node, evener_client, caplog):
     evener_client.admin.processor_create("p", remote=True, segments=2)
     with Working("sync", f"{evener_node.url},{evener_node.url}", id):

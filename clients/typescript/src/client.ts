@@ -42,7 +42,8 @@ const APPEND_OPTIONS = [...CONDITION_OPTIONS, "tracking", ...CALL_OPTIONS];
 const RANGE_OPTIONS = ["from", "to", "since", "limit", "history", "erased"];
 const TAIL_OPTIONS = ["types", "tags", "criteria", "stream", ...RANGE_OPTIONS, ...CALL_OPTIONS, "signal"];
 const HOOKS = ["beforeReplay", "afterReplay"];
-const WORKER_OPTIONS = ["create", "slots", "credits", "concurrency", "rateLimit", "signal", "functions", "worker", "wrap"];
+const LIMIT_OPTIONS = ["slots", "credits", "concurrency", "rateLimit"];
+const WORKER_OPTIONS = ["create", ...LIMIT_OPTIONS, "signal", "functions", "worker", "release", "wrap"];
 const DATABASE_OPTIONS = ["database", "shareTransactions", "transactionPerEvent"];
 const WORK_OPTIONS = [...WORKER_OPTIONS, "onlyDeclaredTypes", ...HOOKS, ...DATABASE_OPTIONS];
 

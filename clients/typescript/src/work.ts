@@ -98,6 +98,8 @@ export interface WorkerOptions<Db = any, Stored = StoredEvent> {
   signal?: AbortSignal;
   /** The name of this worker in the status: by default EVENER_WORKER, or else `HOST:PID`. */
   worker?: string;
+  /** A label for the status and the timeline, such as the program's version or commit: by default EVENER_RELEASE. */
+  release?: string;
   /** The database in which each event takes effect exactly once: handlers and `beforeReplay` get a `transaction`. */
   database?: Db;
   /** Lets waiting events share a transaction, which is faster. A failure repeats the calls for all of them. */

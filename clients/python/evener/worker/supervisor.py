@@ -49,6 +49,7 @@ class Worker:
         load: Load,
         database: Database | None,
         name: str | None,
+        release: str | None,
         capacity: Capacity,
         stop: threading.Event | None = None,
     ):
@@ -79,6 +80,7 @@ class Worker:
             batches={part.name: part.batch for part in parts if part.batch is not None},
             functions={part.name: part.function_name for part in parts if part.function is not None},
             worker=name or os.environ.get("EVENER_WORKER") or f"{socket.gethostname()}:{os.getpid()}",
+            release=os.environ.get("EVENER_RELEASE") if release is None else release,
             # The module `random` may have the same seed in all workers.
             instance=1 + secrets.randbelow((1 << 32) - 1),
             heartbeats=True,

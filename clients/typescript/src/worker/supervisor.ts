@@ -31,8 +31,7 @@ export async function work(
 ): Promise<void> {
   const [{ signal }, limits] = [options, limitsOf(options)];
   const dispatcher = new Dispatcher(handlers, options, codec);
-  const worker = wellFormed(options.worker || process.env.EVENER_WORKER || `${hostname()}:${process.pid}`);
-  const identity = { processor: creation.offered, types: creation.types, worker, instance: randomInt(1, 2 ** 32) };
+  const identity = { processor: creation.offered, types: creation.types, ...identityOf(options) };
   // A worker that lowers `credits` may block the event loop, and events that wait in it would be late.
   const runs = limits.credits >= CREDITS && !dispatcher.abilities.checkpoint && !dispatcher.hasBatches;
   const offer: pb.Offer = { ...identity, ...dispatcher.abilities, ...limits, runs, heartbeats: true, cancels: true };
@@ -54,6 +53,15 @@ export async function work(
   await nextTurn();
   for (const cleanup of cleanups) cleanup();
   if (errors.length > 0) throw errors[0];
+}
+
+/** Returns the fields of an offer that tell this worker from others. */
+function identityOf({ worker, release }: WorkerOptions): Pick<pb.Offer, "worker" | "release" | "instance"> {
+  return {
+    worker: wellFormed(worker || process.env.EVENER_WORKER || `${hostname()}:${process.pid}`),
+    release: wellFormed(release ?? process.env.EVENER_RELEASE ?? ""),
+    instance: randomInt(1, 2 ** 32),
+  };
 }
 
 /** Returns the limits of an offer. With 0, the nodes choose the slots or the concurrency. */
