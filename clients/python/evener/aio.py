@@ -232,6 +232,10 @@ class AsyncClient(Reader[AsyncReading]):
             log.error("the worker of %s has ended: %s", processor, error)
             raise
 
+    def is_healthy(self) -> bool:
+        """Returns whether this client runs workers, and all are connected. See `Client.is_healthy`."""
+        return self._running.is_healthy()
+
     async def close(self) -> None:
         """Ends `work` in order if it still runs, and closes the connections."""
         try:

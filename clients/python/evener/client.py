@@ -284,6 +284,13 @@ class Client(Reader[Reading]):
         )
         working.run(self._running)
 
+    def is_healthy(self) -> bool:
+        """Returns whether this client runs workers, and each is connected to a node that has accepted it.
+
+        A worker that is stopping is not healthy. The check makes no request, and any thread may call it.
+        """
+        return self._running.is_healthy()
+
     def close(self) -> None:
         """Ends `work` in order if it still runs, and closes the connections."""
         try:

@@ -49,6 +49,9 @@ def passed(client: Client) -> None:
 class Working:
     """`work` of the kind `sync` or `asyncio` in a thread, until the block ends. `pool` opens its database."""
 
+    #: The client that runs the worker.
+    client: Client | AsyncClient
+
     def __init__(
         self,
         kind: str,
@@ -66,8 +69,10 @@ class Working:
                 given = {"create": QUICK, **({"database": database} if pool else {}), **options}
                 if kind == "sync":
                     with Client(url) as client:
+                        self.client = client
                         return await asyncio.to_thread(client.work, processor, handler, stop=self._stop, **given)
                 async with AsyncClient(url) as client:
+                    self.client = client
                     task = asyncio.create_task(client.work(processor, handler, **given))
                     while not task.done() and not self._stop.is_set():
                         await asyncio.sleep(0.01)
@@ -90,9 +95,13 @@ class Working:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._stop.set()
+        self.stop()
         self._ended.result(TIMEOUT)
         self._observer.close()
+
+    def stop(self) -> None:
+        """Makes the worker stop, without waiting for its end."""
+        self._stop.set()
 
     def listed(self) -> list[Any]:
         """Returns the workers of its processor in the status."""

@@ -31,6 +31,7 @@ import { isEvent, isTimer, type Timer, timerMessage } from "./timer.js";
 import type { EventType, TypedCalls } from "./typed.js";
 import { type Upcaster, Upcasters } from "./upcast.js";
 import type { Handlers, WorkerOptions } from "./work.js";
+import type { Worker } from "./worker/connection.js";
 import { work } from "./worker/supervisor.js";
 
 /** The slowest upload that an append waits for, in bytes per millisecond: half of what the server accepts. */
@@ -64,6 +65,7 @@ export class Client {
   readonly admin: Admin;
   private readonly servers: Servers;
   private readonly codec: Codec;
+  private readonly workers = new Set<Worker>();
 
   /** A string may list several addresses with commas; the default is EVENER_SERVER. Options follow the addresses. */
   constructor(...args: (string | ClientOptions)[]) {
@@ -217,7 +219,15 @@ export class Client {
     refuseUnknown("an option of work", options, WORK_OPTIONS);
     const creation = new Creation(this.admin, processor, options.create, this.codec.upcasters);
     creation.onAccepted = Reflect.get(options, ON_ACCEPTED);
-    await work(this.servers, creation, handler, options, this.codec);
+    await work(this.servers, creation, handler, options, this.codec, this.workers);
+  }
+
+  /**
+   * Returns whether this client runs workers, and each is connected to a node that has accepted it. A worker that is
+   * stopping is not healthy. The check makes no request.
+   */
+  isHealthy(): boolean {
+    return this.workers.size > 0 && this.workers.values().every(({ serving }) => serving.size > 0);
   }
 
   /** Closes the connections. */

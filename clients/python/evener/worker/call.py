@@ -26,7 +26,7 @@ class Call:
         self._channel, self._headers, self.access = channel, channel.headers("Work", metadata), access
         self._stream: Stream | None = None
         self._lock, self._unsent = threading.Lock(), [framed(first)]
-        self.is_stopping = self.is_silent = False
+        self.is_accepted = self.is_stopping = self.is_silent = False
         self._checks = 0
 
     def open(self) -> None:

@@ -55,6 +55,11 @@ class Connection:
         call.check_silence()
         runs.check()
 
+    def takes_events(self) -> bool:
+        """Returns whether a node has accepted the current call, and the worker has not asked to end it."""
+        current = self._current
+        return current is not None and current[0].is_accepted and not current[0].is_stopping
+
     def _report(self, error: Exception) -> None:
         """Logs why the connection has failed, or raises the error if another attempt cannot succeed."""
         state, credentials = "is not connected to %s, and tries again", self._servers.credentials
@@ -82,7 +87,7 @@ class Connection:
                     self._server.was_reached = self._declaration.has_existed = True
                     self._logged.clear()
                     call.heard()
-                    self._dispatch(stream, runs, response)
+                    self._dispatch(call, stream, runs, response)
         except Failure as failed:
             if call.is_silent:
                 raise self._server.unanswered(f"it was silent for {SILENCE_MAX} s", was_sent=True) from failed
@@ -94,11 +99,12 @@ class Connection:
             self._handling.cancel(stream, None, f"the connection to {self._server.address} is lost")
             call.close()
 
-    def _dispatch(self, stream: Stream, runs: Runs, response: Any) -> None:
+    def _dispatch(self, call: Call, stream: Stream, runs: Runs, response: Any) -> None:
         match response.WhichOneof("response"):
             case "accepted":
                 stream.processor = response.accepted.processor
                 self._declaration.accepted(response.accepted)
+                call.is_accepted = True
             case "drop_states":
                 stream.last_erased = stream.last_delivery
             case "delivery":

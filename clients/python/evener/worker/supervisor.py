@@ -7,7 +7,6 @@ import secrets
 import socket
 import threading
 import time
-from collections.abc import Callable
 from concurrent.futures import Future, wait
 from functools import partial
 
@@ -97,7 +96,7 @@ class Worker:
     def run(self, running: Running) -> None:
         """Works, and blocks this thread meanwhile."""
         with signals.listening(self._processor, self._handling.is_busy, is_async=False) as listener:
-            ended = running.start(partial(self._supervise, listener), self._stop)
+            ended = running.start(self, listener)
             try:
                 _wait(ended)
             except KeyboardInterrupt:
@@ -114,7 +113,7 @@ class Worker:
         while signals.are_workers_stopping():
             await asyncio.sleep(POLL_INTERVAL)
         with signals.listening(is_async=True) as listener:
-            ended = asyncio.wrap_future(running.start(partial(self._supervise, listener), self._stop))
+            ended = asyncio.wrap_future(running.start(self, listener))
             try:
                 while not ended.done():
                     await asyncio.wait([ended], timeout=CHECK_INTERVAL)
@@ -122,7 +121,16 @@ class Worker:
                 self._stop.set()
                 await ended
 
-    def _supervise(self, listener: signals.Listener) -> None:
+    def stop(self) -> None:
+        """Makes the worker end in order."""
+        self._stop.set()
+
+    def is_healthy(self) -> bool:
+        """Returns whether the worker takes events from any node."""
+        return not self._stop.is_set() and any(connection.takes_events() for connection in self._connections)
+
+    def supervise(self, listener: signals.Listener) -> None:
+        """Runs the connections, and returns when they and all handlers have ended."""
         connections = [in_thread(partial(connection.run, self._stop)) for connection in self._connections]
         stopping_checks = 0
         while not all(connection.done() for connection in connections):
@@ -164,21 +172,26 @@ class Running:
     """The workers of a client. If its channels were closed before they end, their answers would be lost."""
 
     def __init__(self) -> None:
-        self._stops: dict[Future[None], threading.Event] = {}
+        self._workers: dict[Future[None], Worker] = {}
 
-    def start(self, supervise: Callable[[], None], stop: threading.Event) -> Future[None]:
+    def start(self, worker: Worker, listener: signals.Listener) -> Future[None]:
         """Starts a worker, and returns its end."""
-        ended = in_thread(supervise)
-        self._stops[ended] = stop
-        ended.add_done_callback(self._stops.pop)
+        ended = in_thread(partial(worker.supervise, listener))
+        self._workers[ended] = worker
+        ended.add_done_callback(self._workers.pop)
         return ended
 
     def stop(self) -> bool:
         """Stops all workers. Returns whether to wait for any, which a handler cannot do."""
-        stops = list(self._stops.values())
-        for stop in stops:
-            stop.set()
-        return bool(stops) and not is_in_job.get()
+        workers = list(self._workers.values())
+        for worker in workers:
+            worker.stop()
+        return bool(workers) and not is_in_job.get()
+
+    def is_healthy(self) -> bool:
+        """Returns whether there are workers, and all of them take events."""
+        workers = list(self._workers.values())
+        return bool(workers) and all(worker.is_healthy() for worker in workers)
 
 
 def _wait(ended: Future[None]) -> None:

@@ -32,6 +32,8 @@ export interface Worker {
   dispatcher: Dispatcher;
   offer: pb.Offer;
   stop: AbortSignal;
+  /** The servers that have accepted the worker, and that it has not asked to stop sending events. */
+  serving: Set<Server>;
 }
 
 /** Serves a server, and connects again until the worker stops. Throws if it is refused permanently. */
@@ -92,7 +94,7 @@ class Connection implements Host {
 
   /** Returns when the node has ended the call. After `Stop` it does so once it has all answers. */
   async serve(access: Access | undefined): Promise<void> {
-    const [{ server, call }, { stop }] = [this, this.worker];
+    const [{ server, call }, { stop, serving }] = [this, this.worker];
     stop.addEventListener("abort", this.stop);
     const watching = setInterval(() => {
       // A stream with replaced credentials ends in order, so that their revocation fails no event.
@@ -105,6 +107,7 @@ class Connection implements Host {
       if (this.isStopping && !this.isOffered) return;
       throw this.checksLeft > 0 ? failed : unanswered(server, `it was silent for ${SILENCE_MAX} s`, true);
     } finally {
+      serving.delete(server);
       clearInterval(watching);
       stop.removeEventListener("abort", this.stop);
       for (const task of this.tasks.values()) {
@@ -155,6 +158,7 @@ class Connection implements Host {
     this.checksLeft = SILENCE_MAX;
     for (const each of run?.deliveries ?? [delivery]) if (each?.ownState) this.withState.set(each.delivery ?? 0, each);
     if (accepted) {
+      if (!this.isStopping) this.worker.serving.add(this.server);
       this.onAccepted();
       this.processor = accepted.processor || this.processor;
       this.worker.creation.accept(accepted);
@@ -193,5 +197,6 @@ class Connection implements Host {
     if (!this.isOffered) this.call.cancel();
     else if (!this.isStopping) this.send({ stop: {} });
     this.isStopping = true;
+    this.worker.serving.delete(this.server);
   };
 }

@@ -12,7 +12,7 @@ import type { Servers } from "../servers.js";
 import type { Timer } from "../timer.js";
 import type { Handlers, WorkerOptions } from "../work.js";
 import { deepenTraces, shown, wellFormed } from "./cause.js";
-import { stayConnected } from "./connection.js";
+import { stayConnected, type Worker } from "./connection.js";
 import { Dispatcher } from "./dispatcher.js";
 import { stopAtSignal } from "./signals.js";
 
@@ -21,13 +21,14 @@ const CREDITS = 16;
 /** The most slots and credits that a node allows. */
 const CALLS_MAX = 1024;
 
-/** Connects to all servers, and returns once the work has ended. */
+/** Connects to all servers, and returns once the work has ended. Until then, the worker is among `workers`. */
 export async function work(
   servers: Servers,
   creation: Creation,
   handlers: Handlers<StoredEvent, NewEvent | Timer>,
   options: WorkerOptions,
   codec: Codec,
+  workers: Set<Worker>,
 ): Promise<void> {
   const [{ signal }, limits] = [options, limitsOf(options)];
   const dispatcher = new Dispatcher(handlers, options, codec);
@@ -46,9 +47,10 @@ export async function work(
     errors.push(error);
     stop.abort();
   };
-  const shared = { servers, creation, dispatcher, offer, stop: stop.signal };
+  const shared: Worker = { servers, creation, dispatcher, offer, stop: stop.signal, serving: new Set() };
+  workers.add(shared);
   await Promise.all(servers.all.map((server) => stayConnected(server, shared).catch(fail)));
-  await dispatcher.close();
+  await dispatcher.close().finally(() => workers.delete(shared));
   // Otherwise a loop around a worker that stops at once would starve the event loop.
   await nextTurn();
   for (const cleanup of cleanups) cleanup();
