@@ -159,6 +159,10 @@ class Admin:
         """`evener processor busiest`: list the sequences with the largest share of a processor's recent events."""
         return cast('list[BusySequence]', self._send("GET", "/processors/{name}/busiest", {"name": name}, timeout))
 
+    def wait_caught_up(self, name: str, *, position: int | None = None, wait_ms: int | None = None, timeout: float | None = None) -> CaughtUpState:
+        """`evener wait caught-up`: wait until a processor has handled every event before a position."""
+        return cast('CaughtUpState', self._send("GET", "/processors/{name}/caught-up", {"name": name, "position": position, "wait_ms": wait_ms}, timeout))
+
     def processor_claim(self, name: str, *, dry_run: bool | None = None, node: str | None = None, operation: str | UUID | None = None, reason: str | None = None, segment: int, timeout: float | None = None) -> Operation:
         """`evener processor claim`: assign a segment to a node and pin it there."""
         return cast('Operation', self._send("POST", "/processors/{name}/claim", {"name": name, "dry_run": dry_run, "node": node, "operation": operation, "reason": reason, "segment": segment}, timeout))
@@ -441,6 +445,10 @@ class AsyncAdmin:
     async def processor_busiest(self, name: str, *, timeout: float | None = None) -> list[BusySequence]:
         """`evener processor busiest`: list the sequences with the largest share of a processor's recent events."""
         return cast('list[BusySequence]', await self._send("GET", "/processors/{name}/busiest", {"name": name}, timeout))
+
+    async def wait_caught_up(self, name: str, *, position: int | None = None, wait_ms: int | None = None, timeout: float | None = None) -> CaughtUpState:
+        """`evener wait caught-up`: wait until a processor has handled every event before a position."""
+        return cast('CaughtUpState', await self._send("GET", "/processors/{name}/caught-up", {"name": name, "position": position, "wait_ms": wait_ms}, timeout))
 
     async def processor_claim(self, name: str, *, dry_run: bool | None = None, node: str | None = None, operation: str | UUID | None = None, reason: str | None = None, segment: int, timeout: float | None = None) -> Operation:
         """`evener processor claim`: assign a segment to a node and pin it there."""
@@ -729,6 +737,23 @@ class CancelledTimer(TypedDict):
     was_pending: bool
 
 
+class CaughtUpState(TypedDict):
+    """Whether a processor has caught up."""
+
+    #: What a segment or a handler reports about that. Only callers that may read the processor's events get it.
+    cause: NotRequired[str | None]
+    #: What to do about it.
+    hint: NotRequired[str | None]
+    #: The position that was waited for.
+    position: int
+    #: The processor at that moment.
+    processor: Processor
+    #: The answer.
+    state: Literal["caught-up"] | Literal["behind"] | Literal["blocked"] | Literal["dead"]
+    #: What is missing, unless it has caught up.
+    waits_for: NotRequired[str | None]
+
+
 class ChangeReport(TypedDict):
     """The outcome of a change, with the mark of a dry run."""
 
@@ -898,6 +923,10 @@ class CoordinatorStatus(TypedDict):
     set_aside: SetAside
     #: `ok`, `warning` or `critical`.
     severity: str
+    #: The calls that the node may make; absent if workers make them, or if only its segments limit them.
+    slots: NotRequired[int | None]
+    #: The calls that the node makes itself.
+    slots_used: NotRequired[int]
     #: Whether its calls take at least 100 ms, and ten times as long as those on another node.
     slow: bool
     #: `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again), `outage` (hardly any call succeeds on any node), `limited` (its calls are paced), `no-segments`, or the most urgent state of its segment workers.
@@ -1102,6 +1131,8 @@ class FailingEvent(TypedDict):
     lent_to: NotRequired[str | None]
     #: Its position.
     position: int
+    #: The later events of its sequence that are set aside behind it.
+    queued: NotRequired[int]
     #: What is left of that time.
     retry_in_ms: NotRequired[int | None]
 
@@ -1154,6 +1185,8 @@ class LastError(TypedDict):
 
     #: The time since then, if it is known.
     age_ms: NotRequired[int | None]
+    #: The position of the event that has failed, if it is known.
+    position: NotRequired[int | None]
     #: The beginning of its first line. Only callers that may read the processor's events get it.
     text: str
 
@@ -1273,11 +1306,13 @@ class NodeActors(TypedDict):
     omitted: int
     #: What its handlers have just done.
     rates: NotRequired[Rates]
+    #: On the node that has answered: the workers that are connected to any node, those that need attention first.
+    remote_workers: NotRequired[list[RemoteWorker]]
     #: What its handlers have done during `health.window`, the oldest first, if that was requested.
     samples: NotRequired[list[ActivitySample]]
     #: The number of segments that it owns.
     segments: NotRequired[int]
-    #: `up`, `drained`, `stopping`, `unreachable` (it has a session, but does not answer) or `down`.
+    #: `up`, `drained`, `stopping`, `leaderless` (it answers, but knows no leader), `unreachable` (it has a session, but does not answer) or `down`.
     state: NotRequired[str]
     #: On the node that has answered: the number of segments that no node owns, by processor.
     unowned: NotRequired[dict[str, int]]
@@ -1456,6 +1491,8 @@ class Processor(TypedDict):
     history: NotRequired[list[Operation]]
     #: Whether the lag of its segments is estimated from samples. Each request counts further, until the lag is exact or about a million events are counted. It is always estimated if a function names the sequences.
     lag_is_estimated: NotRequired[bool]
+    #: What limits it, if it is behind.
+    limit: NotRequired[ProcessorLimit | None]
     #: The name that commands take: `NAME`, or `NAME@VERSION` if another version is in place.
     name: str
     #: How this version relates to the others, and what an operator can do; null if the plain name refers to it.
@@ -1476,6 +1513,8 @@ class Processor(TypedDict):
     state: str
     #: Its version.
     version: int
+    #: If workers handle its events, how many it needs: 0 if it is paused or nothing waits, not even a retry. It is absent while an owner of its segments does not answer.
+    workers_wanted: NotRequired[int | None]
 
 
 class ProcessorDefinition(TypedDict):
@@ -1553,6 +1592,27 @@ class ProcessorDefinitionStartTime(TypedDict):
     time: str
 
 
+class ProcessorLimit(TypedDict):
+    """What limits a processor that is behind, and what helps."""
+
+    #: `node` or `worker`, if another one would help.
+    add: NotRequired[str | None]
+    #: The name of the busy sequence. Only callers that may read the processor's events get it.
+    key: NotRequired[str | None]
+    #: `slots`, `segments`, `segment`, `key`, `slow-node`, `slow-worker`, `service`, `database`, `throttle` or `cpu`.
+    kind: str
+    #: The name of the slow node or worker.
+    place: NotRequired[str | None]
+    #: How many of those the processor has.
+    present: NotRequired[int | None]
+    #: The command that helps, or that waits until the advice has taken effect.
+    remedy: str
+    #: What the events wait for, and the advice. Its wording may change.
+    text: str
+    #: How many of those would keep up, and clear the backlog within a minute.
+    wanted: NotRequired[int | None]
+
+
 class ProcessorSummary(TypedDict):
     """A processor in the overview."""
 
@@ -1564,6 +1624,8 @@ class ProcessorSummary(TypedDict):
     lag_events: int
     #: The age of the oldest of them.
     lag_seconds: float
+    #: What limits it, if it is behind.
+    limit: NotRequired[ProcessorLimit | None]
     #: The name that commands take.
     name: str
     #: The number of its segments on each node.
@@ -1593,6 +1655,37 @@ class Rates(TypedDict):
     failed: float
     #: The handled events per second.
     handled: float
+
+
+class RemoteWorker(TypedDict):
+    """A worker of a processor, with all its connections."""
+
+    #: `closed`, `open` (it gets events only if no other worker can) or `half-open` (it is on trial).
+    circuit_breaker: str
+    #: The number by which nodes recognize it; 0 if it sends none.
+    instance: int
+    #: Its name. If another worker has that name too, `#` and its instance number in hex follow.
+    name: str
+    #: The nodes that it is connected to.
+    nodes: list[str]
+    #: The name that commands take.
+    processor: str
+    #: What it has just done.
+    rates: Rates
+    #: The label of its release, if its program has set one.
+    release: NotRequired[str | None]
+    #: The number of segments whose events it gets.
+    segments: int
+    #: `ok`, `warning` or `critical`.
+    severity: str
+    #: The calls that it may make; absent if only its segments limit them.
+    slots: NotRequired[int | None]
+    #: The calls that it makes now, without retries.
+    slots_used: int
+    #: Whether its calls take at least 100 ms, and ten times as long as those of another worker.
+    slow: bool
+    #: `ejected`, `hung`, `on-trial`, `handling` or `idle`.
+    state: str
 
 
 Replay = TypedDict('Replay', {'context': 'NotRequired[Any]', 'eta_seconds': 'NotRequired[float | None]', 'events_per_second': 'NotRequired[float | None]', 'from': 'int', 'phase': 'str', 'position': 'int', 'started': 'str', 'until': 'int'})
@@ -1752,6 +1845,8 @@ class SegmentWorker(TypedDict):
     queue: int
     #: What its handlers have just done.
     rates: Rates
+    #: The instance number of that worker.
+    remote_instance: NotRequired[int | None]
     #: The name of the remote worker that gets its events now.
     remote_worker: NotRequired[str | None]
     #: The id of the segment.
@@ -1760,7 +1855,7 @@ class SegmentWorker(TypedDict):
     set_aside: SetAside
     #: `critical` if the whole segment stands still, `warning` if some sequences do, else `ok`.
     severity: str
-    #: The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `handling` and `idle`.
+    #: The first that applies of `unreachable`, `leaderless`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `catching-up`, `handling` and `idle`.
     state: str
 
 
@@ -1799,7 +1894,7 @@ class Standstill(TypedDict):
     retry_at: NotRequired[int | None]
     #: The segment.
     segment: int
-    #: `flooded` or `stalled`.
+    #: `flooded`, `stalled` or `preparing`.
     state: str
 
 
@@ -1877,7 +1972,7 @@ class StreamPage(TypedDict):
 TimeReset = TypedDict('TimeReset', {'ahead': 'bool', 'events': 'int', 'from': 'str', 'to': 'str'})
 
 
-TimelineEntry = TypedDict('TimelineEntry', {'cause': 'NotRequired[str | None]', 'from': 'NotRequired[str | None]', 'kind': 'str', 'node': 'NotRequired[str | None]', 'number': 'int', 'processor': 'NotRequired[str | None]', 'reason': 'NotRequired[str | None]', 'segments': 'list[int]', 'severity': 'str', 'text': 'str', 'time': 'str', 'worker': 'NotRequired[int | None]'})
+TimelineEntry = TypedDict('TimelineEntry', {'cause': 'NotRequired[str | None]', 'from': 'NotRequired[str | None]', 'kind': 'str', 'node': 'NotRequired[str | None]', 'number': 'int', 'processor': 'NotRequired[str | None]', 'reason': 'NotRequired[str | None]', 'release': 'NotRequired[str | None]', 'segments': 'list[int]', 'severity': 'str', 'text': 'str', 'time': 'str', 'worker': 'NotRequired[int | None]'})
 
 
 class TimerPage(TypedDict):
@@ -2003,11 +2098,21 @@ class Worker(TypedDict):
     hung: NotRequired[bool]
     #: The number by which nodes recognize it on all its connections; 0 if it sends none.
     instance: NotRequired[int]
-    #: Its own name, the same on all nodes; without one, the address that it connects from and a number.
+    #: Its own name, the same on all nodes; without one, the address that it connects from and a number. If another worker has that name too, `#` and its instance number in hex follow.
     name: str
     #: The node that it is connected to.
     node: str
+    #: Whether it gets events again after an ejection, and has not succeeded yet.
+    on_trial: NotRequired[bool]
     #: The processor.
     processor: str
+    #: What it has just done for this node.
+    rates: NotRequired[Rates]
+    #: The label of its release, if its program has set one.
+    release: NotRequired[str | None]
     #: The number of segments whose events it gets.
     segments: int
+    #: This node's part of its slots; absent if only its segments limit its calls.
+    slots: NotRequired[int | None]
+    #: The calls that it makes for this node now, without retries.
+    slots_used: NotRequired[int]

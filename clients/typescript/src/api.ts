@@ -186,6 +186,11 @@ export class Admin {
     return this.send({ method: "GET", path: "/processors/{name}/busiest", known: [] }, {name}, options);
   }
 
+  /** `evener wait caught-up`: wait until a processor has handled every event before a position. */
+  waitCaughtUp(name: string, options: WaitCaughtUpOptions = {}): Promise<CaughtUpState> {
+    return this.send({ method: "GET", path: "/processors/{name}/caught-up", known: ["position", "wait_ms"] }, {name}, options);
+  }
+
   /** `evener processor claim`: assign a segment to a node and pin it there. */
   processorClaim(name: string, options: ProcessorClaimOptions): Promise<Operation> {
     return this.send({ method: "POST", path: "/processors/{name}/claim", known: ["dry_run", "node", "operation", "reason", "segment"] }, {name}, options);
@@ -547,6 +552,22 @@ export interface CancelledTimer {
   was_pending: boolean;
 }
 
+/** Whether a processor has caught up. */
+export interface CaughtUpState {
+  /** What a segment or a handler reports about that. Only callers that may read the processor's events get it. */
+  cause?: string | null;
+  /** What to do about it. */
+  hint?: string | null;
+  /** The position that was waited for. */
+  position: number;
+  /** The processor at that moment. */
+  processor: Processor;
+  /** The answer. */
+  state: "caught-up" | "behind" | "blocked" | "dead";
+  /** What is missing, unless it has caught up. */
+  waits_for?: string | null;
+}
+
 /** The outcome of a change, with the mark of a dry run. */
 export interface ChangeReport {
   /** What a dry run has shown. Pass it as `as_of` to confirm exactly that. */
@@ -865,6 +886,10 @@ export interface CoordinatorStatus {
   set_aside: SetAside;
   /** `ok`, `warning` or `critical`. */
   severity: string;
+  /** The calls that the node may make; absent if workers make them, or if only its segments limit them. */
+  slots?: number | null;
+  /** The calls that the node makes itself. */
+  slots_used?: number;
   /** Whether its calls take at least 100 ms, and ten times as long as those on another node. */
   slow: boolean;
   /** `ejected` (every call has failed here, so the node gets no segments), `on-trial` (it has segments again), `outage` (hardly any call succeeds on any node), `limited` (its calls are paced), `no-segments`, or the most urgent state of its segment workers. */
@@ -1168,6 +1193,8 @@ export interface FailingEvent {
   lent_to?: string | null;
   /** Its position. */
   position: number;
+  /** The later events of its sequence that are set aside behind it. */
+  queued?: number;
   /** What is left of that time. */
   retry_in_ms?: number | null;
 }
@@ -1216,6 +1243,8 @@ export interface Invitation {
 export interface LastError {
   /** The time since then, if it is known. */
   age_ms?: number | null;
+  /** The position of the event that has failed, if it is known. */
+  position?: number | null;
   /** The beginning of its first line. Only callers that may read the processor's events get it. */
   text: string;
 }
@@ -1328,11 +1357,13 @@ export interface NodeActors {
   omitted: number;
   /** What its handlers have just done. */
   rates?: Rates;
+  /** On the node that has answered: the workers that are connected to any node, those that need attention first. */
+  remote_workers?: Array<RemoteWorker>;
   /** What its handlers have done during `health.window`, the oldest first, if that was requested. */
   samples?: Array<ActivitySample>;
   /** The number of segments that it owns. */
   segments?: number;
-  /** `up`, `drained`, `stopping`, `unreachable` (it has a session, but does not answer) or `down`. */
+  /** `up`, `drained`, `stopping`, `leaderless` (it answers, but knows no leader), `unreachable` (it has a session, but does not answer) or `down`. */
   state?: string;
   /** On the node that has answered: the number of segments that no node owns, by processor. */
   unowned?: Record<string, number>;
@@ -1524,6 +1555,8 @@ export interface Processor {
   history?: Array<Operation>;
   /** Whether the lag of its segments is estimated from samples. Each request counts further, until the lag is exact or about a million events are counted. It is always estimated if a function names the sequences. */
   lag_is_estimated?: boolean;
+  /** What limits it, if it is behind. */
+  limit?: ProcessorLimit | null;
   /** The name that commands take: `NAME`, or `NAME@VERSION` if another version is in place. */
   name: string;
   /** How this version relates to the others, and what an operator can do; null if the plain name refers to it. */
@@ -1544,6 +1577,8 @@ export interface Processor {
   state: string;
   /** Its version. */
   version: number;
+  /** If workers handle its events, how many it needs: 0 if it is paused or nothing waits, not even a retry. It is absent while an owner of its segments does not answer. */
+  workers_wanted?: number | null;
 }
 
 export interface ProcessorBusiestOptions {
@@ -1718,6 +1753,26 @@ export interface ProcessorEditOptions {
   timeout?: number;
 }
 
+/** What limits a processor that is behind, and what helps. */
+export interface ProcessorLimit {
+  /** `node` or `worker`, if another one would help. */
+  add?: string | null;
+  /** The name of the busy sequence. Only callers that may read the processor's events get it. */
+  key?: string | null;
+  /** `slots`, `segments`, `segment`, `key`, `slow-node`, `slow-worker`, `service`, `database`, `throttle` or `cpu`. */
+  kind: string;
+  /** The name of the slow node or worker. */
+  place?: string | null;
+  /** How many of those the processor has. */
+  present?: number | null;
+  /** The command that helps, or that waits until the advice has taken effect. */
+  remedy: string;
+  /** What the events wait for, and the advice. Its wording may change. */
+  text: string;
+  /** How many of those would keep up, and clear the backlog within a minute. */
+  wanted?: number | null;
+}
+
 export interface ProcessorListOptions {
   /** How long the call may take, in milliseconds. */
   timeout?: number;
@@ -1852,6 +1907,8 @@ export interface ProcessorSummary {
   lag_events: number;
   /** The age of the oldest of them. */
   lag_seconds: number;
+  /** What limits it, if it is behind. */
+  limit?: ProcessorLimit | null;
   /** The name that commands take. */
   name: string;
   /** The number of its segments on each node. */
@@ -1898,6 +1955,36 @@ export interface Rates {
   failed: number;
   /** The handled events per second. */
   handled: number;
+}
+
+/** A worker of a processor, with all its connections. */
+export interface RemoteWorker {
+  /** `closed`, `open` (it gets events only if no other worker can) or `half-open` (it is on trial). */
+  circuit_breaker: string;
+  /** The number by which nodes recognize it; 0 if it sends none. */
+  instance: number;
+  /** Its name. If another worker has that name too, `#` and its instance number in hex follow. */
+  name: string;
+  /** The nodes that it is connected to. */
+  nodes: Array<string>;
+  /** The name that commands take. */
+  processor: string;
+  /** What it has just done. */
+  rates: Rates;
+  /** The label of its release, if its program has set one. */
+  release?: string | null;
+  /** The number of segments whose events it gets. */
+  segments: number;
+  /** `ok`, `warning` or `critical`. */
+  severity: string;
+  /** The calls that it may make; absent if only its segments limit them. */
+  slots?: number | null;
+  /** The calls that it makes now, without retries. */
+  slots_used: number;
+  /** Whether its calls take at least 100 ms, and ten times as long as those of another worker. */
+  slow: boolean;
+  /** `ejected`, `hung`, `on-trial`, `handling` or `idle`. */
+  state: string;
 }
 
 /** The latest replay of a processor. */
@@ -2064,6 +2151,8 @@ export interface SegmentWorker {
   queue: number;
   /** What its handlers have just done. */
   rates: Rates;
+  /** The instance number of that worker. */
+  remote_instance?: number | null;
   /** The name of the remote worker that gets its events now. */
   remote_worker?: string | null;
   /** The id of the segment. */
@@ -2072,7 +2161,7 @@ export interface SegmentWorker {
   set_aside: SetAside;
   /** `critical` if the whole segment stands still, `warning` if some sequences do, else `ok`. */
   severity: string;
-  /** The first that applies of `unreachable`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `handling` and `idle`. */
+  /** The first that applies of `unreachable`, `leaderless`, `hung`, `paused`, `stalled`, `flooded`, `dead`, `retrying`, `moving`, `preparing`, `catching-up`, `handling` and `idle`. */
   state: string;
 }
 
@@ -2108,7 +2197,7 @@ export interface Standstill {
   retry_at?: number | null;
   /** The segment. */
   segment: number;
-  /** `flooded` or `stalled`. */
+  /** `flooded`, `stalled` or `preparing`. */
   state: string;
 }
 
@@ -2247,11 +2336,11 @@ export interface TimeReset {
 
 /** Something that has happened. */
 export interface TimelineEntry {
-  /** Why segments have moved: `new`, `balance`, `newcomer`, `trial`, `lost`, `stopping`, `drained`, `ejected`, `no-worker`, `pinned`, `released`, `failed` or `unable`. In a change, the kind of its operation. */
+  /** Why segments have moved: `new`, `balance`, `newcomer`, `trial`, `lost`, `cut-off`, `stopping`, `drained`, `ejected`, `no-worker`, `pinned`, `released`, `failed` or `unable`. In a change, the kind of its operation. */
   cause?: string | null;
   /** In a move, the previous owner, if there was one. */
   from?: string | null;
-  /** `join`, `start`, `stop`, `crash`, `leave`, `election`, `restore`, `move`, `ejection`, `trial`, `split`, `merge` or `change`. */
+  /** `join`, `start`, `stop`, `crash`, `cut-off`, `leave`, `election`, `no-majority`, `restore`, `move`, `ejection`, `trial`, `split`, `merge`, `promotion`, `worker-start`, `worker-stop`, `worker-crash`, `outage`, `recovery` or `change`. */
   kind: string;
   /** The member that it concerns. In a move, the new owner. */
   node?: string | null;
@@ -2261,6 +2350,8 @@ export interface TimelineEntry {
   processor?: string | null;
   /** In a change, the reason that the operator has given. */
   reason?: string | null;
+  /** The label of that worker's release. */
+  release?: string | null;
   /** The ids of the segments that it concerns. */
   segments: Array<number>;
   /** `warning` if it is a failure or follows from one, else `ok`. */
@@ -2498,6 +2589,15 @@ export interface Vitals {
   version: string;
 }
 
+export interface WaitCaughtUpOptions {
+  /** The position; by default the head of its context, as a majority confirms it. */
+  position?: number;
+  /** How long the node waits: by default and at most 2,000. To wait longer, repeat the request with the position of its reply. */
+  wait_ms?: number;
+  /** How long the call may take, in milliseconds. */
+  timeout?: number;
+}
+
 /** A node whose program requests a different number of segments than a processor was created with. */
 export interface WantedBy {
   /** The node's name. */
@@ -2523,12 +2623,22 @@ export interface Worker {
   hung?: boolean;
   /** The number by which nodes recognize it on all its connections; 0 if it sends none. */
   instance?: number;
-  /** Its own name, the same on all nodes; without one, the address that it connects from and a number. */
+  /** Its own name, the same on all nodes; without one, the address that it connects from and a number. If another worker has that name too, `#` and its instance number in hex follow. */
   name: string;
   /** The node that it is connected to. */
   node: string;
+  /** Whether it gets events again after an ejection, and has not succeeded yet. */
+  on_trial?: boolean;
   /** The processor. */
   processor: string;
+  /** What it has just done for this node. */
+  rates?: Rates;
+  /** The label of its release, if its program has set one. */
+  release?: string | null;
   /** The number of segments whose events it gets. */
   segments: number;
+  /** This node's part of its slots; absent if only its segments limit its calls. */
+  slots?: number | null;
+  /** The calls that it makes for this node now, without retries. */
+  slots_used?: number;
 }
