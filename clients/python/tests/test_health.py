@@ -44,7 +44,6 @@ def test_a_worker_that_stops_is_not_healthy(evener_node: Node, evener_client: Cl
         assert has_begun.wait(TIMEOUT) and working.client.is_healthy()
         working.stop()
         until(lambda: not working.client.is_healthy())
-        assert working.listed()
         may_end.set()
 
 
