@@ -12,7 +12,7 @@ from . import calls, http, listing
 from .aggregates import Loaded
 from .api import AsyncAdmin, Processor
 from .calls import Appended, Criteria
-from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
+from .caught_up import CAUGHT_UP_TIMEOUT, CaughtUpWait
 from .checkpoint.database import Database
 from .client import Client
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision
@@ -177,19 +177,11 @@ class AsyncClient(Reader[AsyncReading]):
 
         It waits for retries. It fails with EV0608 if a sequence is dead, and with EV0606 at the timeout.
         """
-        waiting = Waiting(timeout)
+        wait = CaughtUpWait(position, timeout)
         while True:
-            seen = await self.admin.processor_show(processor, timeout=waiting.left())
-            if position is None:
-                context = seen["definition"].get("context") or "default"
-                position = await self.head(context=context, timeout=waiting.left())
-            pause = waiting.pause(seen, position)
-            if pause is None and seen["set_aside"]["sequences"]:
-                sequences = await self.admin.dead_letter_list(processor, timeout=waiting.left())
-                pause = waiting.pause_for_retries(seen, position, sequences)
-            if pause is None:
-                return seen
-            await asyncio.sleep(pause)
+            reply = await self.admin.wait_caught_up(processor, **wait.options())
+            if wait.is_done(reply):
+                return reply["processor"]
 
     async def work(
         self,

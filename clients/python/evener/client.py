@@ -12,7 +12,7 @@ from . import calls, http, listing
 from .aggregates import Loaded
 from .api import Admin, Processor
 from .calls import Appended, Criteria
-from .caught_up import CAUGHT_UP_TIMEOUT, Waiting
+from .caught_up import CAUGHT_UP_TIMEOUT, CaughtUpWait
 from .checkpoint.database import Database
 from .decision import DECISION_ATTEMPTS_MAX, Decided, Decision
 from .error import ErasedError, EvenerError
@@ -208,18 +208,11 @@ class Client(Reader[Reading]):
 
         It waits for retries. It fails with EV0608 if a sequence is dead, and with EV0606 at the timeout.
         """
-        waiting = Waiting(timeout)
+        wait = CaughtUpWait(position, timeout)
         while True:
-            seen = self.admin.processor_show(processor, timeout=waiting.left())
-            if position is None:
-                position = self.head(context=seen["definition"].get("context") or "default", timeout=waiting.left())
-            pause = waiting.pause(seen, position)
-            if pause is None and seen["set_aside"]["sequences"]:
-                sequences = self.admin.dead_letter_list(processor, timeout=waiting.left())
-                pause = waiting.pause_for_retries(seen, position, sequences)
-            if pause is None:
-                return seen
-            time.sleep(pause)
+            reply = self.admin.wait_caught_up(processor, **wait.options())
+            if wait.is_done(reply):
+                return reply["processor"]
 
     def work(
         self,

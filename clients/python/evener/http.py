@@ -13,6 +13,8 @@ from .values import from_json, text, to_json
 
 #: How long a server may take to show that it runs, in seconds.
 PROBE_TIMEOUT = 2.0
+#: How long a server may take to answer a long poll after its `wait_ms`, in seconds. Then the next one is asked.
+POLL_MARGIN = 4.0
 
 
 def send(servers: Servers, method: str, route: str, fields: dict[str, Any], timeout: float | None) -> Any:
@@ -21,11 +23,12 @@ def send(servers: Servers, method: str, route: str, fields: dict[str, Any], time
     ids = {name: fields[name] or uuid4() for name in ("operation", "request_id") if name in fields}
     is_idempotent = method == "GET" or bool(ids)
     target, body = _encode(method, route, fields | ids)
-    attempts = Attempts(servers, timeout)
+    attempts, wait_ms = Attempts(servers, timeout), fields.get("wait_ms")
+    limit = ANSWER_TIMEOUT if wait_ms is None else wait_ms / 1000 + POLL_MARGIN
     while True:
         server = attempts.server()
         try:
-            return _attempt(server, attempts, method, target, body)
+            return _attempt(server, attempts, method, target, body, limit)
         except EvenerError as error:
             if error.code == "EV0401" and not is_idempotent:
                 raise
@@ -41,7 +44,7 @@ def _encode(method: str, route: str, fields: dict[str, Any]) -> tuple[str, bytes
     return f"{path}?{urlencode(query, quote_via=quote)}", None
 
 
-def _attempt(server: Server, attempts: Attempts, method: str, target: str, body: bytes | None) -> Any:
+def _attempt(server: Server, attempts: Attempts, method: str, target: str, body: bytes | None, limit: float) -> Any:
     headers, was_sent = {"content-type": "application/json", **server.headers(attempts.access)}, False
     connection: HTTPConnection
     if server.is_tls:
@@ -54,7 +57,7 @@ def _attempt(server: Server, attempts: Attempts, method: str, target: str, body:
             connection.request("GET", f"{server.path}/livez")
             connection.getresponse().read()
             server.was_reached = was_sent = True
-            connection.timeout = attempts.left(ANSWER_TIMEOUT)
+            connection.timeout = attempts.left(limit)
             if connection.sock is not None:
                 connection.sock.settimeout(connection.timeout)
             connection.request(method, server.path + target, body, headers)

@@ -204,7 +204,7 @@ export class Client {
 
   /** Waits until a processor has handled the events so far, with retries. Fails with EV0608 if a sequence is dead. */
   caughtUp(processor: string, options: CaughtUpOptions = {}): Promise<Processor> {
-    return caughtUp(this, processor, options);
+    return caughtUp(this.admin, processor, options);
   }
 
   /**

@@ -8,8 +8,10 @@ import type { Server } from "./server.js";
 import { Attempts, type Servers } from "./servers.js";
 import { checkMilliseconds } from "./worker/verdict.js";
 
-/** The default timeout, and the longest wait that a node allows in one call, in milliseconds. */
-const [HANDLED_TIMEOUT, CALL_WAIT_MAX] = [10_000, 2000];
+/** The default timeout, in milliseconds. */
+const HANDLED_TIMEOUT = 10_000;
+/** The longest wait that a node allows in one call, in milliseconds. */
+export const CALL_WAIT_MAX = 2000;
 /** How long a node may take to answer after its wait, in milliseconds. Then the next node is asked. */
 const ANSWER_MARGIN = 2000;
 

@@ -14,6 +14,8 @@ import { ANSWER_TIMEOUT, Attempts, type Servers } from "./servers.js";
 
 /** How long a server may take to show that it runs, in milliseconds. */
 const PROBE_TIMEOUT = 2000;
+/** How long a server may take to answer a long poll after its `wait_ms`, in milliseconds. */
+const POLL_MARGIN = 4000;
 
 /** The route of a verb, and the names of its options. */
 export interface Route {
@@ -40,11 +42,12 @@ export function sender(servers: Servers, parse: Parse = parseExactly): Send {
     const id = route.known.find((name) => name === "operation" || name === "request_id");
     if (id) fields[id] ??= randomUUID();
     const [request, attempts] = [encode(route, fields), new Attempts(servers, timeout)];
+    const limit = typeof fields.wait_ms === "number" ? fields.wait_ms + POLL_MARGIN : ANSWER_TIMEOUT;
     const attempt = async (server: Server) => {
       // A frozen node still accepts connections, and a change that it has received would have an unknown outcome.
       await exchange(server, { method: "GET", path: "/livez" }, attempts.left(PROBE_TIMEOUT), false);
       server.wasReached = true;
-      return decode(server, parse, ...(await exchange(server, request, attempts.left(ANSWER_TIMEOUT), true))) as Reply;
+      return decode(server, parse, ...(await exchange(server, request, attempts.left(limit), true))) as Reply;
     };
     return attempts.run(attempt, route.method === "GET" || id !== undefined);
   };
