@@ -30,7 +30,7 @@ suite workers "postgres pgbouncer nodejs" accept 'test(/^workers::.*_conforms$/)
 suite clients "postgres pgbouncer nodejs" accept 'test(/^workers::.*_passes_its_own_tests$/)'
 suite exact "postgres" accept 'test(/^changing::|^checkpoint::p5_each_.*_in_sqlite_|^exact::p4_p5_each_event_of_a_batch_/)'
 suite benchmarks "postgres" accept 'test(/^benchmarks::/)'
-suite sim "" sim 'test(/^pairs::no_|^status::[^t]|_hold::seed_|_identical::seed_[^1]/)'
+suite sim "" sim 'test(/^pairs::no_|^mishaps::p6_no_|^status::[^t]|_hold::seed_|_identical::seed_[^1]/)'
 suite failures "nodejs" accept 'test(/^failures::/)'
 suite console "nodejs chromium npm_tools" accept 'test(/^(page|history::browser|findings)::|^erasure::.*_console$/)'
 suite proxies "nodejs chromium npm_tools nginx" accept 'test(/^proxies::/)'
