@@ -22,10 +22,11 @@ macro_rules! embed {
 /// The static files: path, content type and text.
 const FILES: &[(&str, &str, &str)] = embed! {
     "text/javascript; charset=utf-8":
-        "actors.js" "api.js" "change.js" "chart.js" "cluster.js" "dead-letter.js" "dead-letters.js" "dom.js"
-        "erasures.js" "event.js" "events.js" "find.js" "findings.js" "format.js" "history.js" "icons.js" "login.js"
-        "names.js" "overview.js" "page.js" "parts.js" "processor.js" "route.js" "segments.js" "session.js"
-        "sidebar.js" "supervision.js" "table.js" "timeline.js" "timers.js" "tree.js" "verbs.js" "workers.js";
+        "actors.js" "api.js" "capacity.js" "change.js" "chart.js" "cluster.js" "colours.js" "dead-letter.js"
+        "dead-letters.js" "dom.js" "erasures.js" "event.js" "events.js" "failing-keys.js" "find.js" "findings.js"
+        "format.js" "history.js" "icons.js" "limit.js" "login.js" "names.js" "overview.js" "page.js" "parts.js"
+        "processor.js" "route.js" "segments.js" "session.js" "sidebar.js" "states.js" "supervision.js" "table.js"
+        "timeline.js" "timers.js" "tree.js" "verbs.js" "workers.js";
     "text/css; charset=utf-8": "page.css" "views.css";
     "image/svg+xml": "icon.svg";
 };

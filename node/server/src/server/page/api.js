@@ -1,6 +1,7 @@
 // Requests to the HTTP API.
 
-/** @import { StoredEvent } from './types.js' */
+/** @import { NodeActors, StoredEvent } from './types.js' */
+import { byName } from './format.js';
 import { query } from './route.js';
 
 /** After this time, a node counts as not answering. */
@@ -22,12 +23,18 @@ export class ApiError extends Error {
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 
+let answered = performance.now();
+
+/** Returns when the latest answer arrived, on the clock of `performance`. */
+export const lastAnswerAt = () => answered;
+
 /** @type {(path: string, options?: RequestInit) => Promise<string>} */
 export async function request(path, options) {
   const unanswered = () => Promise.reject(new ApiError(0, { message: `${location.host} does not answer` }));
   // The URL is relative, because a proxy may serve the node under a path.
   const url = `.${path}`;
   const response = await fetch(url, { signal: AbortSignal.timeout(ANSWER_WAIT_MS), ...options }).catch(unanswered);
+  answered = performance.now();
   if (response.ok) return response.text().catch(unanswered);
   // A proxy's error may not be JSON.
   const body = await response.json().catch(() => null);
@@ -36,6 +43,13 @@ export async function request(path, options) {
 
 /** @type {<T>(path: string, params?: import('./route.js').Params) => Promise<T>} */
 export const get = async (path, params = {}) => JSON.parse(await request(path + query(params)));
+
+/** @param {import('./route.js').Params} [params] */
+export async function getActors(params) {
+  /** @type {NodeActors[]} */
+  const nodes = await get('/actors', params);
+  return nodes.sort((a, b) => byName({ name: a.node }, { name: b.node }));
+}
 
 /** @param {string} name */
 export const processorPath = (name) => `/processors/${encodeURIComponent(name)}`;

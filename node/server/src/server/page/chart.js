@@ -1,9 +1,11 @@
 // Charts over time. The pointer or the arrow keys select the same time in all charts.
 
-/** @import { NodeActors, Overview, Rates } from './types.js' */
+/** @import { NodeActors, Rates } from './types.js' */
+import { ownerClass } from './colours.js';
 import { h, redraw } from './dom.js';
 import { clock, compact, millis, rate } from './format.js';
-import { card, empty, muted, owner, ownerClass } from './parts.js';
+import { card, empty, muted, owner } from './parts.js';
+import { isGone } from './states.js';
 
 /** The samples of each node that the charts of handlers ask for. */
 export const CHART_SAMPLES = 180;
@@ -97,16 +99,39 @@ function lines(title, series, value, describe) {
  */
 export const chart = (title, samples, value, describe) => lines(title, [{ samples }], value, describe);
 
+/** @typedef {{time: number, rates?: Rates}} ActivitySample A sample without rates begins a gap. */
+
 /**
- * Returns the charts of what the handlers of each node have done.
- * @type {(overview: Overview, nodes: NodeActors[]) => import('./dom.js').Tag}
+ * The samples that were drawn, by processor and node. A node loses its own when it stops.
+ * @type {Map<string, ActivitySample[]>}
  */
-export function activityCharts(overview, nodes) {
-  const series = nodes.filter((it) => it.samples.length)
-    .map(({ node, samples }) => ({ samples, colour: ownerClass(overview, node), label: owner(overview, node) }));
+const drawn = new Map();
+addEventListener('forget', () => drawn.clear());
+
+/** @type {(node: NodeActors, processor: string, since: number) => ActivitySample[]} */
+function withEarlierSamples({ node, samples }, processor, since) {
+  const key = JSON.stringify([processor, node]);
+  const earlier = (drawn.get(key) ?? []).filter(({ time }) => time >= since && time < (samples[0]?.time ?? Infinity));
+  const last = earlier.at(-1);
+  const all = [...earlier, ...!samples.length && last?.rates ? [{ time: last.time + 1 }] : samples];
+  drawn.set(key, all);
+  return all;
+}
+
+/**
+ * Returns the charts of what the handlers of each node have done, for one processor or for all.
+ * @type {(nodes: NodeActors[], processor?: string) => import('./dom.js').Tag}
+ */
+export function activityCharts(nodes, processor = '') {
+  const since = Math.min(...nodes.map((it) => it.samples[0]?.time ?? Infinity));
+  const series = nodes.flatMap((it) => {
+    const samples = withEarlierSamples(it, processor, since);
+    const label = [owner(it.node), isGone(it) && muted(` ${it.state}`)];
+    return samples.length || isGone(it) ? [{ samples, colour: ownerClass(it.node), label }] : [];
+  });
   /** @type {(title: string, field: keyof Rates, format: (value: number) => string) => import('./dom.js').Tag} */
-  const of = (title, field, format) => lines(title, series, ({ rates }) => rates[field], ({ rates }) => {
-    const value = rates[field];
+  const of = (title, field, format) => lines(title, series, ({ rates }) => rates?.[field] ?? null, ({ rates }) => {
+    const value = rates?.[field];
     return value == null ? '–' : format(value);
   });
   return h('div.columns.charts', {}, of('Handled events/s', 'handled', rate),

@@ -13,6 +13,7 @@ import { href } from './route.js';
 import { may } from './session.js';
 import { paged, table } from './table.js';
 
+const CATCHING_UP = 'The failure is over. The events that queued behind it are being handled.';
 const ABOUT = {
   Retry: 'Retries now, with a new attempt count.',
   Skip: 'Skips the failing event, which is then never handled. The events behind it are tried now.',
@@ -23,11 +24,25 @@ const ABOUT = {
 /** @param {DeadLetter} it */
 export const deadLetterName = (it) => joined(it.unnamed ?? it.sequence, it.component?.name);
 
-/** @param {DeadLetter} it */
-export const deadLetterBadge = (it) => (it.state === 'dead' ? badge('critical', 'dead') : badge('warning', 'retrying'));
+/** @type {(name: string, it: DeadLetter) => string} */
+export const deadLetterUrl = (name, it) =>
+  href('letter', { name, sequence: it.sequence, component: it.component?.name });
 
 /** @param {DeadLetter} it */
-export const nextAttempt = (it) => joined(it.retry_at && due(it.retry_at), it.lent_to && `lent to ${it.lent_to}`);
+export const isCatchingUp = (it) => it.state !== 'dead' && !it.cause && it.letters[0].attempts === 0;
+
+/** @param {DeadLetter} it */
+export function deadLetterBadge(it) {
+  if (isCatchingUp(it)) return badge('busy', 'catching up');
+  return it.state === 'dead' ? badge('critical', 'dead') : badge('warning', 'retrying');
+}
+
+/** @param {DeadLetter} it */
+const nextAttempt = (it) => joined(it.retry_at && due(it.retry_at), it.lent_to && `lent to ${it.lent_to}`);
+
+/** @param {DeadLetter} it */
+export const latestCause = (it) =>
+  (isCatchingUp(it) ? muted(CATCHING_UP) : [h('div.clamp', {}, firstLine(it.cause)), muted(nextAttempt(it))]);
 
 /** @param {DeadLetter} it */
 export const selectorOf = (it) => ({ sequence: it.sequence, component: it.component?.number });
@@ -61,7 +76,8 @@ export async function deadLetterView({ caller, params: { name = '', sequence = '
   const trace = deadLetter.cause.trim().slice(firstLine(deadLetter.cause).length).replace(/^[\r\n]+/, '');
   return () => [
     heading(deadLetterName(deadLetter), [deadLetterBadge(deadLetter), back], mayChange && verbs(name, deadLetter)),
-    notice('warning', h('p.verbatim', {}, firstLine(deadLetter.cause)), muted(nextAttempt(deadLetter))),
+    isCatchingUp(deadLetter) ? notice('busy', CATCHING_UP)
+      : notice('warning', h('p.verbatim', {}, firstLine(deadLetter.cause)), muted(nextAttempt(deadLetter))),
     trace && card('Stack trace', null, h('pre', {}, trace)),
     received && card('Payload that handlers receive',
       [first.edited && badge('idle', 'edited'), mayChange && mayAppend && edits(name, context, deadLetter, received)],

@@ -2,15 +2,17 @@
 
 /** @import { Content } from './dom.js' */
 /** @import { Page, View } from './session.js' */
-/** @import { DeadLetter } from './types.js' */
+/** @import { DeadLetter, ProcessorRow } from './types.js' */
 import { get, processorPath } from './api.js';
 import { changeButton } from './change.js';
-import { deadLetterBadge, deadLetterChange, deadLetterName, nextAttempt, selectorOf } from './dead-letter.js';
+import {
+  deadLetterBadge, deadLetterChange, deadLetterName, deadLetterUrl, isCatchingUp, latestCause, selectorOf,
+} from './dead-letter.js';
 import { h, redraw } from './dom.js';
 import { firstLine, joined, matches, number, plural } from './format.js';
-import { button, card, empty, heading, link, muted, processorLink, searchBox, tabs } from './parts.js';
+import { button, card, empty, heading, link, muted, notice, processorLink, searchBox, tabs } from './parts.js';
 import { here, href } from './route.js';
-import { may } from './session.js';
+import { may, readableContexts } from './session.js';
 import { paged, table } from './table.js';
 
 const CAUSE_ROWS = 5;
@@ -26,21 +28,25 @@ addEventListener('hashchange', () => checked.clear());
 
 /** @type {View} */
 export async function deadLettersView({ caller, overview, params }) {
-  const affected = overview.processors.filter((it) => it.set_aside.sequences && may(caller, 'read', it.name));
+  const failing = overview.processors.filter((it) => it.set_aside.sequences);
+  const affected = failing.filter((it) => may(caller, 'read', it.name));
   const name = params.name ?? affected[0]?.name;
+  if (!readableContexts(caller).length || (!name && failing.length)) {
+    return () => [heading('Dead letters'), lacksRole(failing)];
+  }
   if (!name) return () => [heading('Dead letters'), card('Sequences', null, empty('Nothing is set aside.'))];
   // Otherwise the view would switch when another processor becomes the worst.
   if (!params.name) location.replace(here({ name }));
   /** @type {DeadLetter[]} */
   const deadLetters = await get(`${processorPath(name)}/dead-letters`);
-  const groups = byCause(deadLetters);
+  const groups = byCause(deadLetters.filter((it) => !isCatchingUp(it)));
   const mayChange = may(caller, 'operate', name) && deadLetters.length > 0;
   return (page) => [
     heading('Dead letters', muted(['of ', processorLink(name)]), mayChange
       && changeButton(deadLetterChange('Retry', name, `all sequences of ${name}`, [{ all: true }]), 'Retry all')),
     affected.some((it) => it.name !== name) && tabs(affected.map((it) =>
       [`${it.name} (${number(it.set_aside.sequences)})`, href('letters', { name: it.name }), it.name === name])),
-    deadLetters.length > 0 && card('Causes', page.params.cause && link(here({ cause: null }), 'Show all causes'),
+    groups.size > 0 && card('Causes', page.params.cause && link(here({ cause: null }), 'Show all causes'),
       paged([...groups], (rows) => table(rows, ([cause]) => cause, [
         ['Cause', ([cause, all]) =>
           h('a', { href: here({ name, cause }), 'aria-current': cause === page.params.cause }, shared(all)), 'text'],
@@ -51,6 +57,10 @@ export async function deadLettersView({ caller, overview, params }) {
     sequencesCard(page, name, page.params.cause ? groups.get(page.params.cause) ?? [] : deadLetters, mayChange),
   ];
 }
+
+/** @param {ProcessorRow[]} affected */
+const lacksRole = (affected) => notice('warning', 'Your token lacks the role read, which dead letters need.',
+  affected.map((it) => h('p', {}, processorLink(it.name), ` has ${plural(it.set_aside.letters, 'event')} set aside.`)));
 
 /** @param {string} cause */
 const words = (cause) => firstLine(cause).split(/([\w-]+)/);
@@ -87,7 +97,7 @@ function retryGroup(name, group, deadLetters) {
 function sequencesCard({ params }, name, deadLetters, mayChange) {
   const found = deadLetters.filter((it) => matches(params.search, deadLetterName(it), it.cause, it.letters[0].type));
   /** @param {DeadLetter} it */
-  const url = (it) => href('letter', { name, sequence: it.sequence, component: it.component?.name });
+  const url = (it) => deadLetterUrl(name, it);
   /** @type {(rows: DeadLetter[], isOn: boolean) => void} */
   const check = (rows, isOn) => {
     rows.forEach((it) => checked[isOn ? 'add' : 'delete'](url(it)));
@@ -117,7 +127,7 @@ function sequencesCard({ params }, name, deadLetters, mayChange) {
       ['Failing event', ({ letters: [first] }) => joined(first.type, number(first.position), first.edited && 'edited')],
       ['Events', (it) => number(it.count), 'number'],
       ['Attempts', (it) => it.letters[0].attempts, 'number'],
-      ['Cause', (it) => [h('div.clamp', {}, firstLine(it.cause)), muted(nextAttempt(it))], 'text'],
+      ['Cause', latestCause, 'text'],
     ]),
   ]));
 }

@@ -14,7 +14,8 @@ const TARGETS = ['stream', 'tag', 'position', 'before', 'before snapshot', 'supe
 /** @type {Omit<Change, 'subject'>} */
 const ERASE = {
   verb: 'Erase',
-  about: 'Removes payloads and extensions permanently, and hides tags and keys. Ids, types, streams and the reason stay.',
+  about: 'Removes payloads and extensions permanently, and hides tags and keys. '
+    + 'Ids, types, streams and the reason stay.',
   path: '/erasures',
   destroys: true,
   outcome(answer) {

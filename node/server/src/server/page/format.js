@@ -76,3 +76,12 @@ export function plain(value) {
 /** @type {(search: string | undefined, ...texts: (string | null | undefined)[]) => boolean} */
 export const matches = (search, ...texts) =>
   !search || texts.some((text) => text?.toLowerCase().includes(search.toLowerCase()));
+
+/**
+ * Returns whether a search such as `totals/3` or `segment 3` names one of these segments; undefined for other searches.
+ * @type {(search: string | undefined, processor: string | null, ids: number[]) => boolean | undefined}
+ */
+export function matchesSegment(search, processor, ids) {
+  const [, name, id] = /^(?:(.+)\/|segments? +)(\d+)$/i.exec(search?.trim() ?? '') ?? [];
+  return id === undefined ? undefined : matches(name, processor) && ids.includes(Number(id));
+}

@@ -1,14 +1,14 @@
 // The elements that views share.
 
 /** @import { Content, Tag } from './dom.js' */
-/** @import { Overview, State, Tone } from './types.js' */
-import { h, redraw, withValues } from './dom.js';
+/** @import { State, Tone } from './types.js' */
+import { ownerClass } from './colours.js';
+import { h, redraw, reload, withValues } from './dom.js';
+import { clock, duration } from './format.js';
 import { icon } from './icons.js';
 import { here, href, route } from './route.js';
 import { toneOf } from './session.js';
 
-/** The number of colours for owners in the style sheet. */
-const OWNER_COLOURS = 6;
 const COPIED_MS = 1_500;
 
 /** @type {(url: string, ...content: Content[]) => Tag} */
@@ -62,23 +62,22 @@ export const select = (props, choices) => h('select', props, choices.map((value)
 export const tabs = (choices) => h('div.tabs', { key: 'tabs' },
   choices.map(([label, url, isCurrent]) => h('a', { href: url, 'aria-current': isCurrent }, label)));
 
-/** @type {(overview: Overview, name: string | null) => string} */
-export function ownerClass({ nodes, processors }, name) {
-  if (name === null) return 'unowned';
-  let at = nodes.findIndex((node) => node.name === name);
-  // Other owners are instances of applications.
-  if (at < 0) at = [...new Set(processors.flatMap((it) => Object.keys(it.owners)))].sort().indexOf(name);
-  return at < 0 ? 'unowned' : `owner-${at % OWNER_COLOURS}`;
-}
-
-/** @type {(overview: Overview, name: string | null) => Tag} */
-export const owner = (overview, name) => h('span.owner', { class: ownerClass(overview, name) }, name ?? 'no owner');
+/** @param {string | null} name */
+export const owner = (name) => h('span.owner', { class: ownerClass(name) }, name ?? 'no owner');
 
 /**
  * Returns a message of the server, with the parts in backticks as code.
  * @param {string} text
  */
 export const prose = (text) => text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? h('code', {}, part) : part));
+
+/**
+ * Returns the age of results that refreshes do not add to, and a button that repeats their search.
+ * @param {number} time
+ */
+export const searchAge = (time) => [
+  muted(`as of ${clock(time)}, ${duration(Math.floor((Date.now() - time) / 1_000))} ago`), button('Refresh', reload),
+];
 
 let copied = '';
 

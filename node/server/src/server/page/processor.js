@@ -3,13 +3,14 @@
 /** @import { Content } from './dom.js' */
 /** @import { Page, View } from './session.js' */
 /** @import { BusySequence, NodeActors, Operation, Processor, Replay, TimelineEntry, Why } from './types.js' */
-import { get, messageOf, processorPath } from './api.js';
+import { get, getActors, messageOf, processorPath } from './api.js';
+import { coordinatorsCard, remoteWorkers, remoteWorkersCard } from './capacity.js';
 import { activityCharts, CHART_SAMPLES } from './chart.js';
-import { workersCard } from './cluster.js';
 import { h, refresh } from './dom.js';
 import { findingList, lastResort } from './findings.js';
 import { compact, dateTime, duration, joined, number, plain, plural } from './format.js';
 import { historyCard } from './history.js';
+import { limitsCard } from './limit.js';
 import { button, card, command, empty, heading, link, muted, notice, prose, stateBadge, tabs, terms } from './parts.js';
 import { href } from './route.js';
 import { segmentsCard } from './segments.js';
@@ -43,7 +44,7 @@ export async function processorView({ caller, params: { name = '', segments = ''
 
 /** @type {(processor: string) => Promise<Activity>} */
 const loadActivity = (processor) => Promise.all([
-  get('/actors', { processor, samples: CHART_SAMPLES }),
+  getActors({ processor, samples: CHART_SAMPLES }),
   get('/timeline', { processor, limit: TIMELINE_ROWS }),
 ]);
 
@@ -58,15 +59,15 @@ function draw(page, processor, operations, { why, activity, busiest }) {
     heading(name, stateBadge(processor), may(caller, 'operate', name) && processorVerbs(overview, processor)),
     versions.length > 1 && tabs(versions.sort().map((it) => [it, href('processor', { name: it }), it === name])),
     note && notice('idle', prose(note)),
-    figures(page, processor),
+    figures(page, processor, activity?.[0]),
+    limitsCard([processor]),
     findings.length > 0 && card('Findings', null, findingList(findings)),
     replay && replayCard(replay),
     segmentsCard(page, processor),
     why && card(`What segment ${why.segments[0]} waits for`, null,
       h('div.body', {}, h('p', {}, prose(why.waits_for)), why.remedy && command(why.remedy),
         lastResort(why.last_resort))),
-    workersCard(overview, overview.workers.filter((it) => it.processor === name)),
-    activity && [activityCharts(overview, activity[0]), timelineCard(overview, activity[1], name)],
+    activity && activityCards(name, activity),
     historyCard(operations, 'processor'),
     h('div.columns', {},
       card('Definition', null, terms('facts', fields.map(([field, value]) => [field, plain(value)]))),
@@ -74,9 +75,13 @@ function draw(page, processor, operations, { why, activity, busiest }) {
   ];
 }
 
-/** @type {(page: Page, processor: Processor) => Content} */
-function figures({ caller, overview }, processor) {
-  const { name, set_aside: { sequences, letters }, lag_is_estimated, eta_seconds, skipped } = processor;
+/** @type {(name: string, activity: Activity) => Content} */
+const activityCards = (name, [nodes, timeline]) =>
+  [remoteWorkersCard(nodes), coordinatorsCard(nodes), activityCharts(nodes, name), timelineCard(timeline, name)];
+
+/** @type {(page: Page, processor: Processor, nodes?: NodeActors[]) => Content} */
+function figures({ caller, overview }, processor, nodes) {
+  const { name, set_aside: { sequences, letters }, lag_is_estimated, eta_seconds, skipped, workers_wanted } = processor;
   const { lag_events, lag_seconds } = summary(processor);
   const oldest = Math.max(lag_seconds, overview.processors.find((it) => it.name === name)?.unhandled_seconds ?? 0);
   const aside = plural(sequences, 'sequence');
@@ -86,11 +91,15 @@ function figures({ caller, overview }, processor) {
     ['Lag', `${lag_is_estimated ? '≈ ' : ''}${plural(lag_events + letters, 'event')}`],
     ['Oldest waiting', lag_events || oldest ? duration(oldest) : '–'],
   ];
+  /** @type {[string, Content][]} */
+  const workers = workers_wanted == null ? []
+    : [['Workers', joined(nodes && number(remoteWorkers(nodes).length), `${number(workers_wanted)} wanted`)]];
   return terms('figures', instances ? [...lag, ['Instances', number(instances.length)]] : [
     ...lag,
     ['Catches up in', eta_seconds ? duration(eta_seconds) : '–'],
     ['Set aside', sequences && may(caller, 'read', name) ? link(href('letters', { name }), aside) : aside],
     ['Skipped', plural(skipped, 'event')],
+    ...workers,
   ]);
 }
 

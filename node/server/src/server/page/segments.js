@@ -3,10 +3,11 @@
 /** @import { Content } from './dom.js' */
 /** @import { Page } from './session.js' */
 /** @import { Processor, Segment } from './types.js' */
+import { ownerClass } from './colours.js';
 import { h } from './dom.js';
 import { due, joined, lag, number, plural } from './format.js';
 import { icon } from './icons.js';
-import { card, link, muted, owner, ownerClass, prose, stateBadge, tabs } from './parts.js';
+import { card, link, muted, owner, prose, stateBadge, tabs } from './parts.js';
 import { here } from './route.js';
 import { byUrgency, may, toneOf } from './session.js';
 import { paged, table } from './table.js';
@@ -48,14 +49,14 @@ function cell(segments, selected) {
 }
 
 /** @type {(page: Page, segments: Segment[]) => Content} */
-function segmentMap({ overview, params }, segments) {
+function segmentMap({ params }, segments) {
   const size = Math.ceil(segments.length / MAP_CELLS);
   const lanes = [...new Set(segments.map((it) => it.owner))].sort().map((name) => {
     const owned = segments.filter((it) => it.owner === name);
     const cells = Array.from({ length: Math.ceil(owned.length / size) },
       (_, at) => cell(owned.slice(at * size, (at + 1) * size), params.segments));
-    return h('div.lane', { key: name, class: ownerClass(overview, name) },
-      h('div', {}, owner(overview, name), muted(plural(owned.length, 'segment'))), h('div.cells', {}, cells));
+    return h('div.lane', { key: name, class: ownerClass(name) },
+      h('div', {}, owner(name), muted(plural(owned.length, 'segment'))), h('div.cells', {}, cells));
   });
   return h('div.map', { class: size > 1 && 'dense' }, lanes,
     size > 1 && muted(`Each cell shows the worst of up to ${size} segments.`));
@@ -83,7 +84,7 @@ export function segmentsCard(page, processor) {
     shown.length > 0 && paged(shown, (rows) => table(rows, (it) => it.id, [
       ['Segment', (it) => link(showing(it.id), joined(`${it.id}`, it.component)), 'name'],
       ['State', stateBadge],
-      ['Owner', (it) => [owner(overview, it.owner), muted(it.pinned && ` pinned to ${it.pinned}`)]],
+      ['Owner', (it) => [owner(it.owner), muted(it.pinned && ` pinned to ${it.pinned}`)]],
       !definition.instances && ['Epoch', (it) => it.epoch, 'number'],
       ['Token', (it) => number(it.token), 'number'],
       ['Lag', lag, 'number'],

@@ -2,6 +2,7 @@
 
 /** @import { Caller, Cluster, Overview, Processor, ProcessorRow, State, Tone } from './types.js' */
 import { get } from './api.js';
+import { assignColours } from './colours.js';
 import { byName } from './format.js';
 
 /** @typedef {{caller: Caller, overview: Overview}} Session */
@@ -17,6 +18,7 @@ export async function loadSession() {
   const caller = await get('/caller');
   /** @type {Overview} */
   const overview = await (seesCluster(caller) ? get('/overview') : limitedOverview());
+  assignColours(overview);
   overview.nodes.sort(byName);
   return { caller, overview };
 }
@@ -41,7 +43,7 @@ export const readableContexts = ({ contexts }) => Object.keys(contexts).filter((
 async function limitedOverview() {
   /** @type {[Cluster, Processor[]]} */
   const [cluster, all] = await Promise.all([get('/status/cluster'), get('/processors')]);
-  return { ...cluster, nodes: cluster.members, processors: all.map(summary).sort(byUrgency), workers: [], samples: [] };
+  return { ...cluster, nodes: cluster.members, processors: all.map(summary).sort(byUrgency), samples: [] };
 }
 
 /** @type {(processor: Processor) => ProcessorRow} */
@@ -67,3 +69,19 @@ export const toneOf = ({ state, display_state }) => (state === display_state ? T
 
 /** @type {(a: State, b: State) => number} */
 export const byUrgency = (a, b) => URGENCY.indexOf(toneOf(a)) - URGENCY.indexOf(toneOf(b));
+
+/**
+ * Returns a processor's rank in lists that are cut off: those in trouble, those behind, busy ones, and then idle ones.
+ * @param {ProcessorRow} row
+ */
+export function prominence(row) {
+  const { verdict = 'ok', limit, lag_events, rates } = row;
+  const isTroubled = verdict !== 'ok' || ['critical', 'warning'].includes(toneOf(row));
+  return [isTroubled, limit, lag_events || rates?.handled || rates?.failed, true].findIndex(Boolean);
+}
+
+/** @type {(overview: Overview) => (processor: string) => number} */
+export function prominenceByName({ processors }) {
+  const ranks = new Map(processors.map((it) => [it.name, prominence(it)]));
+  return (name) => ranks.get(name) ?? 0;
+}

@@ -16,8 +16,10 @@ export interface Lag {
 export interface Rates { handled: number; failed: number; duration_ms: number | null }
 export interface State { state: string; display_state: string; set_aside: SetAside }
 export interface Sample extends Lag { time: number; append_rate: number }
-export interface Worker {
-  processor: string; name: string; node: string; segments: number; hung?: boolean; ejected?: boolean;
+
+export interface Limit {
+  kind: string; place: string | null; key: string | null; add: string | null; present: number | null;
+  wanted: number | null; text: string; remedy: string;
 }
 
 export interface Vitals {
@@ -27,22 +29,22 @@ export interface Vitals {
 
 export interface NodeRow {
   name: string; role: string; segments: number; alive?: boolean; drained?: boolean; zone?: string | null;
-  vitals?: Vitals | null;
+  http: string; vitals?: Vitals | null;
 }
 
 export interface ProcessorRow extends Lag, State {
   name: string; verdict?: Verdict; segments: number; owners: Record<string, number>; eta_seconds?: number | null;
-  rates?: Rates;
+  rates?: Rates; limit?: Limit | null;
 }
 
 /** It has no `health` if the caller is limited to contexts. */
 export interface Overview {
   cluster: string; node?: string; leader: string | null; head: number; voters: number; may_lose: number;
-  health?: Health; nodes: NodeRow[]; processors: ProcessorRow[]; workers: Worker[]; samples: Sample[];
+  health?: Health; nodes: NodeRow[]; processors: ProcessorRow[]; samples: Sample[];
 }
 
 export interface Member extends NodeRow {
-  why?: string; http: string; peer: string; applied: number | null; segments_max?: number;
+  why?: string; peer: string; applied: number | null; segments_max?: number;
 }
 
 export interface Cluster extends Pick<Overview, 'cluster' | 'leader' | 'head' | 'voters' | 'may_lose'> {
@@ -71,6 +73,7 @@ export interface Processor extends State {
   /** It has `instances` if it runs in an Axon application. */
   definition: { context?: string; instances?: string[] };
   skipped: number; replay?: Replay; lag_is_estimated: boolean; eta_seconds?: number;
+  limit?: Limit; workers_wanted?: number;
 }
 
 export interface Why {
@@ -153,17 +156,23 @@ export interface Actor {
 export interface NodeActors {
   node: string; actors: Actor[] | null; omitted?: number; state: string; leader: boolean; segments: number;
   rates: Rates; coordinators: Coordinator[]; workers: SegmentWorker[]; samples: { time: number; rates: Rates }[];
-  unowned: Record<string, number>;
+  unowned: Record<string, number>; remote_workers: RemoteWorker[];
 }
 
-export interface LastError { text: string; age_ms: number | null }
+export interface LastError { text: string; age_ms: number | null; position: number | null }
+export interface Capacity { slots: number | null; slots_used: number; rates: Rates; slow: boolean }
+
+export interface RemoteWorker extends Capacity {
+  processor: string; name: string; release: string | null; state: string; severity: Verdict; circuit_breaker: string;
+  nodes: string[]; segments: number;
+}
 
 interface Activity {
   processor: string; state: string; severity: Verdict; rates: Rates; set_aside: SetAside; last_error: LastError | null;
 }
 
-export interface Coordinator extends Activity {
-  segments: Record<string, number>; failing_workers: string[]; slow: boolean;
+export interface Coordinator extends Activity, Capacity {
+  segments: Record<string, number>; failing_workers: string[];
 }
 
 export interface SegmentWorker extends Activity {
@@ -171,11 +180,11 @@ export interface SegmentWorker extends Activity {
   current: { position: number; key: string | null; attempt: number; elapsed_ms: number } | null;
   failing: {
     position: number; key: string | null; attempts: number; backoff_ms: number | null; retry_in_ms: number | null;
-    lent_to: string | null;
+    lent_to: string | null; queued: number;
   } | null;
 }
 
 export interface TimelineEntry {
   number: number; time: string; kind: string; severity: Verdict; text: string; processor: string | null;
-  node: string | null; from: string | null; reason: string | null;
+  node: string | null; from: string | null; reason: string | null; segments: number[];
 }

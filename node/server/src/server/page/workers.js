@@ -1,12 +1,15 @@
-// The table of segment workers, and the words for their states.
+// The table of segment workers.
 
 /** @import { Content } from './dom.js' */
+/** @import { FailingKeys } from './failing-keys.js' */
 /** @import { Page } from './session.js' */
-/** @import { LastError, NodeActors, SegmentWorker, Tone, Verdict } from './types.js' */
+/** @import { LastError, NodeActors, SegmentWorker } from './types.js' */
 import { h } from './dom.js';
-import { duration, joined, matches, millis, number, plural, rate } from './format.js';
-import { badge, card, empty, link, muted, owner } from './parts.js';
+import { duration, joined, matches, matchesSegment, millis, number, plural, rate } from './format.js';
+import { card, empty, link, muted, owner } from './parts.js';
 import { href } from './route.js';
+import { may, prominenceByName } from './session.js';
+import { workerBadge } from './states.js';
 import { paged, table } from './table.js';
 
 const TITLE = 'Segment workers';
@@ -14,44 +17,13 @@ const WORKER_ROWS = 8;
 /** An older error has its age beside it. */
 const FRESH_MS = 10_000;
 
-/**
- * The states of segment workers, of coordinators and of nodes.
- * @type {Record<string, string>}
- */
-export const STATES = {
-  handling: 'The segment worker has a call, or has just had some.',
-  idle: 'The segment worker waits for events.',
-  retrying: 'An event has failed. Its key backs off until the next attempt, and other keys go on.',
-  dead: 'An event has used all its attempts. Its key waits for an operator, and other keys go on.',
-  stalled: 'The whole segment waits: for a failed event, for a handler that can be called, or at a limit.',
-  flooded: 'The whole segment pauses, because many of its keys fail.',
-  hung: 'A call has not returned within 30 s, or its remote worker has missed a deadline.',
-  moving: 'The segment is being handed over to another node, split or merged.',
-  preparing: 'The segment waits for the hook of a replay, or for its database.',
-  paused: 'An operator has paused the processor.',
-  ejected: 'Calls fail on this node and succeed on others, so it gets no segments until it passes a trial.',
-  limited: 'The calls are paced, for the service of the handler or by the rate limit of its program.',
-  'on-trial': 'This node was ejected, and has segments again to show that it works.',
-  outage: 'No call succeeds on any node. Check what all handlers depend on.',
-  'no-segments': 'The node could run the processor, but owns none of its segments.',
-  unreachable: 'This node does not answer. Its segments move once its session ends.',
-  down: 'This node has stopped or crashed, and owns no segments.',
-  drained: 'An operator has moved all segments off this node.',
-  stopping: 'This node is handing its segments over.',
-};
-
-/** @type {Record<string, Tone>} */
-const TONES = { handling: 'ok', moving: 'busy', preparing: 'busy' };
-
-/** @type {(of: {state: string, severity: Verdict}) => Tone} */
-export const stateTone = ({ state, severity }) => (severity === 'ok' ? TONES[state] ?? 'idle' : severity);
-
-/** @param {{state: string, severity: Verdict}} of */
-export const workerBadge = (of) => h('span', { title: STATES[of.state] }, badge(stateTone(of), of.state));
+/** @param {LastError} error */
+const errorText = ({ text, age_ms }) =>
+  (age_ms != null && age_ms > FRESH_MS ? `${text} (${duration(age_ms / 1_000)} ago)` : text);
 
 /** @param {LastError} error */
-export const errorText = ({ text, age_ms }) =>
-  (age_ms != null && age_ms > FRESH_MS ? `${text} (${duration(age_ms / 1_000)} ago)` : text);
+export const errorOfEvent = (error) =>
+  (error.position == null ? errorText(error) : `event ${number(error.position)}: ${errorText(error)}`);
 
 /** @type {(event: {position: number, key: string | null}) => Content} */
 const eventName = ({ position, key }) =>
@@ -64,42 +36,72 @@ function nextAttempt({ retry_in_ms: wait, lent_to }) {
 }
 
 /** @param {SegmentWorker} worker */
-function doing({ state, severity, current, failing, last_error, remote_worker, moving_to, set_aside }) {
-  const fails = state !== 'hung' && failing;
-  const event = fails || current;
+const failingEvent = ({ state, failing }) => (state === 'hung' ? null : failing);
+
+/**
+ * Returns the last error, unless it would appear to belong to another event.
+ * @param {SegmentWorker} worker
+ */
+function relatedError(worker) {
+  const { state, current, last_error: error } = worker;
+  const event = failingEvent(worker) ?? current;
+  if (error?.position == null) return error;
+  return (event ? event.position === error.position : state !== 'catching-up') ? error : null;
+}
+
+/** @type {(worker: SegmentWorker, mayRead: boolean) => Content} */
+function doing(worker, mayRead) {
+  const { processor: name, severity, current, remote_worker, moving_to, set_aside: { sequences, letters } } = worker;
+  const [fails, error] = [failingEvent(worker), relatedError(worker)];
+  const event = fails ?? current;
   const facts = joined(
-    fails ? plural(fails.attempts, 'failure') : current && `running for ${millis(current.elapsed_ms)}`,
+    fails?.attempts && plural(fails.attempts, 'failure'),
+    !fails && current && `running for ${millis(current.elapsed_ms)}`,
     !fails && current && current.attempt > 1 && `attempt ${current.attempt}`, fails && nextAttempt(fails),
-    set_aside.letters > 1 && `${number(set_aside.letters)} events wait`,
+    fails?.queued && `${plural(fails.queued, 'event')} behind it`,
     // A failure may have happened in another worker than the one that has the segment now.
     !fails && remote_worker && `worker ${remote_worker}`, moving_to && `moves to ${moving_to}`);
+  const aside = `${plural(sequences, 'key')} with ${plural(letters, 'event')} set aside in this segment`;
   return [
     facts && h('p', {}, event && [eventName(event), ' · '], facts),
-    last_error && h('p.error.clamp', { class: severity === 'ok' && 'muted' }, errorText(last_error)),
+    error && h('p.error.clamp', { class: severity === 'ok' && 'muted' }, (event ? errorText : errorOfEvent)(error)),
+    sequences > (fails ? 1 : 0) && h('p', {}, mayRead ? link(href('letters', { name }), aside) : muted(aside)),
   ];
 }
 
-/** @type {(page: Page, nodes: NodeActors[]) => Content} */
-export function workersCard({ overview, params }, nodes) {
-  const all = nodes.flatMap(({ node, workers }) => workers.map((worker) => ({ ...worker, node })));
-  const rank = { critical: 0, warning: 1, ok: 2 };
-  const rows = all
-    .filter((it) => matches(params.search, it.processor, it.node, it.state, it.failing?.key, it.last_error?.text))
-    .sort((a, b) => rank[a.severity] - rank[b.severity] || a.processor.localeCompare(b.processor)
-      || a.segment - b.segment);
-  if (!rows.length) return card(TITLE, null, empty(all.length ? 'No segment worker matches.' : 'No segment is owned.'));
-  const troubled = rows.filter((it) => it.severity !== 'ok').length;
+/**
+ * Returns the segment workers that the search finds, also by one of the keys that it has found.
+ * @type {(node: NodeActors, search: string | undefined, found: FailingKeys | undefined) => SegmentWorker[]}
+ */
+export function matchingWorkers({ node, workers }, search, found) {
+  const ofKeys = new Set(found?.keys.map((it) => `${it.processor}/${it.segment}`));
+  return workers.filter((it) => ofKeys.has(`${it.processor}/${it.segment}`)
+    || matchesSegment(search, it.processor, [it.segment])
+    || matches(search, it.processor, node, it.state, it.remote_worker, (failingEvent(it) ?? it.current)?.key,
+      relatedError(it)?.text));
+}
+
+/** @type {(page: Page, nodes: NodeActors[], found: FailingKeys | undefined) => Content} */
+export function workersCard({ caller, overview, params: { search } }, nodes, found) {
+  const [rank, prominence] = [{ critical: 0, warning: 1, ok: 2 }, prominenceByName(overview)];
+  const rows = nodes.flatMap((of) => matchingWorkers(of, search, found).map((it) => ({ ...it, node: of.node })))
+    .sort((a, b) => rank[a.severity] - rank[b.severity] || prominence(a.processor) - prominence(b.processor)
+      || a.processor.localeCompare(b.processor) || a.segment - b.segment);
+  const listed = nodes.reduce((sum, it) => sum + it.workers.length, 0);
   const owned = nodes.reduce((sum, it) => sum + it.segments, 0);
-  const summary = joined(troubled ? `${number(troubled)} in trouble` : 'none in trouble',
-    owned > all.length && `the ${number(all.length)} most urgent of ${number(owned)}`);
+  const part = owned > listed && `the ${number(listed)} most urgent of ${number(owned)}`;
+  if (!listed) return card(TITLE, null, empty('No segment is owned.'));
+  if (!rows.length) return card(TITLE, muted(part), empty(found ? 'No segment worker matches.' : 'Searching…'));
+  const troubled = rows.filter((it) => it.severity !== 'ok').length;
+  const summary = joined(troubled ? `${number(troubled)} in trouble` : 'none in trouble', part);
   return card(TITLE, muted(summary), paged(rows, (shown) => table(shown, (it) => `${it.processor}/${it.segment}`, [
     ['Segment', ({ processor: name, segment }) =>
-      link(href('processor', { name, segments: segment }), `${name}/${segment}`), 'name'],
-    ['Node', (it) => owner(overview, it.node)],
+      h('span.wraps', {}, link(href('processor', { name, segments: segment }), `${name}/${segment}`)), 'name'],
+    ['Node', (it) => owner(it.node)],
     ['State', workerBadge],
     ['Handled/s', (it) => rate(it.rates.handled), 'number'],
     ['Failed/s', (it) => rate(it.rates.failed), 'number'],
     ['Call', ({ rates }) => rates.duration_ms != null && millis(rates.duration_ms), 'number'],
-    ['Event and last error', doing, 'text'],
+    ['Event and last error', (it) => doing(it, may(caller, 'read', it.processor)), 'text'],
   ]), WORKER_ROWS));
 }
