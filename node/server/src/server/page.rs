@@ -26,7 +26,7 @@ const FILES: &[(&str, &str, &str)] = embed! {
         "dead-letters.js" "dom.js" "erasures.js" "event.js" "events.js" "failing-keys.js" "find.js" "findings.js"
         "format.js" "history.js" "icons.js" "limit.js" "login.js" "names.js" "overview.js" "page.js" "parts.js"
         "processor.js" "route.js" "segments.js" "session.js" "sidebar.js" "states.js" "supervision.js" "table.js"
-        "timeline.js" "timers.js" "tree.js" "verbs.js" "workers.js";
+        "timeline.js" "timers.js" "tree.js" "verbs.js" "watchdog.js" "workers.js";
     "text/css; charset=utf-8": "page.css" "views.css";
     "image/svg+xml": "icon.svg";
 };

@@ -9,6 +9,7 @@ const tabs = new BroadcastChannel('logout');
 tabs.onmessage = () => dispatchEvent(new Event('logout'));
 
 let refusal = '';
+addEventListener('logout', () => { refusal = ''; });
 /** Cancels the request of a logout, whose late answer would end the next login. */
 let loggingOut = new AbortController();
 
@@ -24,6 +25,15 @@ async function logIn(token) {
     refusal = messageOf(error);
     redraw();
   }
+}
+
+/**
+ * Tells the user why the node no longer accepts the login, if there was one.
+ * @type {(error: unknown, hadSession: boolean) => void}
+ */
+export function explainLogout(error, hadSession) {
+  if (/-evener-key=/.test(document.cookie)) refusal = `Your login has ended: ${messageOf(error)}`;
+  else if (hadSession) refusal = 'Your login has expired.';
 }
 
 /** Deletes the key without which the cookie is useless, so that a logout needs no answer from a node. */

@@ -12,16 +12,17 @@ import { eventView } from './event.js';
 import { eventsView } from './events.js';
 import { findView } from './find.js';
 import { clock, joined } from './format.js';
-import { loginForm } from './login.js';
+import { explainLogout, loginForm } from './login.js';
 import { namesView } from './names.js';
 import { overviewView, processorsView } from './overview.js';
-import { empty, notice, prose } from './parts.js';
+import { empty, link, notice, prose } from './parts.js';
 import { processorView } from './processor.js';
 import { route } from './route.js';
 import { loadSession } from './session.js';
 import { sidebar } from './sidebar.js';
 import { timelineView } from './timeline.js';
 import { timersView } from './timers.js';
+import { watchNode } from './watchdog.js';
 
 const VIEWS = new Map(Object.entries({
   erasures: erasuresView, timers: timersView, streams: namesView('streams'), types: namesView('types'),
@@ -62,11 +63,23 @@ function draw() {
       isReplaced && notice('warning', 'This address now serves another cluster, for example a restored one. '
         + 'Positions that you saw earlier may refer to other events. Reload the page to dismiss this.'),
       error && notice('critical', prose(error),
-        view && updated && `. Retrying; the data below is from ${clock(updated)}.`),
+        view && updated && `. Retrying; the data below is from ${clock(updated)}.`,
+        isStale && session && otherNodes(session)),
       h('div.view', { key: place, class: isStale && 'stale' },
         session && view ? view({ ...session, params: route().params }) : !error && empty('Loading…'))),
   ]);
   document.title = joined(isStale ? 'No current data' : root.querySelector('h1')?.textContent, 'Evener');
+}
+
+/**
+ * Returns links to the current view on the other nodes.
+ * @param {Session} session
+ */
+function otherNodes({ overview }) {
+  const links = overview.nodes.filter((it) => it.name !== overview.node && it.http !== location.origin)
+    .filter((it) => /^https?:/.test(it.http))
+    .map(({ name, http }, at) => [at > 0 && ', ', link(`${http}/${location.hash}`, name)]);
+  return links.length > 0 && h('p', {}, 'Open this page on another node: ', links);
 }
 
 const closeDialog = () => document.querySelector('dialog')?.close();
@@ -100,7 +113,10 @@ async function refresh(known) {
 /** @type {(error: unknown, hasSession: boolean) => void} */
 function fail(error, hasSession) {
   const status = error instanceof ApiError ? error.status : 400;
-  if (status === 401) return forgetSession();
+  if (status === 401) {
+    explainLogout(error, Boolean(state.session));
+    return forgetSession();
+  }
   const isStale = !hasSession || status === 0 || status === 429 || status >= 500;
   const view = isStale && !CONTENT_VIEWS.has(route().view) ? state.view : undefined;
   state = { ...state, needsLogin: state.needsLogin && status === 0, error: messageOf(error), isStale, view };
@@ -140,5 +156,11 @@ addEventListener('logout', () => {
 addEventListener('redraw', draw);
 for (const type of ['refresh', 'reload']) addEventListener(type, () => refresh());
 document.addEventListener('visibilitychange', () => document.hidden || refresh());
+watchNode(() => !document.hidden && !state.needsLogin && !state.isStale, (error) => {
+  fail(error, false);
+  draw();
+  // The refresh under way is dropped, because it may end with data from before the silence.
+  refresh();
+});
 draw();
 refresh();
