@@ -7,7 +7,7 @@ import { h, reload, withValues } from './dom.js';
 import { streamCell, tagLinks } from './event.js';
 import { dateTime, joined, number, plural } from './format.js';
 import { eventsHeading, splitList, suggesting, suggestionList } from './names.js';
-import { badge, card, empty, field, link, notice, select, tabs } from './parts.js';
+import { badge, card, empty, field, link, notice, searchAge, select, tabs } from './parts.js';
 import { here, href } from './route.js';
 import { readableContexts } from './session.js';
 import { PAGE_ROWS, pager, table } from './table.js';
@@ -26,7 +26,7 @@ const TIMES = {
 /**
  * The positions that the latest search has found: one more than a page if there is another page. A refresh reads their
  * events again, because they may have been erased.
- * @type {{key: string, positions: number[]} | undefined}
+ * @type {{key: string, positions: number[], time: number} | undefined}
  */
 let cached;
 /** @typedef {Map<number, Handling[]>} SetAside The processors that have set events aside, by position. */
@@ -40,7 +40,7 @@ for (const type of ['hashchange', 'reload', 'forget']) {
 async function read(cluster, params) {
   const { context, stream, types, tags, from, to, order, follow } = params;
   const key = JSON.stringify([cluster, params]);
-  const known = cached?.key === key ? cached.positions : undefined;
+  const { positions: known, time = Date.now() } = cached?.key === key ? cached : {};
   const [limit, backwards] = [PAGE_ROWS + 1, Boolean(follow) || !order];
   const times = Object.fromEntries(Object.keys(TIMES).map((name) => [name, params[name]]));
   /** @param {{from?: string | number, to?: string | number}} range */
@@ -56,7 +56,7 @@ async function read(cluster, params) {
   } else {
     events = await search({ from: Math.min(...known), to: follow ? to : Math.max(...known) + 1 });
   }
-  cached = { key, positions: events.map((it) => it.position) };
+  cached = { key, positions: events.map((it) => it.position), time };
   return events;
 }
 
@@ -89,6 +89,7 @@ export async function eventsView({ caller, overview, params }) {
   const contexts = readableContexts(caller);
   const { context = contexts.find((it) => it === 'default') ?? contexts[0], stream, order, follow } = params;
   const events = await read(overview.cluster, { ...params, context }).catch(messageOf);
+  const searched = !follow && cached?.time;
   const aside = stream && typeof events !== 'string'
     ? await setAside(overview, context, events.slice(0, PAGE_ROWS)).catch(messageOf) : new Map();
   const start = { from: null, to: null, order: null, follow: null };
@@ -101,7 +102,8 @@ export async function eventsView({ caller, overview, params }) {
     eventsHeading(context, follow && badge('busy', 'following')),
     filters(contexts, { ...params, context }),
     typeof events === 'string' ? notice('critical', events)
-      : card(stream ? `History of ${stream}` : 'Log', modes, results(events, aside, { ...params, context })),
+      : card(stream ? `History of ${stream}` : 'Log', [searched && searchAge(searched), modes],
+        results(events, aside, { ...params, context })),
   ];
 }
 
